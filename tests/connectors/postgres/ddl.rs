@@ -166,7 +166,6 @@ fn failures() -> Vec<(&'static str, Value, &'static str, &'static str)> {
         (PLAIN, none.clone(), "ALTER TABLE @ DROP CONSTRAINT @_pkey, ADD PRIMARY KEY (id, n)", "from (id) to (id, n)"),
         (PLAIN, none.clone(), "ALTER TABLE @ RENAME id TO number", "from (id) to (number)"),
         (PLAIN, none.clone(), "ALTER TABLE @ RENAME TO elsewhere", "was renamed to public.elsewhere"),
-        (WORDS, none.clone(), "UPDATE @ SET n = '__debezium_unavailable_value'", "in the column n"),
         (PLAIN, none.clone(), generated, "has the generated column b"),
         (PARTED, none, "CREATE UNLOGGED TABLE other.@_2 PARTITION OF @ DEFAULT", "unlogged or foreign partition"),
         (PLAIN, no_data.clone(), gap, "it was out of the publication"),

@@ -192,9 +192,10 @@ fn a_value_that_its_type_cannot_hold_is_refused_with_its_column() {
         "the column ints is an array that has several dimensions",
         "field after.ints[1]",
     ];
+    let is_expected = |header: &str| header.starts_with("__connect.errors.") || header == "__millrace.unfinished";
     for (letter, cause) in letters.iter().zip(causes) {
         assert!(header(letter, "exception.message").contains(cause), "{}", header(letter, "exception.message"));
-        assert!(letter.record.headers.iter().all(|(name, _)| name.starts_with("__connect.errors.")));
+        assert!(letter.record.headers.iter().all(|(name, _)| is_expected(name)));
     }
     let kept = until(|| committed(&broker.bootstrap(), "a.public.t"), |records| records.len() == 1);
     assert_eq!(kept[0].record.headers, []);

@@ -6,20 +6,19 @@ use crate::domain::Domains;
 use crate::event::{Cell, Event, NoRow, Operation};
 use crate::format::TableFormat;
 use crate::order::KeyOrder;
+use crate::outbox::Header;
 use crate::progress::{Lsn, TableOffset};
 use crate::table::{Column, Oid, TableName};
 use crate::types::ColumnType;
 use crate::{Capture, drift};
 use millrace::connector::{Error, Polled};
 use pg_walstream::{ColumnData, ColumnInfo, TupleData};
-use postgres_client::{Connection, PostgresError, Row, UNAVAILABLE_VALUE, sql};
+use postgres_client::{Connection, PostgresError, Row, sql};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// The header of an event with a placeholder for which a consumer may have no row. A later event brings or deletes the row.
 const PROVISIONAL: Header<'static> = ("__millrace.provisional", Some(b"true"));
-
-type Header<'a> = (&'a str, Option<&'a [u8]>);
 
 /// The row before a change.
 #[derive(Clone, Copy)]
@@ -32,6 +31,8 @@ pub struct OldRow<'a> {
 /// A table as the last message `Relation` describes it.
 pub struct StreamedTable {
     pub name: TableName,
+    /// The first transaction that has changed it since that message.
+    pub first_transaction: Option<u32>,
     oid: Oid,
     columns: Vec<Column>,
     format: TableFormat,
@@ -53,6 +54,17 @@ fn cell(data: &ColumnData) -> Cell<'_> {
         b'u' => Cell::Unchanged,
         _ => Cell::Text(data.as_bytes()),
     }
+}
+
+/// Replaces the unchanged values of a row by those that were read from its table, if it is still there.
+fn completed<'a>(
+    row: impl Iterator<Item = Cell<'a>> + Clone,
+    current: &'a Row,
+) -> impl Iterator<Item = Cell<'a>> + Clone {
+    row.enumerate().map(|(index, value)| match (value, current.0.get(index)) {
+        (Cell::Unchanged, Some(text)) => text.as_ref().map_or(Cell::Null, |text| Cell::Text(text.as_bytes())),
+        _ => value,
+    })
 }
 
 impl StreamedTable {
@@ -86,6 +98,7 @@ impl StreamedTable {
             has_key: !key.is_empty(),
             are_old_rows_whole: partitioned.map(|it| it.has_full_identity).filter(|is_full| key.is_empty() || !is_full),
             provisional_until: provisional_until.unwrap_or_default(),
+            first_transaction: None,
             order: None,
             awaited: None,
             name,
@@ -143,9 +156,6 @@ impl StreamedTable {
     ) -> Result<(), Error> {
         [new].into_iter().chain(old.map(|old| old.tuple)).try_for_each(|tuple| self.check_width(tuple))?;
         self.check_chosen_key(old)?;
-        if let Some(cause) = self.mistakable_value(new) {
-            return drift::refuse_change(capture, &self.name, &cause);
-        }
         let after = new.columns.iter().enumerate().map(|(index, data)| {
             match (cell(data), old.and_then(|old| old.tuple.columns.get(index)).map(cell)) {
                 (Cell::Unchanged, Some(known @ Cell::Text(_))) => known,
@@ -164,6 +174,13 @@ impl StreamedTable {
                 polled,
             );
         }
+        // A consumer could not tell such a value from a placeholder in the same event.
+        let mut current = Row::default();
+        if after.clone().any(|value| value == Cell::Unchanged) && after.clone().any(Cell::is_like_placeholder) {
+            let row: Vec<_> = after.clone().collect();
+            current = self.read_unchanged(&row, xid, capture).map_err(|error| error.about(&self.name))?;
+        }
+        let after = completed(after, &current);
         let is_provisional = capture.progress.stream.position.lsn < self.provisional_until
             && after.clone().any(|value| value == Cell::Unchanged);
         let (before, headers) = (old.map(|old| self.before(old)), is_provisional.then_some(PROVISIONAL));
@@ -189,10 +206,7 @@ impl StreamedTable {
                 headers.push(PROVISIONAL);
             }
         }
-        let row = row.iter().enumerate().map(|(index, value)| match (value, current.0.get(index)) {
-            (Cell::Unchanged, Some(text)) => text.as_ref().map_or(Cell::Null, |text| Cell::Text(text.as_bytes())),
-            _ => *value,
-        });
+        let row = completed(row.iter().copied(), &current);
         capture.writer.push(
             &self.format,
             Event { headers: &headers, ..Event::new_row(Operation::Create, row) },
@@ -259,15 +273,6 @@ impl StreamedTable {
     fn before<'a>(&'a self, old: OldRow<'a>) -> impl Iterator<Item = Cell<'a>> + Clone {
         let pairs = self.columns.iter().zip(&old.tuple.columns);
         pairs.map(move |(column, data)| if old.is_whole || column.is_key { cell(data) } else { Cell::Absent })
-    }
-
-    /// Describes a value of an update that consumers would take for the placeholder.
-    fn mistakable_value(&self, new: &TupleData) -> Option<String> {
-        let mut pairs = self.columns.iter().zip(&new.columns);
-        let name = &pairs.find(|(_, data)| data.as_bytes() == UNAVAILABLE_VALUE.as_bytes())?.0.name;
-        Some(format!(
-            "has the text {UNAVAILABLE_VALUE} in the column {name}, which stands for an unchanged value; store another text"
-        ))
     }
 
     fn check_chosen_key(&self, old: Option<OldRow<'_>>) -> Result<(), Error> {

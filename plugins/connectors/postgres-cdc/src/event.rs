@@ -1,12 +1,16 @@
 //! Writes Debezium's change events. The buffers are reused.
 
-use crate::format::{ColumnFormat, Schemas, TableFormat};
+use crate::format::{ColumnFormat, TableFormat};
+use crate::outbox::{Header, Outbox};
 use crate::progress::Lsn;
 use millrace::connector::{Polled, SourceRecord};
-use postgres_client::{KEY_SCHEMA, VALUE_SCHEMA};
-use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::time::Duration;
+
+/// The header of a change that has no placeholder, although one of its values can be taken for one.
+const LITERAL: Header<'static> = ("__millrace.literal", Some(b"true"));
+/// How the values begin that are written like a placeholder: as text, in Base64, as bytes, as a UUID, and as numbers.
+const LIKE_PLACEHOLDER: [&str; 5] =
+    ["__debezium_unavailable_value", "X19kZWJleml1bV91", "5f5f646562657a69756d", "b68a35a7-17ad", "95,95,100,101"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
@@ -40,6 +44,15 @@ pub enum Cell<'a> {
     Absent,
 }
 
+impl Cell<'_> {
+    pub fn is_like_placeholder(self) -> bool {
+        let Self::Text(text) = self else { return false };
+        // An array, an `hstore` and a `bytea` have these before their first value.
+        let start = text.iter().take(5).take_while(|byte| br#"{"\x"#.contains(byte)).count();
+        LIKE_PLACEHOLDER.iter().any(|form| text.get(start..).is_some_and(|rest| rest.starts_with(form.as_bytes())))
+    }
+}
+
 /// The transaction or the snapshot to which events belong.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
@@ -55,11 +68,20 @@ pub struct Event<'a, B, A> {
     pub operation: Operation,
     pub before: Option<B>,
     pub after: Option<A>,
-    pub headers: &'a [(&'a str, Option<&'a [u8]>)],
+    pub headers: &'a [Header<'a>],
 }
 
 /// The type of a row that an event does not have.
 pub type NoRow = std::iter::Empty<Cell<'static>>;
+
+impl<'b, 'a, B: Iterator<Item = Cell<'b>> + Clone, A: Iterator<Item = Cell<'a>> + Clone> Event<'_, B, A> {
+    fn is_literal(&self) -> bool {
+        let (before, after) = (self.before.clone().into_iter().flatten(), self.after.clone().into_iter().flatten());
+        let has_lookalike =
+            before.clone().any(Cell::is_like_placeholder) || after.clone().any(Cell::is_like_placeholder);
+        has_lookalike && after.clone().all(|cell| cell != Cell::Unchanged)
+    }
+}
 
 impl<A> Event<'_, NoRow, A> {
     pub const fn new_row(operation: Operation, after: A) -> Self {
@@ -82,14 +104,13 @@ pub struct EventWriter {
     /// The times of the origin and of the poll, in milliseconds.
     times: [i64; 2],
     is_after_truncation: bool,
-    /// The schemas that the broker knows for the topics of this poll.
-    announced: BTreeMap<String, Schemas>,
+    pub outbox: Outbox,
 }
 
 impl EventWriter {
     /// `now` is the field `ts_ms` of the following events, unless that would decrease.
     pub fn begin_poll(&mut self, now: i64) {
-        self.announced.clear();
+        self.outbox.begin_poll();
         self.set_time(now.max(self.times[1]));
     }
 
@@ -122,27 +143,22 @@ impl EventWriter {
             self.set_time(self.times[1] + 1);
         }
         self.key.clear();
-        let (is_key, [has_typed_key, has_typed_value]) = (|column: &ColumnFormat| column.is_key, table.is_typed);
+        let (is_key, [has_typed_key, _]) = (|column: &ColumnFormat| column.is_key, table.is_typed);
         let of_key = match (&event.before, &event.after) {
             (_, Some(after)) if table.has_key => table.write_row(after.clone(), is_key, has_typed_key, &mut self.key),
             (Some(before), _) if table.has_key => table.write_row(before.clone(), is_key, has_typed_key, &mut self.key),
             _ => None,
         };
+        let is_literal = event.operation != Operation::Read && event.is_literal();
         self.value.clear();
         let of_before = self.write_field(table, r#"{"before":"#, event.before);
         let of_after = self.write_field(table, r#","after":"#, event.after);
         self.write_rest(table, event.operation);
-        let news = (has_typed_key || has_typed_value).then(|| self.announce(table)).flatten();
-        let headers = news.as_deref().map(|[key, value]| {
-            [&[(KEY_SCHEMA, Some(key.as_bytes())), (VALUE_SCHEMA, Some(value.as_bytes()))], event.headers].concat()
-        });
+        let with_literal = is_literal.then(|| [event.headers, &[LITERAL]].concat());
         let key = Some(self.key.as_slice()).filter(|key| !key.is_empty());
-        let (partition, headers) = (key.is_none().then_some(0), headers.as_deref().unwrap_or(event.headers));
+        let (partition, headers) = (key.is_none().then_some(0), with_literal.as_deref().unwrap_or(event.headers));
         let record = SourceRecord { key, partition, headers, ..SourceRecord::value(&self.value) };
-        match of_key.or(of_before).or(of_after) {
-            Some(misfit) => polled.reject(&table.topic, record, misfit),
-            None => polled.push(&table.topic, record),
-        }
+        self.outbox.push(table, record, of_key.or(of_before).or(of_after), polled);
     }
 
     /// Appends what follows the rows. With a schema, it has all fields of Debezium.
@@ -161,20 +177,10 @@ impl EventWriter {
         }
     }
 
-    /// Returns the schemas of a table, unless an earlier record of this poll has told them.
-    fn announce(&mut self, table: &TableFormat) -> Option<Schemas> {
-        let schemas = table.schemas();
-        if self.announced.get(&table.topic).is_some_and(|known| Rc::ptr_eq(known, &schemas)) {
-            return None;
-        }
-        self.announced.insert(table.topic.clone(), Rc::clone(&schemas));
-        Some(schemas)
-    }
-
     /// Adds a tombstone for the key of the last event, if it had one.
-    pub fn push_tombstone(&self, table: &TableFormat, polled: &mut Polled) {
+    pub fn push_tombstone(&mut self, table: &TableFormat, polled: &mut Polled) {
         if !self.key.is_empty() {
-            polled.push(&table.topic, SourceRecord { key: Some(&self.key), ..SourceRecord::default() });
+            self.outbox.push(table, SourceRecord { key: Some(&self.key), ..SourceRecord::default() }, None, polled);
         }
     }
 

@@ -25,6 +25,7 @@ mod format;
 mod membership;
 mod omission;
 mod order;
+mod outbox;
 mod progress;
 mod publication;
 mod relation;

@@ -70,6 +70,9 @@ pub struct StreamOffset {
     pub slot: String,
     #[serde(flatten)]
     pub position: LogPosition,
+    /// The changes before the position whose events are not stored yet, each as its table and its number.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub held: Vec<(Oid, u64)>,
     /// Whether the stream has the publication for inserts. The count of changes depends on it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_inserts: bool,

@@ -1,4 +1,6 @@
 //! Reads one table from a snapshot. Each reader runs one query for one range, and TCP holds its rows back until they are wanted.
+//!
+//! The last record of a table is marked as such. So a row is sent only when another has arrived, or all ranges have ended.
 
 use crate::Capture;
 use crate::columns::lacks_chosen_key;
@@ -7,6 +9,7 @@ use crate::domain::Domains;
 use crate::event::{Cell, Event, Operation};
 use crate::format::TableFormat;
 use crate::order::KeyOrder;
+use crate::outbox::Cause;
 use crate::progress::{KeyRange, TableOffset};
 use crate::table::TableName;
 use crate::types::ColumnType;
@@ -28,6 +31,8 @@ const AGAIN: &[(&str, Option<&[u8]>)] = &[("__millrace.again", Some(b"true"))];
 struct Cursor {
     /// The keys that it has not delivered yet.
     range: KeyRange,
+    /// The last row that has arrived. It is still in the range.
+    row: Option<Message>,
     last_heard: Instant,
 }
 
@@ -72,16 +77,15 @@ pub struct Scan {
     /// One entry for each reader.
     cursors: Vec<Option<Cursor>>,
     waiting: Vec<KeyRange>,
+    /// The last row of the query that has ended last, and the range that has only this row.
+    last: Option<(KeyRange, Message)>,
+    /// Whether a truncation must precede the first row.
+    must_truncate: bool,
 }
 
 impl Scan {
     /// Continues the saved ranges of a table if that is possible, and otherwise begins it.
-    pub fn begin(
-        table: Table,
-        readers: &mut [Connection],
-        capture: &mut Capture,
-        polled: &mut Polled,
-    ) -> Result<Self, Error> {
+    pub fn begin(table: Table, readers: &mut [Connection], capture: &mut Capture) -> Result<Self, Error> {
         let cursors: Vec<_> = readers.iter().map(|_| None).collect();
         let session = readers.first_mut().ok_or_else(|| Error::fatal("`snapshot.max.threads` must be at least 1"))?;
         let selection = Selection::lock(session, table)?;
@@ -98,12 +102,11 @@ impl Scan {
         }
         capture.progress.invalidate(|other, oid| oid == table.oid && *other != table.name);
         capture.progress.check_topic(&table.name)?;
+        let mut must_truncate = false;
         let mut offset = match capture.progress.table(&table.name) {
             Some(saved) if saved.oid == table.oid && !saved.key.is_empty() => saved.clone(),
             saved => {
-                if saved.is_some() {
-                    capture.writer.push(&format, Event::TRUNCATE, polled);
-                }
+                must_truncate = saved.is_some();
                 TableOffset { is_new: saved.is_some_and(|saved| saved.is_new), ..TableOffset::new(table) }
             }
         };
@@ -112,7 +115,15 @@ impl Scan {
         if waiting.is_empty() || waiting == [KeyRange::default()] || offset.order != order {
             waiting = divide(session, &selection, cursors.len())?;
         }
-        Ok(Self { selection, offset: TableOffset { order, ..offset }, format, cursors, waiting })
+        Ok(Self {
+            selection,
+            offset: TableOffset { order, ..offset },
+            format,
+            cursors,
+            waiting,
+            last: None,
+            must_truncate,
+        })
     }
 
     pub const fn name(&self) -> &TableName {
@@ -141,8 +152,13 @@ impl Scan {
             }
         }
         let is_read = self.ranges().next().is_none();
+        if is_read {
+            let row = self.last.take().map(|(_, row)| row);
+            self.send(row.as_ref(), Cause::EndOfSnapshot, capture, polled)?;
+        }
         if is_read || !polled.is_empty() {
-            let (ranges, is_new) = (self.ranges().cloned().collect(), self.offset.is_new && !is_read);
+            let ranges = self.ranges().chain(self.last.iter().map(|(range, _)| range)).cloned().collect();
+            let is_new = self.offset.is_new && !is_read;
             capture.progress.set_table(
                 self.name(),
                 TableOffset { ranges, is_new, is_again: self.offset.is_again && !is_read, ..self.offset.clone() },
@@ -151,6 +167,7 @@ impl Scan {
         Ok(is_read)
     }
 
+    /// Returns the ranges whose queries have not ended.
     fn ranges(&self) -> impl Iterator<Item = &KeyRange> {
         self.cursors.iter().flatten().map(|cursor| &cursor.range).chain(&self.waiting)
     }
@@ -163,16 +180,16 @@ impl Scan {
         capture: &mut Capture,
         polled: &mut Polled,
     ) -> Result<bool, Error> {
-        let Some(slot) = self.cursors.get_mut(index) else { return Ok(false) };
-        if slot.is_none()
-            && let Some(range) = self.waiting.pop()
-        {
-            reader.send(&select(&self.selection, &range))?;
-            *slot = Some(Cursor { range, last_heard: Instant::now() });
-        }
-        let Some(cursor) = slot else { return Ok(false) };
-        let (mut last_row, mut messages) = (None, 0);
-        while messages < ROWS_PER_TURN && !polled.is_full() {
+        let mut cursor = match self.cursors.get_mut(index).and_then(Option::take) {
+            Some(cursor) => cursor,
+            None => {
+                let Some(range) = self.waiting.pop() else { return Ok(false) };
+                reader.send(&select(&self.selection, &range))?;
+                Cursor { range, row: None, last_heard: Instant::now() }
+            }
+        };
+        let (mut last_sent, mut messages, mut has_ended) = (None, 0, false);
+        while messages < ROWS_PER_TURN && !polled.is_full() && !has_ended {
             let Some(message) = reader.try_receive()? else {
                 if messages == 0 {
                     reader.check_silence(cursor.last_heard)?;
@@ -180,22 +197,52 @@ impl Scan {
                 break;
             };
             messages += 1;
-            if message.tag == Message::READY {
-                *slot = None;
-                return Ok(true);
-            }
-            if message.tag == Message::DATA_ROW {
-                let row = Cells::new(&message.body)?.map(|text| text.map_or(Cell::Null, Cell::Text));
-                let headers = if self.offset.is_again { AGAIN } else { &[] };
-                capture.writer.push(&self.format, Event { headers, ..Event::new_row(Operation::Read, row) }, polled);
-                last_row = Some(message.body);
+            has_ended = message.tag == Message::READY;
+            if message.tag == Message::DATA_ROW
+                && let Some(earlier) = cursor.row.replace(message)
+            {
+                self.send(Some(&earlier), Cause::Snapshot, capture, polled)?;
+                last_sent = Some(earlier);
             }
         }
-        if let Some(row) = last_row {
-            (cursor.range.after, cursor.last_heard) =
-                (key_of(&self.selection.table, Cells::new(&row)?), Instant::now());
+        if messages > 0 {
+            cursor.last_heard = Instant::now();
+        }
+        if let Some(row) = last_sent {
+            cursor.range.after = key_of(&self.selection.table, Cells::new(&row.body)?);
+        }
+        if !has_ended {
+            if let Some(slot) = self.cursors.get_mut(index) {
+                *slot = Some(cursor);
+            }
+        } else if let Some(row) = cursor.row
+            && let Some((_, earlier)) = self.last.replace((cursor.range, row))
+        {
+            self.send(Some(&earlier), Cause::Snapshot, capture, polled)?;
         }
         Ok(messages > 0)
+    }
+
+    /// Sends the truncation if that is still due, and then a row.
+    fn send(
+        &mut self,
+        row: Option<&Message>,
+        cause: Cause,
+        capture: &mut Capture,
+        polled: &mut Polled,
+    ) -> Result<(), Error> {
+        let writer = &mut capture.writer;
+        if std::mem::take(&mut self.must_truncate) {
+            writer.outbox.cause = if row.is_some() { Cause::Snapshot } else { cause };
+            writer.push(&self.format, Event::TRUNCATE, polled);
+        }
+        if let Some(row) = row {
+            let cells = Cells::new(&row.body)?.map(|text| text.map_or(Cell::Null, Cell::Text));
+            let headers = if self.offset.is_again { AGAIN } else { &[] };
+            writer.outbox.cause = cause;
+            writer.push(&self.format, Event { headers, ..Event::new_row(Operation::Read, cells) }, polled);
+        }
+        Ok(())
     }
 }
 

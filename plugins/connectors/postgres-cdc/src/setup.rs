@@ -52,6 +52,7 @@ pub fn prepare(config: &Config, session: &mut Connection, saved: Option<StreamOf
     let lsn = found.map_or_else(|| create_slot(&mut replication, &slot), Ok)?;
     enable_failover(config, &mut replication)?;
     Ok(StreamOffset {
+        held: Vec::new(),
         system,
         timeline,
         slot,
@@ -154,6 +155,7 @@ mod tests {
     fn another_server_another_slot_an_older_log_and_an_early_promotion_are_fatal() {
         let position = LogPosition { lsn: Lsn::new(100), changes: 0 };
         let saved = StreamOffset {
+            held: Vec::new(),
             system: "1".into(),
             timeline: 1,
             slot: "a".into(),

@@ -153,7 +153,7 @@ impl Snapshot {
                 return Ok(true);
             };
             let name = table.name.clone();
-            let scan = Scan::begin(table, &mut self.readers, capture, polled);
+            let scan = Scan::begin(table, &mut self.readers, capture);
             self.scan = Some(scan.map_err(|error| error.about(format!("the snapshot of {name}")))?);
         }
         if let Some(scan) = &mut self.scan {

@@ -1,7 +1,9 @@
 //! Follows the log: keeps the position, leaves out what is stored already, and decides which changes become events.
 
+use crate::config::SnapshotMode;
 use crate::domain::Domains;
 use crate::event::{Operation, Origin};
+use crate::outbox::Cause;
 use crate::progress::{LogPosition, Lsn};
 use crate::relation::Relation;
 use crate::replication::{POSTGRES_EPOCH, Received, Replication};
@@ -58,6 +60,7 @@ impl Stream {
         let replication = Replication::start(&capture.config, &capture.progress.stream, capture.stored);
         // The server would skip to the position of a slot that is ahead. Nobody else can move the slot from now on.
         setup::check_slot(capture.session()?, &slot, from)?;
+        capture.writer.outbox.begin_stream();
         Ok(Self {
             replication: replication?,
             end,
@@ -115,8 +118,12 @@ impl Stream {
 
     /// Notes that all transactions that commit before `lsn` have been handled.
     fn advance(&self, lsn: Lsn, capture: &mut Capture) {
-        let position = &mut capture.progress.stream.position;
-        *position = (*position).max(LogPosition { lsn: self.end.map_or(lsn, |end| end.min(lsn)), changes: 0 });
+        let stream = &mut capture.progress.stream;
+        let position = LogPosition { lsn: self.end.map_or(lsn, |end| end.min(lsn)), changes: 0 };
+        if position > stream.position {
+            stream.position = position;
+            stream.held.clear();
+        }
     }
 
     fn handle(&mut self, output: Output, capture: &mut Capture, polled: &mut Polled) -> Result<(), Error> {
@@ -129,6 +136,7 @@ impl Stream {
             }
             Output::Commit { end_lsn, .. } => {
                 self.transaction = None;
+                capture.writer.outbox.commit(polled);
                 self.advance(Lsn::new(end_lsn), capture);
             }
             Output::Relation { relation_id, namespace, relation_name, replica_identity: identity, columns } => {
@@ -140,11 +148,8 @@ impl Stream {
                 let outside = || PostgresError::malformed("a change outside of a transaction");
                 let transaction = self.transaction.as_mut().ok_or_else(outside)?;
                 transaction.position.changes += 1;
-                let Transaction { xid, position } = *transaction;
-                if position > capture.progress.stream.position {
-                    capture.progress.stream.position = position;
-                    self.change(&output, xid, capture, polled)?;
-                }
+                let transaction = *transaction;
+                self.change(&output, transaction, capture, polled)?;
                 self.described = None;
             }
             Output::Type { type_id, namespace, type_name } => self.domains.learn(type_id, &namespace, &type_name),
@@ -154,7 +159,16 @@ impl Stream {
         Ok(())
     }
 
-    fn change(&mut self, output: &Output, xid: u32, capture: &mut Capture, polled: &mut Polled) -> Result<(), Error> {
+    fn change(
+        &mut self,
+        output: &Output,
+        transaction: Transaction,
+        capture: &mut Capture,
+        polled: &mut Polled,
+    ) -> Result<(), Error> {
+        let Transaction { xid, position } = transaction;
+        let (number, stored) = (position.changes, capture.progress.stream.position);
+        capture.progress.stream.position = stored.max(position);
         let (operation, ids) = match output {
             Output::Insert { relation_id, .. } => (Operation::Create, std::slice::from_ref(relation_id)),
             Output::Update { relation_id, .. } => (Operation::Update, std::slice::from_ref(relation_id)),
@@ -163,6 +177,10 @@ impl Stream {
             _ => return Ok(()),
         };
         for oid in ids.iter().map(|id| Oid::new(*id)) {
+            let was_held = position.lsn == stored.lsn && capture.progress.stream.held.contains(&(oid, number));
+            if position <= stored && !was_held {
+                continue;
+            }
             let unknown = || PostgresError::malformed("a change of a table that it has not described");
             let relation = self.relations.get_mut(&oid).ok_or_else(unknown)?;
             if !relation.has_decided() {
@@ -181,6 +199,10 @@ impl Stream {
                 Output::Delete { old_tuple: tuple, key_type, .. } => Some(table.old_row(tuple, *key_type)),
                 _ => None,
             };
+            let is_being_read = capture.progress.table(&table.name).is_some_and(|offset| !offset.ranges.is_empty());
+            let is_first_transaction = *table.first_transaction.get_or_insert(xid) == xid;
+            let has_checked_columns = is_first_transaction && capture.config.snapshot_mode != SnapshotMode::NoData;
+            capture.writer.outbox.cause = Cause::Change { table: oid, number, is_being_read, has_checked_columns };
             match (output, old) {
                 (Output::Insert { tuple, .. }, _) => table.insert(tuple, xid, capture, polled)?,
                 (Output::Truncate { .. }, _) => table.truncate(capture, polled),
@@ -189,6 +211,11 @@ impl Stream {
                 }
                 (Output::Delete { .. }, Some(row)) if table.identifies(old) => table.delete(row, capture, polled)?,
                 _ => drift::refuse_change(capture, &table.name, UNIDENTIFIED)?,
+            }
+            if capture.writer.outbox.holds(oid, number) {
+                let held = &mut capture.progress.stream.held;
+                held.retain(|(other, _)| *other != oid);
+                held.push((oid, number));
             }
         }
         Ok(())

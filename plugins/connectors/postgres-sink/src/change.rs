@@ -306,7 +306,7 @@ impl<'a> Builder<'_, 'a> {
 
     /// Replaces the placeholder for an unchanged value by the value before, if the event has that. A snapshot has no placeholders.
     fn available(&self, name: &str, value: Json<'a>) -> Option<Json<'a>> {
-        if self.parsed.is_read || !value.is_unavailable() {
+        if self.parsed.is_read || self.parsed.is_literal || !value.is_unavailable() {
             return Some(value);
         }
         // Where a key finds the row, Debezium may have made up the other values of `before`.

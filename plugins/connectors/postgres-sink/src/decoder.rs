@@ -14,6 +14,8 @@ use postgres_client::PostgresError;
 
 /// The header of a row that postgres-cdc reads again without a truncation before it.
 const AGAIN: &str = "__millrace.again";
+/// The header of a change in which postgres-cdc has a value that only looks like a placeholder.
+const LITERAL: &str = "__millrace.literal";
 
 #[derive(Default)]
 pub struct Decoded<'a> {
@@ -126,6 +128,7 @@ impl<'d, 'a> Decoder<'d, 'a> {
         if is_verified {
             self.note_event(is_deletion)?;
         }
+        self.parsed.is_literal = record.header(LITERAL).is_some();
         let (changes, parsed, table) = (&mut self.decoded.changes, &self.parsed, &*self.table);
         let is_update = operation == Operation::Update || (is_deletion && record.header(NEW_KEY).is_some());
         let start = changes.list.len();

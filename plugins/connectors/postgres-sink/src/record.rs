@@ -27,6 +27,8 @@ pub struct Parsed<'a> {
     pub is_event: bool,
     /// Whether it is a row of a snapshot.
     pub is_read: bool,
+    /// Whether its source says that no value is a placeholder, whatever it looks like.
+    pub is_literal: bool,
     /// Whether the names of its fields are read in lower case.
     pub has_folded_names: bool,
     /// The fields of a change event.

@@ -174,7 +174,6 @@ impl Author {
                 self.original(format!("UPDATE {name} SET {column} = DEFAULT WHERE n < 5"));
             }
             (0..=1, Some(place), _) => {
-                self.excuse("a text that equals the placeholder", &table.name, &["placeholder", "unavailable"]);
                 let column = table.columns[place].quoted();
                 self.original(format!("UPDATE {name} SET {column} = '__debezium_unavailable_value' WHERE n < 5"));
             }
