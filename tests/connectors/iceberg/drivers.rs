@@ -27,6 +27,12 @@ fn the_types_and_placeholders_of_postgres_reach_a_table_in_every_format() {
     tools::stdout(&mut driver("columns"));
 }
 
+#[needs(python, postgres)]
+#[test]
+fn each_snapshot_is_a_state_of_its_original_through_generated_migrations() {
+    eprintln!("{}", tools::stdout(driver("migrations").args(["--cases", extent::pick("4", "20")])));
+}
+
 #[needs(python, java, postgres)]
 #[test]
 #[ignore = "a further case: .ci/campaign full"]

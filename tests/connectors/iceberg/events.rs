@@ -93,7 +93,7 @@ fn a_placeholder_without_its_row_and_a_null_for_a_large_array_follow_the_fault_p
 
 #[needs(python)]
 #[test]
-fn a_dropped_column_stops_the_table_of_events_with_their_schemas() {
+fn a_dropped_column_leaves_a_table_of_events_and_stops_one_of_their_rows() {
     let lake = Lake::start();
     let events = [event(1, "r", &json!({"id": 1, "due": -622_191_234})), event(2, "c", &json!({"id": 2}))];
     produce(&lake.broker.bootstrap(), "orders", &events);
@@ -101,12 +101,14 @@ fn a_dropped_column_stops_the_table_of_events_with_their_schemas() {
         "value.converter": "org.apache.kafka.connect.json.JsonConverter", "value.converter.schemas.enable": true,
         "transforms": "t", "transforms.t.type": "io.debezium.transforms.ExtractNewRecordState",
     });
-    for (name, further) in [("whole", json!({})), ("unwrapped", unwrapped)] {
+    lake.deploy(&json!({"table": "copy"}));
+    Table::at(lake.folder("copy")).wait_for("SELECT * FROM t ORDER BY id", &json!([[1], [2]]));
+    for (name, further) in [("strict", json!({"allow.removed.fields": false})), ("unwrapped", unwrapped)] {
         let config = merged(lake.config(&further), &json!({"table": name}));
         deploy(lake.http(), name, config.clone());
         lake.failure(name, "field due: it was removed or renamed");
         deploy(lake.http(), name, merged(config, &json!({"allow.removed.fields": true})));
-        Table::at(lake.folder(name)).wait_for("SELECT due::TEXT FROM t ORDER BY id", &json!([["infinity"], [null]]));
+        Table::at(lake.folder(name)).wait_for("SELECT due::TEXT FROM t ORDER BY id", &json!([["9999-12-31"], [null]]));
     }
 }
 

@@ -289,8 +289,15 @@ fn an_outage_of_the_catalog_is_listed_and_costs_no_record_and_foreign_changes_st
     lake.recover("lake", "was rolled back");
     table.wait_for(IDS, &json!([[1], [2], [3], [4]]));
 
-    table.python("table.update_schema().rename_column('id', 'other').commit(); result = 0").unwrap();
+    let harmless =
+        "update_schema().rename_column('id', 'other').add_column('more', table.schema().fields[0].field_type)";
+    table.python(&format!("table.{harmless}.commit(); result = 0")).unwrap();
+    table.python("table.update_schema().update_column('other', doc='Ours').commit(); result = 0").unwrap();
     lake.write("orders", 0, &json!([5]));
+    table.wait_for("SELECT count(other), count(more) FROM t", &json!([[5, 0]]));
+
+    table.python("table.update_schema().delete_column('other').commit(); result = 0").unwrap();
+    lake.write("orders", 0, &json!([6]));
     lake.failure("lake", "was altered");
 }
 

@@ -6,6 +6,7 @@ mod events;
 mod faults;
 mod features;
 mod files;
+mod migrations;
 mod order;
 mod retention;
 mod support;

@@ -143,7 +143,7 @@ fn a_truncation_of_postgres_keeps_only_the_later_rows_of_its_transaction() {
 
 #[needs(python)]
 #[test]
-fn a_table_stops_only_if_it_may_have_missed_a_tombstone() {
+fn a_table_stops_only_if_it_has_missed_a_tombstone() {
     let config = [("log.cleaner.backoff.ms".to_owned(), "50".to_owned())].into();
     let lake = Lake { broker: Broker::with(Options { config, ..Options::default() }), dir: TempDir::new().unwrap() };
     lake.run(
@@ -168,6 +168,19 @@ fn a_table_stops_only_if_it_may_have_missed_a_tombstone() {
     lake.deploy(&json!({"limits.rate": 20}));
     expect(json!([1, 2, 3, 5]));
     lake.while_stopped("lake", || lake.write("orders", 0, &json!([6])));
+    expect(json!([1, 2, 3, 5, 6]));
+
+    // Compaction removes a replaced record, and the tombstone of a row that the table never had.
+    lake.while_stopped("lake", || {
+        lake.write("orders", 0, &json!([2, 100, 2]));
+        erase(100);
+        lake.write("orders", 0, &json!([8]));
+    });
+    expect(json!([1, 2, 3, 5, 6, 8]));
+    let needs_recount =
+        || table.metadata()["properties"]["millrace.progress"].as_str().unwrap().contains("needs-recount");
+    until(needs_recount, |it| !it);
+    produce(&lake.broker.bootstrap(), "orders", &[record(0, Some(8), None, SystemClock::default().now().get())]);
     expect(json!([1, 2, 3, 5, 6]));
 
     lake.while_stopped("lake", || erase(1));

@@ -7,16 +7,16 @@ from pathlib import Path
 
 from harness.processes import workspace
 
-from . import columns, generated, order, pgbench
+from . import columns, generated, migrations, order, pgbench
 from .programs import Run
 from .spark import Spark
 
 
 def main() -> None:
     parser = argparse.ArgumentParser("iceberg", description=__doc__)
-    parser.add_argument("driver", choices=["columns", "generated", "order", "pgbench"])
+    parser.add_argument("driver", choices=["columns", "generated", "migrations", "order", "pgbench"])
     parser.add_argument("--seed", type=int, default=os.environ.get("MILLRACE_SEED", "1"))
-    parser.add_argument("--cases", type=int, default=12, help="of generated (default: %(default)s)")
+    parser.add_argument("--cases", type=int, default=12, help="of generated and migrations (default: %(default)s)")
     parser.add_argument("--kills", type=int, default=3, help="of order and pgbench (default: %(default)s)")
     parser.add_argument("--spark", metavar="JAR", type=Path, help="Iceberg's runtime for the installed pyspark")
     options = parser.parse_args()
@@ -29,6 +29,8 @@ def main() -> None:
             generated.main(run, options.cases)
         elif options.driver == "columns":
             columns.main(run)
+        elif options.driver == "migrations":
+            migrations.main(run, options.cases)
         elif options.driver == "order":
             order.main(run, options.kills)
         else:

@@ -69,6 +69,7 @@ def deploy(run: Run, cluster: Cluster, port: object) -> None:
         source |= {"database.user": "postgres", "database.dbname": "postgres"}
         cluster.request("PUT", f"/connectors/source-{name}/config", common | source)
         sink = {"connector.class": "iceberg", "topics.regex": f"{name}[.].*", "table": name, "commit.interval": "200ms"}
+        sink |= {"infinity": "extreme"}
         sink |= dict.fromkeys(["warehouse", "grants.write"], str(run.home / "lake")) | (common or {"columns": declared})
         cluster.request("PUT", f"/connectors/{name}/config", sink)
         if name == "avro":

@@ -62,6 +62,8 @@ pub(crate) struct Assigned {
     pub is_tentative: bool,
     /// Whether the last fetch found no further records.
     pub is_at_end: bool,
+    /// Whether the target takes no more of its records, although the task goes on.
+    is_stopped: bool,
     /// Since when its fetches fail, and the last error.
     error: Option<(Instant, String)>,
 }
@@ -70,6 +72,16 @@ impl Assigned {
     /// Returns the offset and the leader epoch for its next fetch.
     pub fn fetch_position(&self) -> (Offset, Option<i32>) {
         self.queued_until.unwrap_or((self.next, self.last_epoch))
+    }
+
+    /// Ends its fetches. The records after its last durable one do not count.
+    pub fn stop(&mut self) {
+        self.next = Offset::new(self.durable.max(0));
+        self.queued_until = None;
+        self.error = None;
+        self.is_urgent = false;
+        self.is_at_end = true;
+        self.is_stopped = true;
     }
 
     /// Returns the topic to which the records were written.
@@ -296,6 +308,7 @@ impl Feed {
                 saved,
                 is_tentative,
                 is_at_end: false,
+                is_stopped: false,
                 error: None,
             };
             self.ids.insert(assigned.for_sink(at), at);
@@ -357,7 +370,7 @@ impl Feed {
 
     /// Marks the tentative offsets as compared with the target, so that they are saved again.
     pub fn settle(&mut self) {
-        for partition in self.partitions.values_mut().filter(|it| it.is_tentative) {
+        for partition in self.partitions.values_mut().filter(|it| it.is_tentative && !it.is_stopped) {
             (partition.is_tentative, partition.saved) = (false, -1);
         }
     }
@@ -417,7 +430,7 @@ impl Feed {
         let ((leader, answers), mut fetched) = (ended.map_err(Failure::retriable)?, Vec::new());
         self.asked.remove(&leader);
         for (at, answer) in answers {
-            let Some(partition) = self.partitions.get_mut(&at) else { continue };
+            let Some(partition) = self.partitions.get_mut(&at).filter(|it| !it.is_stopped) else { continue };
             let since = partition.error.take().map_or_else(Instant::now, |(since, _)| since);
             partition.is_at_end = matches!(answer, Ok(None));
             fetched.extend(answer.map_err(|error| partition.error = Some((since, error))).unwrap_or_default());
@@ -426,11 +439,11 @@ impl Feed {
     }
 
     /// Begins a fetch at each leader that has none. It reads on after `fetched`, and leaves out partitions that are held.
-    pub fn ask_leaders(&mut self, fetched: &[Fetched], is_held: impl Fn(&TopicPartition) -> bool) {
+    pub fn ask_leaders(&mut self, fetched: &[Fetched], is_held: impl Fn(&Self, &TopicPartition) -> bool) {
         let (image, mut leaders) = (self.io.cluster.image(), BTreeMap::<NodeId, Vec<_>>::new());
         // A partition that has got another leader must not wait until a long fetch of the old or the new leader ends.
         let is_misplaced = |at: &TopicPartition| {
-            let Some(leader) = leader_of(&image, *at) else { return false };
+            let Some(leader) = leader_of(&image, *at).filter(|_| !is_held(self, at)) else { return false };
             self.asked.iter().any(|(node, open)| open.is_long && (*node == leader) != open.partitions.contains_key(at))
         };
         // The target may have taken fewer records than a fetch has assumed.
@@ -449,7 +462,7 @@ impl Feed {
         let busy: BTreeSet<_> = self.asked.values().flat_map(|open| open.partitions.keys()).into_set();
         let ends = fetched.iter().map(|it| (it.at, (it.chunk.next, it.chunk.last_epoch))).into_map();
         for (at, partition) in
-            self.partitions.iter().filter(|(at, it)| !it.is_queue_full && !busy.contains(at) && !is_held(at))
+            self.partitions.iter().filter(|(at, it)| !it.is_queue_full && !busy.contains(at) && !is_held(self, at))
         {
             if let Some(leader) = leader_of(&image, *at).filter(|leader| !self.asked.contains_key(leader)) {
                 let (offset, last_epoch) = ends.get(at).copied().unwrap_or(partition.fetch_position());

@@ -2,7 +2,8 @@
 
 use crate::error::TaskError;
 use millrace_client::{Client, ClientError, Destination, FetchOptions, FetchPosition, FetchedPartition, OffsetSpec};
-use millrace_model::{NodeId, Offset, TopicPartition};
+use millrace_model::control::Marker;
+use millrace_model::{Batch, NodeId, Offset, ProducerId, TopicPartition};
 use millrace_protocol::ErrorCode;
 use millrace_topic_io::chunk::{self, Chunk};
 use millrace_topic_io::{TopicError, TopicIo};
@@ -22,11 +23,32 @@ pub(crate) struct Fetched {
     pub missing: Option<Missing>,
     /// The positions of records that the target does not need.
     pub needless: Vec<usize>,
+    /// The batches of transactions, also after the end of the chunk.
+    pub borders: Vec<Border>,
+}
+
+/// A batch of a transaction, or its marker.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Border {
+    pub offset: Offset,
+    pub producer: ProducerId,
+    pub is_end: bool,
+}
+
+impl Border {
+    fn of(batch: &Batch) -> Option<Self> {
+        let header = batch.header();
+        let is_end = Marker::read(header, &batch.records_section()).is_some();
+        // Compaction can leave an empty batch without its marker.
+        let has_records = !header.attributes.is_control() && header.records_count > 0;
+        let border = Self { offset: header.base_offset, producer: header.producer_id, is_end };
+        (is_end || has_records && header.attributes.is_transactional()).then_some(border)
+    }
 }
 
 impl Fetched {
     pub const fn new(at: TopicPartition, from: Offset, chunk: Chunk, missing: Option<Missing>) -> Self {
-        Self { at, from, chunk, missing, needless: Vec::new() }
+        Self { at, from, chunk, missing, needless: Vec::new(), borders: Vec::new() }
     }
 }
 
@@ -110,11 +132,12 @@ async fn read(
     if batches.is_empty() {
         return Ok(None);
     }
+    let borders = batches.iter().filter_map(Border::of).collect();
     let merge = move || chunk::merge(batches, aborted, from..Offset::new(i64::MAX), most);
     Ok(Some(match io.compute(merge).await?? {
         Chunk { unreadable: Some((error, after)), next, .. } if next == from => {
             Fetched::new(at, from, Chunk::empty(after), Some(Missing::Unreadable(error)))
         }
-        chunk => Fetched::new(at, from, chunk, None),
+        chunk => Fetched { borders, ..Fetched::new(at, from, chunk, None) },
     }))
 }

@@ -34,6 +34,8 @@ use tokio::time::{Instant, sleep_until};
 const MOST_WAITING: usize = 16;
 /// The length after which the command in an error names no further partitions.
 const LONGEST_OPTIONS: usize = 1000;
+/// The time for which a task with other partitions waits for its target, before it is opened again.
+const WIND_DOWN: Duration = Duration::from_secs(30);
 
 pub(crate) struct SinkTask<'a> {
     worker: &'a mut Worker,
@@ -64,7 +66,11 @@ impl<'a> SinkTask<'a> {
     pub async fn run(mut self: Box<Self>) -> Result<(), Failure> {
         Box::pin(self.open()).await?;
         let mut timer = FlushTimer::new(self.worker.io.cluster.watch());
+        let mut outdated_since = None;
         while !self.worker.must_stop() && self.feed.check_rights().is_ok() {
+            if self.target.awaits_flush(&self.feed) {
+                Box::pin(self.flush(false)).await?;
+            }
             let has_released = self.feed.is_for_tables() && Box::pin(self.receive_queued()).await?;
             let again = self.waiting.iter().map(|(at, delivery)| (delivery.due, *at)).min();
             self.fetch_after(&[]);
@@ -72,7 +78,8 @@ impl<'a> SinkTask<'a> {
                 biased;
                 () = self.worker.stop() => break,
                 () = timer.tick() => {
-                    if self.feed.is_outdated() {
+                    outdated_since = outdated_since.or_else(|| self.feed.is_outdated().then(Instant::now));
+                    if outdated_since.is_some_and(|since| self.target.wind_down(&self.feed) || since.elapsed() > WIND_DOWN) {
                         break;
                     }
                     Box::pin(self.flush(false)).await?;
@@ -88,9 +95,7 @@ impl<'a> SinkTask<'a> {
                     if self.feed.is_for_tables() {
                         self.fetch_after(&fetched);
                     }
-                    for fetched in fetched {
-                        Box::pin(self.receive(fetched)).await?;
-                    }
+                    self.receive_all(fetched).await?;
                 }
                 () = sleep_until(again.map_or_else(Instant::now, |(due, _)| due)), if again.is_some() => {
                     if let Some((at, delivery)) = again.and_then(|(_, at)| self.waiting.remove_entry(&at)) {
@@ -113,24 +118,32 @@ impl<'a> SinkTask<'a> {
     /// Delivers the records that the target has queued, as far as it is their turn. Returns false if there are none.
     async fn receive_queued(&mut self) -> Result<bool, Failure> {
         let released = self.target.release(&mut self.feed).await?;
-        if let Some(failure) = self.target.halt() {
+        let has_released = !released.is_empty();
+        if has_released {
+            self.fetch_after(&[]);
+            self.receive_all(released).await?;
+        }
+        while let Some((at, failure)) = self.target.halt() {
             self.flush(true).await?;
-            return Err(failure);
+            self.target.stop_part(&mut self.feed, at, failure)?;
         }
-        if released.is_empty() {
-            return Ok(false);
+        Ok(has_released)
+    }
+
+    async fn receive_all(&mut self, all: Vec<Fetched>) -> Result<(), Failure> {
+        for fetched in all {
+            let at = fetched.at;
+            if let Err(failure) = Box::pin(self.receive(fetched)).await {
+                self.target.stop_part(&mut self.feed, at, failure)?;
+            }
         }
-        self.fetch_after(&[]);
-        for fetched in released {
-            Box::pin(self.receive(fetched)).await?;
-        }
-        Ok(true)
+        Ok(())
     }
 
     /// Begins the fetches for the next records, as if the target had taken these.
     fn fetch_after(&mut self, fetched: &[Fetched]) {
         if self.waiting.len() < MOST_WAITING {
-            self.feed.ask_leaders(fetched, |at| self.waiting.contains_key(at) || self.target.holds(at));
+            self.feed.ask_leaders(fetched, |feed, at| self.waiting.contains_key(at) || self.target.holds(feed, at));
         }
     }
 
@@ -158,7 +171,9 @@ impl<'a> SinkTask<'a> {
         let assigned =
             self.feed.partitions.get(&at).filter(|_| !self.worker.must_stop() && self.waiting.len() < MOST_WAITING);
         // A fetch may have waited since before a right was revoked.
-        let Some(assigned) = assigned.filter(|_| self.feed.check_rights().is_ok() && !self.target.holds(&at)) else {
+        let Some(assigned) =
+            assigned.filter(|_| self.feed.check_rights().is_ok() && !self.target.holds(&self.feed, &at))
+        else {
             return Ok(());
         };
         let (known_as, name, from) = (assigned.for_sink(at), Arc::clone(&assigned.topic), assigned.next);

@@ -79,9 +79,24 @@ pub(crate) trait SinkTarget: Send {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Returns the reason why the task must fail after a flush.
-    fn halt(&self) -> Option<Failure> {
+    /// Returns a partition that must stop after a flush, and the reason.
+    fn halt(&self) -> Option<(TopicPartition, Failure)> {
         None
+    }
+
+    /// Stops the part of it that gets a partition, so that the others can go on. Fails if the whole task must end.
+    fn stop_part(&mut self, _feed: &mut Feed, _at: TopicPartition, failure: Failure) -> Result<(), Failure> {
+        Err(failure)
+    }
+
+    /// Returns true if it holds partitions back until the next flush.
+    fn awaits_flush(&self, _feed: &Feed) -> bool {
+        false
+    }
+
+    /// Prepares for its end. Returns true if a forced flush would now make all of its records durable.
+    fn wind_down(&mut self, _feed: &Feed) -> bool {
+        true
     }
 
     /// Takes records. There is at least one.
@@ -99,7 +114,7 @@ pub(crate) trait SinkTarget: Send {
     }
 
     /// Returns true if it takes no records of a partition at present.
-    fn holds(&self, _at: &TopicPartition) -> bool {
+    fn holds(&self, _feed: &Feed, _at: &TopicPartition) -> bool {
         false
     }
 

@@ -5,6 +5,15 @@ use crate::source::{Body, Opened};
 use json_scan::{Json, Kind, Scanner};
 use millrace_schema::avro::{self, Input, Model};
 use millrace_schema::{TypeId, ValueError};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+/// The header of a record that is not the last one of its transaction in its topic. The value is `snapshot` while the source
+/// is reading the table.
+pub const UNFINISHED: &[u8] = b"__millrace.unfinished";
+/// The header of a row that postgres-cdc has read again.
+pub(crate) const AGAIN: &[u8] = b"__millrace.again";
+/// The header with which postgres-cdc says that the new fields of an event are new columns.
+pub(crate) const NOT_RENAMED: &[u8] = b"__millrace.not-renamed";
 
 /// What a record asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +61,14 @@ pub(crate) fn is_envelope(shape: &Shape) -> bool {
         (Shape::Struct(_), Shape::Struct(_), Shape::Struct(_) | Shape::Unknown)
     ) && ["op", "after"].into_iter().all(has)
         && (before == after || [before, after].contains(&&Shape::Unknown))
+}
+
+pub(crate) fn hash_of_columns(envelope: &Shape) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for column in envelope.member("after").members() {
+        (&column.name, format!("{:?}", column.shape)).hash(&mut hasher);
+    }
+    hasher.finish()
 }
 
 impl<'a> Event<'a> {

@@ -31,7 +31,8 @@ pub(crate) fn fields(columns: &mut Vec<Field>, members: &[Member], declared: &Sh
         let position = position.unwrap_or(columns.len() - 1);
         let Some(column) = columns.get_mut(position) else { continue };
         names::note(column, member);
-        widen(&mut column.of, &member.shape, declared.member(&column.name)).map_err(located)?;
+        let declared = names::declaration(declared, column);
+        widen(&mut column.of, &member.shape, declared).map_err(located)?;
     }
     Ok(())
 }

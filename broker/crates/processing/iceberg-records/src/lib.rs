@@ -7,9 +7,10 @@
 //! ```
 //!
 //! Invariants:
-//! - A record's changes depend only on the record, the settings and the table's schema. All other state is a cache.
+//! - A record's changes depend only on the record, the settings, the table's schema and whether it is empty. All other state is a cache.
 //! - A record that fails leaves the changes and the schema as they were.
-//! - A schema only gains optional fields at the ends of its structs, or wider types. Its key never changes.
+//! - Between two changes of one [`Changes`](millrace_iceberg_format::Changes), a schema only gains optional fields at the
+//!   ends of its structs, or wider types. Only the copy of a database's table loses columns, and only an empty table gets a key.
 //! - Every cell fits its column, so no row can fail its file. A value is cut or left out only if a setting asks for it.
 //! - An error names the field, and never contains a value.
 //!
@@ -20,6 +21,7 @@ mod evolve;
 mod key;
 mod mapper;
 mod mapping;
+mod migration;
 mod names;
 mod options;
 mod place;
@@ -34,7 +36,9 @@ mod source;
 mod tests;
 mod toast;
 
+pub use event::UNFINISHED;
 pub use mapper::Mapper;
-pub use options::{ColumnParser, Columns, Mode, Options, RecordColumn};
+pub use names::with_notes_of;
+pub use options::{ColumnParser, Columns, Infinity, Mode, Options, RecordColumn, RemovedFields};
 pub use place::Place;
 pub use record::{Content, Outcome, Record, RecordError};

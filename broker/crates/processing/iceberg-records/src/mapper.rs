@@ -4,13 +4,15 @@ use crate::event::{Action, Event};
 use crate::mapping::{Mapping, OpenedRecord, TableSchema};
 use crate::read::{Buffers, Reader};
 use crate::source::{Body, MOST_SCHEMAS, Sources};
-use crate::{Content, Mode, Options, Outcome, Place, Record, RecordColumn, RecordError, key, removals, toast};
+use crate::{Content, Mode, Options, Outcome, Place, Record, RecordColumn, RecordError, key, toast};
 use json_scan::Json;
-use millrace_iceberg_format::{Changes, FieldId, Lookup, Operation, Schema, Span};
+use millrace_iceberg_format::{Cell, Changes, FieldId, Lookup, Operation, Schema, Span};
 use millrace_schema::{Part, ValueError};
 
 /// The header with which postgres-cdc marks an event whose row may be missing. A later event brings or deletes it.
 const PROVISIONAL: &[u8] = b"__millrace.provisional";
+/// The header with which postgres-cdc marks an update that has no placeholder, although a value looks like one.
+const LITERAL: &[u8] = b"__millrace.literal";
 
 /// All of a record that its [`Mapping`] depends on.
 #[derive(Debug, PartialEq, Eq)]
@@ -47,6 +49,11 @@ impl Mapper {
         let last_id = schema.highest_field_id().max(FieldId(last_column_id));
         (self.table, self.has_evolved) = (Some(TableSchema::new(schema.clone(), last_id)), false);
         self.mappings.clear();
+    }
+
+    /// Notes that the table has no rows.
+    pub fn set_empty(&mut self) {
+        self.table.iter_mut().for_each(|table| table.is_empty = true);
     }
 
     /// Returns the schema that all changes so far fit.
@@ -91,7 +98,8 @@ impl Mapper {
         !self.takes_events() && self.schema().is_some_and(has_own_key)
     }
 
-    /// Like [`Self::push`] for changes that are not written, and returns the place of the record. With `only_keys`, a
+    /// Like [`Self::push`] for changes that are not written, and returns the place of the record, and for a
+    /// change event a hash of its columns. With `only_keys`, a
     /// record whose key identifies its row counts as a tombstone, so that its row need not be read. A deletion before
     /// the first row has an empty key: the key columns are not known yet, but another partition may have its row.
     ///
@@ -102,10 +110,11 @@ impl Mapper {
         record: &Record<'_>,
         only_keys: bool,
         changes: &mut Changes,
-    ) -> Result<Place, RecordError> {
+    ) -> Result<(Place, Option<u64>), RecordError> {
         let value = if self.takes_events() { self.values.open(Part::Value, record.value)? } else { None };
         let event = Some(Event::of(value)?).filter(Event::is_change);
         let place = event.map_or(Place::of_record(record.timestamp), |it| Place::of_event(&it, record));
+        let place = (place, event.and(value).map(|it| it.source.event_columns));
         let action = event.map(|it| it.action);
         let deletes = action == Some(Action::Delete) || value.is_none() && self.takes_events();
         if action == Some(Action::Truncate) {
@@ -145,6 +154,9 @@ impl Mapper {
             Action::Truncate if !record.is_ordered => return Err(RecordError::UnorderedTruncation),
             Action::Truncate if table.is_some() => {
                 changes.push(Operation::Truncate, Span::EMPTY);
+                table.iter_mut().for_each(|table| table.is_empty = true);
+                // An empty table can follow more migrations.
+                mappings.clear();
                 return Ok(Outcome::Changed);
             }
             Action::Delete if key.is_some() && (appends || has_key == Some(true)) => {}
@@ -154,12 +166,15 @@ impl Mapper {
         }
         let record = &OpenedRecord { record, key, value, event };
         let (id, size) = (MappingId::of(record), changes.rows.size());
-        let is_valid = |mapping: &Mapping| mapping.valid_until.is_none_or(|end| removals::time_of(record) <= end);
-        let outcome = if let Some((_, mapping)) = mappings.iter().find(|(known, it)| *known == id && is_valid(it)) {
+        let known = mappings.iter().find(|(known, it)| *known == id && it.is_valid_for(record));
+        let outcome = if let Some((_, mapping)) = known {
             apply(mapping, record, options, buffers, changes)?
         } else {
             let (mapping, evolved) =
                 Mapping::new(options, table.as_ref(), record).map_err(|it| incompatible(record, it))?;
+            if !changes.is_empty() && table.as_ref().is_some_and(|it| !evolved.extends(&it.schema)) {
+                return Err(RecordError::MustBeFirst);
+            }
             let outcome = apply(&mapping, record, options, buffers, changes);
             if table.as_ref().is_none_or(|it| it.schema != evolved.schema) {
                 outcome.clone()?;
@@ -170,6 +185,7 @@ impl Mapper {
             mappings.truncate(MOST_SCHEMAS);
             outcome?
         };
+        table.iter_mut().for_each(|table| table.is_empty = false);
         if event.is_change()
             && changes.rows.size() - size > Lookup::LARGE_ROW
             && table.as_mut().is_some_and(|it| toast::note_large_values(&mut it.schema.fields, &event, changes))
@@ -216,8 +232,9 @@ fn apply(
     buffers: &mut Buffers,
     changes: &mut Changes,
 ) -> Result<Outcome, RecordError> {
-    let (event, mut kept) = (&record.event, Vec::new());
+    let event = &record.event;
     let reader = &mut Reader::new(&mut changes.rows, buffers, options, event.dialect);
+    reader.clamps_infinity = mapping.clamps_infinity;
     if event.after.is_none() && event.action != Action::Delete {
         return Err(ValueError::new("the event has no row").in_field("after").into());
     }
@@ -229,7 +246,7 @@ fn apply(
     // With a key, `before` is not needed: a change of the key comes as two events.
     let before = event.before.filter(|_| record.key.is_none());
     let body = if event.action == Action::Delete { before } else { event.after };
-    let row = mapping.read(reader, record, body, (event.action != Action::Read).then_some(&mut kept))?;
+    let (row, mut kept) = read_row(mapping, record, reader, body)?;
     // Any other record may have a key that is unrelated to that of the table.
     if let Some(own) = record.key.filter(|_| event.is_change() || record.record.is_compacted || body.is_none()) {
         key.read(reader, own.body, row, event.is_change()).map_err(|error| key::with_advice(error, record))?;
@@ -245,7 +262,7 @@ fn apply(
     let old =
         old.filter(|old| key.differs(reader.rows, *old, row)).map(|it| key.extract(reader.rows, it)).transpose()?;
     kept.retain(|position| key.columns.iter().all(|(at, _)| at != position));
-    let is_provisional = !kept.is_empty() && record.record.headers.to_pairs().iter().any(|it| it.0 == PROVISIONAL);
+    let is_provisional = !kept.is_empty() && record.has_header(PROVISIONAL);
     if old.is_some() || event.action == Action::Create && !is_provisional && lookup.is_none() {
         refuse_placeholders(mapping, &kept)?;
     }
@@ -258,16 +275,55 @@ fn apply(
 
 #[inline]
 fn appended_row(mapping: &Mapping, record: &OpenedRecord<'_>, reader: &mut Reader<'_>) -> Result<Span, ValueError> {
-    let (event, mut kept) = (&record.event, Vec::new());
+    let event = &record.event;
     if event.is_change() && matches!(event.action, Action::Update | Action::Delete) {
         return Err(ValueError::new(
             "it updates or deletes a row of a table without a key; write to a new table with key.columns, or with the \
              mode append to store the events",
         ));
     }
-    let row = mapping.read(reader, record, event.after, (event.action == Action::Create).then_some(&mut kept))?;
+    let (row, kept) = match event.action {
+        Action::Create => read_row(mapping, record, reader, event.after)?,
+        _ => (mapping.read(reader, record, event.after, None)?, Vec::new()),
+    };
     refuse_placeholders(mapping, &kept)?;
     reader.check_required(row, &mapping.row, &[]).map(|()| row)
+}
+
+/// Reads a row. Also returns the positions of the columns for which it has placeholders.
+#[inline]
+fn read_row(
+    mapping: &Mapping,
+    record: &OpenedRecord<'_>,
+    reader: &mut Reader<'_>,
+    body: Option<Body<'_>>,
+) -> Result<(Span, Vec<usize>), ValueError> {
+    let mut kept = Vec::new();
+    let row = mapping.read(reader, record, body, (record.event.action != Action::Read).then_some(&mut kept))?;
+    if !kept.is_empty() && has_all_values(mapping, record, reader, &kept) {
+        return Ok((mapping.read(reader, record, body, None)?, Vec::new()));
+    }
+    Ok((row, kept))
+}
+
+/// Returns true if the values that look like placeholders are a user's texts.
+#[cold]
+fn has_all_values(mapping: &Mapping, record: &OpenedRecord<'_>, reader: &mut Reader<'_>, kept: &[usize]) -> bool {
+    let event = &record.event;
+    if record.has_header(LITERAL) {
+        return true;
+    }
+    if event.action == Action::Create {
+        // An update becomes a creation if it changes the key, or if the row enters the filter of its publication.
+        let may_enter_filter = mapping.large.is_some() && toast::lsn_of_debezium(event).is_some();
+        let has_new_key = toast::key_change(record.record, event).is_some();
+        return !(record.has_header(PROVISIONAL) || has_new_key || may_enter_filter);
+    }
+    // A source that has the whole earlier row takes the unchanged values from there. Otherwise these are null or empty.
+    let Some(before) = event.before.filter(|_| event.action == Action::Update) else { return false };
+    let Ok(old) = mapping.read(reader, record, Some(before), Some(&mut Vec::new())) else { return false };
+    kept.iter()
+        .any(|at| matches!(reader.rows.get(old, *at), Cell::Bytes(value) if !reader.rows.bytes(value).is_empty()))
 }
 
 /// Fails if a new row has a placeholder, for which no earlier row has the value.

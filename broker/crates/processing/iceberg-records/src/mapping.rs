@@ -2,13 +2,14 @@
 
 use crate::event::Event;
 use crate::key::{self, KeyPlan};
+use crate::migration::{self, Migration};
 use crate::plan::StructPlan;
 use crate::read::{self, Reader};
 use crate::record_columns::RecordColumnPlan;
 use crate::shape::{Member, Shape};
 use crate::source::{Body, Opened};
 use crate::toast::LargeColumns;
-use crate::{Content, Options, Record, RecordColumn, evolve, names, removals};
+use crate::{Content, Infinity, Options, Record, RecordColumn, RemovedFields, evolve, names, removals};
 use millrace_iceberg_format::{Field, FieldId, Schema, Span};
 use millrace_schema::Format;
 
@@ -27,6 +28,10 @@ pub(crate) struct OpenedRecord<'a> {
 }
 
 impl OpenedRecord<'_> {
+    pub fn has_header(&self, name: &[u8]) -> bool {
+        self.record.headers.to_pairs().iter().any(|it| it.0 == name)
+    }
+
     pub fn key_shape(&self) -> &Shape {
         self.key.map_or(&Shape::Unknown, |it| &it.source.shape)
     }
@@ -48,11 +53,20 @@ pub(crate) struct TableSchema {
     pub last_id: FieldId,
     /// False if its first record was no change event. A stray event must not delete its rows then.
     pub takes_events: bool,
+    /// True if the table is known to have no rows after the changes so far.
+    pub is_empty: bool,
 }
 
 impl TableSchema {
     pub fn new(schema: Schema, last_id: FieldId) -> Self {
-        Self { takes_events: names::is_of_events(&schema.fields).unwrap_or(true), schema, last_id }
+        Self { takes_events: names::is_of_events(&schema.fields).unwrap_or(true), schema, last_id, is_empty: false }
+    }
+
+    /// Returns true if the rows and the keys for an earlier schema also fit this one.
+    pub fn extends(&self, earlier: &Schema) -> bool {
+        let mut columns = self.schema.fields.iter();
+        self.schema.identifier_field_ids == earlier.identifier_field_ids
+            && earlier.fields.iter().all(|it| columns.next().is_some_and(|column| column.id == it.id))
     }
 }
 
@@ -74,7 +88,9 @@ pub(crate) struct Mapping {
     pub key: Option<KeyPlan>,
     pub large: Option<LargeColumns>,
     /// The time after which a record with its schema has lost a field.
-    pub valid_until: Option<i64>,
+    valid_until: Option<i64>,
+    migration: Migration,
+    pub clamps_infinity: bool,
     layout: Layout,
     record_columns: Vec<RecordColumnPlan>,
 }
@@ -94,11 +110,20 @@ impl Mapping {
             Shape::Json | Shape::Map(_) if declares_fields() => (Layout::Fields, &[][..]),
             _ => (Layout::Single, &[Member::new(VALUE, shape.clone())][..]),
         };
-        let (mut evolved, wanted) = evolved(options, table, record, members)?;
-        let valid_until = match options.allows_removed_fields {
-            true => None,
-            false => removals::check(&mut evolved.schema.fields, members, record).map_err(|it| it.to_string())?,
+        let before = table.map_or(&[][..], |it| &it.schema.fields);
+        let mut migrated = table.cloned();
+        let migration = match &mut migrated {
+            Some(table) => migration::follow(table, members, record, options)?,
+            None => Migration::NotFollowed,
         };
+        let (mut evolved, wanted) = evolved(options, migrated, record, members, before)?;
+        let mut valid_until = None;
+        if options.removed_fields != RemovedFields::Keep {
+            let may_lack_columns = migration != Migration::NotFollowed;
+            let checked = removals::check(&mut evolved.schema.fields, members, record, may_lack_columns);
+            valid_until = checked.map_err(|it| it.to_string())?;
+        }
+        migration::note(&mut evolved.schema.fields, before, record, options);
         let columns = &evolved.schema.fields;
         let record_columns = Vec::from_iter(wanted.iter().filter_map(|it| it.plan(columns, record, declared)));
         let row =
@@ -118,7 +143,16 @@ impl Mapping {
             .check()
             .map_err(|error| format!("{error}; rename or remove the field in a view or a transform"))?;
         let key = KeyPlan::new(&evolved.schema, record.key_shape(), options);
-        Ok((Self { large: LargeColumns::new(columns, &row), row, key, valid_until, layout, record_columns }, evolved))
+        let large = LargeColumns::new(columns, &row);
+        let clamps_infinity = names::clamps_infinity(columns);
+        Ok((Self { row, key, large, valid_until, migration, clamps_infinity, layout, record_columns }, evolved))
+    }
+
+    /// Returns true if a further record with the same schemas needs no other mapping.
+    #[inline]
+    pub fn is_valid_for(&self, record: &OpenedRecord<'_>) -> bool {
+        self.valid_until.is_none_or(|end| removals::time_of(record) <= end)
+            && !matches!(self.migration, Migration::DropsAfter(last) if migration::position_of(record) > last)
     }
 
     /// Reads a row with its record columns, like [`Reader::row`].
@@ -148,21 +182,28 @@ impl Mapping {
 }
 
 /// Returns the schema of the table after a record, and the record columns that the settings or the key need.
+/// `before` are the columns that it had before its migration.
 fn evolved(
     options: &Options,
-    table: Option<&TableSchema>,
+    table: Option<TableSchema>,
     record: &OpenedRecord<'_>,
     members: &[Member],
+    before: &[Field],
 ) -> Result<(TableSchema, Vec<RecordColumn>), String> {
-    let (mut schema, last_id) = table.map_or((Schema::default(), FieldId(0)), |it| (it.schema.clone(), it.last_id));
+    let (mut schema, last_id) =
+        table.as_ref().map_or((Schema::default(), FieldId(0)), |it| (it.schema.clone(), it.last_id));
+    let is_empty = table.as_ref().is_some_and(|it| it.is_empty);
+    // postgres-cdc truncates a table that has got its first key, and then sends its rows again.
+    let chooses_key = table.is_none() || is_empty && schema.identifier_field_ids.is_empty() && record.event.is_change();
     let (declared, columns) = (&options.columns.0, &mut schema.fields);
     add_fields(columns, options, record, members)?;
-    let key = match table {
+    names::keep_table_notes(columns, before);
+    if table.is_none() {
+        sort_like(columns, members);
+    }
+    let key = match table.as_ref().filter(|_| !chooses_key) {
         Some(table) => key::of_table(options, record, &table.schema)?,
-        None => {
-            sort_like(columns, members);
-            key::of_new_table(options, record, columns)
-        }
+        None => key::of_new_table(options, record, columns),
     };
     let identifies = |column: RecordColumn| key.iter().any(|name| RecordColumn::named(name) == Some(column));
     let wanted = Vec::from_iter(
@@ -181,10 +222,14 @@ fn evolved(
         evolve::fill(columns);
     }
     if record.value.is_some() {
+        let has_had_records = names::is_of_events(columns).is_some();
         names::note_kind(columns, record.event.is_change());
+        if !has_had_records && options.infinity == Infinity::Clamp {
+            names::note_clamping(columns);
+        }
     }
     let last_id = schema.assign_ids(last_id);
-    if table.is_none() {
+    if chooses_key {
         key::set(&mut schema, &key)?;
     }
     if schema.all_fields().len() > MOST_FIELDS {
@@ -192,7 +237,7 @@ fn evolved(
             "the table would have more than {MOST_FIELDS} fields; declare nested columns as JSON in a new table"
         ));
     }
-    Ok((TableSchema::new(schema, last_id), wanted))
+    Ok((TableSchema { is_empty, ..TableSchema::new(schema, last_id) }, wanted))
 }
 
 /// Evolves the columns for the declaration and for the fields of a value.

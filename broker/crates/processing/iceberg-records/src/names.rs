@@ -4,8 +4,8 @@
 //! has a note `Also named: NAME` for each alias of Avro, and `From schema: ID RECORD` or `From time: MILLISECONDS RECORD`.
 //! Tables store these and the other notes, so they must not change.
 
-use crate::shape::Member;
-use millrace_iceberg_format::Field;
+use crate::shape::{Member, Shape};
+use millrace_iceberg_format::{Field, Schema};
 use millrace_model::IntoOrdered as _;
 use millrace_schema::Writer;
 use std::collections::BTreeSet;
@@ -18,6 +18,13 @@ const TIME: &str = "From time: ";
 const LARGE: &str = "Has had large values";
 const RECORDS: &str = "The table is made of ";
 const EVENTS: &str = "change events";
+const ORIGINAL: &str = "The table is a copy of ";
+const SEVERAL: &str = "several tables";
+const SINCE: &str = " since ";
+const CLAMPED: &str = "The table has infinity as the year 9999";
+/// The notes that concern the whole table. Any of its columns can have them.
+const OF_TABLE: [&str; 3] = [RECORDS, ORIGINAL, CLAMPED];
+const OF_COLUMN: [&str; 4] = [ALIAS, SCHEMA, TIME, LARGE];
 
 fn notes<'a>(column: &'a Field, label: &'a str) -> impl Iterator<Item = &'a str> {
     column.doc.iter().flat_map(|doc| doc.split(SEPARATOR)).filter_map(move |note| note.strip_prefix(label))
@@ -28,6 +35,103 @@ fn add_note(column: &mut Field, label: &str, text: &str) {
         let earlier = column.doc.take().map(|doc| doc + SEPARATOR).unwrap_or_default();
         column.doc = Some(format!("{earlier}{label}{text}"));
     }
+}
+
+fn remove_notes(column: &mut Field, is_unwanted: impl Fn(&str) -> bool) {
+    let Some(doc) = column.doc.take() else { return };
+    let rest: Vec<_> = doc.split(SEPARATOR).filter(|note| !is_unwanted(note)).collect();
+    column.doc = (!rest.is_empty()).then(|| rest.join(SEPARATOR));
+}
+
+fn table_note<'a>(columns: &'a [Field], label: &'a str) -> Option<&'a str> {
+    columns.iter().find_map(|column| notes(column, label).next())
+}
+
+/// Gives the columns of a table those notes about the table that only its `former` columns have.
+pub(crate) fn keep_table_notes(columns: &mut [Field], former: &[Field]) {
+    for label in OF_TABLE {
+        if table_note(columns, label).is_none()
+            && let Some((first, text)) = columns.first_mut().zip(table_note(former, label))
+        {
+            add_note(first, label, text);
+        }
+    }
+}
+
+/// Returns a schema in which another engine may have changed names and comments, with the notes of the `written` one.
+pub fn with_notes_of(written: &Schema, mut present: Schema) -> Schema {
+    fn restore(columns: &mut [Field], written: &[Field]) {
+        for column in columns {
+            let Some(former) = written.iter().find(|it| it.id == column.id) else { continue };
+            for label in OF_COLUMN {
+                notes(former, label).for_each(|text| add_note(column, label, text));
+            }
+            if former.name.to_lowercase() != column.name.to_lowercase() {
+                add_note(column, ALIAS, &former.name);
+            }
+            restore(column.of.fields_mut(), former.of.fields());
+        }
+    }
+    restore(&mut present.fields, &written.fields);
+    keep_table_notes(&mut present.fields, &written.fields);
+    present
+}
+
+/// Returns the other names that the field of a column has had.
+pub(crate) fn aliases(column: &Field) -> impl Iterator<Item = &str> {
+    notes(column, ALIAS)
+}
+
+/// Returns the declaration of a column, also if another engine has renamed that.
+pub(crate) fn declaration<'a>(declared: &'a Shape, column: &Field) -> &'a Shape {
+    let mut shapes = [column.name.as_str()].into_iter().chain(aliases(column)).map(|name| declared.member(name));
+    shapes.find(|shape| **shape != Shape::Unknown).unwrap_or(&Shape::Unknown)
+}
+
+/// Renames a column. The fields of earlier versions still find it.
+pub(crate) fn rename(column: &mut Field, name: &str) {
+    let former = std::mem::replace(&mut column.name, name.to_owned());
+    add_note(column, ALIAS, &former);
+}
+
+/// The tables of a database whose events a table has got.
+pub(crate) enum Original {
+    /// It has the position of the last event that has added a column.
+    One {
+        name: String,
+        position: i64,
+    },
+    Several,
+}
+
+pub(crate) fn original(columns: &[Field]) -> Option<Original> {
+    let Some((name, position)) = table_note(columns, ORIGINAL)?.rsplit_once(SINCE) else {
+        return Some(Original::Several);
+    };
+    Some(position.parse().map_or(Original::Several, |position| Original::One { name: name.to_owned(), position }))
+}
+
+pub(crate) fn note_original(columns: &mut [Field], original: &Original) {
+    columns.iter_mut().for_each(|column| remove_notes(column, |note| note.starts_with(ORIGINAL)));
+    let Some(first) = columns.first_mut() else { return };
+    match original {
+        Original::One { name, position } => add_note(first, ORIGINAL, &format!("{name}{SINCE}{position}")),
+        Original::Several => add_note(first, ORIGINAL, SEVERAL),
+    }
+}
+
+/// Returns true if infinite dates and timestamps become those of the years 1 and 9999.
+pub(crate) fn clamps_infinity(columns: &[Field]) -> bool {
+    table_note(columns, CLAMPED).is_some()
+}
+
+pub(crate) fn note_clamping(columns: &mut [Field]) {
+    columns.first_mut().into_iter().for_each(|first| add_note(first, CLAMPED, ""));
+}
+
+/// Returns true if a version of a schema has filled a column.
+pub(crate) fn has_version(column: &Field) -> bool {
+    notes(column, SCHEMA).chain(notes(column, TIME)).next().is_some()
 }
 
 /// Notes in a column how the field that it holds can be recognized.
@@ -41,7 +145,7 @@ pub(crate) fn note(column: &mut Field, member: &Member) {
 
 /// Returns whether the first record of a table was a change event, unless it has had none.
 pub(crate) fn is_of_events(columns: &[Field]) -> Option<bool> {
-    columns.iter().find_map(|column| notes(column, RECORDS).next()).map(|kind| kind == EVENTS)
+    table_note(columns, RECORDS).map(|kind| kind == EVENTS)
 }
 
 /// Notes the kind of a table's first record in its first column.

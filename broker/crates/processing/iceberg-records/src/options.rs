@@ -18,8 +18,10 @@ pub struct Options {
     pub record_columns: Vec<RecordColumn>,
     /// `ignore.other.fields`: whether a field of JSON that has no column is left out. Otherwise its record is refused.
     pub ignores_other_fields: bool,
-    /// `allow.removed.fields`: whether a later version of a schema may lack a field. Otherwise it stops the table.
-    pub allows_removed_fields: bool,
+    /// `allow.removed.fields`.
+    pub removed_fields: RemovedFields,
+    /// `infinity`. It counts only for a new table.
+    pub infinity: Infinity,
     /// `cut.nanoseconds`: whether a time is cut to microseconds. Otherwise a record with a finer one is refused.
     pub cuts_nanoseconds: bool,
 }
@@ -60,6 +62,40 @@ impl Options {
     /// Fails if one of them is missing, nested or a float.
     pub fn check_key(&self, table: &Schema) -> Result<(), String> {
         key::set(&mut table.clone(), &self.key_columns)
+    }
+}
+
+/// What happens when a later version of a schema lacks a field.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RemovedFields {
+    /// The copy of a database's table drops the column. Any other table stops.
+    #[default]
+    Auto,
+    /// The column stays, and is null in new rows.
+    Keep,
+    /// The table stops.
+    Stop,
+}
+
+/// What an infinite date or timestamp becomes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Infinity {
+    /// The end of the year 9999, or the beginning of the year 1. All readers take these.
+    #[default]
+    Clamp,
+    /// The largest number of the type, or its negative, as in DuckDB.
+    Extreme,
+}
+
+impl FromStr for Infinity {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "clamp" => Ok(Self::Clamp),
+            "extreme" => Ok(Self::Extreme),
+            _ => Err(format!("expected clamp or extreme, found {text:.100}")),
+        }
     }
 }
 

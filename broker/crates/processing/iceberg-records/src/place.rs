@@ -67,3 +67,11 @@ pub(crate) fn integer(body: Body<'_>) -> Option<i64> {
         Body::Json(json) | Body::Plain(json) => str::from_utf8(json).ok()?.trim_matches('"').parse().ok(),
     }
 }
+
+pub(crate) fn text(body: Body<'_>) -> Option<String> {
+    let bytes = match body {
+        Body::Avro(_, _, bytes) => Input(bytes).prefixed().ok()?,
+        Body::Json(json) | Body::Plain(json) => json.strip_prefix(b"\"")?.strip_suffix(b"\"")?,
+    };
+    Some(String::from_utf8_lossy(bytes).into_owned())
+}

@@ -92,8 +92,9 @@ impl StructPlan {
         let field = |member: &Member, position: Option<usize>| FieldPlan {
             name: member.name.clone(),
             position: position.unwrap_or_default(),
-            plan: (position.and_then(|at| columns.get(at)))
-                .map_or(Plan::Absent, |column| Plan::new(&column.of, &member.shape, declared.member(&column.name))),
+            plan: (position.and_then(|at| columns.get(at))).map_or(Plan::Absent, |column| {
+                Plan::new(&column.of, &member.shape, names::declaration(declared, column))
+            }),
             converter: member.converter.clone(),
         };
         let mut fields = Vec::from_iter(members.iter().zip(&positions).map(|(member, at)| field(member, *at)));
@@ -102,6 +103,12 @@ impl StructPlan {
             // The declaration has the spelling of the JSON, also if a catalog has put the column in lower case.
             let spelled = declared.members().iter().map(|it| &it.name).find(|it| it.eq_ignore_ascii_case(&column.name));
             fields.push(field(&Member::new(spelled.unwrap_or(&column.name), Shape::Unknown), Some(at)));
+            let is_free = |name: &&str| columns.iter().all(|it| !it.name.eq_ignore_ascii_case(name));
+            for name in names::aliases(column).filter(is_free) {
+                if fields.iter().all(|it| it.name != name) {
+                    fields.push(field(&Member::new(name, Shape::Unknown), Some(at)));
+                }
+            }
         }
         let required = columns.iter().enumerate().filter(|(_, it)| it.required);
         Self {

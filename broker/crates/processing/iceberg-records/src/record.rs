@@ -27,6 +27,8 @@ pub struct Record<'a> {
     pub is_compacted: bool,
     /// True if its order with the records of the table's other partitions is known. Only a truncation needs this.
     pub is_ordered: bool,
+    /// Whether it is a dead letter, and so older than records that the table has.
+    pub is_redriven: bool,
 }
 
 /// A key or a value.
@@ -73,6 +75,11 @@ pub enum RecordError {
          table, or add t to skipped.operations of the source"
     )]
     UnorderedTruncation,
+    /// The earlier changes would not fit the schema that it needs. The caller must write them, and begin new ones.
+    #[error(
+        "it drops columns or sets the key, and must be the first result of its record; remove the transforms that split it"
+    )]
+    MustBeFirst,
 }
 
 impl From<ValueError> for RecordError {

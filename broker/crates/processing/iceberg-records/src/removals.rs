@@ -20,11 +20,12 @@ pub(crate) fn time_of(OpenedRecord { record, event, .. }: &OpenedRecord<'_>) -> 
 }
 
 /// Notes the version of a record in the columns that it has. Fails if it lacks one that an earlier version has had.
-/// Returns the [time](time_of) after which its schema would fail.
+/// Returns the [time](time_of) after which its schema would fail. With `may_lack_columns`, only nested fields count.
 pub(crate) fn check(
     columns: &mut [Field],
     members: &[Member],
     record: &OpenedRecord<'_>,
+    may_lack_columns: bool,
 ) -> Result<Option<i64>, ValueError> {
     let mut withheld = BTreeMap::new();
     let version = match (record.record.value, record.value.and_then(|it| it.source.inline_name.as_deref())) {
@@ -41,7 +42,7 @@ pub(crate) fn check(
         _ => return Ok(None),
     };
     let mut comparison = Comparison { version, withheld, next_version: None };
-    comparison.fields(columns, members)?;
+    comparison.fields(columns, members, may_lack_columns)?;
     Ok(comparison.next_version.filter(|_| version.is_time))
 }
 
@@ -65,7 +66,7 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    fn fields(&mut self, columns: &mut [Field], members: &[Member]) -> Result<(), ValueError> {
+    fn fields(&mut self, columns: &mut [Field], members: &[Member], may_lack_columns: bool) -> Result<(), ValueError> {
         let mut by_position = names::positions(columns, members).into_iter().zip(members).into_map();
         for (position, column) in columns.iter_mut().enumerate() {
             let withheld = self.withheld.get(&column.name.to_lowercase()).copied().unwrap_or(0);
@@ -76,6 +77,7 @@ impl Comparison<'_> {
                     self.version.note(column);
                     self.parts(&mut column.of, &member.shape).map_err(|error| error.in_field(&column.name))?;
                 }
+                (None, _) if may_lack_columns => {}
                 (None, Some(first)) if first < self.version.number && withheld <= 0 => {
                     return Err(self.removed(first).in_field(&column.name));
                 }
@@ -87,7 +89,7 @@ impl Comparison<'_> {
 
     fn parts(&mut self, column: &mut Type, shape: &Shape) -> Result<(), ValueError> {
         match (column.fields_mut(), shape) {
-            (columns, Shape::Struct(members) | Shape::Union(members)) => self.fields(columns, members),
+            (columns, Shape::Struct(members) | Shape::Union(members)) => self.fields(columns, members, false),
             ([.., last], Shape::List(items) | Shape::Map(items)) => self.parts(&mut last.of, items),
             _ => Ok(()),
         }

@@ -18,6 +18,8 @@ pub(crate) struct Source {
     /// A number that no other schema in this cache has had.
     pub serial: u64,
     pub shape: Shape,
+    /// The hash of the names and types in the row of a change event.
+    pub event_columns: u64,
     /// Whether its values are change events.
     pub is_envelope: bool,
     /// The name of a schema that each record has beside its payload. It can be empty.
@@ -31,6 +33,7 @@ pub(crate) struct Source {
 static PLAIN: Source = Source {
     serial: 0,
     shape: Shape::Unknown,
+    event_columns: 0,
     is_envelope: false,
     inline_name: None,
     is_direct: false,
@@ -163,6 +166,7 @@ impl Source {
         Self {
             serial: 0,
             is_envelope: event::is_envelope(&shape),
+            event_columns: event::hash_of_columns(&shape),
             shape,
             inline_name: None,
             is_direct: false,

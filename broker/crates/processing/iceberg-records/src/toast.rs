@@ -15,7 +15,7 @@ use millrace_iceberg_format::{Cell, Changes, Field, Lookup, Operation, Rows, Spa
 use millrace_schema::avro::Input;
 
 /// Returns the LSN of an event, if it is one of Debezium for PostgreSQL.
-fn lsn_of_debezium(event: &Event<'_>) -> Option<i64> {
+pub(crate) fn lsn_of_debezium(event: &Event<'_>) -> Option<i64> {
     let [source, ..] = event.origin;
     let version = match field_of(source?, "version")? {
         Body::Avro(_, _, bytes) => Input(bytes).prefixed().ok()?,

@@ -153,7 +153,8 @@ impl Writer {
             progress: progress.clone(),
             snapshot_id: snapshot.snapshot_id,
             sequence_number: snapshot.sequence_number,
-            schema_id: table.current_schema_id,
+            // The schema of the last changes has notes that another engine may have removed since.
+            schema_id: last.filter(|_| edit.is_replacement).map_or(table.current_schema_id, |it| it.schema_id),
             spec_id: table.default_spec_id,
             rows: contents.rows(),
             oldest_delete_ms: contents.deletion_times().map(|it| it.wall).min(),
@@ -257,8 +258,16 @@ impl Writer {
     /// Checks what other engines have committed, and reads their files.
     async fn follow(&mut self, old: &TableMetadata, new: &TableMetadata) -> Result<()> {
         let known = self.checkpoint.as_ref().map(|it| (it.schema_id, it.spec_id));
-        let (schema_id, spec_id) = known.unwrap_or((old.current_schema_id, old.default_spec_id));
-        history::check_layout(new, schema_id, spec_id)?;
+        let (schema_id, spec_id) = known.unwrap_or(layout_of(old));
+        history::check_layout(new, (schema_id, spec_id), &self.options)?;
+        let has_landed = self.checkpoint.as_ref().is_some_and(|it| it.sequence_number > old.last_sequence_number);
+        let is_own_layout = has_landed && known == Some(layout_of(new));
+        if layout_of(new) != layout_of(old) && !is_own_layout {
+            // The staged files and the caller's rows are those of the former layout.
+            self.is_intact = false;
+            let reason = "another engine has changed the schema or the partitioning, so the table is loaded again";
+            return Err(TableError::Unavailable(reason.to_owned()));
+        }
         // The staged files can have ids that a change has taken, even if it was undone.
         let has_taken_ids = old.current_schema_id == schema_id && old.last_column_id != new.last_column_id
             || old.default_spec_id == spec_id && old.partition_specs.len() < new.partition_specs.len();
@@ -274,6 +283,10 @@ impl Writer {
         }
         Ok(())
     }
+}
+
+const fn layout_of(table: &TableMetadata) -> (i32, i32) {
+    (table.current_schema_id, table.default_spec_id)
 }
 
 fn is_same_version(old: &TableMetadata, new: &TableMetadata) -> bool {

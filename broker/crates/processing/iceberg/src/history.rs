@@ -1,9 +1,10 @@
 //! Decides from the metadata of a table what others have done to it since a checkpoint.
 
-use crate::TableError;
 use crate::error::Result;
 use crate::progress::{Checkpoint, KEY};
-use millrace_iceberg_format::{Field, Schema, TableMetadata};
+use crate::{TableError, TableOptions};
+use millrace_iceberg_format::{Field, FieldId, Schema, TableMetadata};
+use millrace_model::IntoOrdered as _;
 
 /// Returns the newest checkpoint. The property survives an expiry and a rollback, and the summary survives the removal
 /// of the property.
@@ -65,18 +66,46 @@ pub fn check_rows(rows: u64, checkpoint: &Checkpoint) -> Result<()> {
     Err(TableError::Altered(format!("it has {rows} rows, but the connector has left it with {}", checkpoint.rows)))
 }
 
-/// Fails unless the table has this schema and this partition spec.
-pub fn check_layout(table: &TableMetadata, schema_id: i32, spec_id: i32) -> Result<()> {
+/// Fails if the table has changed since this schema and this partition spec in a way that a writer cannot follow.
+pub fn check_layout(table: &TableMetadata, (schema_id, spec_id): (i32, i32), options: &TableOptions) -> Result<()> {
     if table.current_schema_id != schema_id {
         let known = table.schemas.iter().find(|it| it.schema_id == schema_id);
-        let difference = known.and_then(|known| difference(known, table.schema()));
-        return Err(TableError::Altered(difference.unwrap_or_else(|| "it has another schema".to_owned())));
+        let harm = known.map_or_else(|| Some("it has another schema".to_owned()), |known| harm(known, table.schema()));
+        harm.map_or(Ok(()), |harm| Err(TableError::Altered(harm)))?;
     }
-    if table.default_spec_id != spec_id {
+    // The writer would change it back.
+    if table.default_spec_id != spec_id && options.partition_by.is_some() {
         let terms = Vec::from_iter(table.default_spec().terms(table.schema()).iter().map(ToString::to_string));
         return Err(TableError::Altered(format!("its partitioning was changed to `{}`", terms.join(", "))));
     }
     Ok(())
+}
+
+/// Describes the first change of a schema after which values are lost, or the records may no longer fit.
+fn harm(old: &Schema, new: &Schema) -> Option<String> {
+    // The keys of the records are found by these names.
+    let key = |schema: &Schema| schema.identifier_field_ids.iter().map(|id| (*id, schema.name_of(*id))).into_set();
+    if key(old) != key(new) {
+        return Some("its identifier fields were changed".to_owned());
+    }
+    let (column, change) = harm_to_fields(&old.fields, &new.fields)?;
+    let name = old.name_of(column).or_else(|| new.name_of(column)).unwrap_or_default();
+    Some(format!("the column `{name:.300}` was {change}"))
+}
+
+fn harm_to_fields(old: &[Field], new: &[Field]) -> Option<(FieldId, &'static str)> {
+    let was_required = |id| old.iter().any(|it| it.id == id && it.required);
+    if let Some(field) = new.iter().find(|it| it.required && !was_required(it.id)) {
+        return Some((field.id, "made required"));
+    }
+    old.iter().find_map(|before| {
+        let Some(after) = new.iter().find(|it| it.id == before.id) else { return Some((before.id, "dropped")) };
+        let is_same_kind = std::mem::discriminant(&before.of) == std::mem::discriminant(&after.of);
+        if !before.of.is_primitive() && is_same_kind {
+            return harm_to_fields(before.of.fields(), after.of.fields());
+        }
+        (before.of != after.of && !before.of.promotes_to(&after.of)).then_some((before.id, "given another type"))
+    })
 }
 
 /// Describes the first difference between two schemas, apart from ids and descriptions.

@@ -18,6 +18,7 @@
 //! - Everything below [`Table`] runs on the threads that may block, also the asynchronous functions.
 
 mod commit;
+mod confirm;
 mod contents;
 mod environment;
 mod error;

@@ -36,6 +36,9 @@ pub type StoredPlace = (i64, i64, i64, bool);
 pub struct Checks {
     /// The last time at which the table is known to have needed no tombstone of its topics.
     pub caught_up: Option<CaughtUp>,
+    /// Whether it has passed offsets that may have had such tombstones, and has not looked for its keys in the logs since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_recount: bool,
     /// The latest change of a row from each partition.
     pub newest: BTreeMap<PartitionId, StoredPlace>,
     /// The last truncation.

@@ -48,7 +48,11 @@ pub struct Uncommitted {
 
 impl Uncommitted {
     pub fn is_empty(&self) -> bool {
-        !self.truncates && self.batch.is_empty() && self.runs.is_empty() && self.file_ids().is_empty()
+        !self.truncates && !self.has_rows_or_keys()
+    }
+
+    pub fn has_rows_or_keys(&self) -> bool {
+        !(self.batch.is_empty() && self.runs.is_empty() && self.open.is_empty() && self.files.is_empty())
     }
 
     pub fn file_ids(&self) -> BTreeSet<FileId> {

@@ -39,6 +39,7 @@ enum Call {
     Evolve(Schema),
     Write(Changes, bool),
     Append(Box<dyn Appends>),
+    Confirm(Changes),
     Commit(Progress),
     Reset(Progress),
     Maintain,
@@ -64,6 +65,7 @@ impl Call {
                 }
                 reply.source = Some(source);
             }
+            Self::Confirm(changes) => writer.confirm(&changes).await?,
             Self::Commit(progress) => writer.commit(progress).await?,
             Self::Reset(progress) => writer.commit_staged(&progress).await?,
             Self::Maintain => writer.maintain().await?,
@@ -108,7 +110,8 @@ impl Table {
         self.writer.is_ok()
     }
 
-    /// Checks that the table was opened as its last writer has left it, apart from maintenance.
+    /// Checks that the table was opened as its last writer has left it, apart from maintenance and changes that
+    /// cost no value.
     ///
     /// # Errors
     /// Fails if it was rolled back or altered. Only [`Self::reset`] is possible then.
@@ -132,13 +135,26 @@ impl Table {
             .map(|it| (&it.staged.schema, it.table.metadata.last_column_id.max(it.staged.schema.highest_field_id()).0))
     }
 
+    /// Returns the schema of the last commit of changes, if another engine has replaced it since.
+    pub fn replaced_schema(&self) -> Option<&Schema> {
+        let writer = self.writer()?;
+        let table = &writer.table.metadata;
+        let id = writer.checkpoint.as_ref().map(|it| it.schema_id).filter(|id| *id != table.current_schema_id)?;
+        table.schemas.iter().find(|it| it.schema_id == id)
+    }
+
+    /// Returns true if the table exists, and is known to have no rows after the changes so far.
+    pub fn is_empty(&self) -> bool {
+        self.writer().is_some_and(Writer::is_empty)
+    }
+
     /// Returns what hinders the maintenance.
     pub fn warnings(&self) -> Vec<Warning> {
         self.writer().map(|it| it.maintenance.warnings()).unwrap_or_default()
     }
 
-    /// Sets the schema of the next changes, which becomes the table's with the next commit. It may only have gained
-    /// fields at the ends of structs, or widened them. If the table does not exist, this creates it, and the catalog
+    /// Sets the schema of the next changes, which becomes the table's with the next commit. It may have gained fields
+    /// at the ends of structs, widened them, and lost columns. Its key can change only while [`Self::is_empty`]. If the table does not exist, this creates it, and the catalog
     /// may choose other field ids.
     ///
     /// # Errors
@@ -165,6 +181,26 @@ impl Table {
     /// Fails if the table does not exist, or files cannot be written.
     pub async fn append<S: Appends>(&mut self, source: Box<S>) -> Result<Box<S>, TableError> {
         self.call(Call::Append(source)).await?.source.and_then(|it| it.downcast().ok()).ok_or_else(no_schema)
+    }
+
+    /// Confirms the rows that have the keys of these changes, and changes nothing. All earlier changes must be committed.
+    ///
+    /// # Errors
+    /// Fails if the table has no key, or files cannot be read.
+    pub async fn confirm(&mut self, changes: Changes) -> Result<(), TableError> {
+        self.call(Call::Confirm(changes)).await.map(drop)
+    }
+
+    /// Returns the number of rows that are not confirmed, or `None` if they must all be confirmed again.
+    pub fn unconfirmed_rows(&self) -> Option<u64> {
+        self.writer()?.unconfirmed_rows()
+    }
+
+    /// Makes all rows unconfirmed.
+    pub fn forget_confirmed(&mut self) {
+        if let Ok(Some(writer)) = &mut self.writer {
+            writer.confirmed.clear();
+        }
     }
 
     /// Commits all changes, which must be those from [`Self::progress`] up to `progress`. Does nothing if there is

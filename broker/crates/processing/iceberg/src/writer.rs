@@ -6,6 +6,7 @@ use crate::environment::Moment;
 use crate::error::Result;
 use crate::index::Index;
 use crate::maintenance::Maintenance;
+use crate::positions::Deletes;
 use crate::progress::{Checkpoint, KEY};
 use crate::staged::{ROWS_BETWEEN_CHECKS, Staged};
 use crate::storage::{Storage, patiently};
@@ -36,6 +37,8 @@ pub struct Writer {
     pub staged: Staged,
     /// The last rows that key changes have deleted and not added again, with the numbers of those changes.
     pub moving: VecDeque<(i64, Rows)>,
+    /// The rows whose keys the caller has confirmed.
+    pub confirmed: Deletes,
     /// Whether the changes are upserts or appends, from the first change on.
     is_keyed: Option<bool>,
     /// False if an error has cost changes or the index.
@@ -91,6 +94,7 @@ impl Writer {
             contents: Contents::default(),
             maintenance: Maintenance::default(),
             moving: VecDeque::new(),
+            confirmed: Deletes::new(),
             has_committed: false,
             is_keyed: None,
             is_intact: true,
@@ -106,7 +110,7 @@ impl Writer {
         writer.contents = writer.load_contents(&metadata).await?;
         if let Some(checkpoint) = &writer.checkpoint {
             let verdict = history::check_snapshots(&metadata, checkpoint)
-                .and(history::check_layout(&metadata, checkpoint.schema_id, checkpoint.spec_id))
+                .and(history::check_layout(&metadata, (checkpoint.schema_id, checkpoint.spec_id), &writer.options))
                 .and(history::check_rows(writer.contents.rows(), checkpoint));
             writer.divergence = verdict.err();
         }
@@ -125,11 +129,39 @@ impl Writer {
             return Ok(());
         }
         schema.check()?;
-        if schema.identifier_field_ids.iter().into_set() != self.staged.schema.identifier_field_ids.iter().into_set() {
-            return Err(TableError::Invalid("the identifier fields of a table cannot change".to_owned()));
-        }
         self.settle_changes().await?;
+        if self.staged.schema.fields.iter().any(|column| schema.field(column.id).is_none()) {
+            self.check_partitions(&schema)?;
+            // These rows have their cells at the former positions.
+            self.flush_batch().await?;
+            self.moving.clear();
+        }
+        if schema.identifier_field_ids.iter().into_set() != self.staged.schema.identifier_field_ids.iter().into_set() {
+            if !self.is_empty() {
+                return Err(TableError::Invalid("the identifier fields of a table with rows cannot change".to_owned()));
+            }
+            self.index = Index::new(&self.storage.environment, &schema);
+            self.is_keyed = None;
+        }
         self.set_layout(schema).await
+    }
+
+    /// Returns true if the table has no rows after the staged changes, and these have no keys.
+    pub fn is_empty(&self) -> bool {
+        let changes = &self.staged.changes;
+        !changes.has_rows_or_keys() && (changes.truncates || self.contents.rows() == 0)
+    }
+
+    /// Fails if a schema lacks a column by which files are partitioned. Readers need it for their manifests.
+    fn check_partitions(&self, schema: &Schema) -> Result<()> {
+        let specs = self.table.metadata.partition_specs.iter().chain([&self.staged.spec]);
+        let sources = specs.flat_map(|spec| &spec.fields).map(|it| it.source_id);
+        let mut dropped = sources.filter(|id| schema.field(*id).is_none());
+        let Some(name) = dropped.find_map(|id| self.staged.schema.name_of(id)) else { return Ok(()) };
+        Err(TableError::Invalid(format!(
+            "the source has dropped or converted the column `{name:.300}`, by which the table is partitioned; set \
+             allow.removed.fields to keep it, or write to a new table"
+        )))
     }
 
     async fn set_layout(&mut self, schema: Schema) -> Result<()> {

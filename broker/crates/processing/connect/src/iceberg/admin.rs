@@ -80,7 +80,7 @@ pub(super) async fn alter_offsets(
     offsets: &[GroupOffset],
 ) -> Result<(), ConnectError> {
     let image = node.io.cluster.image();
-    let settings = IcebergSettings::read(&sink.spec.settings, node.lake.column_parser()).0;
+    let settings = Arc::new(IcebergSettings::read(&sink.spec.settings, node.lake.column_parser()).0);
     let open = node.catalog_of(sink).await?;
     for IcebergTable { name, topics, .. } in node.iceberg_tables(&image, sink) {
         let names = Vec::from_iter(topics.into_iter().flat_map(|topic| [inbox_name(&topic, &sink.group()), topic]));
@@ -93,8 +93,9 @@ pub(super) async fn alter_offsets(
             retriable: error.is_retriable(),
         };
         let (environment, catalog) = (node.lake.environment(None), Arc::clone(&open.catalog));
-        let mut table =
-            Table::open(environment, catalog, name.clone(), settings.layout.clone()).await.map_err(failure)?;
+        let mut table = Table::open(environment, catalog, name.clone(), settings.of_table(&name).layout.clone())
+            .await
+            .map_err(failure)?;
         if table.metadata().is_none() {
             node.check_absence(sink, &name)?;
         }

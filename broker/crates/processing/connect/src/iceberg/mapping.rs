@@ -40,15 +40,28 @@ enum Interruption {
     NeedsSchema,
     /// It is a truncation, whose order with other partitions is not checked yet.
     NeedsOrder,
+    /// It changes the schema in a way that the earlier changes of the run would not fit.
+    MustBeFirst(String),
     Refused(String),
     Incompatible(String),
+}
+
+/// The reason for reading records that are not written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// The merge needs their keys and places, up to the record at which the table will halt. An upsert can count as a deletion.
+    Order,
+    /// A redriven record must not replace what they write.
+    Redrive,
+    /// The writer confirms the rows with their keys.
+    Recount,
 }
 
 /// The state of a mapping that writes nothing.
 struct Preview {
     only_keys: bool,
-    /// For each change of the last run, its place, and whether its record is a tombstone.
-    places: Vec<(Place, bool)>,
+    /// For each change of the last run, its place, whether its record is a tombstone, and [`KeyChange::columns`].
+    places: Vec<(Place, bool, Option<u64>)>,
 }
 
 fn hash_of(key: &[u8]) -> u64 {
@@ -153,6 +166,7 @@ impl Mapping {
                         reason,
                     });
                 }
+                Interruption::MustBeFirst(_) if self.starts.len() > 1 => return Err(Interruption::NoRoom),
                 other => return Err(other),
             }
         }
@@ -161,17 +175,18 @@ impl Mapping {
     }
 
     /// Like [`Self::run`], but keeps only the keys of the changes.
-    fn preview(&mut self, only_keys: bool, all: &mut Vec<KeyChange>) -> Option<Interruption> {
-        if only_keys && self.mapper.is_keyed_by_bytes() {
+    fn preview(&mut self, purpose: Purpose, all: &mut Vec<KeyChange>) -> Option<Interruption> {
+        if purpose == Purpose::Order && self.mapper.is_keyed_by_bytes() {
             return self.preview_key_bytes(&self.rows.clone(), all);
         }
-        self.preview = Some(Preview { only_keys, places: Vec::new() });
+        self.preview = Some(Preview { only_keys: purpose != Purpose::Redrive, places: Vec::new() });
         self.run(ROOM);
         let (rows, changes) = (&self.rows, &self.changes);
         let (columns, places) = (self.mapper.schema().and_then(key_of), self.preview.take()?.places);
         let (mut starts, mut offset, mut key) = (self.starts.iter().peekable(), Offset::ZERO, Vec::new());
         all.reserve(changes.len());
-        for (index, ((operation, row), (place, is_tombstone))) in changes.iter().zip(places).enumerate() {
+        for (index, ((operation, row), (place, is_tombstone, event_columns))) in changes.iter().zip(places).enumerate()
+        {
             while let Some((_, first)) = starts.next_if(|it| it.0 <= index) {
                 offset = *self.offsets.get(*rows.sources.get(*first)?)?;
             }
@@ -182,7 +197,11 @@ impl Mapping {
             // The time of the append says nothing about the order of the events of one transaction.
             let place = if self.has_append_times { Place { timestamp_ms: 0, ..place } } else { place };
             let key = (!key.is_empty()).then(|| hash_of(&key));
-            all.push(KeyChange { offset, key, operation: operation.clone(), place, is_tombstone });
+            all.push(KeyChange {
+                is_tombstone,
+                columns: event_columns,
+                ..KeyChange::new(offset, key, operation.clone(), place)
+            });
         }
         self.interruption.take()
     }
@@ -199,13 +218,8 @@ impl Mapping {
             };
             self.receipt.taken += 1;
             let (offset, place) = (*self.offsets.get(source)?, Place::of_record(record.timestamp));
-            all.push(KeyChange {
-                offset,
-                key,
-                operation: Operation::Delete,
-                place,
-                is_tombstone: record.value.is_none(),
-            });
+            let change = KeyChange::new(offset, key, Operation::Delete, place);
+            all.push(KeyChange { is_tombstone: record.value.is_none(), ..change });
         }
         None
     }
@@ -259,13 +273,15 @@ impl Mapping {
             offset: self.offsets.get(source).copied().unwrap_or(Offset::ZERO),
             is_compacted: self.is_compacted,
             is_ordered: self.is_ordered,
+            is_redriven: self.is_redriven,
         };
         let changes = &mut self.changes;
         let pushed = match &mut self.preview {
             Some(Preview { only_keys, places }) => {
                 places.truncate(changes.len());
                 let place = self.mapper.preview(&record, *only_keys, changes);
-                place.map(|place| places.resize(changes.len(), (place, matches!(value, Converted::Null))))
+                let is_tombstone = matches!(value, Converted::Null);
+                place.map(|(place, columns)| places.resize(changes.len(), (place, is_tombstone, columns)))
             }
             None => self.mapper.push(&record, changes).map(drop),
         };
@@ -281,6 +297,7 @@ impl Mapping {
                 Interruption::Refused("it was redriven, and would also truncate the rows of later records".to_owned())
             }
             RecordError::UnorderedTruncation => Interruption::NeedsOrder,
+            RecordError::MustBeFirst => Interruption::MustBeFirst(reason),
             RecordError::Incompatible(_) => Interruption::Incompatible(reason),
             RecordError::Refused(_) => Interruption::Refused(reason),
         })
@@ -290,7 +307,13 @@ impl Mapping {
 impl OpenTable {
     /// Writes all records, or those before the one at which the task must halt.
     pub async fn put(&mut self, offer: Offer<'_>) -> Result<Receipt, Failure> {
-        let mapper = self.mapper.take().unwrap_or_else(|| self.new_mapper());
+        let mapper = self.mapper.take().unwrap_or_else(|| {
+            let mut mapper = self.new_mapper();
+            if self.writer.is_empty() {
+                mapper.set_empty();
+            }
+            mapper
+        });
         let mut mapping = self.begin(offer, mapper)?;
         self.note_records();
         while mapping.receipt.taken < offer.rows.sources.len() && mapping.receipt.halt.is_none() {
@@ -321,7 +344,7 @@ impl OpenTable {
     }
 
     fn new_mapper(&self) -> Mapper {
-        let mut mapper = Mapper::new(self.context.settings.records.clone());
+        let mut mapper = Mapper::new(self.settings.records.clone());
         self.describe_to(&mut mapper);
         mapper
     }
@@ -332,24 +355,30 @@ impl OpenTable {
     }
 
     /// Returns what records would do to the rows with their keys, and writes nothing. It leaves out those that do not fit.
-    /// With `only_keys`, an upsert can count as a deletion, and it ends with a source at which the table will halt.
+    /// Also returns the source with which it has ended early.
     pub async fn preview(
         &mut self,
         offer: Offer<'_>,
-        only_keys: bool,
+        purpose: Purpose,
     ) -> Result<(Vec<KeyChange>, Option<usize>), Failure> {
         let mapper = self.previewer.take().unwrap_or_else(|| self.new_mapper());
         let (mut mapping, mut all) = (self.begin(offer, mapper)?, Vec::new());
         mapping.tolerates = true;
+        // The keys must have their cells where the writer has them, so no old record may drop a column.
+        mapping.is_redriven |= purpose == Purpose::Recount;
         while mapping.receipt.taken < offer.rows.sources.len() {
             let interruption;
             (interruption, mapping, all) =
-                self.context.io.compute(move || (mapping.preview(only_keys, &mut all), mapping, all)).await?;
+                self.context.io.compute(move || (mapping.preview(purpose, &mut all), mapping, all)).await?;
+            if purpose == Purpose::Recount {
+                let changes = std::mem::take(&mut mapping.changes);
+                self.writer.confirm(changes).await.map_err(|error| self.failure(&error))?;
+            }
             let mut can_continue = matches!(interruption, None | Some(Interruption::NoRoom));
             for frames in mapping.frames.iter_mut().flatten() {
                 can_continue |= self.context.converters.load_schemas(frames).await?;
             }
-            if only_keys && !can_continue {
+            if purpose == Purpose::Order && !can_continue {
                 break;
             }
             mapping.refused.extend(offer.rows.sources.get(mapping.receipt.taken).filter(|_| !can_continue));
@@ -405,7 +434,12 @@ impl OpenTable {
         } else {
             ways_on.steps(&after)
         };
-        let stop = |reason: &str| {
+        let mut stop = |reason: &str| {
+            // The command would also pass over the records that the table has not committed.
+            self.halt_in_transaction = Some(ways_on.stop(&format!(
+                "it cannot take {record}: {reason}. It has no part of that record's transaction. To leave the record \
+                 out, set commit.at to record, so that the table gets the records before it"
+            )));
             ways_on.stop(&format!("it cannot take {record}: {reason}. To leave the record out, {way_on}"))
         };
         match cause {
@@ -429,7 +463,7 @@ impl OpenTable {
             Interruption::Refused(reason) => {
                 return Err(self.ways_on.stop(&not_tolerated(&self.context.connector, &record, &reason).reason));
             }
-            Interruption::Incompatible(reason) => return Err(stop(&reason)),
+            Interruption::Incompatible(reason) | Interruption::MustBeFirst(reason) => return Err(stop(&reason)),
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ use millrace_iceberg_format::Operation;
 use millrace_iceberg_records::Place;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::{NewRecord, Records};
-use millrace_model::{Batch, Offset, PartitionId, TopicPartition};
+use millrace_model::{Batch, Offset, PartitionId, TopicId, TopicPartition};
 use millrace_topic_io::chunk::Chunk;
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
@@ -33,6 +33,27 @@ pub(super) struct KeyChange {
     pub operation: Operation,
     pub place: Place,
     pub is_tombstone: bool,
+    /// The hash of the columns of a change event.
+    pub columns: Option<u64>,
+    /// Whether a transaction of Kafka goes on in its partition.
+    pub is_inside: bool,
+    /// Whether its source says that its transaction goes on.
+    pub is_unfinished: bool,
+}
+
+impl KeyChange {
+    pub const fn new(offset: Offset, key: Option<u64>, operation: Operation, place: Place) -> Self {
+        Self {
+            offset,
+            key,
+            operation,
+            place,
+            is_tombstone: false,
+            columns: None,
+            is_inside: false,
+            is_unfinished: false,
+        }
+    }
 }
 
 /// What the order of a change depends on.
@@ -45,6 +66,9 @@ struct Change {
     truncates: bool,
     /// Whether it is a tombstone among change events, whose own time says little.
     is_trailing: bool,
+    columns: Option<u64>,
+    is_inside: bool,
+    is_unfinished: bool,
 }
 
 /// The size at which a queue is full. A round has no more records either.
@@ -71,6 +95,8 @@ pub(super) struct Queue {
     pub is_closed: bool,
     /// Whether its last fetch has found nothing.
     pub is_dry: bool,
+    /// Whether it begins within a transaction of Kafka.
+    pub is_inside: bool,
     /// The end of the log as it was noted before the last time, and the last time.
     pub log_ends: (Offset, Offset),
     chunks: VecDeque<Cursor>,
@@ -90,6 +116,7 @@ impl Queue {
             end: next,
             is_closed: false,
             is_dry: false,
+            is_inside: false,
             log_ends,
             chunks,
             bytes: 0,
@@ -100,7 +127,9 @@ impl Queue {
     }
 
     pub fn add(&mut self, chunk: Chunk, changes: Vec<KeyChange>, has_events: bool) {
-        for KeyChange { offset, key: row, operation, mut place, is_tombstone } in changes {
+        for KeyChange { offset, key: row, operation, mut place, is_tombstone, columns, is_inside, is_unfinished } in
+            changes
+        {
             let is_trailing = has_events && is_tombstone;
             if let Some(tombstone) = self.changes.back_mut().filter(|it| it.is_trailing) {
                 tombstone.place = tombstone.place.min(place);
@@ -110,7 +139,8 @@ impl Queue {
             if let Some(deletion) = self.last_added.filter(|last| is_trailing && is_its_event(last)) {
                 place = deletion.place;
             }
-            let change = Change { offset, row, place, truncates: operation == Operation::Truncate, is_trailing };
+            let truncates = operation == Operation::Truncate;
+            let change = Change { offset, row, place, truncates, is_trailing, columns, is_inside, is_unfinished };
             self.changes.push_back(*self.last_added.insert(change));
         }
         let section = chunk.records.as_ref().map(Batch::records_section).unwrap_or_default();
@@ -246,6 +276,12 @@ pub(super) struct Merge {
     /// The record of the last round, if that was a truncation.
     pub truncating: Option<(TopicPartition, Offset)>,
     pub disorder: Option<Disorder>,
+    /// Whether the source has said that the transaction of the last change goes on.
+    pub is_unfinished: bool,
+    /// The place of the last change that has ended a transaction of the source. Others of it can have the same place.
+    ended_at: Option<Place>,
+    /// The topic and the columns of the last change event.
+    columns: Option<(TopicId, u64)>,
     round: u64,
     recent: LastChanges,
     /// The rows that were recent before, and the latest of their places.
@@ -285,21 +321,30 @@ impl Merge {
         }
     }
 
-    /// Returns the next round. The table must have got the last one.
-    pub fn next_round(&mut self) -> Result<Vec<Fetched>, TaskError> {
+    /// Returns true if the changes that have left are a part of a transaction: of the source if it `is_marked`, or else of Kafka.
+    pub fn is_in_transaction(&self, is_marked: bool) -> bool {
+        if !is_marked {
+            return self.queues.iter().any(|it| it.is_inside);
+        }
+        let mut heads = self.queues.iter().filter_map(|it| it.changes.front());
+        self.is_unfinished || heads.any(|it| it.is_unfinished && Some(it.place) == self.ended_at)
+    }
+
+    /// Returns the next round, which ends early when `is_enough`. The table must have got the last one.
+    pub fn next_round(&mut self, is_enough: &dyn Fn(&Self) -> bool) -> Result<Vec<Fetched>, TaskError> {
         (self.round, self.truncating, self.disorder) = (self.round + 1, None, None);
         if self.recent.all.len() >= MOST_ROWS {
             let latest = self.recent.all.iter().map(|it| it.place).max();
             self.earlier = (std::mem::take(&mut self.recent), latest);
         }
         if !self.queues.iter().any(|it| it.changes.is_empty() && it.is_behind()) {
-            self.choose();
+            self.choose(is_enough);
         }
         self.queues.iter_mut().filter(|it| it.next < it.first_waiting()).map(Queue::take).collect()
     }
 
     /// Removes the changes of a round from the queues.
-    fn choose(&mut self) -> Option<()> {
+    fn choose(&mut self, is_enough: &dyn Fn(&Self) -> bool) -> Option<()> {
         let head = |(index, queue): (usize, &Queue)| {
             Some(Reverse((queue.changes.front().filter(|it| it.offset < queue.log_ends.1)?.place, index)))
         };
@@ -322,7 +367,11 @@ impl Merge {
             }
             let queue = self.queues.get_mut(index)?;
             while let Some(change) = queue.changes.pop_front_if(|it| it.offset == offset) {
-                let Change { row, place, truncates, is_trailing, .. } = change;
+                let Change { row, place, truncates, is_trailing, columns, is_inside, is_unfinished, .. } = change;
+                queue.is_inside = is_inside;
+                self.ended_at = if is_unfinished { self.ended_at } else { Some(place) };
+                self.is_unfinished = self.ended_at != Some(place);
+                self.columns = columns.map(|it| (at.topic, it)).or(self.columns);
                 if turn.is_some() {
                     queue.overtaken.push(offset);
                 } else if truncates {
@@ -344,6 +393,9 @@ impl Merge {
             }
             due -= usize::from(offset < queue.log_ends.0 && !queue.is_due());
             count += 1;
+            if is_enough(self) {
+                break;
+            }
         }
         None
     }
@@ -366,7 +418,10 @@ impl Merge {
                 None => Turn::NextRound,
             };
         }
-        if change.place.has_new_key && !is_first {
+        // The table must see the migrations of its original in their order.
+        let is_migrated =
+            self.columns.zip(change.columns).is_some_and(|((topic, last), own)| topic == at.topic && last != own);
+        if (change.place.has_new_key || is_migrated) && !is_first {
             return Turn::NextRound;
         }
         let earlier = |row| (Some(change.place) <= self.earlier.1).then(|| self.earlier.0.find(row).1).flatten();

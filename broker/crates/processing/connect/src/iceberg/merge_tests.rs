@@ -44,7 +44,10 @@ fn fetch(queue: &mut Queue, log: &[usize], most: usize, all: &[Record]) {
             Unfit => return None,
         };
         let place = Place { time_ms, position: time_ms, ..Place::default() };
-        Some(KeyChange { offset, key, operation, place, is_tombstone: matches!(action, Tombstone(_)) })
+        Some(KeyChange {
+            is_tombstone: matches!(action, Tombstone(_)),
+            ..KeyChange::new(offset, key, operation, place)
+        })
     };
     let record = |timestamp| NewRecord { timestamp, key: None, value: None, headers: HeaderSource::Pairs(&[]) };
     let records = Rows::collect(wanted.iter().map(|it| (0, record(Timestamp::new(it.1 as i64))))).unwrap().batch;
@@ -80,7 +83,7 @@ fn run(mut seed: u64, all: &[Record], early: usize) -> (Vec<usize>, Option<usize
             Need::Round => {
                 let number =
                     |at: TopicPartition, offset: Offset| logs[at.partition.get() as usize][offset.get() as usize / 2];
-                let mut round = merge.next_round().unwrap();
+                let mut round = merge.next_round(&|_| false).unwrap();
                 if round.is_empty() {
                     let disorder = merge.disorder.expect("a round is empty without a reason");
                     return (written, Some(number(disorder.at, disorder.offset)));
@@ -147,7 +150,7 @@ fn a_timestamp_in_the_future_waits_only_for_the_records_before_the_noted_ends() 
     let mut queues = Vec::from_iter((0..2).map(|it| queue(it, Offset::new(2))));
     fetch(&mut queues[0], &[0], 1, &all);
     fetch(&mut queues[1], &[1, 2], 2, &all);
-    let round = Merge::new(queues, Room { bytes: 1, records: 2 }, &Checks::default()).next_round().unwrap();
+    let round = Merge::new(queues, Room { bytes: 1, records: 2 }, &Checks::default()).next_round(&|_| false).unwrap();
     assert_eq!(Vec::from_iter(round.iter().map(|it| it.chunk.offsets.len())), [1, 1]);
 }
 

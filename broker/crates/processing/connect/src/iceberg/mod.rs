@@ -11,6 +11,8 @@
 //! - A dead letter is committed before the table passes its record. A table gets all results of a record, or none.
 //! - A task continues only if the logs still have what the table has, as their leader epochs show.
 //! - The changes of a row from different partitions, and truncations, reach the table in the order of their times.
+//! - A commit ends where the transactions of the source end. A task that ends before that gives up its uncommitted records.
+//! - A table that needs an operator stops alone, and never commits again in this run. The task fails when all have stopped.
 //! - A redriven record replaces no row of a later record with its key.
 
 mod admin;
@@ -27,6 +29,7 @@ mod settings;
 mod table;
 mod task;
 mod tombstones;
+mod transactions;
 mod ways_on;
 
 pub use admin::iceberg_topics;

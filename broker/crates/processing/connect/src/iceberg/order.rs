@@ -1,5 +1,6 @@
 //! Passes the fetched records of a table with a key or with change events through its [`Merge`].
 
+use super::mapping::Purpose;
 use super::merge::{Disorder, Merge, Need, Queue, Room};
 use super::table::OpenTable;
 use crate::error::TaskError;
@@ -49,9 +50,11 @@ impl OpenTable {
     pub async fn admit(&mut self, feed: &mut Feed, mut fetched: Fetched) -> Result<Option<Fetched>, Failure> {
         let (at, from, room) = (fetched.at, fetched.from, self.merge.room);
         let is_next = |feed: &Feed| feed.partitions.get(&at).is_some_and(|it| it.fetch_position().0 == from);
-        if self.checks.doubt.is_some() || !is_next(feed) || !self.check_tombstones(feed, &fetched).await? {
+        if self.checks.doubt.is_some() || !is_next(feed) {
             return Ok(None);
         }
+        self.check_tombstones(&fetched).await?;
+        self.note_transactions(feed, &mut fetched)?;
         let Some(queue) = self.merge.queue(at) else { return Ok(Some(fetched)) };
         // The task stops at a fault only when the table has the records before it.
         let is_first = queue.next == queue.end;
@@ -63,7 +66,7 @@ impl OpenTable {
         let count = (fetched.chunk.offsets.len() * OVERFILL * room.bytes).div_ceil(bytes);
         let rows = shorten(&mut fetched.chunk, count)?;
         let (source, count) = ((at, feed.partitions.get(&at).ok_or(TaskError::TopicDeleted)?), rows.sources.len());
-        let (changes, unseen) = match self.key_changes(source, rows, &fetched.chunk.offsets, true).await {
+        let (mut changes, unseen) = match self.key_changes(source, rows, &fetched.chunk.offsets, Purpose::Order).await {
             Ok(seen) => seen,
             Err(failure) => {
                 self.preview_failure = self.preview_failure.take().or(is_first.then_some(failure));
@@ -71,6 +74,17 @@ impl OpenTable {
             }
         };
         shorten(&mut fetched.chunk, count - unseen)?;
+        if let Some(transactions) = self.transactions.partitions.get(&at) {
+            // The records without a change leave with the change before them.
+            let mut end = fetched.chunk.next;
+            for of_record in changes.chunk_by_mut(|a, b| a.offset == b.offset).rev() {
+                let state = transactions.state_at(end);
+                for change in of_record {
+                    (change.is_inside, change.is_unfinished) = state;
+                    end = change.offset;
+                }
+            }
+        }
         let previewer = self.previewer();
         let (has_events, needs_order) = (previewer.takes_events(), previewer.needs_order());
         let has_schema = previewer.schema().is_some();
@@ -94,9 +108,12 @@ impl OpenTable {
         let waited = self.last_turn.elapsed();
         for queue in &mut self.merge.queues {
             let Some(assigned) = feed.partitions.get_mut(&queue.at) else { continue };
+            // The record that has ended a transaction can be among those that leave again.
+            self.merge.is_unfinished |= assigned.next != queue.next;
             if empties_all || assigned.next != queue.next {
                 (*queue, assigned.queued_until) = (Queue::new(queue.at, assigned.next, queue.log_ends), None);
             }
+            queue.is_inside = self.transactions.partitions.get(&queue.at).is_some_and(|it| it.state_at(queue.next).0);
             (assigned.is_queue_full, queue.is_dry) = (queue.is_full(self.merge.room), assigned.is_at_end);
             assigned.is_urgent = if assigned.is_queue_full {
                 waited < URGENT.end
@@ -112,12 +129,18 @@ impl OpenTable {
         if matches!(need, Need::Nothing | Need::Round) {
             self.last_turn = Instant::now();
         }
-        if need != Need::Round {
+        let seeks_end = self.transactions.seeks_end();
+        if need != Need::Round || seeks_end && !self.is_in_transaction(feed) || self.tombstones.recount.is_some() {
             return Ok(Vec::new());
         }
+        let is_marked = self.transactions.is_marked;
+        if !self.merge.is_in_transaction(true) {
+            self.transactions.last_end = self.offsets_in(feed);
+        }
+        let is_enough = move |merge: &Merge| seeks_end && !merge.is_in_transaction(is_marked);
         let (mut merge, round);
         merge = std::mem::take(&mut self.merge);
-        (round, self.merge) = self.context.io.compute(move || (merge.next_round(), merge)).await?;
+        (round, self.merge) = self.context.io.compute(move || (merge.next_round(&is_enough), merge)).await?;
         for queue in &self.merge.queues {
             let is_full = queue.is_full(self.merge.room);
             feed.partitions.entry(queue.at).and_modify(|it| (it.is_queue_full, it.is_urgent) = (is_full, is_full));
@@ -200,7 +223,7 @@ impl OpenTable {
 }
 
 /// Cuts a chunk to a number of records, and returns them. The rest is fetched again.
-fn shorten(chunk: &mut Chunk, count: usize) -> Result<Rows, TaskError> {
+pub(super) fn shorten(chunk: &mut Chunk, count: usize) -> Result<Rows, TaskError> {
     let mut rows = Rows::new(chunk.records.clone(), (0..chunk.offsets.len()).collect());
     if let Some(next) = chunk.offsets.get(count).copied() {
         rows = Rows::collect(rows.iter().take(count))?;

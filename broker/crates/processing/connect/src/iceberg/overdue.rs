@@ -35,18 +35,16 @@ struct OverdueErasure {
 
 /// Returns the probe for a connector, unless it erases nothing.
 pub(super) fn probe(Worker { io, lake, connector, latest, .. }: &Worker) -> Option<Arc<dyn Probe>> {
-    let IcebergSettings { layout, records, .. } =
-        IcebergSettings::read(&connector.spec.settings, lake.column_parser()).0;
-    if !layout.maintains || records.mode == Mode::Append {
-        return None;
-    }
+    let settings = IcebergSettings::read(&connector.spec.settings, lake.column_parser()).0;
+    let erasing = settings.variants().filter(|it| it.layout.maintains && it.records.mode != Mode::Append);
+    let slack = erasing.map(|it| it.layout.erase_within.saturating_sub(it.layout.snapshot_retention)).min()?;
     Some(Arc::new(OverdueErasure {
         connector: latest.clone(),
         io: Arc::clone(io),
         lake: Arc::clone(lake),
         search: Mutex::default(),
         last_running: Mutex::new(io.clock.now()),
-        spare_ms: i64::try_from(layout.erase_within.saturating_sub(layout.snapshot_retention).as_millis() / 4).ok()?,
+        spare_ms: i64::try_from(slack.as_millis() / 4).ok()?,
         problem: io.cluster.problems().slot(Code::MaintenanceFailed, format!("connector {}", connector.name)),
     }))
 }

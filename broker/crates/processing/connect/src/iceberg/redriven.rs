@@ -2,6 +2,7 @@
 //!
 //! A table keeps no trace of deleted rows, so the logs decide: they are read from the first redriven record on.
 
+use super::mapping::Purpose;
 use super::merge::KeyChange;
 use super::table::{OpenTable, TaskContext};
 use crate::feed::{Assigned, Feed, leader_of};
@@ -125,7 +126,7 @@ impl OpenTable {
     ) -> Result<Exclusions, Failure> {
         let mut later = LaterRecords::default();
         if self.writer.schema().is_some() && self.previewer().needs_order() {
-            later = LaterRecords::new(self.key_changes(source, records.clone(), origins, false).await?.0);
+            later = LaterRecords::new(self.key_changes(source, records.clone(), origins, Purpose::Redrive).await?.0);
             self.read_later(feed, source, &mut later).await?;
         }
         let all = origins.iter().enumerate().filter_map(|(position, origin)| match *origin < source.1.next {
@@ -171,19 +172,23 @@ impl OpenTable {
             let chunk = read_chunk(&self.context, source, next..source.1.next).await?;
             next = chunk.next;
             let records = Rows::new(chunk.records, (0..chunk.offsets.len()).collect());
-            self.key_changes(source, records, &chunk.offsets, false).await?.0.into_iter().for_each(&mut *visit);
+            self.key_changes(source, records, &chunk.offsets, Purpose::Redrive)
+                .await?
+                .0
+                .into_iter()
+                .for_each(&mut *visit);
         }
         Ok(())
     }
 
     /// Returns what stored records would do to the table after the transforms, and the number of records at their end that
-    /// it has not seen. With `only_keys`, those are the ones that the table cannot reach.
+    /// it has not seen. For the order, those are the ones that the table cannot reach.
     pub async fn key_changes(
         &mut self,
         (at, source): Source<'_>,
         mut records: Rows,
         mut offsets: &[Offset],
-        only_keys: bool,
+        purpose: Purpose,
     ) -> Result<(Vec<KeyChange>, usize), Failure> {
         let (known_as, count, mut all) = (&source.for_sink(at), offsets.len(), Vec::<KeyChange>::new());
         while !offsets.is_empty() {
@@ -191,7 +196,7 @@ impl OpenTable {
                 Some(transforms) => {
                     let mut routing = Routing::fetched(&source.topic, at.partition, offsets);
                     match transforms.apply(records.clone(), Vec::new(), &mut routing).await {
-                        Err(_) if only_keys && offsets.len() < count => break,
+                        Err(_) if purpose == Purpose::Order && offsets.len() < count => break,
                         applied => applied?,
                     }
                 }
@@ -199,7 +204,7 @@ impl OpenTable {
             };
             let offer =
                 Offer { at, known_as, rows: &rows, schemas: &schemas, offsets, origins: None, refused: &refused };
-            let (changes, halt) = self.preview(offer, only_keys).await?;
+            let (changes, halt) = self.preview(offer, purpose).await?;
             all = if all.is_empty() { changes } else { all.into_iter().chain(changes).collect() };
             let (Some(rest), None) = (rest, halt) else {
                 return Ok((all, halt.map_or(0, |last| offsets.len() - last - 1)));

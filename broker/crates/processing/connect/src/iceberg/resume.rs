@@ -8,6 +8,7 @@ use crate::fetch::boundary;
 use crate::retry::retried;
 use millrace_client::{OffsetSpec, PartitionRef, check, topic_name};
 use millrace_iceberg::{Progress, TableError, TopicProgress};
+use millrace_iceberg_records::with_notes_of;
 use millrace_metadata::Image;
 use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, TopicPartition, join_all};
 use millrace_plugin_host::connector::Failure;
@@ -33,6 +34,11 @@ impl OpenTable {
             self.writer.reset(own.clone()).await.map_err(|error| self.failure(&error))?;
             self.committed = Some(own);
         }
+        if let Some((written, (present, _))) = self.writer.replaced_schema().zip(self.writer.schema()) {
+            let schema = with_notes_of(written, present.clone());
+            self.writer.evolve(schema).await.map_err(|error| self.failure(&error))?;
+        }
+        self.halt().map_or(Ok(()), Err)?;
         for at in self.partitions.clone() {
             let Some(assigned) = feed.partitions.get_mut(&at) else { continue };
             if let Some((next, epoch)) = self.end_of(at) {
@@ -52,7 +58,7 @@ impl OpenTable {
             }
         }
         self.begin_merge(feed);
-        self.halt().map_or(Ok(()), Err)
+        Ok(())
     }
 
     fn end_of(&self, at: TopicPartition) -> Option<TableEnd> {

@@ -6,24 +6,28 @@ use crate::topics::task_of_table;
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
 use millrace_config::suggest::nearest;
 use millrace_config::units;
-use millrace_connector_config::{ConnectorSettings, Converter, Topics};
+use millrace_connector_config::{ConnectorSettings, Converter, Topics, check_types};
 use millrace_iceberg::{TableOptions, ignored_property};
 use millrace_iceberg_catalog::TableName;
 use millrace_iceberg_format::{PartitionSpec, PartitionTerm, Schema};
-use millrace_iceberg_records::{ColumnParser, Columns, RecordColumn};
+use millrace_iceberg_records::{ColumnParser, Columns, RecordColumn, RemovedFields};
 use millrace_metadata::{Connector, ConnectorKind, IN_TOPIC_FILE, Image, Settings, Topic};
 use millrace_model::{ContentHash, IntoOrdered as _};
 use millrace_plugin_types::FieldType::{Boolean, Text, Texts};
 use millrace_plugin_types::{Field, FieldProblem, FieldType};
 use millrace_secrets::has_references;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 const TOPIC: &str = "${topic}";
 const PROPERTIES: &str = "properties.";
+const TABLES: &str = "tables.";
+/// The settings that decide which table a topic has, or that concern the whole connector.
+const SHARED: [&str; 4] = ["namespace", "table", TABLES, IN_TOPIC_FILE];
 const LEAST_MEMORY: u64 = 8 << 20;
 
-const FIELDS: [(&str, FieldType, Option<&str>, &str); 17] = [
+const FIELDS: [(&str, FieldType, Option<&str>, &str); 20] = [
     ("namespace", Text, Some("millrace"), "Namespace of the tables, with dots between its levels"),
     ("table", Text, Some(TOPIC), "Name of the table; ${topic} is the name of the topic, with _ for . and -"),
     ("mode", Text, Some("auto"), "append, upsert, or auto: upserts for change events and compacted topics"),
@@ -34,17 +38,20 @@ const FIELDS: [(&str, FieldType, Option<&str>, &str); 17] = [
     (
         "allow.removed.fields",
         Boolean,
-        Some("false"),
-        "Whether a new schema may lack a field, whose column is then null",
+        None,
+        "Whether a column stays, with nulls, if a new schema lacks its field; by default only change events drop it",
     ),
     ("cut.nanoseconds", Boolean, Some("false"), "Whether times are cut to microseconds"),
+    ("infinity", Text, Some("clamp"), "What an infinite time becomes in a new table: clamp or extreme"),
     ("partition.by", Texts, None, "Partitioning of the tables, such as: day(ts), bucket(16, id)"),
     ("commit.interval", Text, Some("1m"), "Minimum time between two commits of records to a table"),
+    ("commit.at", Text, Some("transaction"), "Where a commit can end: after a transaction, or after any record"),
     ("file.size", Text, Some("64MiB"), "Size at which a data file is complete"),
     ("maintenance", Boolean, Some("true"), "Whether the sink merges files, expires snapshots and removes unused files"),
     ("snapshot.retention", Text, Some("15m"), "How long a snapshot can be read after the next one was committed"),
     ("erase.within", Text, Some("24h"), "Time after which no file has a deleted or replaced row"),
     (PROPERTIES, Text, None, "Properties with which a table is created"),
+    (TABLES, Text, None, "Settings of single tables, as tables.NAME.KEY"),
     (IN_TOPIC_FILE, Boolean, Some("false"), "Whether [iceberg] in the file of its topic describes the connector"),
 ];
 
@@ -79,10 +86,14 @@ pub(super) struct IcebergSettings {
     /// The settings that say which catalog has the tables.
     catalog: String,
     pub commit_interval: Duration,
+    /// Whether a commit waits for the end of a transaction.
+    pub commits_transactions: bool,
     /// The memory of each task, if it has a limit of its own.
     pub memory: Option<u64>,
     pub records: millrace_iceberg_records::Options,
     pub layout: TableOptions,
+    /// The settings of the tables that have their own, by their names without the namespace.
+    of_tables: BTreeMap<String, Arc<Self>>,
 }
 
 /// Reads settings and collects their problems.
@@ -125,7 +136,12 @@ impl<'a> SettingsReader<'a> {
             columns: self.parsed("columns", |text| Columns::parse(text, column_parser)),
             record_columns: self.parsed("record.columns", |text| items(text).map(str::parse).collect()),
             ignores_other_fields: self.flag("ignore.other.fields"),
-            allows_removed_fields: self.flag("allow.removed.fields"),
+            removed_fields: match self.text("allow.removed.fields") {
+                "" => RemovedFields::Auto,
+                _ if self.flag("allow.removed.fields") => RemovedFields::Keep,
+                _ => RemovedFields::Stop,
+            },
+            infinity: self.parsed("infinity", str::parse),
             cuts_nanoseconds: self.flag("cut.nanoseconds"),
         };
         self.problems.extend(options.check().err().map(|reason| problem("key.columns", reason)));
@@ -175,6 +191,57 @@ impl<'a> SettingsReader<'a> {
 impl IcebergSettings {
     /// Reads a config as it is stored. Also returns its problems.
     pub fn read(stored: &Settings, column_parser: ColumnParser) -> (Self, Vec<FieldProblem>) {
+        let (mut read, mut problems) = Self::read_one(stored, column_parser);
+        let mut of_tables = BTreeMap::<&str, Settings>::new();
+        for (key, text) in stored {
+            let Some(rest) = key.strip_prefix(TABLES) else { continue };
+            match read.split_key_of_table(rest) {
+                Ok((table, own)) => drop(of_tables.entry(table).or_default().insert(own.to_owned(), text.clone())),
+                Err(reason) => problems.push(problem(key, reason)),
+            }
+        }
+        let shared_problems = problems.clone();
+        for (table, own) in of_tables {
+            let mut found = check_types(&fields(), &own);
+            let (settings, more) = Self::read_one(&stored.clone().into_iter().chain(own).collect(), column_parser);
+            found.extend(more.into_iter().filter(|it| !shared_problems.contains(it)));
+            problems.extend(found.into_iter().map(|it| of_table(table, it)));
+            read.of_tables.insert(table.to_owned(), Arc::new(settings));
+        }
+        (read, problems)
+    }
+
+    /// Returns the table and the setting that follow `tables.` in a key.
+    fn split_key_of_table<'a>(&self, key: &'a str) -> Result<(&'a str, &'a str), String> {
+        let (table, own) = key.split_once('.').ok_or("expected tables.NAME.KEY, such as tables.orders.key.columns")?;
+        let keys = FIELDS.iter().map(|field| field.0).filter(|key| !SHARED.contains(key));
+        if !own.starts_with(PROPERTIES) && !keys.clone().any(|key| key == own) {
+            let hint = nearest(own, keys).map(|near| format!("; did you mean {near}?")).unwrap_or_default();
+            return Err(format!("{own} is no setting that a single table can have{hint}"));
+        }
+        if let Topics::Named(topics) = &self.common.topics {
+            let tables: Vec<_> = topics.iter().map(|topic| self.short_name_of(topic)).collect();
+            if !tables.iter().any(|it| it == table) {
+                let near = nearest(table, tables.iter().map(String::as_str));
+                let hint = near.map(|near| format!("; did you mean {near}?")).unwrap_or_default();
+                return Err(format!("none of the topics has the table {table}{hint}"));
+            }
+        }
+        Ok((table, own))
+    }
+
+    /// Returns the settings for one table.
+    pub fn of_table(self: &Arc<Self>, table: &TableName) -> Arc<Self> {
+        Arc::clone(self.of_tables.get(table.name()).unwrap_or(self))
+    }
+
+    /// Returns these settings, and those of the tables that have their own.
+    pub fn variants(&self) -> impl Iterator<Item = &Self> {
+        [self].into_iter().chain(self.of_tables.values().map(Arc::as_ref))
+    }
+
+    /// Like [`Self::read`], without the settings of single tables.
+    fn read_one(stored: &Settings, column_parser: ColumnParser) -> (Self, Vec<FieldProblem>) {
         let mut reader = SettingsReader { stored, problems: Vec::new() };
         let common = ConnectorSettings::read(ConnectorKind::Sink, stored).0;
         let read = Self {
@@ -182,6 +249,11 @@ impl IcebergSettings {
             table: reader.parsed("table", |it| TableName::new("n", &it.replace(TOPIC, "t")).map(|_| it.to_owned())),
             catalog: ["catalog.uri", "catalog.prefix", "warehouse"].map(|key| reader.text(key)).join(" "),
             commit_interval: reader.duration("commit.interval", "100ms", "1d"),
+            commits_transactions: reader.parsed("commit.at", |text| match text {
+                "transaction" | "record" => Ok(text == "transaction"),
+                _ => Err(format!("expected transaction or record, found {text:.100}")),
+            }),
+            of_tables: BTreeMap::new(),
             memory: reader.parsed("limits.memory", |text| match common.limits.memory {
                 ..LEAST_MEMORY => Err(format!("must be at least {}", units::exact_bytes(LEAST_MEMORY))),
                 memory => Ok((!text.is_empty()).then_some(memory)),
@@ -241,6 +313,14 @@ impl IcebergSettings {
 
     /// Returns the problems of `key.columns` and `partition.by`, if the declared columns are all that the records have.
     pub fn check_columns(&self, image: &Image) -> Vec<FieldProblem> {
+        let mut problems = self.check_own_columns(image);
+        for (table, settings) in &self.of_tables {
+            problems.extend(settings.check_own_columns(image).into_iter().map(|it| of_table(table, it)));
+        }
+        problems
+    }
+
+    fn check_own_columns(&self, image: &Image) -> Vec<FieldProblem> {
         let Some(table) = self.records.declared_schema().filter(|_| self.reads_plain_json(image)) else {
             return Vec::new();
         };
@@ -277,6 +357,10 @@ impl IcebergSettings {
         let task_of = |name: &TableName| task_of_table(name.name(), self.common.most_tasks) as usize;
         tables.into_iter().map(|(name, topics)| IcebergTable { task: task_of(&name), name, topics }).collect()
     }
+}
+
+fn of_table(table: &str, FieldProblem { field, reason }: FieldProblem) -> FieldProblem {
+    FieldProblem { field: format!("{TABLES}{table}.{field}"), reason }
 }
 
 fn missing_column(name: &str, table: &Schema) -> String {
@@ -318,6 +402,13 @@ mod tests {
             ("limits.memory", "4MiB"),
             ("properties.owner", "${env:SECRET}"),
             ("properties.millrace.progress", "{}"),
+            ("commit.at", "batch"),
+            ("infinity", "null"),
+            ("tables.orders", "x"),
+            ("tables.orders.namespace", "x"),
+            ("tables.orders.warehouse", "x"),
+            ("tables.orders.maintenance", "no"),
+            ("tables.orders.erase.within", "20m"),
         ] {
             assert_eq!(read(&[(key, text)]).1, [key]);
         }

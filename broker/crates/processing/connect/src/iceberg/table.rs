@@ -2,6 +2,8 @@
 
 use super::merge::Merge;
 use super::settings::IcebergSettings;
+use super::tombstones::TombstoneWatch;
+use super::transactions::Transactions;
 use super::ways_on::WaysOn;
 use crate::feed::{Assigned, Feed};
 use crate::lake::OpenCatalog;
@@ -9,7 +11,7 @@ use crate::owner::Owner;
 use crate::transforms::Transforms;
 use crate::typed::Converters;
 use millrace_connector_config::ConnectorSettings;
-use millrace_iceberg::{CaughtUp, Checks, Doubt, Environment, Progress, Table, TableError};
+use millrace_iceberg::{Checks, Doubt, Environment, Progress, Table, TableError};
 use millrace_iceberg_catalog::TableName;
 use millrace_iceberg_records::Mapper;
 use millrace_metadata::{Connector, Image};
@@ -18,8 +20,6 @@ use millrace_model::{Clock, IntoOrdered as _, LeaderEpoch, Offset, Timestamp, To
 use millrace_plugin_host::connector::Failure;
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -99,21 +99,10 @@ pub(super) struct Outage {
     pub reason: String,
 }
 
-/// The state of the check for missed tombstones.
-#[derive(Default)]
-pub(super) struct TombstoneWatch {
-    /// The index of the metadata from which the retention is.
-    pub index: Option<u64>,
-    pub retention_ms: i64,
-    pub sampled: Option<Timestamp>,
-    /// Ends of the logs that the table has not reached, each with what holds when it has.
-    pub samples: VecDeque<(CaughtUp, Vec<(TopicPartition, Offset)>)>,
-    /// The offsets that were fetched since the table was empty, and the number of their records.
-    pub backfill: Option<(BTreeMap<TopicPartition, Range<Offset>>, usize)>,
-}
-
 pub(super) struct OpenTable {
     pub context: Arc<TaskContext>,
+    /// The settings of the connector, with those that it has for this table.
+    pub settings: Arc<IcebergSettings>,
     pub ways_on: WaysOn,
     /// Its partitions, with those of inboxes.
     pub partitions: Vec<TopicPartition>,
@@ -130,6 +119,9 @@ pub(super) struct OpenTable {
     pub last_turn: Instant,
     pub log_ends_noted: Instant,
     pub tombstones: TombstoneWatch,
+    pub transactions: Transactions,
+    /// The error for the record at which it halts, in case that it cannot commit the records before that.
+    pub halt_in_transaction: Option<Failure>,
     /// Those for the next commit.
     pub checks: Checks,
     /// The progress of the last commit, which the writer forgets after an error.
@@ -158,6 +150,7 @@ impl OpenTable {
             catalog: catalog.clone(),
             partitions: partitions.iter().filter_map(|at| Some((*at, topic_of(*at)?))).into_map(),
         };
+        let settings = settings.of_table(&name);
         let opened = Table::open(Arc::clone(environment), Arc::clone(&catalog.catalog), name, settings.layout.clone());
         let writer = opened.await.map_err(|error| ways_on.failure(&error, None))?;
         let subject = format!("connector {}", connector.name);
@@ -170,6 +163,8 @@ impl OpenTable {
             last_turn: Instant::now(),
             log_ends_noted: Instant::now(),
             tombstones: TombstoneWatch::default(),
+            transactions: Transactions::default(),
+            halt_in_transaction: None,
             checks: writer.progress().map(|it| it.checks.clone()).unwrap_or_default(),
             outage: None,
             since_first_record: None,
@@ -178,6 +173,7 @@ impl OpenTable {
             metrics: metrics.connectors.table(&connector.name, &ways_on.table.to_string()),
             maintenance_problem: io.cluster.problems().slot(Code::MaintenanceFailed, subject),
             context,
+            settings,
             ways_on,
             partitions,
             writer,
@@ -226,10 +222,17 @@ impl OpenTable {
 
     /// Commits and maintains the table as far as that is due. Returns true if it has committed.
     pub async fn flush(&mut self, feed: &Feed, force: bool) -> Result<bool, Failure> {
+        if self.tombstones.recount.is_some() && !force {
+            return self.continue_recount(feed).await.map(|()| false);
+        }
         if self.note_catching_up(feed, force).await || self.assigned(feed).any(|(_, it)| it.next.get() != it.durable) {
             self.note_records();
         }
-        let is_due = self.buffers() && (force || self.is_commit_due());
+        let mut is_due = self.buffers() && (force || self.is_commit_due());
+        if is_due && self.outage.is_none() && self.must_await_end(feed, force) {
+            self.transactions.awaited_since.get_or_insert_with(Instant::now);
+            is_due = false;
+        }
         if is_due {
             self.commit(feed, force).await?;
         }
@@ -239,14 +242,23 @@ impl OpenTable {
             self.writer.maintain().await.map_err(|error| self.failure(&error))?;
             self.report();
         }
+        if !force {
+            self.begin_recount_if_due();
+        }
         Ok(is_due && self.outage.is_none())
     }
 
+    /// Returns true if it has reached the end that it has waited for.
+    pub fn awaits_commit(&self, feed: &Feed) -> bool {
+        self.transactions.awaited_since.is_some() && self.outage.is_none() && !self.is_in_transaction(feed)
+    }
+
     fn is_commit_due(&self) -> bool {
-        let (clock, interval) = (&*self.context.io.clock, self.context.settings.commit_interval);
+        let (clock, interval) = (&*self.context.io.clock, self.settings.commit_interval);
         let has_passed = |watch: Option<Stopwatch>, time| watch.is_none_or(|it| it.elapsed(clock) >= time);
         match &self.outage {
             Some(outage) => outage.next_attempt <= Instant::now(),
+            None if self.transactions.awaited_since.is_some() => true,
             None => {
                 has_passed(self.since_commit, interval) && has_passed(self.since_first_record, LINGER.min(interval / 2))
             }
@@ -268,6 +280,7 @@ impl OpenTable {
             (Stopwatch::start(&*io.clock), self.outage.take().map_or_else(Instant::now, |it| it.since));
         let Err(error) = self.writer.commit(progress).await else {
             self.committed = self.writer.progress().cloned();
+            self.transactions.note_commit();
             (self.since_first_record, self.since_commit) = (None, self.committed.is_some().then_some(began));
             return Ok(());
         };

@@ -2,7 +2,7 @@
 
 use super::table::{OpenTable, TaskContext};
 use crate::error::TaskError;
-use crate::feed::Feed;
+use crate::feed::{Assigned, Feed};
 use crate::fetch::{Fetched, boundary};
 use crate::retry::retried;
 use crate::rows::Rows;
@@ -13,17 +13,22 @@ use millrace_client::OffsetSpec;
 use millrace_iceberg_catalog::TableName;
 use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
 use millrace_plugin_host::connector::Failure;
+use millrace_problems::PARTLY_STOPPED;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The most tables that are loaded or committed at once.
 const AT_ONCE: usize = 8;
+/// The most stopped tables whose errors a task shows.
+const MOST_SHOWN: usize = 3;
 
 pub(super) struct Tables {
     context: Arc<TaskContext>,
-    tables: Vec<OpenTable>,
-    /// The position of each partition's table.
-    positions: BTreeMap<TopicPartition, usize>,
+    tables: BTreeMap<TableName, OpenTable>,
+    /// The table of each partition, also if that has stopped.
+    names: BTreeMap<TopicPartition, TableName>,
+    /// The errors of the tables that need an operator.
+    stopped: Vec<String>,
     barriers: Vec<Barrier>,
 }
 
@@ -48,11 +53,44 @@ fn origin_of(feed: &Feed, inbox: TopicPartition) -> Option<TopicPartition> {
 
 impl Tables {
     pub fn new(context: TaskContext) -> Self {
-        Self { context: context.into(), tables: Vec::new(), positions: BTreeMap::new(), barriers: Vec::new() }
+        let (tables, names, stopped, barriers) = Default::default();
+        Self { context: context.into(), tables, names, stopped, barriers }
     }
 
     fn table_of(&mut self, at: TopicPartition) -> Result<&mut OpenTable, TaskError> {
-        self.positions.get(&at).and_then(|position| self.tables.get_mut(*position)).ok_or(TaskError::UnknownOutput)
+        self.names.get(&at).and_then(|name| self.tables.get_mut(name)).ok_or(TaskError::UnknownOutput)
+    }
+
+    /// Gives up a table that needs an operator. Fails if another attempt can help, or if no table is left that gets records.
+    fn stop(&mut self, feed: &mut Feed, name: &TableName, failure: Failure) -> Result<(), Failure> {
+        if failure.retriable {
+            return Err(failure);
+        }
+        self.tables.remove(name);
+        let (connector, reason) = (&self.context.connector.name, failure.reason);
+        let mut own = self.names.iter().filter(|(_, table)| *table == name).peekable();
+        if own.peek().is_none() {
+            // Anybody may drop or change such a table.
+            tracing::warn!(connector, reason, "a sink no longer maintains the table of a deleted topic");
+            return Ok(());
+        }
+        for (at, _) in own {
+            feed.partitions.entry(*at).and_modify(Assigned::stop);
+        }
+        let prefix = format!("table {name}: ");
+        self.stopped.push(if reason.starts_with(&prefix) { reason.clone() } else { prefix + &reason });
+        if self.stopped.len() < self.names.values().into_set().len() {
+            return Ok(());
+        }
+        Err(Failure::fatal(if self.stopped.len() == 1 { reason } else { self.errors() }))
+    }
+
+    fn errors(&self) -> String {
+        let mut shown = self.stopped.iter().take(MOST_SHOWN).map(String::as_str).collect::<Vec<_>>().join(". ");
+        if let more @ 1.. = self.stopped.len().saturating_sub(MOST_SHOWN) {
+            shown += &format!(". {more} more tables have stopped");
+        }
+        shown
     }
 
     /// Returns the partitions of each table of the task. The table of a deleted topic has none, and is only maintained.
@@ -70,19 +108,22 @@ impl Tables {
     }
 
     async fn open_all(&mut self, feed: &mut Feed) -> Result<(), Failure> {
+        let divided = self.divide(feed).map_err(Failure::fatal)?;
         let mut jobs = Vec::<BoxFuture<'_, _>>::new();
-        for (name, partitions) in self.divide(feed).map_err(Failure::fatal)? {
-            jobs.push(Box::pin(OpenTable::load(Arc::clone(&self.context), name, partitions, feed)));
+        for (name, partitions) in &divided {
+            self.names.extend(partitions.iter().map(|at| (*at, name.clone())));
+            jobs.push(Box::pin(OpenTable::load(Arc::clone(&self.context), name.clone(), partitions.clone(), feed)));
         }
         let loaded = for_all(jobs).await;
-        for table in loaded {
-            let mut table = table?;
-            match table.resume(feed).await {
-                Err(failure) if table.is_left_to_others(&failure) => continue,
-                resumed => resumed?,
+        for (name, table) in divided.into_keys().zip(loaded) {
+            let resumed = match table {
+                Ok(mut table) => table.resume(feed).await.map(|()| table),
+                failed => failed,
+            };
+            match resumed {
+                Ok(table) => drop(self.tables.insert(name, table)),
+                Err(failure) => self.stop(feed, &name, failure)?,
             }
-            self.positions.extend(table.partitions.iter().map(|at| (*at, self.tables.len())));
-            self.tables.push(table);
         }
         let io = &self.context.io;
         for inbox in feed.partitions.keys() {
@@ -101,18 +142,12 @@ impl Tables {
     async fn flush_all(&mut self, feed: &mut Feed, force: bool) -> Result<Flushed, Failure> {
         self.lift_barriers(feed);
         let mut jobs = Vec::<BoxFuture<'_, _>>::new();
-        for table in &mut self.tables {
+        for table in self.tables.values_mut() {
             jobs.push(Box::pin(table.flush(feed, force)));
         }
-        let (outcomes, mut flushed) = (for_all(jobs).await, Flushed::default());
-        for (table, outcome) in self.tables.iter_mut().zip(outcomes) {
-            let has_committed = match outcome {
-                Err(failure) if table.is_left_to_others(&failure) => {
-                    table.committed = None;
-                    continue;
-                }
-                outcome => outcome?,
-            };
+        let (outcomes, mut flushed, mut failures) = (for_all(jobs).await, Flushed::default(), Vec::new());
+        for ((name, table), outcome) in self.tables.iter().zip(outcomes) {
+            let Ok(has_committed) = outcome.map_err(|failure| failures.push((name.clone(), failure))) else { continue };
             if has_committed {
                 let mark = table.mark();
                 for at in &table.partitions {
@@ -123,24 +158,23 @@ impl Tables {
             }
             flushed.works |= has_committed;
         }
+        for (name, failure) in failures {
+            self.stop(feed, &name, failure)?;
+        }
         flushed.works |= flushed.buffered.is_empty() && feed.is_at_end();
-        flushed.obstacle = self.tables.iter().find_map(|table| Some(table.outage.as_ref()?.reason.clone()));
-        // A merge also waits for a partition whose fetches fail, and only the feed knows why they do.
-        flushed.obstacle = flushed.obstacle.or_else(|| feed.lasting_error());
-        flushed.obstacle = flushed.obstacle.or_else(|| self.tables.iter().find_map(OpenTable::lasting_wait));
+        flushed.obstacle = self.obstacle(feed);
         Ok(flushed)
     }
-}
 
-impl OpenTable {
-    /// Returns true if a failure only ends its maintenance. Anybody may drop or change the table of a deleted topic.
-    fn is_left_to_others(&self, Failure { reason, retriable }: &Failure) -> bool {
-        let is_left = self.partitions.is_empty() && !retriable;
-        if is_left {
-            let connector = &self.context.connector.name;
-            tracing::warn!(connector, reason, "a sink no longer maintains the table of a deleted topic");
+    fn obstacle(&self, feed: &Feed) -> Option<String> {
+        if !self.stopped.is_empty() {
+            return Some(format!("{PARTLY_STOPPED}{}", self.errors()));
         }
-        is_left
+        let outage = self.tables.values().find_map(|table| Some(table.outage.as_ref()?.reason.clone()));
+        // A merge also waits for a partition whose fetches fail, and only the feed knows why they do.
+        outage
+            .or_else(|| feed.lasting_error())
+            .or_else(|| self.tables.values().find_map(|it| it.lasting_wait().or_else(|| it.lasting_transaction(feed))))
     }
 }
 
@@ -154,8 +188,13 @@ impl SinkTarget for Tables {
             let mut admitted = Vec::new();
             for fetched in all {
                 // A fetch may have waited since before a right was revoked.
-                if feed.check_rights().is_ok() && !self.holds(&fetched.at) {
-                    admitted.extend(self.table_of(fetched.at)?.admit(feed, fetched).await?);
+                let at = fetched.at;
+                if feed.check_rights().is_err() || self.holds(feed, &at) {
+                    continue;
+                }
+                match self.table_of(at)?.admit(feed, fetched).await {
+                    Ok(fetched) => admitted.extend(fetched),
+                    Err(failure) => self.stop_part(feed, at, failure)?,
                 }
             }
             Ok(admitted)
@@ -165,22 +204,41 @@ impl SinkTarget for Tables {
     fn release<'a>(&'a mut self, feed: &'a mut Feed) -> BoxFuture<'a, Result<Vec<Fetched>, Failure>> {
         Box::pin(async move {
             let (mut jobs, mut released) = (Vec::<BoxFuture<'_, _>>::new(), Vec::new());
-            for table in &mut self.tables {
+            for table in self.tables.values_mut() {
                 table.align_queues(feed, table.outage.is_some());
                 if table.needs_log_ends() {
                     jobs.push(Box::pin(table.note_log_ends()));
                 }
             }
             millrace_model::join_all(jobs).await;
-            for table in &mut self.tables {
+            for table in self.tables.values_mut() {
                 released.append(&mut table.release(feed).await?);
             }
             Ok(released)
         })
     }
 
-    fn halt(&self) -> Option<Failure> {
-        self.tables.iter().find_map(OpenTable::halt)
+    fn halt(&self) -> Option<(TopicPartition, Failure)> {
+        self.tables.values().find_map(|table| table.partitions.first().copied().zip(table.halt()))
+    }
+
+    fn stop_part(&mut self, feed: &mut Feed, at: TopicPartition, failure: Failure) -> Result<(), Failure> {
+        let name = self.names.get(&at).ok_or(TaskError::UnknownOutput)?.clone();
+        // The flush before can have stopped it.
+        let Some(table) = self.tables.get_mut(&name) else {
+            return failure.retriable.then_some(failure).map_or(Ok(()), Err);
+        };
+        let failure = table.halt_in_transaction.take().filter(|_| table.buffers()).unwrap_or(failure);
+        self.stop(feed, &name, failure)
+    }
+
+    fn awaits_flush(&self, feed: &Feed) -> bool {
+        self.tables.values().any(|table| table.awaits_commit(feed))
+    }
+
+    fn wind_down(&mut self, feed: &Feed) -> bool {
+        self.tables.values_mut().for_each(|table| table.transactions.is_winding_down = true);
+        !self.tables.values().any(|table| table.is_in_transaction(feed))
     }
 
     fn put<'a>(&'a mut self, offer: Offer<'a>) -> BoxFuture<'a, Result<Receipt, Failure>> {
@@ -192,12 +250,13 @@ impl SinkTarget for Tables {
     }
 
     fn is_idle(&self) -> bool {
-        self.tables.iter().all(|table| table.committed.is_none() && !table.buffers())
+        self.stopped.is_empty() && self.tables.values().all(|table| table.committed.is_none() && !table.buffers())
     }
 
-    fn holds(&self, at: &TopicPartition) -> bool {
-        let table = self.positions.get(at).and_then(|position| self.tables.get(*position));
-        table.is_some_and(|it| it.outage.is_some()) || self.barriers.iter().any(|it| it.held == *at)
+    fn holds(&self, feed: &Feed, at: &TopicPartition) -> bool {
+        let table = self.names.get(at).and_then(|name| self.tables.get(name));
+        table.is_none_or(|it| it.outage.is_some() || it.tombstones.recount.is_some() || it.has_reached_end(feed, *at))
+            || self.barriers.iter().any(|it| it.held == *at)
     }
 
     fn exclude<'a>(

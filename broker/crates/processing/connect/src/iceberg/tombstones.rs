@@ -1,31 +1,69 @@
-//! Stops a table with a key before it passes offsets from which compaction may have removed a tombstone that it needs.
+//! Stops a table with a key if compaction has removed a tombstone that it needs.
 //!
 //! Compaction keeps a tombstone for `delete.retention.ms` after it has removed the earlier records of its key. So a table
-//! is safe for that time after it was empty, or had all records. Later, it may pass only offsets that lack no record.
-//! The timestamps of the records do not count, because producers choose them.
+//! is safe for that time after it was empty, or had all records. The timestamps of the records do not count, because
+//! producers choose them.
+//!
+//! A table that passes removed records later than that is *recounted* when it has caught up: the logs are read once more.
+//! They have a record for each key that was not deleted, so only a row without one can have missed its tombstone.
 
+use super::mapping::Purpose;
 use super::redriven::read_chunk;
 use super::table::OpenTable;
 use crate::error::TaskError;
 use crate::feed::Feed;
 use crate::fetch::{Fetched, boundary};
 use crate::retry::retried;
+use crate::rows::Rows;
 use millrace_client::{OffsetSpec, PartitionRef};
 use millrace_config::kafka_keys::TopicSettings;
-use millrace_config::units::show_age;
 use millrace_iceberg::{CaughtUp, Doubt};
-use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
+use millrace_model::{IntoOrdered as _, Offset, Timestamp, TopicPartition};
 use millrace_plugin_host::connector::Failure;
 use millrace_topic_io::{TopicError, TopicIo};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// How often the ends of the logs are noted within the retention.
 const SAMPLES: usize = 32;
 /// The least milliseconds between two commits of an idle table that only say that it is up to date.
 const IDLE_COMMITS_MS: i64 = 600_000;
-/// The most records of a new table that are read again to rule out a loss.
-const MOST_RECOUNTED: usize = 1 << 18;
+/// The time after which a recount lets the other tables of its task have their turn.
+const TURN: Duration = Duration::from_millis(300);
+/// How often a recount reads on to the ends of the logs. A new record can have replaced one that it has not read yet.
+const MOST_PASSES: u32 = 4;
+
+/// The state of the check for missed tombstones.
+#[derive(Default)]
+pub(super) struct TombstoneWatch {
+    /// The index of the metadata from which the retention is.
+    index: Option<u64>,
+    retention_ms: i64,
+    sampled: Option<Timestamp>,
+    /// Ends of the logs that the table has not reached, each with what holds when it has.
+    samples: VecDeque<(CaughtUp, Vec<(TopicPartition, Offset)>)>,
+    /// Whether it has reached one of them since it needs a recount.
+    has_caught_up: bool,
+    /// The table takes no records meanwhile.
+    pub recount: Option<Recount>,
+}
+
+impl TombstoneWatch {
+    /// Returns true if a topic of a table with a key is compacted.
+    pub const fn has_compacted_topic(&self) -> bool {
+        self.index.is_some() && self.retention_ms != i64::MAX
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Recount {
+    /// The offsets of each partition that this pass has yet to read.
+    unread: BTreeMap<TopicPartition, Range<Offset>>,
+    passes: u32,
+}
 
 impl OpenTable {
     /// Follows the configs of the topics, and returns what holds for a table that has caught up now.
@@ -67,6 +105,7 @@ impl OpenTable {
             |(at, end): &(TopicPartition, Offset)| feed.partitions.get(at).is_some_and(|it| it.next >= *end);
         while let Some((caught_up, _)) = self.tombstones.samples.pop_front_if(|it| it.1.iter().all(is_reached)) {
             self.checks.caught_up = Some(caught_up);
+            self.tombstones.has_caught_up = true;
         }
         let known = *self.checks.caught_up.get_or_insert(now);
         let least = (known.retention_ms / 8).max(if is_closing { 0 } else { IDLE_COMMITS_MS });
@@ -74,65 +113,82 @@ impl OpenTable {
         self.committed.as_ref().is_some_and(|it| it.checks.caught_up.is_none_or(is_stale))
     }
 
-    /// Returns false if the table must stop before these records.
-    pub async fn check_tombstones(&mut self, feed: &Feed, fetched: &Fetched) -> Result<bool, Failure> {
+    /// Notes if tombstones can be missing among these records.
+    pub async fn check_tombstones(&mut self, fetched: &Fetched) -> Result<(), Failure> {
         let (Fetched { at, from, chunk, missing, .. }, io) = (fetched, Arc::clone(&self.context.io));
         if missing.is_some() || !self.previewer().needs_order() || !self.ways_on.partitions.contains_key(at) {
-            return Ok(true);
+            return Ok(());
         }
         let now = self.caught_up_now();
-        if self.committed.is_none() && self.checks.caught_up.is_none() {
-            self.tombstones.backfill = Some(Default::default());
-        }
         let known = *self.checks.caught_up.get_or_insert(now);
-        let behind = now.at_ms.since(known.at_ms);
-        if behind >= known.retention_ms
+        if !self.checks.needs_recount
+            && now.at_ms.since(known.at_ms) >= known.retention_ms
             && chunk.next.since(*from) > chunk.offsets.len() as i64
             && self.key_columns().is_some()
             && retried(|| has_gap(&io, *at, *from..chunk.next)).await?
         {
-            if !self.is_backfill_in_logs(feed).await? {
-                self.stop_for(Doubt::Tombstones(self.explain_gap(feed, fetched, behind)));
-                return Ok(false);
-            }
-            self.checks.caught_up = Some(now);
-            self.tombstones.samples.clear();
+            self.checks.needs_recount = true;
+            self.tombstones.has_caught_up = false;
         }
-        if let Some((ranges, count)) = &mut self.tombstones.backfill {
-            let range = ranges.entry(*at).or_insert(*from..*from);
-            *count += chunk.offsets.len() - chunk.offsets.partition_point(|it| *it < range.end);
-            range.end = range.end.max(chunk.next);
-        }
-        self.tombstones.backfill.take_if(|(_, count)| *count > MOST_RECOUNTED);
-        Ok(true)
+        Ok(())
     }
 
-    /// Returns true if the logs still have all records of the table. Compaction has then reached no tombstone for them.
-    async fn is_backfill_in_logs(&mut self, feed: &Feed) -> Result<bool, Failure> {
-        let (Some((ranges, count)), context) = (&self.tombstones.backfill, &*self.context) else { return Ok(false) };
-        let mut found = 0;
-        for (at, range) in ranges {
-            let source = (*at, feed.partitions.get(at).ok_or(TaskError::TopicDeleted)?);
-            let mut next = retried(|| boundary(&context.io, *at, OffsetSpec::LogStart)).await?.max(range.start);
-            while next < range.end {
-                let chunk = read_chunk(context, source, next..range.end).await?;
-                (next, found) = (chunk.next, found + chunk.offsets.len());
-            }
+    pub fn begin_recount_if_due(&mut self) {
+        let is_settled = !self.buffers() && self.committed.is_some() && self.checks.doubt.is_none();
+        if self.checks.needs_recount && self.tombstones.has_caught_up && is_settled {
+            self.writer.forget_confirmed();
+            self.previewer = None;
+            self.tombstones.recount = Some(Recount::default());
         }
-        Ok(found == *count)
     }
 
-    fn explain_gap(&self, feed: &Feed, Fetched { at, from, .. }: &Fetched, behind_ms: i64) -> String {
-        let present = feed.partitions.get(at).map(|it| ((Arc::clone(&it.topic), at.partition), Some(it.next)));
-        format!(
-            "it may keep deleted rows: it has not caught up for {}, which is longer than delete.retention.ms, and \
-             compaction has removed records of {} from offset {from} on, perhaps tombstones. To fill it anew, drop the \
-             table, {}. To continue with the rows that it has, {}. To prevent this, raise delete.retention.ms",
-            show_age(behind_ms),
-            self.ways_on.name_of(*at),
+    /// Reads the logs for one turn, and ends the recount if its result is known.
+    pub async fn continue_recount(&mut self, feed: &Feed) -> Result<(), Failure> {
+        let Some(mut recount) = self.tombstones.recount.take() else { return Ok(()) };
+        let (context, began) = (Arc::clone(&self.context), Instant::now());
+        while began.elapsed() < TURN {
+            if let Some((at, unread)) = recount.unread.iter_mut().find(|(_, it)| !it.is_empty()) {
+                let source = (*at, feed.partitions.get(at).ok_or(TaskError::TopicDeleted)?);
+                let chunk = read_chunk(&context, source, unread.clone()).await?;
+                unread.start = chunk.next;
+                let records = Rows::new(chunk.records, (0..chunk.offsets.len()).collect());
+                self.key_changes(source, records, &chunk.offsets, Purpose::Recount).await?;
+                continue;
+            }
+            // Without a number, another engine has moved the rows, and the next flush begins again.
+            let Some(unconfirmed) = self.writer.unconfirmed_rows() else { return Ok(()) };
+            if unconfirmed == 0 || recount.passes == MOST_PASSES {
+                self.end_recount(feed, unconfirmed);
+                return Ok(());
+            }
+            recount.passes += 1;
+            for at in self.ways_on.partitions.keys() {
+                let start = retried(|| boundary(&context.io, *at, OffsetSpec::LogStart)).await?;
+                let end = retried(|| boundary(&context.io, *at, OffsetSpec::LastStable)).await?;
+                let unread = recount.unread.entry(*at).or_insert(start..end);
+                *unread = unread.start.max(start)..end;
+            }
+        }
+        self.tombstones.recount = Some(recount);
+        Ok(())
+    }
+
+    fn end_recount(&mut self, feed: &Feed, unconfirmed: u64) {
+        self.writer.forget_confirmed();
+        self.checks.needs_recount = false;
+        self.note_records();
+        if unconfirmed == 0 {
+            return;
+        }
+        let own = self.assigned(feed).filter(|(_, it)| it.inbox_of.is_none());
+        let present = own.map(|(at, it)| ((Arc::clone(&it.topic), at.partition), Some(it.next))).into_map();
+        self.stop_for(Doubt::Tombstones(format!(
+            "it may keep deleted rows: it has been behind for longer than delete.retention.ms, and its topics have no \
+             record for {unconfirmed} of its rows, so compaction can have removed their tombstones. To fill it anew, drop \
+             the table, {}. To continue with the rows that it has, {}. To prevent this, raise delete.retention.ms",
             self.ways_on.steps_to(None),
-            self.ways_on.steps(&present.into_map())
-        )
+            self.ways_on.steps(&present)
+        )));
     }
 }
 

@@ -31,6 +31,7 @@ pub(crate) struct Buffers {
 /// Reads the parts of one record.
 pub(crate) struct Reader<'a> {
     pub rows: &'a mut Rows,
+    pub clamps_infinity: bool,
     buffers: &'a mut Buffers,
     options: &'a Options,
     dialect: Dialect,
@@ -45,7 +46,7 @@ impl<'a> Reader<'a> {
     pub fn new(rows: &'a mut Rows, buffers: &'a mut Buffers, options: &'a Options, dialect: Dialect) -> Self {
         buffers.elements.clear();
         let limit = rows.size() + limits::JSON_BYTES;
-        Self { rows, buffers, options, dialect, limit, empty: limits::EMPTY_ELEMENTS }
+        Self { rows, clamps_infinity: false, buffers, options, dialect, limit, empty: limits::EMPTY_ELEMENTS }
     }
 
     /// Reads the fields of a value as a row, whose required columns the caller checks. With `kept`, a column whose

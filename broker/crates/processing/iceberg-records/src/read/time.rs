@@ -1,7 +1,6 @@
 //! Converts dates and times to Iceberg's days and microseconds.
 //!
 //! The parser of SQL does not serve here: it rounds fractions, ignores zones, and lacks the years that PostgreSQL has.
-//! An infinite date or timestamp becomes the largest number of its type or the negative of that, as in DuckDB.
 
 use super::scalar::NEEDS_SCHEMA;
 use super::{Reader, Result};
@@ -13,6 +12,9 @@ use millrace_schema::{TimeUnit, ValueError};
 
 const SECOND: i64 = 1_000_000;
 const DAY: i64 = 86_400 * SECOND;
+/// The days since 1970 at which the years that all readers take begin and end.
+const START_OF_1: i64 = -719_162;
+const END_OF_9999: i64 = 2_932_897;
 
 /// Debezium's numbers for `infinity` and `-infinity`.
 const LAST_DATE: i64 = -2_147_472_692;
@@ -29,7 +31,7 @@ impl Reader<'_> {
     pub(super) fn counted(&self, count: i64, column: &Type, form: Form) -> Result<Cell> {
         let unit = match (column, form) {
             (Type::Date, Form::Count(_)) => return Err(unexpected(column)),
-            (Type::Date, _) => return in_range(count, column),
+            (Type::Date, _) => return self.in_range(count, column),
             (_, Form::Count(unit)) => unit,
             _ if self.dialect == Dialect::BareDebezium => {
                 return Err(ValueError::new(format!("the time can have any unit; {NEEDS_SCHEMA}")));
@@ -42,7 +44,7 @@ impl Reader<'_> {
             (TimeUnit::Millis, _) => count.checked_mul(1000).ok_or_else(|| out_of_range(column))?,
             (TimeUnit::Nanos, _) => self.check_cut(count % 1000 != 0).map(|()| count.div_euclid(1000))?,
         };
-        in_range(micros, column)
+        self.in_range(micros, column)
     }
 
     /// Converts a text of ISO 8601 or of PostgreSQL. A time without a zone is in UTC.
@@ -51,15 +53,29 @@ impl Reader<'_> {
         let mut parser = Parser { rest, is_before_christ, is_cut: false };
         let count = match (column, text) {
             (Type::Time, _) => parser.clock().filter(|_| parser.offset() == Some(0)),
-            (Type::Date, b"infinity") => return in_range(LAST_DATE, column),
-            (Type::Date, b"-infinity") => return in_range(FIRST_DATE, column),
+            (Type::Date, b"infinity") => return self.in_range(LAST_DATE, column),
+            (Type::Date, b"-infinity") => return self.in_range(FIRST_DATE, column),
             (Type::Date, _) => parser.date(),
-            (_, b"infinity") => return in_range(LAST_TIMESTAMP, column),
-            (_, b"-infinity") => return in_range(FIRST_TIMESTAMP, column),
+            (_, b"infinity") => return self.in_range(LAST_TIMESTAMP, column),
+            (_, b"-infinity") => return self.in_range(FIRST_TIMESTAMP, column),
             _ => parser.timestamp(*column == Type::Timestamptz),
         };
         let count = count.filter(|_| parser.rest.is_empty()).ok_or_else(|| unexpected(column))?;
-        self.check_cut(parser.is_cut).and_then(|()| in_range(count, column))
+        self.check_cut(parser.is_cut).and_then(|()| self.in_range(count, column))
+    }
+
+    #[inline]
+    fn in_range(&self, count: i64, column: &Type) -> Result<Cell> {
+        let infinity = |clamped, extreme| if self.clamps_infinity { clamped } else { extreme };
+        Ok(Cell::Integer(match (column, count) {
+            (Type::Date, LAST_DATE | LAST_READ_DATE) => infinity(END_OF_9999 - 1, i32::MAX.into()),
+            (Type::Date, FIRST_DATE | FIRST_READ_DATE) => infinity(START_OF_1, (-i32::MAX).into()),
+            (Type::Date, _) if i32::try_from(count).is_err() => return Err(out_of_range(column)),
+            (Type::Time, ..0 | DAY..) => return Err(out_of_range(column)),
+            (_, LAST_TIMESTAMP) => infinity(END_OF_9999 * DAY - 1, i64::MAX),
+            (_, FIRST_TIMESTAMP) => infinity(START_OF_1 * DAY, -i64::MAX),
+            _ => count,
+        }))
     }
 
     fn check_cut(&self, is_cut: bool) -> Result<()> {
@@ -68,19 +84,6 @@ impl Reader<'_> {
         }
         Ok(())
     }
-}
-
-#[inline]
-fn in_range(count: i64, column: &Type) -> Result<Cell> {
-    Ok(Cell::Integer(match (column, count) {
-        (Type::Date, LAST_DATE | LAST_READ_DATE) => i32::MAX.into(),
-        (Type::Date, FIRST_DATE | FIRST_READ_DATE) => (-i32::MAX).into(),
-        (Type::Date, _) if i32::try_from(count).is_err() => return Err(out_of_range(column)),
-        (Type::Time, ..0 | DAY..) => return Err(out_of_range(column)),
-        (_, LAST_TIMESTAMP) => i64::MAX,
-        (_, FIRST_TIMESTAMP) => -i64::MAX,
-        _ => count,
-    }))
 }
 
 #[cold]

@@ -11,7 +11,7 @@ fn event(op: &str, before: &Value, after: &Value) -> Value {
     json!({"before": before, "after": after, "source": {"connector": "postgresql"}, "op": op})
 }
 
-fn envelope(columns: &Value) -> Value {
+pub fn envelope(columns: &Value) -> Value {
     let row = |name| json!({"field": name, "type": "struct", "name": "t.Value", "optional": true, "fields": columns});
     let text = |name| json!({"field": name, "type": "string"});
     let optional = |name, of| json!({"field": name, "type": of, "optional": true});
@@ -25,7 +25,7 @@ fn bare(json: &Value) -> Content<'static> {
 }
 
 /// Returns a function that encodes JSON as the converter of a source does.
-fn converter(format: Option<Format>, schema: &Value) -> impl Fn(&Value) -> Content<'static> + use<> {
+pub fn converter(format: Option<Format>, schema: &Value) -> impl Fn(&Value) -> Content<'static> + use<> {
     let schema = ConnectSchema::parse(schema.to_string().as_bytes()).unwrap();
     let writer = format.map(|it| writer(1, it, &schema.derive(it, Style::default(), None).unwrap().text));
     move |value| {
@@ -61,7 +61,10 @@ fn events_give_the_same_changes_in_every_format() {
         let mut mapper = mapper.restarted(options);
         assert_eq!([tombstone, deletion].map(|it| mapper.shown(it)), ["delete [null,7,null,null]"; 2]);
         assert_eq!(mapper.shown(put("u", &partial)), "upsert [2000000,7,null,null] keeping [2, 3]", "{format:?}");
-        assert_begins(mapper.shown(put("c", &partial)), "refused: field doc: the row is new");
+        let as_text = format!("upsert [2000000,7,'{UNCHANGED}',['95',");
+        assert_begins(mapper.shown(put("c", &partial)), &as_text);
+        let headers = HeaderSource::Pairs(&[(b"__millrace.literal", Some(b"true"))]);
+        assert_begins(mapper.shown(Record { headers, ..put("u", &partial) }), &as_text);
         let headers = HeaderSource::Pairs(&[(b"__millrace.provisional", Some(b"true"))]);
         assert_begins(mapper.shown(Record { headers, ..put("c", &partial) }), "provisional");
         assert_eq!(mapper.shown(truncation), "truncate");
@@ -98,7 +101,7 @@ fn the_json_of_debezium_needs_its_schema_for_decimals_and_times() {
     for sum in [json!("AJY="), json!(1.5)] {
         let payload = event("c", &Value::Null, &json!({"at": 9_223_372_036_825_200_000_i64, "sum": sum}));
         let found = Mapper::default().value(plain(&format!(r#"{{"schema":{schema},"payload":{payload}}}"#)));
-        assert_eq!(found, "[9223372036854775807,150e-2]");
+        assert_eq!(found, "[253402300799999999,150e-2]");
     }
     for row in [json!({"at": 1}), json!({"sum": "1234"})] {
         let event = json!({"op": "c", "after": row, "source": {"version": "3.0"}});

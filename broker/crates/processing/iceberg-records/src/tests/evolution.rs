@@ -45,7 +45,7 @@ fn any_other_change_stops_the_table_and_its_way_on_works() {
     assert_eq!(mapper.restarted(declaring("a ARRAY<ROW<b NUMERIC(4,1)>>")).value(rescaled), "[[[15e-1]]]");
     assert_begins(mapper.restarted(Options::default()).value(renamed), "stop: schema 2: field a.b: it was removed");
     assert_eq!(
-        mapper.restarted(Options { allows_removed_fields: true, ..Options::default() }).value(renamed),
+        mapper.restarted(Options { removed_fields: crate::RemovedFields::Keep, ..Options::default() }).value(renamed),
         "[[[null,3]]]"
     );
     let cased = typed(&avro(2, &[("x", "int"), ("X", "int")]), r#"{"x":1,"X":2}"#);

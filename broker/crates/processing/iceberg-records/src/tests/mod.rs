@@ -2,6 +2,7 @@
 
 mod events;
 mod evolution;
+mod migrations;
 mod random;
 mod types;
 
@@ -47,7 +48,18 @@ fn plain(text: &str) -> Content<'_> {
 fn record<'a>(key: Content<'a>, value: Content<'a>) -> Record<'a> {
     let (timestamp, partition, offset) = (Timestamp::new(5), PartitionId::new(2), Offset::new(9));
     let headers = HeaderSource::None;
-    Record { key, value, headers, timestamp, topic: "t", partition, offset, is_compacted: false, is_ordered: true }
+    Record {
+        key,
+        value,
+        headers,
+        timestamp,
+        topic: "t",
+        partition,
+        offset,
+        is_compacted: false,
+        is_ordered: true,
+        is_redriven: false,
+    }
 }
 
 fn declaring(columns: &str) -> Options {

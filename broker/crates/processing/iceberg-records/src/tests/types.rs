@@ -22,7 +22,7 @@ fn a_declared_column_takes_a_value_exactly_or_refuses_it() {
         ("BYTEA", r#""AP8=""#, "x00ff"),
         ("BYTEA", r#""\\x00ff""#, "x00ff"),
         ("DATE", r#""0001-12-31 BC""#, "-719163"),
-        ("DATE", r#""infinity""#, "2147483647"),
+        ("DATE", r#""infinity""#, "2932896"),
         ("DATE", r#""2023-02-29""#, ""),
         ("DATE", r#""2024-02-29T12:00:00""#, ""),
         ("TIME", r#""01:00:00.25""#, "3600250000"),

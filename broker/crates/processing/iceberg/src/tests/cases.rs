@@ -46,7 +46,7 @@ type Case = (&'static str, fn(&Engine));
 
 #[tokio::test(start_paused = true)]
 async fn a_foreign_change_stops_a_running_and_a_new_writer_until_a_reset() {
-    let cases: [Case; 9] = [
+    let cases: [Case; 8] = [
         ("rolled back", |it| refer_to_first_snapshot(it, "main", RefKind::Branch)),
         ("rolled back", |it| {
             refer_to_first_snapshot(it, "main", RefKind::Branch);
@@ -60,12 +60,11 @@ async fn a_foreign_change_stops_a_running_and_a_new_writer_until_a_reset() {
             it.expire();
         }),
         ("it has 3 rows", |it| it.commit(&it.snapshot("replace", Vec::new(), &|file| file.content != Content::Data))),
-        ("`a` was added", |it| alter(it, |commit, table| commit.set_schema(table, schema(4)))),
         ("`text` was dropped", |it| alter(it, |commit, table| commit.set_schema(table, schema(2)))),
-        ("changed to `region`", |it| {
-            alter(it, |commit, table| {
-                commit.set_spec(table, table.spec_for(&["region".parse().unwrap()], table.schema()).unwrap())
-            })
+        ("`a` was made required", |it| {
+            let mut schema = schema(4);
+            schema.fields[3].required = true;
+            alter(it, |commit, table| commit.set_schema(table, schema));
         }),
         ("is damaged", |it| set_property(it, KEY, "{")),
     ];
@@ -84,6 +83,38 @@ async fn a_foreign_change_stops_a_running_and_a_new_writer_until_a_reset() {
         new.reset(progress(0)).await.unwrap();
         commit(&mut open(&bench).await, &[upsert(1, 12), upsert(2, 22)]).await.unwrap();
         assert_eq!(bench.engine.rows(), [upsert(1, 12).row, upsert(2, 22).row], "{cause}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_foreign_change_that_costs_no_value_only_makes_a_writer_load_the_table_again() {
+    let cases: [Case; 3] = [
+        ("a new column", |it| alter(it, |commit, table| commit.set_schema(table, schema(4)))),
+        ("a name and a comment", |it| {
+            let mut schema = schema(3);
+            (schema.fields[2].name, schema.fields[2].doc) = ("words".to_owned(), Some("Free text".to_owned()));
+            alter(it, |commit, table| commit.set_schema(table, schema));
+        }),
+        ("a partitioning", |it| {
+            alter(it, |commit, table| {
+                commit.set_spec(table, table.spec_for(&["region".parse().unwrap()], table.schema()).unwrap())
+            })
+        }),
+    ];
+    for (case, change) in cases {
+        let (bench, mut running) = started().await;
+        change(&bench.engine);
+        let changed = bench.engine.table();
+        let error = commit(&mut running, &[upsert(1, 12)]).await.unwrap_err();
+        assert!(error.is_retriable() && !running.is_usable(), "{case}: {error}");
+
+        let mut new = open(&bench).await;
+        assert_eq!(new.replaced_schema().is_some(), changed.current_schema_id != 0, "{case}");
+        commit(&mut new, &[upsert(1, 12), upsert(2, 22)]).await.unwrap();
+        idle(&mut new, 11 * SECOND).await.unwrap();
+        assert_eq!(bench.engine.rows(), [upsert(1, 12).row, upsert(2, 22).row], "{case}");
+        let table = bench.engine.table();
+        assert_eq!((table.schema(), table.default_spec()), (changed.schema(), changed.default_spec()), "{case}");
     }
 }
 

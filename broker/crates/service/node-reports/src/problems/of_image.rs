@@ -2,7 +2,7 @@
 
 use millrace_metadata::{Connector, Image, InternalFactors, NO_LEADER, Partition, RunState, TargetState, Topic};
 use millrace_model::NodeId;
-use millrace_problems::Code;
+use millrace_problems::{Code, PARTLY_STOPPED};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
@@ -179,12 +179,13 @@ fn not_regained(image: &Image) -> Option<Finding> {
 fn failed_runs(connector: &Connector) -> Vec<Finding> {
     let name = &connector.name;
     let logs = format!("`millrace connector logs {name}` shows the details");
+    let restart = format!("fix the cause, and then run `millrace connector restart {name}`; {logs}");
     let findings = connector.runs().filter_map(|(id, run)| {
         let (cause, next_step) = match (run.state, run.error()) {
-            (RunState::Failed, reason) => (
-                format!("the connector has failed: {}", reason.unwrap_or("no reason is known")),
-                format!("fix the cause, and then run `millrace connector restart {name}`; {logs}"),
-            ),
+            (RunState::Failed, reason) => {
+                (format!("the connector has failed: {}", reason.unwrap_or("no reason is known")), restart.clone())
+            }
+            (_, Some(reason)) if reason.starts_with(PARTLY_STOPPED) => (reason.to_owned(), restart.clone()),
             (_, Some(reason)) => (
                 format!("the connector is making no progress: {reason}"),
                 format!("fix the cause, and the connector continues automatically; {logs}"),
