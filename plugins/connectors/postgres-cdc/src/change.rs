@@ -145,6 +145,7 @@ impl StreamedTable {
 
     pub fn truncate(&self, capture: &mut Capture, polled: &mut Polled) {
         capture.writer.push(&self.format, Event::TRUNCATE, polled);
+        capture.writer.outbox.note_truncation(&self.format);
     }
 
     pub fn update(

@@ -228,6 +228,11 @@ impl Config {
     pub fn skips(&self, operation: Operation) -> bool {
         self.skipped_operations.iter().any(|skipped| skipped == operation.code())
     }
+
+    /// Returns true if a copy has exactly the rows of its original, so that reading a table again reaches them all.
+    pub fn keeps_copies_equal(&self) -> bool {
+        self.snapshot_mode != SnapshotMode::NoData && !self.skips(Operation::Delete) && !self.skips(Operation::Truncate)
+    }
 }
 
 #[cfg(test)]

@@ -16,8 +16,11 @@ const UNFINISHED: &str = "__millrace.unfinished";
 const IN_TRANSACTION: Header<'static> = (UNFINISHED, Some(b"transaction"));
 /// While a table is being read, its topic is no state of it, also between transactions.
 const IN_SNAPSHOT: Header<'static> = (UNFINISHED, Some(b"snapshot"));
-/// It says that fields which earlier events lack are new columns. For a renamed one, the table would be read again.
-const NOT_RENAMED: Header<'static> = ("__millrace.not-renamed", Some(b"true"));
+
+/// The headers that let a copy drop the columns which an event lacks. No row of it needs their values: either no column
+/// was renamed, or all rows are sent again.
+pub const NOT_RENAMED: Header<'static> = ("__millrace.columns", Some(b"not-renamed"));
+pub const RESENT: Header<'static> = ("__millrace.columns", Some(b"resent"));
 
 /// What the next records belong to.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,8 +34,6 @@ pub enum Cause {
         /// Its number in its transaction.
         number: u64,
         is_being_read: bool,
-        /// Whether the table can have other columns than before, none of which was renamed.
-        has_checked_columns: bool,
     },
 }
 
@@ -65,9 +66,20 @@ struct HeldChange {
     records: Vec<HeldRecord>,
 }
 
+/// A record that changes nothing if it comes twice.
+#[derive(Debug)]
+enum Ending {
+    Truncation,
+    Tombstone(Vec<u8>),
+}
+
 #[derive(Debug, Default)]
 pub struct Outbox {
     pub cause: Cause,
+    /// What the next events with a schema say about their columns.
+    pub columns: Option<Header<'static>>,
+    /// For the tables that are being read, the last record if it can be repeated.
+    endings: BTreeMap<String, Ending>,
     held: BTreeMap<Oid, HeldChange>,
     /// The schemas that the broker knows for the topics of this poll.
     announced: BTreeMap<String, Schemas>,
@@ -96,7 +108,13 @@ impl Outbox {
         polled: &mut Polled,
     ) {
         let schemas = (record.value.is_some() && format.is_typed.contains(&true)).then(|| format.schemas());
-        let Cause::Change { table, number, is_being_read, has_checked_columns } = self.cause else {
+        self.endings.remove(&format.topic);
+        if let (Cause::Change { is_being_read: true, .. }, Some(key), None) = (self.cause, record.key, record.value) {
+            self.endings.insert(format.topic.clone(), Ending::Tombstone(key.to_vec()));
+        }
+        let with_columns = self.columns.filter(|_| schemas.is_some()).map(|it| [record.headers, &[it]].concat());
+        let record = SourceRecord { headers: with_columns.as_deref().unwrap_or(record.headers), ..record };
+        let Cause::Change { table, number, is_being_read } = self.cause else {
             let mark = matches!(self.cause, Cause::Snapshot).then_some(IN_SNAPSHOT);
             let (schemas, misfit) = (schemas.as_ref(), misfit.as_deref());
             return self.send(Addressed { topic: &format.topic, record, schemas, misfit }, mark, polled);
@@ -109,11 +127,10 @@ impl Outbox {
             }
         }
         let owned = |(name, value): &Header<'_>| ((*name).to_owned(), value.map(<[u8]>::to_vec));
-        let assurance = (has_checked_columns && schemas.is_some()).then_some(&NOT_RENAMED);
         let record = HeldRecord {
             key: record.key.map(<[u8]>::to_vec),
             value: record.value.map(<[u8]>::to_vec),
-            headers: record.headers.iter().chain(assurance).map(owned).collect(),
+            headers: record.headers.iter().map(owned).collect(),
             partition: record.partition,
             schemas,
             misfit,
@@ -121,6 +138,29 @@ impl Outbox {
         if let Some(change) = self.held.get_mut(&table) {
             change.records.push(record);
         }
+    }
+
+    /// Notes that the last record for a table is a truncation.
+    pub fn note_truncation(&mut self, format: &TableFormat) {
+        if matches!(self.cause, Cause::Change { is_being_read: true, .. }) {
+            self.endings.insert(format.topic.clone(), Ending::Truncation);
+        }
+    }
+
+    /// Ends a snapshot that has found no row, although the stream has sent records for it, by repeating the last of those.
+    /// Returns true if the caller must do that, because it is a truncation.
+    pub fn repeat_last_record(&mut self, format: &TableFormat, polled: &mut Polled) -> bool {
+        let ending = self.endings.remove(&format.topic);
+        if let Some(Ending::Tombstone(key)) = &ending {
+            let schemas = format.is_typed.contains(&true).then(|| format.schemas());
+            let record = SourceRecord { key: Some(key), ..SourceRecord::default() };
+            self.send(
+                Addressed { topic: &format.topic, record, schemas: schemas.as_ref(), misfit: None },
+                None,
+                polled,
+            );
+        }
+        matches!(ending, Some(Ending::Truncation))
     }
 
     /// Sends the last changes of a transaction, in their order.

@@ -9,7 +9,7 @@ use crate::domain::Domains;
 use crate::event::{Cell, Event, Operation};
 use crate::format::TableFormat;
 use crate::order::KeyOrder;
-use crate::outbox::Cause;
+use crate::outbox::{Cause, RESENT};
 use crate::progress::{KeyRange, TableOffset};
 use crate::table::TableName;
 use crate::types::ColumnType;
@@ -48,7 +48,8 @@ struct Selection {
 }
 
 impl Selection {
-    /// Locks a table. Fails if a query cannot read it as of the snapshot, because it was replaced, rewritten or truncated since.
+    /// Locks a table. Fails if a query cannot read it as of the snapshot, because it was replaced, rewritten or truncated
+    /// since, or a name is now that of another column.
     fn lock(session: &mut Connection, table: Table) -> Result<Self, Error> {
         let relation = format!("{}{}", if table.is_partitioned { "" } else { "ONLY " }, table.name.quoted());
         session.execute(&format!("SELECT FROM {relation} LIMIT 0"))?;
@@ -58,7 +59,10 @@ impl Selection {
                 sum(pg_relation_size(oid))::int8 / current_setting('block_size')::int8
             FROM pg_class WHERE oid = $1 OR oid IN (SELECT relid FROM pg_partition_tree($1::oid))";
         let storage = session.query(query, &[&table.oid.to_string(), &table.name.quoted()])?.first();
-        if !storage.is_true(0) {
+        let query = "SELECT FROM pg_attribute, pg_identify_object_as_address('pg_class'::regclass, attrelid, attnum) present
+            WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped AND present.object_names[3] IS DISTINCT FROM attname::text";
+        let has_same_columns = session.query(query, &[&table.oid.to_string()])?.rows.is_empty();
+        if !storage.is_true(0) || !has_same_columns {
             return Err(Error::retriable("the table was altered meanwhile, so it needs a newer snapshot"));
         }
         let query = "SELECT pg_get_expr(prqual, prrelid) FROM pg_publication_rel WHERE oid = $1";
@@ -154,6 +158,9 @@ impl Scan {
         let is_read = self.ranges().next().is_none();
         if is_read {
             let row = self.last.take().map(|(_, row)| row);
+            if row.is_none() && !self.must_truncate {
+                self.must_truncate = capture.writer.outbox.repeat_last_record(&self.format, polled);
+            }
             self.send(row.as_ref(), Cause::EndOfSnapshot, capture, polled)?;
         }
         if is_read || !polled.is_empty() {
@@ -232,6 +239,7 @@ impl Scan {
         polled: &mut Polled,
     ) -> Result<(), Error> {
         let writer = &mut capture.writer;
+        writer.outbox.columns = (self.offset.is_again && capture.config.keeps_copies_equal()).then_some(RESENT);
         if std::mem::take(&mut self.must_truncate) {
             writer.outbox.cause = if row.is_some() { Cause::Snapshot } else { cause };
             writer.push(&self.format, Event::TRUNCATE, polled);

@@ -1,9 +1,8 @@
 //! Follows the log: keeps the position, leaves out what is stored already, and decides which changes become events.
 
-use crate::config::SnapshotMode;
 use crate::domain::Domains;
 use crate::event::{Operation, Origin};
-use crate::outbox::Cause;
+use crate::outbox::{Cause, NOT_RENAMED, RESENT};
 use crate::progress::{LogPosition, Lsn};
 use crate::relation::Relation;
 use crate::replication::{POSTGRES_EPOCH, Received, Replication};
@@ -199,10 +198,14 @@ impl Stream {
                 Output::Delete { old_tuple: tuple, key_type, .. } => Some(table.old_row(tuple, *key_type)),
                 _ => None,
             };
-            let is_being_read = capture.progress.table(&table.name).is_some_and(|offset| !offset.ranges.is_empty());
+            let unread = capture.progress.table(&table.name).filter(|offset| !offset.ranges.is_empty());
             let is_first_transaction = *table.first_transaction.get_or_insert(xid) == xid;
-            let has_checked_columns = is_first_transaction && capture.config.snapshot_mode != SnapshotMode::NoData;
-            capture.writer.outbox.cause = Cause::Change { table: oid, number, is_being_read, has_checked_columns };
+            let columns = match unread {
+                Some(offset) if offset.is_again => Some(RESENT),
+                _ => is_first_transaction.then_some(NOT_RENAMED),
+            };
+            capture.writer.outbox.columns = columns.filter(|_| capture.config.keeps_copies_equal());
+            capture.writer.outbox.cause = Cause::Change { table: oid, number, is_being_read: unread.is_some() };
             match (output, old) {
                 (Output::Insert { tuple, .. }, _) => table.insert(tuple, xid, capture, polled)?,
                 (Output::Truncate { .. }, _) => table.truncate(capture, polled),

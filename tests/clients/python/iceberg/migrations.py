@@ -122,6 +122,14 @@ class Case:
         fewest = 0 if statements else 1
         self.commit(statements + [self.change() for _ in range(self.dice.randint(fewest, 2))])
 
+    def finish(self) -> None:
+        """Changes rows once more, so that the copy learns of the last migration."""
+        self.commit([self.insertion()])
+        if self.has_key and self.seed % 5 == 2:
+            # The table is read again, and no row can mark the end of that.
+            self.columns["z"] = "int"
+            self.commit([f"ALTER TABLE {self.name} ADD z int DEFAULT 7", f"DELETE FROM {self.name}"])
+
     def check(self, run: Run, cluster: Cluster) -> None:
         folder = run.home / "lake/millrace" / f"db_public_{self.name}"
         story = f"the case {self.seed}, after\n  " + "\n  ".join(self.history)
@@ -176,7 +184,7 @@ def migrate(run: Run, seeds: range, counts: Counter[str]) -> None:
                 cluster.start()
                 counts["kills"] += 1
         for case in cases:
-            case.commit([case.insertion()])
+            case.finish()
         for case in cases:
             case.check(run, cluster)
 

@@ -7,13 +7,8 @@ use millrace_schema::avro::{self, Input, Model};
 use millrace_schema::{TypeId, ValueError};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-/// The header of a record that is not the last one of its transaction in its topic. The value is `snapshot` while the source
-/// is reading the table.
+/// The header of a record that is not the last one of its transaction in its topic.
 pub const UNFINISHED: &[u8] = b"__millrace.unfinished";
-/// The header of a row that postgres-cdc has read again.
-pub(crate) const AGAIN: &[u8] = b"__millrace.again";
-/// The header with which postgres-cdc says that the new fields of an event are new columns.
-pub(crate) const NOT_RENAMED: &[u8] = b"__millrace.not-renamed";
 
 /// What a record asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use crate::event::{Action, Event};
 use crate::mapping::{Mapping, OpenedRecord, TableSchema};
 use crate::read::{Buffers, Reader};
 use crate::source::{Body, MOST_SCHEMAS, Sources};
-use crate::{Content, Mode, Options, Outcome, Place, Record, RecordColumn, RecordError, key, toast};
+use crate::{Content, Mode, Options, Outcome, Place, Record, RecordColumn, RecordError, key, migration, toast};
 use json_scan::Json;
 use millrace_iceberg_format::{Cell, Changes, FieldId, Lookup, Operation, Schema, Span};
 use millrace_schema::{Part, ValueError};
@@ -19,6 +19,7 @@ const LITERAL: &[u8] = b"__millrace.literal";
 struct MappingId {
     key: Option<u64>,
     value: Option<u64>,
+    sent_columns: u64,
     is_change: bool,
     is_compacted: bool,
 }
@@ -114,7 +115,8 @@ impl Mapper {
         let value = if self.takes_events() { self.values.open(Part::Value, record.value)? } else { None };
         let event = Some(Event::of(value)?).filter(Event::is_change);
         let place = event.map_or(Place::of_record(record.timestamp), |it| Place::of_event(&it, record));
-        let place = (place, event.and(value).map(|it| it.source.event_columns));
+        let sent_columns = event.map_or(0, |it| migration::hash_of_sent_columns(record.value, &it));
+        let place = (place, event.and(value).map(|it| it.source.event_columns ^ sent_columns));
         let action = event.map(|it| it.action);
         let deletes = action == Some(Action::Delete) || value.is_none() && self.takes_events();
         if action == Some(Action::Truncate) {
@@ -201,7 +203,8 @@ impl MappingId {
     #[inline]
     fn of(OpenedRecord { record, key, value, event }: &OpenedRecord<'_>) -> Self {
         let (key, value) = (key.map(|it| it.source.serial), value.map(|it| it.source.serial));
-        Self { key, value, is_change: event.is_change(), is_compacted: record.is_compacted }
+        let sent_columns = migration::hash_of_sent_columns(record.value, event);
+        Self { key, value, sent_columns, is_change: event.is_change(), is_compacted: record.is_compacted }
     }
 }
 

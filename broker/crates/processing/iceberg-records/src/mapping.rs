@@ -2,7 +2,8 @@
 
 use crate::event::Event;
 use crate::key::{self, KeyPlan};
-use crate::migration::{self, Migration};
+use crate::migration::{self, Migration, Shard};
+use crate::names::Original;
 use crate::plan::StructPlan;
 use crate::read::{self, Reader};
 use crate::record_columns::RecordColumnPlan;
@@ -90,6 +91,8 @@ pub(crate) struct Mapping {
     /// The time after which a record with its schema has lost a field.
     valid_until: Option<i64>,
     migration: Migration,
+    /// The only original of the table, if its schema can be that of others too.
+    shard: Option<Shard>,
     pub clamps_infinity: bool,
     layout: Layout,
     record_columns: Vec<RecordColumnPlan>,
@@ -105,8 +108,12 @@ impl Mapping {
         let (declared, shape) = (&options.columns.0, record.row_shape());
         let declares_fields =
             || declared.members().iter().any(|it| it.name != VALUE && RecordColumn::named(&it.name).is_none());
+        let present =
+            migration::present_members(table, record).filter(|_| options.removed_fields == RemovedFields::Auto);
         let (mut layout, members) = match shape {
-            Shape::Struct(_) | Shape::Union(_) | Shape::Unknown => (Layout::Fields, shape.members()),
+            Shape::Struct(_) | Shape::Union(_) | Shape::Unknown => {
+                (Layout::Fields, present.as_deref().unwrap_or(shape.members()))
+            }
             Shape::Json | Shape::Map(_) if declares_fields() => (Layout::Fields, &[][..]),
             _ => (Layout::Single, &[Member::new(VALUE, shape.clone())][..]),
         };
@@ -144,14 +151,17 @@ impl Mapping {
             .map_err(|error| format!("{error}; rename or remove the field in a view or a transform"))?;
         let key = KeyPlan::new(&evolved.schema, record.key_shape(), options);
         let large = LargeColumns::new(columns, &row);
+        let has_one_original = matches!(names::original(columns), Some(Original::One { .. }));
+        let shard = Shard::of(record).filter(|_| has_one_original);
         let clamps_infinity = names::clamps_infinity(columns);
-        Ok((Self { row, key, large, valid_until, migration, clamps_infinity, layout, record_columns }, evolved))
+        Ok((Self { row, key, large, valid_until, migration, shard, clamps_infinity, layout, record_columns }, evolved))
     }
 
     /// Returns true if a further record with the same schemas needs no other mapping.
     #[inline]
     pub fn is_valid_for(&self, record: &OpenedRecord<'_>) -> bool {
         self.valid_until.is_none_or(|end| removals::time_of(record) <= end)
+            && self.shard.as_ref().is_none_or(|shard| shard.has(record))
             && !matches!(self.migration, Migration::DropsAfter(last) if migration::position_of(record) > last)
     }
 

@@ -135,12 +135,15 @@ impl Table {
             .map(|it| (&it.staged.schema, it.table.metadata.last_column_id.max(it.staged.schema.highest_field_id()).0))
     }
 
-    /// Returns the schema of the last commit of changes, if another engine has replaced it since.
-    pub fn replaced_schema(&self) -> Option<&Schema> {
-        let writer = self.writer()?;
+    /// Lets the next commit restore comments, if another engine has changed the schema of a table that was just opened.
+    /// `merge` gets the schema of the last commit of changes and the present one, of which it may change only comments.
+    pub fn restore_comments(&mut self, merge: fn(&Schema, Schema) -> Schema) {
+        let Ok(Some(writer)) = &mut self.writer else { return };
         let table = &writer.table.metadata;
-        let id = writer.checkpoint.as_ref().map(|it| it.schema_id).filter(|id| *id != table.current_schema_id)?;
-        table.schemas.iter().find(|it| it.schema_id == id)
+        let id = writer.checkpoint.as_ref().map(|it| it.schema_id).filter(|id| *id != table.current_schema_id);
+        if let Some(written) = table.schemas.iter().find(|it| Some(it.schema_id) == id) {
+            writer.staged.schema = merge(written, table.schema().clone());
+        }
     }
 
     /// Returns true if the table exists, and is known to have no rows after the changes so far.

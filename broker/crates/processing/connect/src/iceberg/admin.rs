@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use millrace_client::{GroupOffset, OffsetSpec};
 use millrace_iceberg::{Doubt, Progress, Table, TableError};
 use millrace_iceberg_catalog::{LoadedTable, TableName};
+use millrace_iceberg_records::with_notes_of;
 use millrace_metadata::{Connector, INBOXES, Image, inbox_name};
 use millrace_model::{Offset, PartitionId, TopicId};
 use millrace_plugin_host::connector::Failure;
@@ -96,6 +97,7 @@ pub(super) async fn alter_offsets(
         let mut table = Table::open(environment, catalog, name.clone(), settings.of_table(&name).layout.clone())
             .await
             .map_err(failure)?;
+        table.restore_comments(with_notes_of);
         if table.metadata().is_none() {
             node.check_absence(sink, &name)?;
         }

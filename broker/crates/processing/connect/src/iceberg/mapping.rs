@@ -15,7 +15,7 @@ use millrace_config::kafka_keys::TopicSettings;
 use millrace_connector_config::Converter;
 use millrace_iceberg::{Appends, RefusedChange};
 use millrace_iceberg_format::{Changes, KeyColumns, Operation, Schema};
-use millrace_iceberg_records::{Content, Mapper, Place, Record, RecordError};
+use millrace_iceberg_records::{Content, Mapper, Place, Record, RecordError, RemovedFields};
 use millrace_metadata::ConnectorKind;
 use millrace_model::record::NewRecord;
 use millrace_model::record::encode::HeaderSource;
@@ -334,6 +334,7 @@ impl OpenTable {
             }
         }
         self.mapper = Some(mapping.mapper);
+        self.has_halted = mapping.receipt.halt.is_some();
         Ok(mapping.receipt)
     }
 
@@ -344,7 +345,12 @@ impl OpenTable {
     }
 
     fn new_mapper(&self) -> Mapper {
-        let mut mapper = Mapper::new(self.settings.records.clone());
+        let mut options = self.settings.records.clone();
+        // A field that a transform has removed is still in the original.
+        if self.context.transforms.is_some() && options.removed_fields == RemovedFields::Auto {
+            options.removed_fields = RemovedFields::Stop;
+        }
+        let mut mapper = Mapper::new(options);
         self.describe_to(&mut mapper);
         mapper
     }

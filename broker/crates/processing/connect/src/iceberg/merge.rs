@@ -326,7 +326,9 @@ impl Merge {
         if !is_marked {
             return self.queues.iter().any(|it| it.is_inside);
         }
-        let mut heads = self.queues.iter().filter_map(|it| it.changes.front());
+        // The next record of an empty queue can be like its last one.
+        let next_of = |queue: &Queue| queue.changes.front().copied().or(queue.last_added.filter(|_| queue.is_behind()));
+        let mut heads = self.queues.iter().filter_map(next_of);
         self.is_unfinished || heads.any(|it| it.is_unfinished && Some(it.place) == self.ended_at)
     }
 

@@ -8,7 +8,6 @@ use crate::fetch::boundary;
 use crate::retry::retried;
 use millrace_client::{OffsetSpec, PartitionRef, check, topic_name};
 use millrace_iceberg::{Progress, TableError, TopicProgress};
-use millrace_iceberg_records::with_notes_of;
 use millrace_metadata::Image;
 use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, TopicPartition, join_all};
 use millrace_plugin_host::connector::Failure;
@@ -33,10 +32,6 @@ impl OpenTable {
         if is_restored {
             self.writer.reset(own.clone()).await.map_err(|error| self.failure(&error))?;
             self.committed = Some(own);
-        }
-        if let Some((written, (present, _))) = self.writer.replaced_schema().zip(self.writer.schema()) {
-            let schema = with_notes_of(written, present.clone());
-            self.writer.evolve(schema).await.map_err(|error| self.failure(&error))?;
         }
         self.halt().map_or(Ok(()), Err)?;
         for at in self.partitions.clone() {

@@ -13,7 +13,7 @@ use crate::typed::Converters;
 use millrace_connector_config::ConnectorSettings;
 use millrace_iceberg::{Checks, Doubt, Environment, Progress, Table, TableError};
 use millrace_iceberg_catalog::TableName;
-use millrace_iceberg_records::Mapper;
+use millrace_iceberg_records::{Mapper, with_notes_of};
 use millrace_metadata::{Connector, Image};
 use millrace_metrics::{IcebergMetrics, Metrics, SnapshotSample};
 use millrace_model::{Clock, IntoOrdered as _, LeaderEpoch, Offset, Timestamp, TopicPartition};
@@ -120,6 +120,8 @@ pub(super) struct OpenTable {
     pub log_ends_noted: Instant,
     pub tombstones: TombstoneWatch,
     pub transactions: Transactions,
+    /// Whether it has halted at a record.
+    pub has_halted: bool,
     /// The error for the record at which it halts, in case that it cannot commit the records before that.
     pub halt_in_transaction: Option<Failure>,
     /// Those for the next commit.
@@ -152,7 +154,8 @@ impl OpenTable {
         };
         let settings = settings.of_table(&name);
         let opened = Table::open(Arc::clone(environment), Arc::clone(&catalog.catalog), name, settings.layout.clone());
-        let writer = opened.await.map_err(|error| ways_on.failure(&error, None))?;
+        let mut writer = opened.await.map_err(|error| ways_on.failure(&error, None))?;
+        writer.restore_comments(with_notes_of);
         let subject = format!("connector {}", connector.name);
         Ok(Self {
             committed: writer.progress().cloned(),
@@ -164,6 +167,7 @@ impl OpenTable {
             log_ends_noted: Instant::now(),
             tombstones: TombstoneWatch::default(),
             transactions: Transactions::default(),
+            has_halted: false,
             halt_in_transaction: None,
             checks: writer.progress().map(|it| it.checks.clone()).unwrap_or_default(),
             outage: None,
@@ -229,7 +233,7 @@ impl OpenTable {
             self.note_records();
         }
         let mut is_due = self.buffers() && (force || self.is_commit_due());
-        if is_due && self.outage.is_none() && self.must_await_end(feed, force) {
+        if is_due && self.outage.is_none() && self.must_await_end(feed) {
             self.transactions.awaited_since.get_or_insert_with(Instant::now);
             is_due = false;
         }

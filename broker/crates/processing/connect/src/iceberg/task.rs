@@ -79,10 +79,15 @@ impl Tables {
         }
         let prefix = format!("table {name}: ");
         self.stopped.push(if reason.starts_with(&prefix) { reason.clone() } else { prefix + &reason });
-        if self.stopped.len() < self.names.values().into_set().len() {
+        if !self.has_stopped() {
             return Ok(());
         }
         Err(Failure::fatal(if self.stopped.len() == 1 { reason } else { self.errors() }))
+    }
+
+    /// Returns true if no table is left that gets records.
+    fn has_stopped(&self) -> bool {
+        self.stopped.len() >= self.names.values().into_set().len()
     }
 
     fn errors(&self) -> String {
@@ -224,9 +229,9 @@ impl SinkTarget for Tables {
 
     fn stop_part(&mut self, feed: &mut Feed, at: TopicPartition, failure: Failure) -> Result<(), Failure> {
         let name = self.names.get(&at).ok_or(TaskError::UnknownOutput)?.clone();
-        // The flush before can have stopped it.
         let Some(table) = self.tables.get_mut(&name) else {
-            return failure.retriable.then_some(failure).map_or(Ok(()), Err);
+            // The flush before has stopped it.
+            return if failure.retriable || self.has_stopped() { Err(failure) } else { Ok(()) };
         };
         let failure = table.halt_in_transaction.take().filter(|_| table.buffers()).unwrap_or(failure);
         self.stop(feed, &name, failure)

@@ -210,8 +210,8 @@ impl OpenTable {
         self.assigned(feed).any(|(at, it)| self.spans_of(at).is_some_and(|spans| spans.contains(it.next)))
     }
 
-    /// Returns true if a commit must wait for the rest of a transaction. `is_last` if the task will not wait.
-    pub fn must_await_end(&mut self, feed: &Feed, is_last: bool) -> bool {
+    /// Returns true if a commit must wait for the rest of a transaction.
+    pub fn must_await_end(&mut self, feed: &Feed) -> bool {
         // A doubt must be stored, or a restart would pass over it.
         if self.checks.doubt.is_some() || !self.is_in_transaction(feed) {
             return false;
@@ -219,12 +219,12 @@ impl OpenTable {
         if self.follows_marks() {
             return !self.may_have_lost_end(feed);
         }
-        // A connector's transactions say nothing about those of its database.
-        if is_last && self.previewer().takes_events() {
+        // A connector's transactions are not those of its database, and need not cost the records before a refused one.
+        if self.has_halted && self.previewer().takes_events() {
             return false;
         }
         let patience = self.settings.commit_interval.min(OVERLAP_PATIENCE);
-        let has_waited = is_last || self.transactions.awaited_since.is_some_and(|since| since.elapsed() >= patience);
+        let has_waited = self.transactions.awaited_since.is_some_and(|since| since.elapsed() >= patience);
         !(has_waited && self.transactions.has_several_producers())
     }
 

@@ -23,7 +23,7 @@ fn event(lsn: i64, columns: &str) -> Record<'static> {
 }
 
 fn while_read_again(record: Record<'static>) -> Record<'static> {
-    Record { headers: HeaderSource::Pairs(&[(b"__millrace.unfinished", Some(b"snapshot"))]), ..record }
+    Record { headers: HeaderSource::Pairs(&[(b"__millrace.columns", Some(b"resent"))]), ..record }
 }
 
 /// Returns the columns with their ids after events, or the error of the last one. The task restarts before each.
@@ -69,6 +69,13 @@ fn a_mapping_that_has_spared_a_column_does_not_serve_later_events() {
 fn a_table_of_several_originals_loses_no_column() {
     let other = event_of("postgresql u", 2, "a");
     assert_eq!(by_default(&[event(1, "a b"), other, event(3, "a")]), "a,b");
+
+    let (mut mapper, first) = (Mapper::default(), event(1, "a b"));
+    let Content::Registered(known) = first.value else { unreachable!() };
+    let Content::Registered(same) = event_of("postgresql u", 2, "a b").value else { unreachable!() };
+    let with_one_schema = datum(&known.writer, same.payload);
+    let events = [first, record(Content::Null, Content::Registered(&with_one_schema)), event(3, "a")];
+    assert_eq!(events.map(|it| mapper.shown(it)), ["[1,1]", "[2,2]", "[3,null]"]);
 }
 
 #[test]
@@ -76,13 +83,13 @@ fn a_renamed_column_keeps_its_values_or_stops_the_table() {
     let first = event(1, "a b c");
     assert_eq!(by_default(&[first, event(2, "a x c")]), "a,x,c");
     assert_eq!(by_default(&[first, event(2, "a x c"), first]), "a,x,c");
-    assert_eq!(by_default(&[first, event(2, "a c x")]), "a,c,x*");
-    assert_begins(by_default(&[first, event(2, "a b x")]), "stop: schema 1: field c: it was removed or renamed");
-    assert_begins(by_default(&[first, event(2, "x c")]), "stop: schema 1: field b: it was removed or renamed");
-    let headers = HeaderSource::Pairs(&[(b"__millrace.not-renamed", Some(b"true"))]);
+    for columns in ["a b x", "a c x", "x c", "a x c b", "x y c"] {
+        assert_begins(by_default(&[first, event(2, columns)]), "stop: schema 1: field x: it can be a new column or");
+    }
+    let headers = HeaderSource::Pairs(&[(b"__millrace.columns", Some(b"not-renamed"))]);
     assert_eq!(by_default(&[first, Record { headers, ..event(2, "a b x") }]), "a,b,x*");
     let of_mysql = [event_of("mysql", 1, "a b c"), event_of("mysql", 2, "a x c")];
-    assert_begins(by_default(&of_mysql), "stop: schema 1: field b: it was removed or renamed");
+    assert_begins(by_default(&of_mysql), "stop: schema 1: field x: it can be a new column or");
 }
 
 #[test]

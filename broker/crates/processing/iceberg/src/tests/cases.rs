@@ -36,7 +36,7 @@ fn set_property(engine: &Engine, name: &str, value: &str) {
     engine.update(Update::SetProperties { updates: [(name.to_owned(), value.to_owned())].into() });
 }
 
-fn alter(engine: &Engine, change: fn(&mut Commit, &TableMetadata)) {
+fn alter(engine: &Engine, change: impl FnOnce(&mut Commit, &TableMetadata)) {
     let mut commit = Commit::default();
     change(&mut commit, &engine.table());
     engine.commit(&commit);
@@ -109,7 +109,6 @@ async fn a_foreign_change_that_costs_no_value_only_makes_a_writer_load_the_table
         assert!(error.is_retriable() && !running.is_usable(), "{case}: {error}");
 
         let mut new = open(&bench).await;
-        assert_eq!(new.replaced_schema().is_some(), changed.current_schema_id != 0, "{case}");
         commit(&mut new, &[upsert(1, 12), upsert(2, 22)]).await.unwrap();
         idle(&mut new, 11 * SECOND).await.unwrap();
         assert_eq!(bench.engine.rows(), [upsert(1, 12).row, upsert(2, 22).row], "{case}");
