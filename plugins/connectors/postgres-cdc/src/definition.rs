@@ -48,6 +48,9 @@ pub struct Definition {
     /// The names of former columns. A copy may still have their values.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former: BTreeSet<String>,
+    /// The types that they had at the last comparison which has found them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    former_types: BTreeMap<String, u32>,
     /// The number, the link and the file of each partition, in ascending order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     partitions: Vec<(Oid, u32, Oid)>,
@@ -68,8 +71,12 @@ impl Definition {
         let spelling =
             |it: &Attribute| it.spelling.as_ref().map(|text| (it.name.clone(), (text.len(), hash(text.as_bytes()))));
         let names = earlier.into_iter().flat_map(|it| it.columns.iter().map(|column| &column.1).chain(&it.former));
+        let mut former_types = earlier.map(|it| it.former_types.clone()).unwrap_or_default();
+        former_types.extend(earlier.into_iter().flat_map(|it| &it.columns).map(|column| (column.1.clone(), column.2)));
+        former_types.retain(|name, _| table.attributes.iter().all(|it| it.name != *name));
         Self {
             membership: table.membership.clone(),
+            former_types,
             file: table.file,
             width: table.width,
             columns: table.attributes.iter().map(column).collect(),
@@ -86,6 +93,25 @@ impl Definition {
     /// Returns true if the table has or had a column of this name.
     pub fn knows_column(&self, name: &str) -> bool {
         self.columns.iter().any(|column| column.1 == name) || self.former.contains(name)
+    }
+
+    /// Returns true if a former column had another type when it was last seen.
+    pub fn had_other_type(&self, name: &str, type_id: u32) -> bool {
+        self.former_types.get(name).is_some_and(|known| *known != type_id)
+    }
+
+    /// Returns a present column that can be among these, in their order, under the name of a former one.
+    pub fn column_under_former_name(&self, names: &[&str]) -> Option<&str> {
+        let number_of = |name: &&str| self.columns.iter().find(|column| column.1 == *name).map(|column| column.0);
+        let fits = |number: i16, at: usize| {
+            let (before, after) = names.split_at(at);
+            before.iter().filter_map(number_of).all(|other| other < number)
+                && after.iter().filter_map(number_of).all(|other| other > number)
+        };
+        let has_place =
+            |number| names.iter().enumerate().any(|(at, name)| self.former.contains(*name) && fits(number, at));
+        let mut missing = self.columns.iter().filter(|column| !names.contains(&column.1.as_str()));
+        missing.find(|column| has_place(column.0)).map(|column| column.1.as_str())
     }
 
     pub fn knows_partition(&self, oid: Oid) -> bool {
@@ -192,6 +218,15 @@ impl Definition {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_former_name_can_be_that_of_a_new_column_only_in_its_place() {
+        let stored = r#"{"membership":null,"file":1,"width":4,"columns":[[1,"id",23,1],[3,"a",23,1],[4,"new",23,1]],"former":["old"]}"#;
+        let definition: Definition = serde_json::from_str(stored).unwrap();
+        assert_eq!(definition.column_under_former_name(&["id", "a", "old"]), Some("new"));
+        assert_eq!(definition.column_under_former_name(&["id", "old", "a"]), None);
+        assert_eq!(definition.column_under_former_name(&["id", "a", "old", "new"]), None);
+    }
 
     #[test]
     fn the_stored_form_is_frozen() {

@@ -5,7 +5,7 @@
 
 use crate::change::StreamedTable;
 use crate::config::SnapshotMode;
-use crate::definition::Drift;
+use crate::definition::{Definition, Drift};
 use crate::domain::Domains;
 use crate::event::Operation;
 use crate::table::{Oid, TableName};
@@ -101,6 +101,17 @@ impl Relation {
         if key.iter().all(|name| self.columns.iter().any(|column| *column.name == *name)) { key } else { Vec::new() }
     }
 
+    /// Returns the drift by what has happened to a column between the last comparison and its removal.
+    fn drift_of_former_column(&self, definition: &Definition) -> Option<Drift> {
+        if let Some(column) = self.columns.iter().find(|it| definition.had_other_type(&it.name, it.type_id)) {
+            return Some(Drift::Values(format!("its former column {} was converted", column.name)));
+        }
+        // It can have been dropped, added again and renamed.
+        let names: Vec<_> = self.columns.iter().map(|it| &*it.name).collect();
+        let name = definition.column_under_former_name(&names)?;
+        Some(Drift::Values(format!("its column {name} may have had another name")))
+    }
+
     /// Returns the drift by a key, a partition or a column that the offset has never had.
     fn passing_drift(&self, key: &[String], partition: Option<Oid>, capture: &mut Capture) -> Option<Drift> {
         let mut offset = capture.progress.table(&self.name)?.clone();
@@ -113,6 +124,9 @@ impl Relation {
         }
         let unknown = self.columns.iter().filter(|it| !definition.knows_column(&it.name)).map(|it| it.name.to_string());
         let unknown: Vec<_> = unknown.collect();
+        if unknown.is_empty() && matches!(self.decision, Decision::Unchecked) {
+            return self.drift_of_former_column(definition);
+        }
         let cause = format!("it had the column {} for a time", unknown.first()?);
         definition.former.extend(unknown);
         capture.progress.set_table(&self.name, offset);

@@ -140,7 +140,9 @@ class Case:
             if not (folder / "metadata/version-hint.text").exists():
                 raise Refused(f"no table, with {status} in {story}")
             rows = Table(str(folder)).load().scan().to_arrow()
-            if state_of(rows.to_pylist()) != self.last or set(rows.column_names) != {"id", *self.columns}:
+            # A table that is read again when it has no rows sends none that would show its columns.
+            has_columns = not self.last or set(rows.column_names) == {"id", *self.columns}
+            if state_of(rows.to_pylist()) != self.last or not has_columns:
                 differing = list(state_of(rows.to_pylist()) ^ self.last)[:4]
                 raise Refused(f"{rows.column_names} with {differing} differ, with {status} in {story}")
             return True
