@@ -43,5 +43,6 @@ fn a_node_with_an_empty_disk_refills_its_replicas_and_keeps_an_only_replica_offl
     cluster.wait_until_in_sync();
     cluster.stop(2);
     cluster.wait_for_brokers(1, 2);
-    assert_eq!(read(cluster.address(1), "copied").len(), 1);
+    // As in Kafka, the high watermark of a new leader can be behind that of the former one for a moment.
+    until(|| read(cluster.address(1), "copied"), |records| records.len() == 1);
 }
