@@ -26,6 +26,7 @@ mod overdue;
 mod redriven;
 mod resume;
 mod settings;
+mod spans;
 mod table;
 mod task;
 mod tombstones;

@@ -2,8 +2,7 @@
 
 use super::merge::Merge;
 use super::settings::IcebergSettings;
-use super::tombstones::TombstoneWatch;
-use super::transactions::Transactions;
+use super::spans::Transactions;
 use super::ways_on::WaysOn;
 use crate::feed::{Assigned, Feed};
 use crate::lake::OpenCatalog;
@@ -11,7 +10,7 @@ use crate::owner::Owner;
 use crate::transforms::Transforms;
 use crate::typed::Converters;
 use millrace_connector_config::ConnectorSettings;
-use millrace_iceberg::{Checks, Doubt, Environment, Progress, Table, TableError};
+use millrace_iceberg::{CaughtUp, Checks, Doubt, Environment, Progress, Table, TableError};
 use millrace_iceberg_catalog::TableName;
 use millrace_iceberg_records::{Mapper, with_notes_of};
 use millrace_metadata::{Connector, Image};
@@ -20,6 +19,8 @@ use millrace_model::{Clock, IntoOrdered as _, LeaderEpoch, Offset, Timestamp, To
 use millrace_plugin_host::connector::Failure;
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -97,6 +98,35 @@ pub(super) struct Outage {
     since: Instant,
     next_attempt: Instant,
     pub reason: String,
+}
+
+/// The state of the check for missed tombstones.
+#[derive(Default)]
+pub(super) struct TombstoneWatch {
+    /// The index of the metadata from which the retention is.
+    pub index: Option<u64>,
+    pub retention_ms: i64,
+    pub sampled: Option<Timestamp>,
+    /// Ends of the logs that the table has not reached, each with what holds when it has.
+    pub samples: VecDeque<(CaughtUp, Vec<(TopicPartition, Offset)>)>,
+    /// Whether it has reached one of them since it needs a recount.
+    pub has_caught_up: bool,
+    /// The table takes no records meanwhile.
+    pub recount: Option<Recount>,
+}
+
+impl TombstoneWatch {
+    /// Returns true if a topic of a table with a key is compacted.
+    pub const fn has_compacted_topic(&self) -> bool {
+        self.index.is_some() && self.retention_ms != i64::MAX
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Recount {
+    /// The offsets of each partition that this pass has yet to read.
+    pub unread: BTreeMap<TopicPartition, Range<Offset>>,
+    pub passes: u32,
 }
 
 pub(super) struct OpenTable {

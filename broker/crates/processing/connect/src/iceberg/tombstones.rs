@@ -9,7 +9,7 @@
 
 use super::mapping::Purpose;
 use super::redriven::read_chunk;
-use super::table::OpenTable;
+use super::table::{OpenTable, Recount};
 use crate::error::TaskError;
 use crate::feed::Feed;
 use crate::fetch::{Fetched, boundary};
@@ -18,10 +18,9 @@ use crate::rows::Rows;
 use millrace_client::{OffsetSpec, PartitionRef};
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_iceberg::{CaughtUp, Doubt};
-use millrace_model::{IntoOrdered as _, Offset, Timestamp, TopicPartition};
+use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
 use millrace_plugin_host::connector::Failure;
 use millrace_topic_io::{TopicError, TopicIo};
-use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,35 +34,6 @@ const IDLE_COMMITS_MS: i64 = 600_000;
 const TURN: Duration = Duration::from_millis(300);
 /// How often a recount reads on to the ends of the logs. A new record can have replaced one that it has not read yet.
 const MOST_PASSES: u32 = 4;
-
-/// The state of the check for missed tombstones.
-#[derive(Default)]
-pub(super) struct TombstoneWatch {
-    /// The index of the metadata from which the retention is.
-    index: Option<u64>,
-    retention_ms: i64,
-    sampled: Option<Timestamp>,
-    /// Ends of the logs that the table has not reached, each with what holds when it has.
-    samples: VecDeque<(CaughtUp, Vec<(TopicPartition, Offset)>)>,
-    /// Whether it has reached one of them since it needs a recount.
-    has_caught_up: bool,
-    /// The table takes no records meanwhile.
-    pub recount: Option<Recount>,
-}
-
-impl TombstoneWatch {
-    /// Returns true if a topic of a table with a key is compacted.
-    pub const fn has_compacted_topic(&self) -> bool {
-        self.index.is_some() && self.retention_ms != i64::MAX
-    }
-}
-
-#[derive(Default)]
-pub(super) struct Recount {
-    /// The offsets of each partition that this pass has yet to read.
-    unread: BTreeMap<TopicPartition, Range<Offset>>,
-    passes: u32,
-}
 
 impl OpenTable {
     /// Follows the configs of the topics, and returns what holds for a table that has caught up now.

@@ -61,9 +61,9 @@ async fn a_foreign_change_stops_a_running_and_a_new_writer_until_a_reset() {
         }),
         ("it has 3 rows", |it| it.commit(&it.snapshot("replace", Vec::new(), &|file| file.content != Content::Data))),
         ("`text` was dropped", |it| alter(it, |commit, table| commit.set_schema(table, schema(2)))),
-        ("`a` was made required", |it| {
-            let mut schema = schema(4);
-            schema.fields[3].required = true;
+        ("`text` was made required", |it| {
+            let mut schema = schema(3);
+            schema.fields[2].required = true;
             alter(it, |commit, table| commit.set_schema(table, schema));
         }),
         ("is damaged", |it| set_property(it, KEY, "{")),
