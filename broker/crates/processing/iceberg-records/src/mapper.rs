@@ -317,10 +317,9 @@ fn has_all_values(mapping: &Mapping, record: &OpenedRecord<'_>, reader: &mut Rea
         return true;
     }
     if event.action == Action::Create {
-        // An update becomes a creation if it changes the key, or if the row enters the filter of its publication.
-        let may_enter_filter = mapping.large.is_some() && toast::lsn_of_debezium(event).is_some();
-        let has_new_key = toast::key_change(record.record, event).is_some();
-        return !(record.has_header(PROVISIONAL) || has_new_key || may_enter_filter);
+        // An update becomes a creation if it changes the key, or if the row enters the filter of its publication. Debezium
+        // for PostgreSQL does not always show that.
+        return !record.has_header(PROVISIONAL) && toast::lsn_of_debezium(event).is_none();
     }
     // A source that has the whole earlier row takes the unchanged values from there. Otherwise these are null or empty.
     let Some(before) = event.before.filter(|_| event.action == Action::Update) else { return false };

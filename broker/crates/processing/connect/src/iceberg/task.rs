@@ -172,9 +172,15 @@ impl Tables {
     }
 
     fn obstacle(&self, feed: &Feed) -> Option<String> {
-        if !self.stopped.is_empty() {
-            return Some(format!("{PARTLY_STOPPED}{}", self.errors()));
+        let of_others = self.obstacle_of_running_tables(feed);
+        if self.stopped.is_empty() {
+            return of_others;
         }
+        let of_others = of_others.map(|reason| format!(". Besides, {reason}")).unwrap_or_default();
+        Some(format!("{PARTLY_STOPPED}{}{of_others}", self.errors()))
+    }
+
+    fn obstacle_of_running_tables(&self, feed: &Feed) -> Option<String> {
         let outage = self.tables.values().find_map(|table| Some(table.outage.as_ref()?.reason.clone()));
         // A merge also waits for a partition whose fetches fail, and only the feed knows why they do.
         outage

@@ -111,6 +111,12 @@ fn the_json_of_debezium_needs_its_schema_for_decimals_and_times() {
 }
 
 #[test]
+fn a_creation_of_debezium_for_postgres_can_have_a_placeholder_and_is_refused() {
+    let event = json!({"op": "c", "after": {"doc": UNCHANGED}, "source": {"version": "3.0", "lsn": 1}});
+    assert_begins(Mapper::new(declaring("doc TEXT")).value(bare(&event)), "refused: field doc: the row is new");
+}
+
+#[test]
 fn a_compacted_topic_has_a_row_for_each_key() {
     let compacted = |key, value| Record { is_compacted: true, ..record(plain(key), value) };
     let (mut mapper, value) = (Mapper::new(declaring("id INT, n INT")), plain(r#"{"n":2}"#));
