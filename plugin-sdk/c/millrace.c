@@ -46,6 +46,8 @@ static struct {
     // Whether the plugin handles a timer before the record.
     bool is_timer;
     int64_t stream_time;
+    // Whether the plugin has asked for it since the record began.
+    bool has_read_time;
     // Set when the record first uses the state. So the modules of other kinds of plugins do not import the state.
     void (*undo)(void);
 } current;
@@ -257,7 +259,7 @@ EXPORT("evaluate", "evaluate") list *millrace_evaluate(char *calls, size_t lengt
 // For the other files of the SDK. They set these functions, so that a plugin imports only what it uses.
 void (*millrace_close_windows)(void);
 bool (*millrace_fire_timer)(void);
-// It is millrace_stream_time if the plugin has timers.
+// It is millrace_use_state if the plugin has timers.
 int64_t (*millrace_begin_record)(void);
 void (*millrace_choose_outputs)(const uint32_t *, size_t);
 uint32_t millrace_record_index(void) { return current.index; }
@@ -282,7 +284,7 @@ static void fire_timers(void) {
     int64_t stream_time = millrace_begin_record();
     while (!current.is_rejected && millrace_fire_timer()) {}
     current.stream_time = stream_time;
-    current.is_timer = false;
+    current.is_timer = current.has_read_time = false;
     forget_changes();
 }
 
@@ -293,6 +295,7 @@ EXPORT("aggregate", "aggregate") list *millrace_aggregate(char *batch, size_t le
     for (uint32_t i = 0; i < (count ? count / WORDS : 1); i++) {
         begin_changes();
         current.undo = NULL;
+        current.has_read_time = false;
         const millrace_record *record = read_record(batch, count ? index : empty, i);
         if (millrace_fire_timer) fire_timers();
         if (count && !current.is_rejected) plugin_aggregate(record);
@@ -329,36 +332,46 @@ STATE("put") void millrace_host_put(const char *, size_t, const char *, size_t, 
 STATE("delete") void millrace_host_delete(const char *, size_t);
 STATE("scan") void millrace_host_scan(const char *, size_t, int, const char *, size_t, uint32_t, list *);
 
-int64_t millrace_stream_time(void) {
+// Begins the record in the state, and returns the stream time.
+int64_t millrace_use_state(void) {
     // The broker counts the records to find their stream times, so those that have not used the state are begun, too, without a timestamp.
     for (; begun <= current.index; begun++) current.stream_time = millrace_host_begin(begun == current.index ? current.record.timestamp : 0);
     current.undo = millrace_host_undo;
     return current.stream_time;
 }
 
+int64_t millrace_stream_time(void) {
+    current.has_read_time = true;
+    return millrace_use_state();
+}
+
 millrace_bytes millrace_get(millrace_bytes key) {
     static optional_bytes found;
     void *before = found.is_some ? found.bytes.items : NULL;
-    millrace_stream_time();
+    millrace_use_state();
     millrace_host_get(key.data, key.length, &found);
     free(before);
     return found.is_some ? (millrace_bytes){found.bytes.items, found.bytes.count} : (millrace_bytes){0};
 }
 
 void millrace_put(millrace_bytes key, millrace_bytes value, int64_t expires) {
-    millrace_stream_time();
+    int64_t time = millrace_use_state(), origin = current.record.timestamp;
+    // The broker adds the lead of a record over the stream time, because it expects a time that is computed from the stream time.
+    // A plugin that has not read that means the time itself.
+    bool is_exact = !current.has_read_time && !current.is_timer && expires != MILLRACE_NEVER && expires > 0;
+    if (is_exact && origin > time && (time > 0 || expires <= origin)) expires -= origin - time;
     millrace_host_put(key.data, key.length, value.data, value.length, expires != MILLRACE_NEVER, expires);
 }
 
 void millrace_delete(millrace_bytes key) {
-    millrace_stream_time();
+    millrace_use_state();
     millrace_host_delete(key.data, key.length);
 }
 
 void millrace_scan(millrace_bytes start, millrace_bytes end, bool (*visit)(millrace_bytes, millrace_bytes, void *), void *context) {
     buffer next = {0};
     append(&next, start.data, start.length);
-    millrace_stream_time();
+    millrace_use_state();
     for (bool continues = true; continues;) {
         list found;
         millrace_host_scan(next.data, next.length, end.data != NULL, end.data, end.length, 100, &found);

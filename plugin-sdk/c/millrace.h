@@ -91,6 +91,7 @@ int64_t millrace_stream_time(void);
 // Returns the value of a key, or null. It is valid until the next call of this function.
 millrace_bytes millrace_get(millrace_bytes key);
 // Sets the value of a key. It is deleted when the stream time reaches `expires`, and never if that is MILLRACE_NEVER.
+// Compute it from the record's timestamp or from millrace_stream_time. A plugin that calls that function must use its result.
 void millrace_put(millrace_bytes key, millrace_bytes value, int64_t expires);
 void millrace_delete(millrace_bytes key);
 // Calls `visit` with the keys from `start` on and before `end`, which may be null, until it returns false.

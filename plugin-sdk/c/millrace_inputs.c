@@ -5,6 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+int64_t millrace_use_state(void);
+
 // Of millrace.c.
 extern uint64_t millrace_calls;
 extern void (*millrace_choose_outputs)(const uint32_t *, size_t);
@@ -49,7 +51,7 @@ millrace_origin millrace_record_origin(void) {
 
 void millrace_emit_to(int output) {
     // With the import of the state, the build refuses other kinds of plugins, which would ignore the output.
-    millrace_stream_time();
+    millrace_use_state();
     if (output < 0) millrace_reject("the topic of a result is none of `outputs`");
     millrace_emit();
     millrace_set_output(output);

@@ -5,6 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+int64_t millrace_use_state(void);
+
 // Of millrace.c.
 extern bool (*millrace_fire_timer)(void);
 extern int64_t (*millrace_begin_record)(void);
@@ -47,7 +49,7 @@ void millrace_use_timers(void (*fire)(const millrace_timer *)) {
     millrace_host_declare_timers();
     handle_timer = fire;
     millrace_fire_timer = fire_timer;
-    millrace_begin_record = millrace_stream_time;
+    millrace_begin_record = millrace_use_state;
 }
 
 void millrace_set_timer(millrace_bytes key, int64_t time, millrace_bytes value) {

@@ -5,6 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+int64_t millrace_use_state(void);
+
 // Of millrace.c.
 extern void (*millrace_close_windows)(void);
 uint32_t millrace_record_index(void);
@@ -56,7 +58,7 @@ static void reject(host_result result) {
 
 static void close_windows(void) {
     host_result closed;
-    millrace_stream_time();
+    millrace_use_state();
     millrace_host_take_closed(&closed);
     if (closed.is_error) {
         reject(closed);
@@ -97,7 +99,7 @@ static millrace_bytes merged(const host_merge *merge, millrace_bytes added) {
 
 void millrace_add_to_windows(millrace_bytes key, int64_t time, millrace_bytes value, millrace_visit_window *changed) {
     host_result begun;
-    millrace_stream_time();
+    millrace_use_state();
     millrace_host_begin_add(key.data, key.length, time, millrace_record_index(), &begun);
     if (begun.is_error) {
         reject(begun);

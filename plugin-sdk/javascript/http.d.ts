@@ -17,7 +17,7 @@ export interface Response {
   readonly body: Uint8Array;
   /** The body as text, or null if it is not UTF-8. */
   readonly text: string | null;
-  /** Parses the body. */
+  /** Parses the body. An integer beyond `Number.MAX_SAFE_INTEGER` becomes a `bigint`. */
   json(): any;
 }
 

@@ -1,6 +1,7 @@
 // Requests to HTTP services. http.d.ts documents them.
 
 import host from "millrace:plugin/http@0.1.0";
+import { Decimal, parse, stringify } from "./json.js";
 import { plugin as exportsOf, internal, Reject } from "./millrace.js";
 
 /** @import { RequestOptions } from "./http.js" */
@@ -33,7 +34,7 @@ class Response {
   }
 
   json() {
-    return JSON.parse(this.text ?? "");
+    return parse(this.text ?? "", { roundsDecimals: true });
   }
 }
 
@@ -49,7 +50,7 @@ export function* request(method, url, { headers = {}, body, json } = {}) {
   if (json !== undefined && !pairs.some(([name]) => name.toLowerCase() === "content-type")) {
     pairs.push(["content-type", "application/json"]);
   }
-  const bytes = internal.bytes(json === undefined ? (body ?? "") : JSON.stringify(json));
+  const bytes = internal.bytes(json === undefined ? (body ?? "") : bodyOf(json));
   const turn = yield new Waiting({ method: checked(method), url: checked(url), headers: pairs, body: bytes });
   if (!turn.response) throw new RequestError(turn.failure ?? "");
   return new Response(turn.response);
@@ -156,4 +157,14 @@ function runAll(batch, start) {
     }
   }
   return runs;
+}
+
+/** @type {(json: unknown) => string} */
+function bodyOf(json) {
+  let isExact = false;
+  const text = JSON.stringify(json, function (name, value) {
+    isExact ||= typeof value === "bigint" || this[name] instanceof Decimal;
+    return typeof value === "bigint" ? 0 : value;
+  });
+  return isExact ? stringify(json) : text;
 }

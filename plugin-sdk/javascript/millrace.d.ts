@@ -107,6 +107,7 @@ export const internal: {
   standFor(parts?: { key: Uint8Array; value: null; headers: Uint8Array; timestamp: number }): void;
   withOutput(result: Record | Copy, output: number): Copy;
   isFiring: boolean;
+  afterTimers(record: Record): void;
   fire?: (record: Record) => void;
   choose?: (outputs: number[]) => void;
   close?: (record: Record, isWoken: boolean) => void;

@@ -5,6 +5,7 @@
 import logging from "millrace:plugin/logging@0.1.0";
 import packed from "millrace:plugin/packed@0.1.0";
 import random from "millrace:plugin/random@0.1.0";
+import { parse } from "./json.js";
 
 // The numbers of types.wit, transform.wit and route.wit.
 const WORDS = 8;
@@ -95,7 +96,7 @@ export function plugin({ configure = (config) => config, usesCaller = false, fil
         topics = context.get("outputs")?.split(",") ?? [];
         showsExceptions = context.has("exceptions");
         try {
-          config = configure(JSON.parse(setup.config));
+          config = configure(parse(setup.config, { roundsDecimals: true }));
         } catch (error) {
           if (error instanceof Reject || error?.name === "Error") throw String(error.message);
           throw showsExceptions ? describe(error) : String(error);
@@ -447,7 +448,7 @@ const NOT_ASCII = /[^\0-\x7f]/;
 // functions go through Base64 and a string with one character for each byte. For ASCII, that string is the text.
 function bytes(content) {
   if (content === null || content instanceof Uint8Array) return content;
-  if (typeof content !== "string") throw new Reject("a key, value or header must be a Uint8Array, a text or null; for an object, use JSON.stringify");
+  if (typeof content !== "string") throw new Reject("a key, value or header must be a Uint8Array, a text or null; for an object, use JSON.stringify, or stringify from ./json.js");
   return Uint8Array.fromBase64(btoa(NOT_ASCII.test(content) ? unescape(encodeURIComponent(content.toWellFormed())) : content));
 }
 

@@ -13,7 +13,7 @@ export const state: {
   text(key: Bytes): string | null;
   /**
    * Sets the value of a key. It is deleted when the stream time reaches `expires`, and never if that is `Infinity` or missing. Throws a `Reject`
-   * if it is no time, such as `NaN`.
+   * if it is no time, such as `NaN`. Compute it from the record's timestamp or from `time`. A plugin that reads `time` must use that.
    */
   put(key: Bytes, value: Bytes, expires?: number): void;
   /** Deletes a key. */

@@ -16,11 +16,28 @@ function expiry(expires) {
   return time >= 2 ** 63 ? null : Math.max(time, Number.MIN_SAFE_INTEGER);
 }
 
+let streamTime = 0;
+/** The timestamp of the current record, until the plugin reads the stream time. */
+let origin = null;
+
+// The broker adds the lead of a record over the stream time, because it expects a time that is computed from the stream time.
+// A plugin that has not read that means the time itself.
+function withoutLead(time) {
+  if (time === null || origin === null || origin <= streamTime || (streamTime === 0 && time > origin)) return time;
+  return time - (origin - streamTime);
+}
+
 export const state = {
-  time: 0,
+  get time() {
+    origin = null;
+    return streamTime;
+  },
+  set time(time) {
+    streamTime = time;
+  },
   get: (key) => host.get(bytes(key)) ?? null,
   text: (key) => internal.text(state.get(key)),
-  put: (key, value, expires = null) => void host.put(bytes(key), bytes(value), expiry(expires)),
+  put: (key, value, expires = null) => void host.put(bytes(key), bytes(value), internal.isFiring ? expiry(expires) : withoutLead(expiry(expires))),
   delete: (key) => void host.delete(bytes(key)),
   *scan(start = "", end = null) {
     for (let entries; (entries = host.scan(bytes(start), internal.bytes(end), 100)).length; ) {
@@ -30,8 +47,12 @@ export const state = {
   },
 };
 
+// What the timers before a record read says nothing about that record.
+internal.afterTimers = (record) => void (origin = record.timestamp);
+
 internal.process = (record, call) => {
-  state.time = Number(host.beginRecord(record.timestamp));
+  origin = record.timestamp;
+  streamTime = Number(host.beginRecord(origin));
   try {
     call(record);
   } catch (error) {

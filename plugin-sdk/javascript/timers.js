@@ -52,5 +52,6 @@ function fireAll(fire, record) {
     internal.isFiring = false;
     writable.time = streamTime;
     internal.standFor();
+    internal.afterTimers(record);
   }
 }

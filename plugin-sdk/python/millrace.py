@@ -295,9 +295,16 @@ class State:
 
     def __init__(self, host: Any) -> None:
         self._host = host
-        #: The stream time: the largest timestamp of the partition's records so far, or after a repartition the
-        #: time of the slowest upstream partition.
-        self.time: int = 0
+        self._time = 0
+        #: The timestamp of the current record, until the plugin reads the stream time.
+        self._origin: Optional[int] = None
+
+    @property
+    def time(self) -> int:
+        """The stream time: the largest timestamp of the partition's records so far, or after a repartition the
+        time of the slowest upstream partition."""
+        self._origin = None
+        return self._time
 
     def get(self, key: bytes) -> Optional[bytes]:
         """Returns the value of a key."""
@@ -306,9 +313,18 @@ class State:
     def put(self, key: bytes, value: bytes, expires: Optional[float] = None) -> None:
         """Sets the value of a key. It is deleted when the stream time reaches `expires`, and never if that is `math.inf` or None.
 
+        Compute it from the record's timestamp or from `time`. A plugin that reads `time` must use that.
         Raises `Reject` if it is no time, such as `math.nan`.
         """
-        self._host.put(_bytes(key), _bytes(value), _expiry(expires))
+        self._host.put(_bytes(key), _bytes(value), self._without_lead(_expiry(expires)))
+
+    def _without_lead(self, time: Optional[int]) -> Optional[int]:
+        """The broker adds the lead of a record over the stream time, because it expects a time that is computed from the stream time.
+        A plugin that has not read that means the time itself."""
+        origin = self._origin
+        if time is None or origin is None or origin <= self._time or (self._time == 0 and time > origin):
+            return time
+        return max(time - (origin - self._time), -(1 << 63))
 
     def delete(self, key: bytes) -> None:
         """Deletes a key."""
@@ -454,11 +470,13 @@ def aggregate_plugin(
             if is_woken:
                 batch = Batch(Struct("<IiIi8xq").pack(0, -1, 0, -1, host.begin_record(0)), [0])
             for record in _records(batch):
-                key, value, state.time = record.key, record.value, host.begin_record(record.timestamp)
+                key, value, state._time = record.key, record.value, host.begin_record(record.timestamp)
                 _position = record._at
                 try:
                     if _timers:
+                        state._origin = None
                         _timers._fire_all(record, state)
+                    state._origin = record.timestamp
                     result = None if is_woken else add(record, state, _config)
                     if result is not None and result is not record:
                         record._collect(result)

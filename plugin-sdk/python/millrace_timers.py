@@ -62,17 +62,17 @@ class Timers:
     def _fire_all(self, record: millrace.Record, state: millrace.State) -> None:
         if not (timer := _host.next()):
             return
-        own, changes, self._is_firing = (record.key, record.value, state.time), record._change(), True
+        own, changes, self._is_firing = (record.key, record.value, state._time), record._change(), True
         try:
             while timer:
-                record.key, record.value, state.time = timer.key, None, timer.stream_time
+                record.key, record.value, state._time = timer.key, None, timer.stream_time
                 changes.headers, changes.timestamp = b"", timer.time
                 results = self._fire(Timer(timer.key, timer.time, timer.value), record, state)
                 if results is not None:
                     record._collect(results)
                 timer = _host.next()
         finally:
-            record.key, record.value, state.time = own
+            record.key, record.value, state._time = own
             changes.headers, changes.timestamp, self._is_firing = None, None, False
 
 

@@ -3,6 +3,7 @@
 //! In a component, the broker has both. In unit tests they are maps of the thread, so each test has its own.
 
 use crate::window::WindowName;
+use std::cell::Cell;
 use std::time::Duration;
 
 #[cfg(target_arch = "wasm32")]
@@ -36,6 +37,8 @@ pub struct State {
     pub(crate) time: i64,
     /// The timestamp of the current record.
     pub(crate) timestamp: i64,
+    /// Whether the plugin has read the stream time for it.
+    pub(crate) has_read_time: Cell<bool>,
     /// The index of the current record in its batch, or `None` in a call without records.
     pub(crate) index: Option<u32>,
     /// The earliest time for which this call has asked to be woken.
@@ -54,6 +57,7 @@ impl State {
         Self {
             time: 0,
             timestamp: 0,
+            has_read_time: Cell::new(false),
             index: None,
             wakes_at: i64::MAX,
             closed_windows: 0,
@@ -65,6 +69,7 @@ impl State {
 
     pub(crate) fn begin_record(&mut self, timestamp: i64) {
         (self.time, self.timestamp) = (host::begin_record(timestamp), timestamp);
+        self.has_read_time.set(false);
     }
 
     pub(crate) fn undo_record(&mut self) {
@@ -76,6 +81,7 @@ impl State {
     /// Returns the stream time: the largest timestamp of the partition's records so far, including the current one. In a topic to
     /// which other plugins write, it is the time of the slowest of their partitions, so the current record can be ahead of it.
     pub const fn time(&self) -> i64 {
+        self.has_read_time.replace(true);
         self.time
     }
 
@@ -113,16 +119,19 @@ impl State {
     /// Like [`Self::put`], but the key expires `ttl` after [`Self::record_time`].
     pub fn put_with_ttl(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, ttl: Duration) {
         let expires = self.time.saturating_add(i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX));
-        self.put_until(key, value, expires);
-    }
-
-    /// Like [`Self::put`], but the key is deleted when the stream time reaches `expires`. If the current record is ahead of
-    /// the stream time, its lead is added.
-    pub fn put_until(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, expires: i64) {
         host::put(key.as_ref(), value.as_ref(), Some(expires));
     }
 
-    /// Like [`Self::put_until`], but the lead of the current record is not added.
+    /// Like [`Self::put`], but the key is deleted when the stream time reaches `expires`. If the plugin has read [`Self::time`] for the
+    /// current record, `expires` must be computed from that: the lead of a record that is ahead of the stream time is then added.
+    pub fn put_until(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, expires: i64) {
+        // The broker adds the lead in any case, except to a time after the record while the stream time has not begun.
+        let is_kept = self.has_read_time.get() || self.time == 0 && expires > self.timestamp;
+        let lead = if is_kept { 0 } else { self.record_time() - self.time };
+        host::put(key.as_ref(), value.as_ref(), Some(expires.saturating_sub(lead)));
+    }
+
+    /// Like [`Self::put_until`], but the lead of the current record is never added.
     pub fn keep_until(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, expires: i64) {
         event_time::keep(key.as_ref(), value.as_ref(), expires);
     }

@@ -84,6 +84,7 @@ pub fn after_timers<T: IntoEmitted, R: IntoEmitted>(
         }
     }
     (state.time, state.timestamp) = times;
+    state.has_read_time.set(false);
     results.extend(rest(state).into_emitted()?);
     Ok(results)
 }

@@ -76,6 +76,7 @@ type State interface {
 	// Get returns the value of a key, or nil.
 	Get(key []byte) []byte
 	// Put sets the value of a key. It is deleted when the stream time reaches expires, unless that is [Never].
+	// Compute it from the record's timestamp or from Time. A plugin that calls Time must use that.
 	Put(key, value []byte, expires int64)
 	// Delete deletes a key.
 	Delete(key []byte)

@@ -34,6 +34,9 @@ var returned struct {
 // hostState is the stream time.
 type hostState int64
 
+// origin is the timestamp of the current record until the plugin reads the stream time, and otherwise 0.
+var origin int64
+
 func registerAggregate(add func(*Record, State) error) {
 	fire := func(record *Record) error {
 		if plugin.fireTimers == nil {
@@ -54,7 +57,9 @@ func registerAggregate(add func(*Record, State) error) {
 		state := hostState(hostBegin(record.timestamp))
 		err := fire(record)
 		if err == nil {
+			origin = record.timestamp
 			err = add(record, state)
+			origin = 0
 		}
 		return finish(record, err)
 	}
@@ -64,7 +69,10 @@ func registerAggregate(add func(*Record, State) error) {
 	}
 }
 
-func (s hostState) Time() int64 { return int64(s) }
+func (s hostState) Time() int64 {
+	origin = 0
+	return int64(s)
+}
 
 func (hostState) Get(key []byte) []byte {
 	defer release(arguments.used)
@@ -74,7 +82,12 @@ func (hostState) Get(key []byte) []byte {
 	return owned(returned.list)
 }
 
-func (hostState) Put(key, value []byte, expires int64) {
+func (s hostState) Put(key, value []byte, expires int64) {
+	// The broker adds the lead of a record over the stream time, because it expects a time that is computed from the stream time.
+	// A plugin that has not read that means the time itself.
+	if time := int64(s); expires != Never && expires > 0 && origin > time && (time > 0 || expires <= origin) {
+		expires -= origin - time
+	}
 	hostPut(string(key), string(value), expires != Never, expires)
 }
 
