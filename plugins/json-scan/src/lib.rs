@@ -15,6 +15,7 @@ pub mod condition;
 pub mod effects;
 pub mod hiding;
 pub mod in_key;
+pub mod iso;
 mod names;
 pub mod number;
 pub mod path;

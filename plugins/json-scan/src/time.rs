@@ -1,8 +1,9 @@
 //! Reads and writes the dates and times of typed records. A time is a number of nanoseconds since 1970-01-01 UTC, or since midnight.
 
+use super::iso::Iso;
 use super::types::Type;
 use super::{Json, Kind};
-use chrono::{DateTime, Datelike, NaiveDate, NaiveDateTime, NaiveTime, Timelike};
+use chrono::{Datelike, NaiveDate};
 
 /// The nanoseconds of a millisecond.
 pub const MILLISECOND: i128 = 1_000_000;
@@ -29,13 +30,9 @@ pub enum Moment {
 impl Moment {
     /// Parses `2024-02-29T12:00:00Z`, `2024-02-29T12:00:00`, `2024-02-29` or `12:00:00`.
     pub fn parse(text: &str) -> Option<Self> {
-        let local = || text.parse().ok().or_else(|| Some(text.parse::<NaiveDate>().ok()?.and_time(NaiveTime::MIN)));
-        let clock = || text.parse().ok().map(since_midnight);
-        let instant = DateTime::parse_from_rfc3339(text).ok().map(|it| since_1970(it.naive_utc()));
-        instant
-            .map(Self::Instant)
-            .or_else(|| local().map(since_1970).map(Self::Local))
-            .or_else(|| clock().map(Self::Clock))
+        let parts = Iso::parse(text.as_bytes())?;
+        let clock = parts.clock.filter(|_| parts.offset.is_none()).map(Self::Clock);
+        parts.instant().map(Self::Instant).or(parts.local().map(Self::Local)).or(clock)
     }
 
     /// Returns its time, if the values of a type are compared with it by value. A timestamp that is a text is still one for a part of a time.
@@ -50,20 +47,12 @@ impl Moment {
     }
 }
 
-fn since_midnight(time: NaiveTime) -> i128 {
-    i128::from(time.num_seconds_from_midnight()) * SECOND + i128::from(time.nanosecond())
-}
-
-fn since_1970(time: NaiveDateTime) -> i128 {
-    i128::from(time.date().to_epoch_days()) * DAY + since_midnight(time.time())
-}
-
 /// Returns the time of a value, unless it is none of this type. A `google.type.Date` can be only a part of a date.
 pub fn read(of: Type, value: Json<'_>) -> Option<i128> {
     let number = |value: Json<'_>| value.content().parse::<i64>().ok().filter(|_| value.kind == Kind::Number);
     let part = |name| number(value.field(name)?);
     match of {
-        Type::TimestampText => Some(since_1970(DateTime::parse_from_rfc3339(&value.content()).ok()?.naive_utc())),
+        Type::TimestampText => Iso::parse(value.content().as_bytes())?.instant(),
         Type::DateMessage => {
             let year = part("year").filter(|year| *year > 0)?.try_into().ok()?;
             let date = NaiveDate::from_ymd_opt(year, part("month")?.try_into().ok()?, part("day")?.try_into().ok()?)?;

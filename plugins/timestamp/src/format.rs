@@ -1,7 +1,8 @@
 //! Reads and writes times. A time is a number of nanoseconds since 1970-01-01 UTC.
 
-use chrono::{DateTime, NaiveDate, SecondsFormat};
+use chrono::{DateTime, SecondsFormat};
 use std::ops::Range;
+use toolkit::iso::Iso;
 use toolkit::time::DAY;
 use toolkit::types::Type;
 
@@ -27,7 +28,7 @@ impl Format {
     pub fn read(self, text: &str, zone: Option<i128>) -> Result<i128, &'static str> {
         let or_else = |reason| beyond_the_years(text).unwrap_or(reason);
         in_range(match self {
-            Self::Rfc3339 => rfc3339(text).map_or_else(|| sql(text, zone), Ok).map_err(or_else)?,
+            Self::Rfc3339 => instant(text, zone).map_err(or_else)?,
             Self::Date => date(text).ok_or_else(|| or_else("is not a date such as 2024-02-29"))?,
             Self::Unix(unit) => match text.strip_prefix('-') {
                 Some(text) => decimal(text, unit).map(|time| -time),
@@ -99,49 +100,17 @@ fn beyond_the_years(text: &str) -> Option<&'static str> {
 }
 
 fn date(text: &str) -> Option<i128> {
-    let shape = text.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte });
-    shape.eq(*b"0000-00-00").then_some(())?;
-    let date = NaiveDate::from_ymd_opt(text[..4].parse().ok()?, text[5..7].parse().ok()?, text[8..].parse().ok()?)?;
-    Some(i128::from(date.to_epoch_days()) * DAY)
+    Iso::parse(text.as_bytes()).filter(|parts| parts.clock.is_none())?.date
 }
 
-/// Reads a time. A leap second counts as the first second of the next minute.
-fn rfc3339(text: &str) -> Option<i128> {
-    // chrono also accepts the minus sign of Unicode.
-    let time = DateTime::parse_from_rfc3339(text).ok().filter(|_| text.is_ascii())?;
-    Some(i128::from(time.timestamp()) * SECOND + i128::from(time.timestamp_subsec_nanos()))
-}
-
-/// Reads a time as PostgreSQL writes it. It is like RFC 3339, but its offset may have only hours, have seconds, or be missing.
-fn sql(text: &str, zone: Option<i128>) -> Result<i128, &'static str> {
+/// Reads a date with a time. `zone` applies if it has none.
+fn instant(text: &str, zone: Option<i128>) -> Result<i128, &'static str> {
     const WRONG: &str = "is not a time such as 2024-02-29T12:00:00Z";
-    let (day, rest) = text.split_at_checked(10).ok_or(WRONG)?;
-    let (time, own_zone) = rest.split_at(rest.find(['+', '-']).unwrap_or(rest.len()));
-    let local = rfc3339(&[day, time, "Z"].concat()).ok_or(WRONG)?;
-    let zone = match own_zone {
-        // Debezium and Kafka Connect take a `timestamp` of SQL for UTC. With a `T`, ISO 8601 makes it a local time.
-        "" => zone.or(time.starts_with(' ').then_some(0)).ok_or("has no time zone; set zone in the config")?,
-        own => offset(own).ok_or(WRONG)?,
-    };
-    Ok(local - zone)
-}
-
-/// Reads an offset from UTC: `Z`, `+01`, `-03:30` or `+00:53:28`.
-pub fn offset(text: &str) -> Option<i128> {
-    let (sign, parts) = match text.split_at_checked(1)? {
-        ("Z", "") => return Some(0),
-        ("+", parts) => (1, parts),
-        ("-", parts) => (-1, parts),
-        _ => return None,
-    };
-    let (mut units, mut seconds) = ([(3600, 24), (60, 60), (1, 60)].into_iter(), 0);
-    for part in parts.split(':') {
-        let (&[tens @ b'0'..=b'9', ones @ b'0'..=b'9'], (unit, end)) = (part.as_bytes(), units.next()?) else {
-            return None;
-        };
-        seconds += unit * Some(i128::from((tens - b'0') * 10 + ones - b'0')).filter(|count| *count < end)?;
-    }
-    Some(sign * seconds * SECOND)
+    let parts = Iso::parse(text.as_bytes()).filter(|parts| parts.clock.is_some()).ok_or(WRONG)?;
+    let local = parts.local().ok_or(WRONG)?;
+    // Debezium and Kafka Connect take a `timestamp` of SQL for UTC. With a `T`, ISO 8601 makes it a local time.
+    let zone = parts.offset.or(zone).or(parts.has_space.then_some(0));
+    Ok(local - zone.ok_or("has no time zone; set zone in the config")?)
 }
 
 /// Reads a number of units such as `12` or `12.5`.
@@ -163,7 +132,10 @@ mod tests {
 
     #[test]
     fn the_years_are_those_from_1_to_9999() {
-        assert_eq!([date("0001-01-01"), rfc3339("9999-12-31T23:59:60Z")], [YEARS.start, YEARS.end].map(Some));
+        assert_eq!(
+            [date("0001-01-01"), instant("9999-12-31T23:59:60Z", None).ok()],
+            [YEARS.start, YEARS.end].map(Some)
+        );
     }
 
     #[test]
@@ -176,20 +148,5 @@ mod tests {
             assert!(read(&format!(" 12:00:00{zone}")).is_err_and(|it| it.starts_with("is not a time")), "{zone}");
         }
         assert_eq!(Format::Date.read("12024-02-29", None), Err(OTHER_YEAR));
-    }
-
-    #[test]
-    fn a_time_with_any_wrong_or_missing_character_is_refused() {
-        let time = "2024-02-29T12:00:00.5+01:00";
-        assert_eq!(rfc3339(time), Some(1_709_204_400_500 * MILLISECOND));
-        for at in 0..time.len() {
-            for other in ["", "x", "é"] {
-                let text = format!("{}{other}{}", &time[..at], &time[at + 1..]);
-                assert_eq!((rfc3339(&text), rfc3339(&time[..at])), (None, None), "{text}");
-            }
-        }
-        for (right, wrong) in [("2024", "2100"), ("-02", "-00"), ("-02", "-13"), ("12:", "24:"), ("00.", "61.")] {
-            assert_eq!(rfc3339(&time.replace(right, wrong)), None, "{wrong}");
-        }
     }
 }
