@@ -309,6 +309,9 @@ pub struct TimeOptions {
 }
 
 impl TimeOptions {
+    /// The default of `upstream-idle`.
+    pub const UPSTREAM_IDLE_MS: u64 = 2000;
+
     /// Returns true if no option is set.
     pub fn is_default(&self) -> bool {
         *self == Self::default()

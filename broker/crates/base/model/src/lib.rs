@@ -52,5 +52,5 @@ pub use join::join_all;
 pub use log_limiter::LogLimiter;
 pub use mutex::lock;
 pub use ordering::{IntoOrdered, SharedSort};
-pub use partitioner::partition_of_key;
+pub use partitioner::{partition_of_key, usual_partitions_of_key};
 pub use seams::{Clock, Offload, Random, SystemClock, SystemRandom};

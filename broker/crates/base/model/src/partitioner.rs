@@ -6,6 +6,12 @@ pub fn partition_of_key(key: &[u8], partitions: i32) -> i32 {
     i32::try_from(hash).unwrap_or_default() % partitions.max(1)
 }
 
+/// Returns the partitions that Kafka's own clients and librdkafka choose for a key by default.
+pub fn usual_partitions_of_key(key: &[u8], partitions: i32) -> [i32; 2] {
+    let by_crc = crc32fast::hash(key) % partitions.max(1).unsigned_abs();
+    [partition_of_key(key, partitions), i32::try_from(by_crc).unwrap_or_default()]
+}
+
 /// MurmurHash2 with the seed of Kafka's `Utils.murmur2`.
 fn murmur2(bytes: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;

@@ -123,6 +123,8 @@ codes! {
     SchemaConflict = "schema-conflict",
     /// A plugin is to hide a field that none of its records has.
     FieldNotFound = "field-not-found",
+    /// Compaction cannot erase deleted rows, because their tombstones are in other partitions.
+    RowsNotErased = "rows-not-erased",
     /// A plugin that reads JSON gets values that name a schema, and their topic does not say so.
     FormatNotSet = "format-not-set",
     /// A connector of an earlier release has keys that its plugin ignores.

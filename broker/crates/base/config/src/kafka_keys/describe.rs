@@ -48,7 +48,7 @@ pub struct Entry {
 /// # Errors
 /// Fails like [`super::TopicSettings::resolve`].
 pub fn describe_topic(configs: &BTreeMap<String, String>, broker: &BrokerKeys) -> Result<Vec<Entry>, KeyError> {
-    let unlisted = super::schema_keys().iter().chain(super::topic::BACKUP).filter(|key| configs.contains_key(key.name));
+    let unlisted = super::schema_keys().iter().chain(super::topic::OWN).filter(|key| configs.contains_key(key.name));
     topic_keys().iter().chain(unlisted).map(|key| own_entry(key, Source::Topic, configs, broker)).collect()
 }
 

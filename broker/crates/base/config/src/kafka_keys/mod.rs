@@ -27,6 +27,7 @@ mod sasl;
 mod schemas;
 mod settings;
 mod subscription;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod tiering;
@@ -60,6 +61,7 @@ pub use sasl::{Mechanism, MechanismSettings, SaslSettings};
 pub use schemas::{PartSchemas, RecordFormat, SubjectName, TopicSchemas, Validation, is_schema_key, schema_keys};
 pub use settings::{BrokerSettings, ThrottledReplicas, TopicSettings};
 pub use subscription::{SubscriptionSettings, subscription_keys};
+pub use tables::{DELETE_SCOPE, TableRules, copies_of, may_change_table_rules, table_rules};
 pub use tiering::{TIERED_STORAGE, validate_tiering};
 pub use tls::{COMMON_NAME, ClientAuth, Store, TlsSettings};
 pub use topic::is_local_key;
@@ -272,7 +274,7 @@ pub fn broker_keys() -> &'static [Key] {
 
 /// Returns the topic config with this name.
 pub fn topic_key(name: &str) -> Option<&'static Key> {
-    find(topic::TOPIC, name).or_else(|| find(schemas::SCHEMAS, name)).or_else(|| find(topic::BACKUP, name))
+    find(topic::TOPIC, name).or_else(|| find(schemas::SCHEMAS, name)).or_else(|| find(topic::OWN, name))
 }
 
 /// Returns the broker config with this name. A key of a listener's security may have the prefix `listener.name.NAME.`, and after that

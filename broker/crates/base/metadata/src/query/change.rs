@@ -202,10 +202,9 @@ impl Topic {
         let keyed = self.followers().find_map(|(step, follow)| follow.state_bytes.and(step.query_mark()));
         // A mirror topic must follow its original.
         if let Some(mark) = keyed.filter(|_| !self.is_mirror()) {
-            let advice = match (&mark.source, self.has_policy("compact")) {
-                (None, _) => "set `partitions` in its [query] instead, which rebuilds it",
-                (_, Some(true)) => "copy the table to a new topic with more partitions, and let the query read that",
-                _ => "first apply its file with repartition = true in [query], which rebuilds it",
+            let advice = match &mark.source {
+                None => "set `partitions` in its [query] instead, which rebuilds it",
+                Some(_) => "first apply its file with repartition = true in [query], which rebuilds it",
             };
             return Err(refused(format!(
                 "the query of {} keeps state for the keys in each partition of {}, so a key that moves to a new \
