@@ -21,11 +21,12 @@ use super::partitions::Partitions;
 use futures::future::BoxFuture;
 use millrace_model::Offset;
 use millrace_storage::StorageError;
-use millrace_storage::clean::{CleanOptions, CleanStats, Cleanable, CleanerStep, Round};
+use millrace_storage::clean::{CleanOptions, CleanStats, Cleanable, CleanerStep, KeptTombstones, Round};
 use millrace_storage::data_dir::Checkpoint;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// The number of bytes that one step reads.
 const STEP: u64 = 8 << 20;
@@ -71,11 +72,15 @@ impl PartitionHandle {
 impl Partitions {
     /// Cleans dirty partitions until the cleaner is disabled.
     pub async fn keep_clean(self, mut options: watch::Receiver<CleanerOptions>, others: Arc<dyn OtherReplicas>) {
-        let mut retentions = PartitionTasks::default();
+        let (mut retentions, mut passed) = (PartitionTasks::default(), None);
         loop {
             let current = *options.borrow_and_update();
             if !current.enabled {
                 return;
+            }
+            if passed.is_none_or(|at: Instant| at.elapsed() >= current.backoff / 2) {
+                passed = Some(Instant::now());
+                self.begin_passes(current.backoff).await;
             }
             if self.clean_one(&current, &*others).await {
                 continue;
@@ -119,13 +124,17 @@ impl Partitions {
             && others.have_cleaned(&partition, partition.cleaned_upto()).await;
         let rounds = CleanOptions { retains_expired: !may_expire, ..options.rounds };
         let inner = Arc::clone(partition.inner());
-        match inner.clean(&cleanable, &CleanerOptions { rounds, ..*options }).await {
+        match inner.clean(&cleanable, &CleanerOptions { rounds, ..*options }, partition.kept_tombstones()).await {
             Ok(Some((upto, stats))) => {
                 tracing::info!(
                     partition = %inner.name, from = %cleanable.first_dirty, %upto, keys = stats.keys,
                     bytes_before = stats.bytes_before, bytes_after = stats.bytes_after, "log cleaned",
                 );
                 inner.cleaning.set_clean(upto);
+                // If the offset map was full, the pass needs a further round.
+                if upto >= cleanable.upto {
+                    inner.erasure.note_round(stats.has_tombstones);
+                }
                 self.keep_everywhere(&[Checkpoint::Cleaned]).await;
                 true
             }
@@ -175,6 +184,7 @@ impl Partition {
         let config = log_config(&self.settings());
         let now = self.options.clock.now();
         match self.reader().cleanable(&config, self.cleaning.clean(), stable, self.options.clock.earliest()) {
+            Ok(cleanable) if self.erasure.needs_round() && cleanable.upto > self.log_start() => Some(cleanable),
             Ok(cleanable) => Some(cleanable).filter(|cleanable| cleanable.is_due(&config.compaction)),
             Err(error) => {
                 if !self.reader().is_failed() && self.reader().damage().is_empty() {
@@ -190,6 +200,7 @@ impl Partition {
         self: &Arc<Self>,
         cleanable: &Cleanable,
         options: &CleanerOptions,
+        kept: Option<Arc<KeptTombstones>>,
     ) -> Result<Option<(Offset, CleanStats)>, AppendError> {
         // The other partitions must not wait while this one moves.
         let Ok(_turn) = self.cleaning.turn.try_lock() else { return Ok(None) };
@@ -207,6 +218,7 @@ impl Partition {
             || self.assignment().is_under_replicated()
             || self.options.clock.earliest() < now;
         let mut round = self.lock().log()?.clean(CleanOptions { retains_expired, ..options.rounds }, cleanable, now);
+        round.keep_tombstones(kept);
         let mut noted = 0;
         loop {
             if self.cleaning.is_stopped() {

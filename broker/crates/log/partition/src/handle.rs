@@ -6,6 +6,7 @@
 
 use super::Options;
 use super::cleaning::Cleaning;
+use super::erasure::Erasure;
 use super::error::{AppendError, RefusalReason};
 use super::flush::Flusher;
 use super::gate::{Admission, Guard};
@@ -54,6 +55,7 @@ pub(super) struct Partition {
     interrupt: Notify,
     pub(super) flusher: Flusher,
     pub(super) cleaning: Cleaning,
+    pub(super) erasure: Erasure,
 }
 
 /// The rules of the topic and the assignment, as of one image.
@@ -77,6 +79,7 @@ impl PartitionHandle {
             interrupt: Notify::new(),
             flusher: Flusher::default(),
             cleaning: Cleaning::default(),
+            erasure: Erasure::default(),
         }))
     }
 

@@ -66,6 +66,7 @@ mod cleaning;
 mod commits;
 mod deletion;
 mod directories;
+mod erasure;
 mod error;
 mod flush;
 mod gate;

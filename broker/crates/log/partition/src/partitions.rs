@@ -19,7 +19,9 @@ use super::state::{Start, TopicRules};
 use super::{Options, checkpoints};
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
-use millrace_config::kafka_keys::{BrokerKeys, RetentionHold, TopicSettings, retention_holds};
+use millrace_config::kafka_keys::{
+    BrokerKeys, RetentionHold, TableRules, TopicSettings, may_change_table_rules, retention_holds, table_rules,
+};
 use millrace_metadata::{Assignment, Change, Delta, Image, Order, Partition, Sorted, Stage, Topic};
 use millrace_model::{IntoOrdered as _, NodeId, PartitionId, TopicId, TopicPartition};
 use millrace_storage::data_dir::DirIndex;
@@ -116,6 +118,16 @@ struct Table {
     image: Arc<Image>,
     topics: Sorted<Arc<TopicPartitions>, ById>,
     holds: Arc<BTreeMap<TopicId, Vec<RetentionHold>>>,
+    table_rules: Arc<BTreeMap<TopicId, TableRules>>,
+}
+
+/// Returns the topics whose entries differ.
+fn differences<'a, T: PartialEq>(
+    old: &'a Arc<BTreeMap<TopicId, T>>,
+    new: &'a Arc<BTreeMap<TopicId, T>>,
+) -> impl Iterator<Item = &'a TopicId> {
+    let all = (!Arc::ptr_eq(old, new)).then(|| old.keys().chain(new.keys()));
+    all.into_iter().flatten().filter(|id| old.get(*id) != new.get(*id))
 }
 
 /// All partitions of this node. Clones refer to the same partitions.
@@ -285,12 +297,16 @@ impl Partitions {
                 true => Arc::clone(&before.holds),
                 false => Arc::new(retention_holds(image)),
             };
+            let tables = match has_new_keys || may_change_table_rules(&delta) {
+                true => Arc::new(table_rules(image, &self.0.keys.load())),
+                false => Arc::clone(&before.table_rules),
+            };
             let mut changed: Vec<_> = match has_new_keys {
                 true => image.topics().collect(),
                 false => delta.topics.iter().filter_map(Change::after).collect(),
             };
-            let held = before.holds.keys().chain(holds.keys()).filter(|id| before.holds.get(*id) != holds.get(*id));
-            for topic in held.filter_map(|id| image.topic_by_id(*id)) {
+            let others = differences(&before.holds, &holds).chain(differences(&before.table_rules, &tables));
+            for topic in others.filter_map(|id| image.topic_by_id(*id)) {
                 if changed.iter().all(|other| other.id != topic.id) {
                     changed.push(topic);
                 }
@@ -299,7 +315,8 @@ impl Partitions {
             for topic in changed {
                 let known = topics.get(&topic.id).cloned();
                 let held = holds.get(&topic.id).map_or(&[][..], Vec::as_slice);
-                let entry = self.0.reconfigured((&before.image, image), has_new_keys, (topic, held), known.as_deref());
+                let own = (&**topic, held, tables.get(&topic.id).copied().unwrap_or_default());
+                let entry = self.0.reconfigured((&before.image, image), has_new_keys, own, known.as_deref());
                 // Replicas that other nodes have now.
                 let known = known.iter().flat_map(|known| known.iter());
                 gone.extend(known.filter(|handle| entry.replica(handle.index()).is_none()).cloned());
@@ -314,7 +331,7 @@ impl Partitions {
                     self.0.reconfigure(handle, rules, partition, image);
                 }
             }
-            self.0.table.store(Arc::new(Table { image: Arc::clone(image), topics, holds }));
+            self.0.table.store(Arc::new(Table { image: Arc::clone(image), topics, holds, table_rules: tables }));
             let (names, lost) =
                 (deleted.iter().map(|topic| Arc::clone(&topic.name)).into_set(), self.0.lost(&delta.topics));
             // This comes first, because a new topic of the same name needs the names of the directories.
@@ -322,6 +339,13 @@ impl Partitions {
             self.open(missing);
             self.0.applied.reach(image.index());
         })
+    }
+
+    /// Returns the replicas that [share their keys](PartitionHandle::shares_keys) with other partitions, by topic.
+    pub fn sharing_keys(&self) -> BTreeMap<TopicId, Vec<PartitionHandle>> {
+        let table = self.0.table.load();
+        let ids = table.table_rules.iter().filter(|(_, rules)| rules.spans_partitions).map(|(id, _)| id);
+        ids.filter_map(|id| Some((*id, table.topics.get(id)?.iter().cloned().collect()))).into_map()
     }
 
     /// Closes and syncs the partitions of a data directory, for a clean shutdown. Later appends fail.
@@ -425,7 +449,7 @@ impl LocalPartitions {
 
     /// Returns the rules of a topic. If its configs are not valid any more, because this version is stricter than the one that accepted
     /// them, the defaults apply, so that the topic remains available.
-    fn rules(&self, topic: &Topic, holds: &[RetentionHold], image: &Image) -> TopicRules {
+    fn rules(&self, topic: &Topic, holds: &[RetentionHold], table: TableRules, image: &Image) -> TopicRules {
         let mut settings = TopicSettings::of(topic, &self.keys.load()).unwrap_or_else(|error| {
             tracing::error!(topic = %topic.name, %error, "the topic's configs are not valid; the broker's defaults apply, and no record is deleted");
             TopicSettings { delete: false, compact: false, ..self.options.defaults.clone() }
@@ -449,6 +473,7 @@ impl LocalPartitions {
             is_mirror: topic.is_mirror(),
             has_mirrored_offsets: topic.mirror_of.is_some(),
             holds: holds.to_vec(),
+            table,
         }
     }
 
@@ -464,7 +489,7 @@ impl LocalPartitions {
         &self,
         (before, image): (&Image, &Image),
         has_new_keys: bool,
-        (topic, holds): (&Topic, &[RetentionHold]),
+        (topic, holds, table): (&Topic, &[RetentionHold], TableRules),
         known: Option<&TopicPartitions>,
     ) -> TopicPartitions {
         let name = known.map_or_else(|| Arc::from(topic.name.as_str()), |known| Arc::clone(&known.name));
@@ -482,9 +507,10 @@ impl LocalPartitions {
                     && old.generation == topic.generation
                     && old.mirror_of == topic.mirror_of
             });
-        let current =
-            known.and_then(|known| known.rules.clone()).filter(|rules| has_same_rules && rules.holds == holds);
-        let rules = current.unwrap_or_else(|| Arc::new(self.rules(topic, holds, image)));
+        let current = known
+            .and_then(|known| known.rules.clone())
+            .filter(|rules| has_same_rules && rules.holds == holds && rules.table == table);
+        let rules = current.unwrap_or_else(|| Arc::new(self.rules(topic, holds, table, image)));
         entry.partitions.resize_with(topic.partitions.len(), OnceLock::new);
         for (at, partition) in self.assigned(topic) {
             if let Some(handle) = known.and_then(|known| known.replica(at.partition)) {

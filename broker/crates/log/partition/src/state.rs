@@ -18,7 +18,7 @@ use super::pin::Pin;
 use super::stage::{BatchStage, Generation};
 use super::waiters::Waiters;
 use arc_swap::ArcSwap;
-use millrace_config::kafka_keys::{RetentionHold, TopicSettings};
+use millrace_config::kafka_keys::{RetentionHold, TableRules, TopicSettings};
 use millrace_metadata::{Archive, Assignment};
 use millrace_model::{LeaderEpoch, LogLimiter, Offset, Timestamp, TopicPartition, lock};
 use millrace_storage::data_dir::DirIndex;
@@ -47,6 +47,8 @@ pub struct AppendCondition {
     /// The leader epoch under which the append was decided; the current one if `None`. Under any other leadership it fails with
     /// [`AppendError::NotLeader`].
     pub epoch: Option<LeaderEpoch>,
+    /// The end that the log must still have, for a batch of [`Origin::Coordinator`]. Otherwise it fails in the same way.
+    pub log_end: Option<Offset>,
 }
 
 /// The result of an append.
@@ -88,6 +90,8 @@ pub(super) struct TopicRules {
     pub(super) is_tiered: bool,
     /// The queues that hold back its retention.
     pub(super) holds: Vec<RetentionHold>,
+    /// What it owes to the plugins, queries and tables around it.
+    pub(super) table: TableRules,
 }
 
 /// The current settings of a topic. Later changes do not affect this value.

@@ -248,7 +248,8 @@ impl Writer {
     ) -> Result<Attempt, AppendError> {
         self.log()?;
         // After another leader, the log can contain records that the producer or the coordinator does not know.
-        if !partition.appends_at(candidate.leader_epoch) {
+        let has_grown = candidate.condition.log_end.is_some_and(|end| end != partition.log_end());
+        if !partition.appends_at(candidate.leader_epoch) || has_grown {
             return Err(AppendError::NotLeader);
         }
         if let Some(duplicate) = self.check_producer(partition, candidate)? {

@@ -10,7 +10,7 @@ use super::upload::{self, Stored};
 use super::{TICK, offsets_of};
 use crate::{Context, catch_up};
 use millrace_metadata::ArchiveStep;
-use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, Timestamp};
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,6 +27,8 @@ const REPAIR_INTERVALS: u32 = 60;
 const FAST: Duration = Duration::from_secs(10);
 /// The time after which a leader that catches up is listed as a problem.
 const CATCH_UP_LISTED: Duration = Duration::from_secs(2);
+/// A smaller lead of the clock between two looks is noise.
+const LEAST_JUMP: Duration = Duration::from_secs(10);
 
 /// The work of a job.
 #[derive(Clone, Copy, Debug)]
@@ -148,6 +150,9 @@ pub(super) struct Tracker {
     backlog_since: Option<Instant>,
     outdated_since: Option<Instant>,
     untrimmed_since: Option<Instant>,
+    /// The time that the clock has skipped since the backlog began, and since the archive is outdated.
+    skipped: [Duration; 2],
+    looked: (Instant, Timestamp),
     mismatch_since: Option<Instant>,
     /// When the upload of full parts last began.
     filled: Option<Instant>,
@@ -176,6 +181,8 @@ impl Tracker {
             backlog_since: None,
             outdated_since: None,
             untrimmed_since: None,
+            skipped: [Duration::ZERO; 2],
+            looked: (Instant::now(), job.context().clock.now()),
             mismatch_since: None,
             filled: None,
             retained: Instant::now(),
@@ -214,9 +221,10 @@ impl Tracker {
         let (facts, borders) = self.facts(job, is_rewrite_requested);
         self.backlog_bytes = facts.backlog_bytes().unwrap_or(self.backlog_bytes);
         let is_outdated = facts.archived_bytes.map_or(self.outdated_since.is_some(), |_| facts.is_outdated());
+        let [of_backlog, of_outdated] = self.note_skipped_time(now, job.context().clock.now());
         let held = Times {
-            backlog: held_for(&mut self.backlog_since, facts.has_backlog(), now),
-            outdated: held_for(&mut self.outdated_since, is_outdated, now),
+            backlog: held_for(&mut self.backlog_since, facts.has_backlog(), now) + of_backlog,
+            outdated: held_for(&mut self.outdated_since, is_outdated, now) + of_outdated,
             untrimmed: held_for(&mut self.untrimmed_since, facts.is_untrimmed() || facts.is_uncounted(), now),
         };
         let age = shortened(options.part_age, self.spread);
@@ -246,6 +254,17 @@ impl Tracker {
         let mismatch = held_for(&mut self.mismatch_since, !facts.matches_archive, now);
         self.report(job, mismatch >= CATCH_UP_LISTED);
         work.into_iter().flatten().collect()
+    }
+
+    /// Lets `part-age` pass on a sandbox's clock too. Until a part replaces them, packs keep rows that compaction has removed.
+    fn note_skipped_time(&mut self, now: Instant, time: Timestamp) -> [Duration; 2] {
+        let (instant_before, time_before) = std::mem::replace(&mut self.looked, (now, time));
+        let passed = Duration::from_millis(u64::try_from(time.since(time_before)).unwrap_or(0));
+        let jump = Some(passed.saturating_sub(now.duration_since(instant_before))).filter(|it| *it >= LEAST_JUMP);
+        for (skipped, since) in self.skipped.iter_mut().zip([self.backlog_since, self.outdated_since]) {
+            *skipped = since.map_or(Duration::ZERO, |_| *skipped + jump.unwrap_or_default());
+        }
+        self.skipped
     }
 
     fn facts(&mut self, job: &Job, is_rewrite_requested: bool) -> (Facts, Borders) {
@@ -321,6 +340,7 @@ impl Tracker {
                 }
                 if let Some(stored) = self.uploads.finish(result, context).flatten() {
                     self.survey = stored.survey;
+                    self.skipped[0] = Duration::ZERO;
                     // Further parts leave the removed records in the archive.
                     if let Some(removals) = self.rewriting_removals {
                         (self.rewritten_removals, self.outdated_since) = (removals, None);

@@ -136,7 +136,7 @@ impl MarkerWriter {
             return Err(MarkerError::NotAvailable);
         }
         let batch = end.marker.batch(self.node.clock.now()).map_err(|_| MarkerError::NotAvailable)?;
-        let condition = AppendCondition { strict: end.strict, epoch: Some(epoch), guard: None };
+        let condition = AppendCondition { strict: end.strict, epoch: Some(epoch), ..AppendCondition::default() };
         let write = async {
             let appended = partition.append_with(batch, Origin::Coordinator, condition).await?;
             committed(&partition, appended.last_offset.next(), epoch).await

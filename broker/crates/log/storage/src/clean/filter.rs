@@ -9,6 +9,7 @@
 //!
 //! The offsets and sequence numbers of records and batches never change.
 
+use super::KeptTombstones;
 use super::map::OffsetMap;
 use super::transactions::{Marker, Transactions};
 use crate::transactions::AbortedTransaction;
@@ -58,12 +59,15 @@ pub(super) struct Filter<'a> {
     pub(super) producers: &'a LastOfProducers,
     pub(super) now: Timestamp,
     pub(super) retains_expired: bool,
+    pub(super) kept_tombstones: Option<&'a KeptTombstones>,
     pub(super) delete_retention_ms: i64,
     pub(super) decompressed_limit: usize,
     /// See [`super::CleanStats::removed_end`].
     pub(super) removed_end: Option<Offset>,
     /// See [`super::CleanStats::removed_records`].
     pub(super) removed_records: i64,
+    /// Whether it has retained a tombstone.
+    pub(super) has_tombstones: bool,
 }
 
 impl Filter<'_> {
@@ -108,6 +112,7 @@ impl Filter<'_> {
             }
             stay.push(stays);
         }
+        self.has_tombstones |= tombstones && !control;
         let staying = stay.iter().filter(|stays| **stays).count();
         let fresh_horizon = ((tombstones || (idle && control)) && horizon.is_none())
             .then(|| self.now.plus_ms(self.delete_retention_ms));
@@ -127,7 +132,8 @@ impl Filter<'_> {
             return true;
         }
         let Some(key) = record.key() else { return false };
-        let readable = record.value().is_some() || !is_over;
+        let is_kept = |kept: &KeptTombstones| offset >= kept.from || kept.earlier.contains(&offset);
+        let readable = record.value().is_some() || !is_over || self.kept_tombstones.is_some_and(is_kept);
         readable && !self.map.supersedes(key, offset)
     }
 

@@ -39,6 +39,7 @@ use crate::segment::{Access, Segment};
 use crate::{LogConfig, StorageError};
 use millrace_model::{Offset, Timestamp};
 use plan::Part;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The options of a round.
@@ -68,6 +69,28 @@ impl Default for CleanOptions {
     }
 }
 
+/// The tombstones of a log that are retained beyond their delete horizons. By default, these are all.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeptTombstones {
+    /// All from this offset on.
+    pub from: Offset,
+    /// Those at these offsets.
+    pub earlier: BTreeSet<Offset>,
+}
+
+impl Default for KeptTombstones {
+    fn default() -> Self {
+        Self::from_offset(Offset::ZERO)
+    }
+}
+
+impl KeptTombstones {
+    /// Returns those from an offset on.
+    pub const fn from_offset(from: Offset) -> Self {
+        Self { from, earlier: BTreeSet::new() }
+    }
+}
+
 /// Statistics of a round.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanStats {
@@ -85,6 +108,8 @@ pub struct CleanStats {
     pub removed_end: Option<Offset>,
     /// The number of such records.
     pub removed_records: i64,
+    /// Whether the cleaned segments have tombstones.
+    pub has_tombstones: bool,
 }
 
 /// The result of a step.

@@ -7,7 +7,7 @@ use super::map::OffsetMap;
 use super::read::Entries;
 use super::transactions::{self, Marker, Transactions};
 use super::write::Output;
-use super::{CleanOptions, CleanStats, Cleanable, CleanerStep, parts, plan};
+use super::{CleanOptions, CleanStats, Cleanable, CleanerStep, KeptTombstones, parts, plan};
 use crate::index::{INDEX_ENTRY, TIME_ENTRY};
 use crate::reader::{LogReader, Shared};
 use crate::segment::{Access, Kind, Segment};
@@ -25,6 +25,7 @@ pub struct Round {
     options: CleanOptions,
     now: Timestamp,
     producers: LastOfProducers,
+    kept_tombstones: Option<Arc<KeptTombstones>>,
     first_dirty: Offset,
     upto: Offset,
     /// All sealed segments before `upto`.
@@ -86,6 +87,7 @@ impl Round {
             options,
             now,
             producers,
+            kept_tombstones: None,
             first_dirty,
             upto,
             segments,
@@ -93,6 +95,11 @@ impl Round {
             phase: Phase::Verify { next: 0 },
             stats: CleanStats::default(),
         }
+    }
+
+    /// Makes it retain some tombstones beyond their delete horizons.
+    pub fn keep_tombstones(&mut self, kept: Option<Arc<KeptTombstones>>) {
+        self.kept_tombstones = kept;
     }
 
     /// Returns the statistics so far.
@@ -306,6 +313,8 @@ impl Round {
             producers: &self.producers,
             now: self.now,
             retains_expired: self.options.retains_expired,
+            kept_tombstones: self.kept_tombstones.as_deref(),
+            has_tombstones: self.stats.has_tombstones,
             delete_retention_ms: self.config.compaction.delete_retention_ms,
             decompressed_limit: self.options.decompressed_limit,
             removed_end: self.stats.removed_end,
@@ -329,6 +338,7 @@ impl Round {
         self.stats.bytes_read += len;
         self.stats.removed_end = filter.removed_end;
         self.stats.removed_records = filter.removed_records;
+        self.stats.has_tombstones = filter.has_tombstones;
         let (kept, entry) = filtered.map_err(|error| rewrite.batches.corrupt_at(position, error.to_string()))?;
         rewrite.changed |= !matches!(kept, Kept::AsItIs);
         if let Kept::Changed(batch) = kept {

@@ -143,6 +143,14 @@ impl Log {
         if self.active.size > 0 && self.start_offset() >= self.end { self.roll_now() } else { Ok(()) }
     }
 
+    /// Closes the active segment if it has records, so that compaction and retention can reach them.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn roll_unless_empty(&mut self) -> Result<(), StorageError> {
+        if self.active.size > 0 { self.roll_now() } else { Ok(()) }
+    }
+
     fn expired(&self, segments: &[Arc<Segment>], now: Timestamp, upto: Offset) -> Result<usize, StorageError> {
         let candidates = Candidate::all(segments, self.end);
         let mut oldest = None;
