@@ -81,7 +81,7 @@ fn a_look_up_reflects_writes_tombstones_trims_new_partitions_and_a_new_topic() {
     site.post("/v1/topics/rows/trim", &json!({"before": {"offset": 1}, "partitions": [1]}));
     site.post("/v1/topics/rows/partitions", &json!({"total": 3}));
     put(&site, 2, "b", Some("6"));
-    assert_eq!(found(&site, "rows", "limit=1"), "b=5|b=6|ca=3");
+    assert_eq!(found(&site, "rows", "limit=1"), "b=6|ca=3");
 
     assert_eq!(site.ask("DELETE", "/v1/topics/rows", &json!({})).0 / 100, 2);
     site.apply(&[&file]);

@@ -121,7 +121,7 @@ pub(crate) fn read_table(path: &Path, history_ms: Option<u64>) -> Result<KeyedSt
     let table = KeyedStore::table(history_ms);
     for record in read(path, |line| serde_json::from_str::<JsonRecord>(line))? {
         let Some(key) = record.key else { continue };
-        table.insert_row(&key.0, record.value.as_ref().map(|value| &*value.0), record.timestamp);
+        table.insert_row(&key.0, record.value.as_ref().map(|value| &*value.0), 0, record.timestamp);
     }
     Ok(table)
 }

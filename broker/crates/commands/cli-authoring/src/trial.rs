@@ -89,7 +89,7 @@ impl Trial<'_> {
                     let unreadable = |reason| CliError::new(format!("the table {topic} cannot be decoded: {reason}"));
                     reader.decode_one(&mut self.kafka, &mut record).await?.map_err(unreadable)?;
                     let Some(key) = &record.key else { continue };
-                    table.insert_row(key, record.value.as_deref(), record.timestamp.get());
+                    table.insert_row(key, record.value.as_deref(), partition, record.timestamp.get());
                 }
             }
         }

@@ -56,6 +56,9 @@ pub enum IndexError {
     /// Records are lost, or their object in the bucket is missing or damaged. This lasts until an operator acts.
     #[error("{0}")]
     Damaged(String),
+    /// A key has two records without an order. This lasts until it gets another one.
+    #[error("{0}")]
+    UnknownRow(String),
 }
 
 impl From<FollowError> for IndexError {

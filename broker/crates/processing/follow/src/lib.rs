@@ -94,6 +94,7 @@ mod table_writers;
 mod task;
 mod task_starts;
 mod timekeeper;
+mod tombstones;
 mod upstream;
 mod watermark;
 
@@ -106,6 +107,7 @@ pub use progress::committed_time;
 pub use stamp::origin_in_header;
 pub use state_file::StateFiles;
 pub use task_starts::TaskStarts;
+pub use tombstones::check_tombstones;
 pub use upstream::SURVEY_DELAY;
 
 use chain::{Chain, Step};

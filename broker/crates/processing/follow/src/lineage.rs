@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The default of `upstream-idle`.
-const UPSTREAM_IDLE: Duration = Duration::from_secs(2);
+const UPSTREAM_IDLE: Duration = Duration::from_millis(millrace_metadata::TimeOptions::UPSTREAM_IDLE_MS);
 
 /// An attachment that writes to a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]

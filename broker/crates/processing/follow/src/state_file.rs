@@ -3,22 +3,21 @@
 //! The changelog is the only durable copy of a state. So the file has one transaction that is never committed, which lets redb change pages in
 //! place. It is never synced, and it is removed when its task ends or the node starts.
 //!
-//! redb checks its pages only in a recovery, so their checksums are kept here. After a failed read, the owner builds a new file.
+//! After a failed read, the owner builds a new file.
+
+mod sealed;
 
 use crate::FollowError;
-use millrace_model::batch::crc;
-use millrace_model::{Offload, lock};
+use millrace_model::{Offload, Random};
 use millrace_plugins::{KeyedStore, StoredValue, TableFiles, Values, allocator};
-use millrace_problems::{Problems, Repaired};
-use millrace_storage::io::{Disk, DiskFile, Open};
-use redb::{AccessGuard, ReadableTable, StorageBackend, Table, TableDefinition, WriteTransaction};
-use std::io::{self, IoSlice};
+use millrace_problems::Problems;
+use millrace_storage::io::Disk;
+use redb::{AccessGuard, ReadableTable, Table, TableDefinition, WriteTransaction};
+use sealed::SealedFile;
+use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
-
-/// The size of the smallest pages of redb.
-const PAGE: usize = 4096;
 
 /// The expiry and the bytes of a value.
 type Stored = (Option<i64>, &'static [u8]);
@@ -28,6 +27,7 @@ type Stored = (Option<i64>, &'static [u8]);
 pub struct StateFiles {
     disk: Arc<dyn Disk>,
     offload: Arc<dyn Offload>,
+    random: Arc<dyn Random>,
     problems: Problems,
     dir: PathBuf,
     /// The size from which a state is in a file. The cache of the file has this size, too.
@@ -40,6 +40,7 @@ impl StateFiles {
     pub fn open(
         disk: Arc<dyn Disk>,
         offload: Arc<dyn Offload>,
+        random: Arc<dyn Random>,
         problems: Problems,
         dir: PathBuf,
         memory: u64,
@@ -49,7 +50,7 @@ impl StateFiles {
         {
             tracing::warn!(directory = %dir.display(), %error, "unused files with the state of plugins remain");
         }
-        Arc::new(Self { disk, offload, problems, dir, memory, next: AtomicU64::new(0) })
+        Arc::new(Self { disk, offload, random, problems, dir, memory, next: AtomicU64::new(0) })
     }
 
     /// Moves a state to a file if it has become too large. Fails if its file has failed. Blocks.
@@ -62,13 +63,7 @@ impl StateFiles {
     fn create(&self, cache: u64) -> Result<StateFile, redb::Error> {
         self.disk.create_dir_all(&self.dir)?;
         let path = self.dir.join(format!("{}.redb", self.next.fetch_add(1, Ordering::Relaxed)));
-        let file = TemporaryFile {
-            file: self.disk.open(&path, Open::Truncate)?,
-            disk: Arc::clone(&self.disk),
-            path,
-            problems: self.problems.clone(),
-            checksums: Mutex::default(),
-        };
+        let file = SealedFile::create(Arc::clone(&self.disk), path, &*self.random, self.problems.clone())?;
         let cache = usize::try_from(cache).unwrap_or(usize::MAX);
         let database = redb::Builder::new().set_cache_size(cache).create_with_backend(file)?;
         let tree = Tree::try_new((database.begin_write()?, database), |(transaction, _)| {
@@ -166,84 +161,11 @@ impl Drop for StateFile {
     }
 }
 
-#[derive(Debug)]
-struct TemporaryFile {
-    file: Arc<dyn DiskFile>,
-    disk: Arc<dyn Disk>,
-    path: PathBuf,
-    problems: Problems,
-    /// The checksums of the pages that were written whole.
-    checksums: Mutex<Vec<Option<u32>>>,
-}
-
-impl TemporaryFile {
-    fn is_intact(&self, offset: u64, bytes: &[u8]) -> bool {
-        let checksums = lock(&self.checksums);
-        pages(offset, bytes).all(|(number, page)| {
-            let expected = checksums.get(number).copied().flatten();
-            expected.zip(page).is_none_or(|(expected, page)| crc(page) == expected)
-        })
-    }
-}
-
-/// Returns the numbers of the pages that the bytes at an offset touch, each with its bytes if they are all of it.
-fn pages(offset: u64, bytes: &[u8]) -> impl Iterator<Item = (usize, Option<&[u8]>)> {
-    let offset = usize::try_from(offset).unwrap_or(usize::MAX);
-    (offset / PAGE..offset.saturating_add(bytes.len()).div_ceil(PAGE)).map(move |number| {
-        let start = (number * PAGE).checked_sub(offset);
-        (number, start.and_then(|start| bytes.get(start..start + PAGE)))
-    })
-}
-
-impl StorageBackend for TemporaryFile {
-    fn len(&self) -> io::Result<u64> {
-        self.file.len()
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        if self.file.read_at(offset, out)? == out.len() && self.is_intact(offset, out) {
-            return Ok(());
-        }
-        let subject = format!("file {}", self.path.display());
-        let cause = "a file with a state or a table was damaged, and is built again from its topic";
-        self.problems.report_repair(Repaired::DerivedFile, subject, cause.to_owned());
-        Err(io::Error::new(io::ErrorKind::InvalidData, format!("{} is damaged at byte {offset}", self.path.display())))
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        lock(&self.checksums).truncate(usize::try_from(len).unwrap_or(usize::MAX) / PAGE);
-        self.file.set_len(len)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(offset, &mut [IoSlice::new(data)])?;
-        let mut checksums = lock(&self.checksums);
-        for (number, page) in pages(offset, data) {
-            if checksums.len() <= number {
-                checksums.resize(number + 1, None);
-            }
-            if let Some(checksum) = checksums.get_mut(number) {
-                *checksum = page.map(crc);
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Drop for TemporaryFile {
-    fn drop(&mut self) {
-        // Otherwise the next start removes it.
-        drop(self.disk.remove_file(&self.path));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millrace_model::SystemRandom;
+    use millrace_problems::Repaired;
     use millrace_storage::io::sim::SimDisk;
     use std::path::Path;
 
@@ -256,24 +178,40 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_changed_bit_is_an_error_and_not_another_value() {
-        let (disk, problems) = (SimDisk::new(1), Problems::default());
-        let files = StateFiles::open(Arc::new(disk.clone()), Arc::new(InPlace), problems.clone(), "/state".into(), 0);
+    const PATH: &str = "/state/0.redb";
+
+    fn text(number: u32) -> Vec<u8> {
+        format!("owner-{number:05}").repeat(20).into_bytes()
+    }
+
+    fn filled(disk: &SimDisk, problems: &Problems) -> StateFile {
+        let (disk, random) = (Arc::new(disk.clone()), Arc::new(SystemRandom));
+        let files = StateFiles::open(disk, Arc::new(InPlace), random, problems.clone(), "/state".into(), 0);
         let mut file = files.create(64 << 10).unwrap();
-        let text = |number: u32| format!("owner-{number:05}").repeat(20).into_bytes();
         for number in 0..5_000_u32 {
             let value = StoredValue { bytes: text(number).into(), expires: None };
             file.replace(&Arc::from(&number.to_be_bytes()[..]), Some(value)).unwrap();
         }
-        let path = Path::new("/state/0.redb");
-        let mut bytes = disk.content(path).unwrap();
-        let wanted = text(100);
-        let places: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(&wanted)).collect();
-        places.iter().for_each(|at| bytes[*at] ^= 1);
-        disk.replace_behind(path, Some(bytes));
+        file
+    }
 
-        assert!(file.get(&4_000_u32.to_be_bytes()).unwrap().is_some());
+    #[test]
+    fn the_file_shows_no_value() {
+        let disk = SimDisk::new(1);
+        let file = filled(&disk, &Problems::default());
+        let bytes = disk.content(Path::new(PATH)).unwrap();
+        assert!(bytes.len() > 1 << 20 && !bytes.windows(6).any(|it| it == b"owner-"));
+        assert_eq!(*file.get(&100_u32.to_be_bytes()).unwrap().unwrap().bytes, text(100));
+    }
+
+    #[test]
+    fn a_changed_bit_is_an_error_and_not_another_value() {
+        let (disk, problems) = (SimDisk::new(1), Problems::default());
+        let file = filled(&disk, &problems);
+        let mut bytes = disk.content(Path::new(PATH)).unwrap();
+        bytes.iter_mut().skip(2000).step_by(4096).for_each(|byte| *byte ^= 1);
+        disk.replace_behind(Path::new(PATH), Some(bytes));
+
         let error = file.get(&100_u32.to_be_bytes()).err().unwrap();
         assert!(error.to_string().contains("0.redb is damaged"), "{error}");
         assert_eq!(problems.repairs(Repaired::DerivedFile), 1);

@@ -54,7 +54,7 @@ struct Extent {
     time: Duration,
     /// The record at which the chain has stopped, unless it has got past that since.
     stopped_at: Option<Offset>,
-    /// Whether that is the first record, and is left out.
+    /// Whether that record is left out. Unless the topic is merged, it is the first one then.
     skips_first: bool,
 }
 
@@ -324,9 +324,11 @@ impl Task {
         Extent { start, end, time, skips_first, .. }: Extent,
         work: &mut Work<'_>,
     ) -> Result<(Offset, Option<FollowError>), FollowError> {
-        if let Some(changelog) = changelog.filter(|_| skips_first) {
+        if skips_first {
             self.leave_out(start, work);
-            changelog.write(&self.io, &mut work.claim.producer, start.next()).await?;
+            if let Some(changelog) = changelog {
+                changelog.write(&self.io, &mut work.claim.producer, start.next()).await?;
+            }
             return Ok((start.next(), None));
         }
         let (mut offset, began) = (start, Instant::now());

@@ -442,7 +442,12 @@ impl Timekeeper {
             || first_end.is_some() && self.progress.owes_window_times(&self.plugin);
         let has_open_windows = !is_fed && owes_results;
         let progress = Progress { time, waits: is_fed || has_open_windows, has_open_windows, ..self.progress };
-        self.query.map_or(progress, |role| role.announce(progress))
+        match self.query {
+            Some(role) => role.announce(progress),
+            // An aggregate passes its time on without results. A filter may be there to keep wrong times out.
+            None if state.is_some() => Progress { written: written.max(time), ..progress },
+            None => progress,
+        }
     }
 
     /// Lists a failure in a call without records, and returns it as the error of the task. No lag shows it, because no record waits.

@@ -102,6 +102,11 @@ impl KeyedStore {
         entries.check(())
     }
 
+    /// Returns the value of a key, also if it has expired. After a failure of the file, there is none. Blocks.
+    pub fn stored(&self, key: &[u8]) -> Option<StoredValue> {
+        self.lock().access(|values| values.get(key))
+    }
+
     /// Applies a change that is already stored elsewhere, regardless of the limit.
     pub fn restore(&self, (key, value): KeyChange) {
         self.lock().replace(&key, value);

@@ -239,12 +239,17 @@ impl Table {
             is_complete: false,
             is_applying: false,
         });
-        let files = plugins.0.topics().map(|topics| Arc::clone(&topics.table_files));
+        let (files, version) = (plugins.0.topics().map(|topics| Arc::clone(&topics.table_files)), copy.version);
         let mut update = Update { io, source, files, topic, options: &self.options, lookups, report };
         for (partition, end) in ends {
             if !update.read(copy, partition, end).await? {
                 return Ok(None);
             }
+        }
+        if copy.version != version {
+            let kept = i64::try_from(settings(io, topic)?.delete_retention.as_millis()).unwrap_or(i64::MAX);
+            let (entries, read_before) = (copy.entries.clone(), io.clock.now().get().saturating_sub(kept));
+            io.compute(move || entries.forget_old(read_before)).await?;
         }
         (copy.topic, copy.read_since, copy.is_complete) = (Arc::clone(topic), began, true);
         self.set_loaded(copy.entries.clone());
@@ -408,11 +413,12 @@ impl Update<'_> {
     /// Inserts rows on another thread, because the entries may be in a file.
     async fn apply(&mut self, entries: KeyedStore, partition: PartitionId, rows: Vec<Row>) -> Result<(), TableError> {
         let files = self.files.clone();
-        let memory = self.options.memory_bytes;
+        let (memory, now) = (self.options.memory_bytes, self.io.clock.now());
         let insert = move || {
+            entries.set_read_time(now.get());
             let mut disordered = None;
             for Row { offset, timestamp, key, value } in rows {
-                if entries.insert_row(&key, value.as_deref(), timestamp) {
+                if entries.insert_row(&key, value.as_deref(), partition.get(), timestamp) {
                     disordered = Some(offset);
                 }
             }

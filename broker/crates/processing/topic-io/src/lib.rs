@@ -7,6 +7,7 @@
 pub mod chunk;
 mod create;
 mod error;
+pub mod hidden;
 pub mod output;
 mod reader;
 

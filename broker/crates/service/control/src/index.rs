@@ -2,7 +2,7 @@
 
 use crate::ControlError;
 use crate::requests::invalid;
-use millrace_api::{IndexProgress, ReflectedOffset, StateQuery, from_hex, to_hex};
+use millrace_api::{ErrorKind, IndexProgress, ReflectedOffset, StateQuery, from_hex, to_hex};
 use millrace_follow::{IndexEntry, IndexError, IndexPage, IndexQuery, IndexedPartition};
 use millrace_metadata::Topic;
 use millrace_model::PartitionId;
@@ -65,6 +65,9 @@ pub fn failure(subject: &str, error: IndexError) -> ControlError {
             ControlError::IndexBuilding { reason, progress: IndexProgress { read, total } }
         }
         IndexError::Unavailable(_) => ControlError::Unavailable(reason),
+        IndexError::UnknownRow(cause) => {
+            ControlError::Admin { kind: ErrorKind::Conflict, reason: format!("{subject} cannot be read: {cause}") }
+        }
         IndexError::Damaged(cause) => ControlError::Unavailable(format!("{subject} cannot be read: {cause}")),
     }
 }

@@ -105,6 +105,8 @@ pub struct NodeHandles {
         Arc<dyn millrace_cluster::Reporter<millrace_api::reports::ReportRequest, millrace_api::reports::Report>>,
     /// The restore points in the bucket, if the node has one.
     pub backup: Option<millrace_backup::Backup>,
+    /// How much longer than a log the bucket has a record: `part-age` and `keep`.
+    pub bucket_delay: Option<std::time::Duration>,
     /// The clock of the clients, if the node is a sandbox, whose own can be moved.
     pub clients_clock: Option<Arc<dyn millrace_model::Clock>>,
 }

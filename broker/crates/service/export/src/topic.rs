@@ -5,8 +5,8 @@ use millrace_config::kafka_keys::{BrokerKeys, DEAD_LETTER_TOPIC, DECLARED_TOPICS
 use millrace_config::units::{date_text, exact_bytes, timestamp_text};
 use millrace_files::query::{Definition, PluginTable, default_limits, plugin_tables};
 use millrace_files::queue;
-use millrace_files::repartition::is_known_to_keep_keys;
 use millrace_files::topic::{MEMORY, TIME, TIME_WITH_STATE};
+use millrace_metadata::is_known_to_keep_keys;
 use millrace_metadata::{
     Attachment, Follow, Grants, HostGrants, Image, LookupTable, REPARTITION_PREFIX, StartAt, Topic, is_merged,
     topic_of_file,

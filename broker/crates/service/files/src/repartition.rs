@@ -13,27 +13,8 @@ use super::follow::FollowOptions;
 use super::topic::{Component, PluginUse, TopicFile};
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
 use millrace_config::{FileLocation, Problem};
-use millrace_metadata::{Input, REPARTITION_PREFIX, StartAt, VIEW_KEYS, merged_topic};
+use millrace_metadata::{Input, REPARTITION_PREFIX, StartAt, VIEW_KEYS, is_known_to_keep_keys, merged_topic};
 
-/// The first-party plugins that change no key with any config. The broker checks that, as it does for `repartition = false`.
-const KEEP_KEYS: [&str; 16] = [
-    "add-headers",
-    "cast-fields",
-    "encrypt-fields",
-    "encrypt-per-person",
-    "enrich",
-    "enrich-as-of",
-    "filter-fields",
-    "flatten",
-    "mask-fields",
-    "project-fields",
-    "rename-fields",
-    "sample",
-    "split",
-    "timestamp",
-    "unwrap-debezium",
-    "validate-json",
-];
 /// Records stay until they are processed, and keep their timestamps.
 const CONFIG: [(&str, &str); 5] = [
     ("cleanup.policy", "delete"),
@@ -47,11 +28,6 @@ const INHERITED: [&str; 5] =
     ["min.insync.replicas", "flush.messages", "flush.ms", "max.message.bytes", "message.timestamp.after.max.ms"];
 /// The configs that say where the schemas of a typed topic are.
 const SCHEMA_SOURCES: [&str; 2] = ["millrace.schema.registry", "confluent.schema.validation.context.name"];
-
-/// Returns true if the plugin with this name in the plugin store needs no `repartition = false`.
-pub fn is_known_to_keep_keys(name: &str) -> bool {
-    KEEP_KEYS.contains(&name)
-}
 
 /// Returns the topic of a file, and then its internal topics.
 pub(super) fn expand(mut file: TopicFile) -> Result<Vec<TopicFile>, Problem> {

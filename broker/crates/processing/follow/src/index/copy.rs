@@ -7,14 +7,15 @@
 //! | compaction removed unread tombstones | a gap in the offsets, after `delete.retention.ms` | a new build |
 //! | other schemas, or other plugins in a view | [`KeyRules`] | a new build |
 
-use super::entries::{IndexedPartition, sweep};
+use super::entries::{IndexedPartition, apply, sweep};
 use super::source::{EntryDecoder, IndexSource, KeyRules};
 use super::{IndexContext, IndexError, ReadOffsets};
 use futures::future::{try_join, try_join_all};
 use millrace_client::{Destination, FetchOptions, FetchPosition, FetchedPartition, OffsetSpec, PartitionRef};
-use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, PartitionId, lock};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, PartitionId, Timestamp, lock};
 use millrace_plugins::KeyedStore;
-use millrace_topic_io::{TopicError, TopicIo, chunk};
+use millrace_topic_io::chunk::{self, Chunk};
+use millrace_topic_io::{TopicError, TopicIo, hidden};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,6 +32,9 @@ const FETCHES: usize = 8;
 const JOB: (usize, usize) = (8192, 512 << 10);
 /// The time for which the index of a view with a table is used.
 const WITH_TABLE: Duration = Duration::from_secs(60);
+
+/// The least time between two sweeps that only remove old deletions.
+const TOMBSTONE_SWEEPS: Duration = Duration::from_secs(3600);
 
 /// Why a copy has not caught up.
 enum Interruption {
@@ -58,7 +62,13 @@ struct PartitionCopy {
 }
 
 /// The batches of a partition for a range of offsets.
-type FetchedRange = (PartitionId, Range<Offset>, FetchedPartition);
+type FetchedRange = (PartitionId, Range<Offset>, RangeRecords);
+
+enum RangeRecords {
+    Fetched(FetchedPartition),
+    /// Those of a view, with tombstones for the ones that it hides.
+    WithDeletions(Chunk),
+}
 
 /// What the batches of one fetch have added to a copy.
 struct AppliedRange {
@@ -80,13 +90,29 @@ pub(super) struct IndexCopy {
     /// The stored key at which the current sweep continues.
     sweep_at: Option<Vec<u8>>,
     needs_sweep: bool,
+    /// When it was last swept, and the time for which compaction keeps a tombstone.
+    swept_at: Instant,
+    delete_retention: Duration,
+    /// Until then, a deletion can concern a row that is still to be read.
+    has_all_partitions: bool,
 }
 
 impl IndexCopy {
     pub fn new() -> Self {
         // The limit of a store binds only guests.
         let (store, partitions) = (KeyedStore::new(0), BTreeMap::new());
-        Self { store, partitions, rules: None, built_at: None, sweep_at: None, needs_sweep: false }
+        let (swept_at, delete_retention) = (Instant::now(), Duration::MAX);
+        Self {
+            store,
+            partitions,
+            rules: None,
+            built_at: None,
+            sweep_at: None,
+            needs_sweep: false,
+            swept_at,
+            delete_retention,
+            has_all_partitions: false,
+        }
     }
 
     /// Returns the partitions that it has begun to read.
@@ -142,7 +168,7 @@ impl IndexCopy {
             let bytes = i32::try_from(JOB.1 / fetches.len()).unwrap_or(i32::MAX);
             let mut pending = Vec::new();
             for (position, end) in fetches {
-                pending.push(fetch(source, position, end, bytes));
+                pending.push(fetch(&context.io, source, position, end, bytes));
             }
             decoder = self.apply(context, source, decoder, try_join_all(pending).await?, began).await?;
             decoder.load_schemas().await.map_err(Interruption::Failed)?;
@@ -160,7 +186,11 @@ impl IndexCopy {
         for (_, copy) in self.partitions.iter_mut().filter(|(partition, _)| ends.contains_key(*partition)) {
             copy.read_since = Some(began);
         }
-        self.built_at = self.built_at.or(Some(Instant::now()));
+        if self.built_at.is_none() {
+            (self.built_at, self.delete_retention) = (Some(Instant::now()), source.delete_retention(&context.io));
+        }
+        self.needs_sweep |= self.swept_at.elapsed() >= self.delete_retention.max(TOMBSTONE_SWEEPS);
+        self.has_all_partitions = self.partitions.len() == source.stored.partitions.len();
         Ok(total)
     }
 
@@ -256,7 +286,10 @@ impl IndexCopy {
             return;
         };
         let (store, starts) = (self.store.clone(), self.partitions().map(|it| (it.partition, it.start)).into_map());
-        match context.io.compute(move || sweep(&store, &starts, &from)).await {
+        let kept = i64::try_from(self.delete_retention.as_millis()).ok().filter(|_| self.has_all_partitions);
+        let deleted_before = kept.map_or(Timestamp::new(i64::MIN), |kept| context.io.clock.now().plus_ms(-kept));
+        self.swept_at = Instant::now();
+        match context.io.compute(move || sweep(&store, (&starts, deleted_before), &from)).await {
             Ok(Ok(rest)) => self.sweep_at = rest,
             _ => *self = Self::new(),
         }
@@ -269,6 +302,7 @@ fn failed(reason: &str) -> Interruption {
 
 /// Fetches from the leader that `source` names, so that its epoch belongs to the batches.
 async fn fetch(
+    io: &TopicIo,
     source: &IndexSource,
     position: FetchPosition,
     end: Offset,
@@ -281,7 +315,13 @@ async fn fetch(
     let answer = source.client.fetch(Destination::Broker(leader), &[position], options).await?.pop();
     match answer.ok_or_else(|| failed("the response to a fetch has no partition"))? {
         Ok(fetched) if fetched.diverges_at.is_some() => Err(Interruption::Outdated),
-        Ok(fetched) => Ok((partition, offset..end, fetched)),
+        Ok(fetched) if source.deletes_hidden_rows => {
+            let (batches, aborted) = fetched.into_batches();
+            let shown = io.compute(move || chunk::merge(batches, aborted, offset..end, usize::MAX)).await??;
+            let all = hidden::with_deletions(io, (&source.stored, partition), offset, shown).await?;
+            Ok((partition, offset..end, RangeRecords::WithDeletions(all)))
+        }
+        Ok(fetched) => Ok((partition, offset..end, RangeRecords::Fetched(fetched))),
         Err(error) if error.is_of_object() => Err(error.into()),
         // A leader that does not know the epoch at all answers with an error.
         Err(error) if asks_for_epoch && !error.is_of_failover() => Err(Interruption::Outdated),
@@ -299,17 +339,23 @@ fn apply_range(
     (partition, range, fetched): FetchedRange,
     most: usize,
 ) -> Result<AppliedRange, TopicError> {
-    let (from, (batches, aborted)) = (range.start, fetched.into_batches());
-    let headers = Vec::from_iter(batches.iter().map(|batch| *batch.header()));
-    let mut chunk = chunk::merge(batches, aborted, range, most)?;
+    let from = range.start;
+    let (headers, mut chunk) = match fetched {
+        RangeRecords::WithDeletions(chunk) => (Vec::new(), chunk),
+        RangeRecords::Fetched(fetched) => {
+            let (batches, aborted) = fetched.into_batches();
+            (Vec::from_iter(batches.iter().map(|batch| *batch.header())), chunk::merge(batches, aborted, range, most)?)
+        }
+    };
     if let Some((error, _)) = chunk.unreadable.take().filter(|_| chunk.next == from) {
         let topic = "the topic".to_owned();
         return Err(TopicError::Unreadable { topic, partition, offset: from, source: Box::new(error) });
     }
     let mut applied = AppliedRange { partition, next: from, last_epoch: None, checkpoint: None, has_gap: false };
     let Some(decoded) = decoder.decode(partition, &chunk)? else { return Ok(applied) };
-    decoded.changes.into_iter().for_each(|change| store.restore(change));
+    decoded.changes.iter().for_each(|change| apply(store, change, decoder.is_of_state()));
     let mut expected = from;
+    applied.last_epoch = chunk.last_epoch.filter(|_| headers.is_empty());
     for header in headers {
         let is_thinned = i64::from(header.records_count) < header.next_offset().since(header.base_offset);
         applied.has_gap |= expected < chunk.next && (header.base_offset > expected || is_thinned);

@@ -1,6 +1,6 @@
 //! What an index reads, and how records become its entries.
 
-use super::entries::{EntryChange, stored_key, stored_value, without_spaces};
+use super::entries::{EntryChange, stored_value, without_spaces};
 use super::{IndexContext, IndexError};
 use crate::changelog::{ENTRY_PREFIX, checkpoint_of};
 use millrace_access::Caller;
@@ -11,7 +11,7 @@ use millrace_model::record::RecordView;
 use millrace_model::{PartitionId, TopicId};
 use millrace_schema::{Lookups, Part};
 use millrace_topic_io::chunk::Chunk;
-use millrace_topic_io::{TopicError, TopicIo};
+use millrace_topic_io::{TopicError, TopicIo, hidden};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use std::time::Duration;
 pub enum IndexKind {
     /// The changes of a state. The entries are ordered by partition and key.
     Changelog,
-    /// Those of a compacted topic. The entries are ordered by key and partition.
+    /// Those of a compacted topic. The entries are the current rows, ordered by key.
     Compacted,
     /// Those that this caller gets from a view of a compacted topic. The index has their keys and offsets only.
     View(Caller),
@@ -53,6 +53,8 @@ pub(super) struct IndexSource {
     pub rules: KeyRules,
     /// True for a view whose plugins look up rows, so that it can show other records than a moment ago.
     pub has_table: bool,
+    /// True for a view in which a record that is left out deletes its key.
+    pub deletes_hidden_rows: bool,
 }
 
 impl IndexSource {
@@ -69,7 +71,8 @@ impl IndexSource {
             IndexKind::Changelog | IndexKind::Compacted => io.client.clone(),
         };
         let has_table = topic.view_of.is_some() && !image.linked(&Relation::TableOf(topic.name.clone())).is_empty();
-        Ok(Self { kind, topic, stored, client, rules, has_table })
+        let deletes_hidden_rows = hidden::deletes_hidden_rows(&image, &topic);
+        Ok(Self { kind, topic, stored, client, rules, has_table, deletes_hidden_rows })
     }
 
     pub const fn is_view(&self) -> bool {
@@ -110,12 +113,16 @@ pub(super) struct EntryDecoder {
 }
 
 impl EntryDecoder {
+    pub const fn is_of_state(&self) -> bool {
+        matches!(self.kind, IndexKind::Changelog)
+    }
+
     /// Returns `None` if [`Self::load_schemas`] must be awaited first.
     pub fn decode(&mut self, partition: PartitionId, chunk: &Chunk) -> Result<Option<DecodedChanges>, TopicError> {
         let Some(batch) = &chunk.records else { return Ok(Some(DecodedChanges::default())) };
         let (mut decoded, mut offsets) = (DecodedChanges::default(), chunk.offsets.iter());
         let (base, is_view) = (batch.header().base_timestamp, matches!(self.kind, IndexKind::View(_)));
-        let is_changelog = matches!(self.kind, IndexKind::Changelog);
+        let is_changelog = self.is_of_state();
         chunk.for_each(|record| {
             let (Some(offset), Some(key)) = (offsets.next(), record.key()) else { return };
             let json = self.json_of(&record, key);
@@ -126,8 +133,8 @@ impl EntryDecoder {
             };
             let (timestamp, kept) =
                 (base.plus_ms(record.timestamp_delta()), if is_view { key } else { record.bytes() });
-            let value = record.value().map(|_| stored_value(*offset, timestamp, kept));
-            decoded.changes.push((stored_key(partition, indexed).into(), value));
+            let value = record.value().map(|_| stored_value(*offset, kept));
+            decoded.changes.push(EntryChange { key: indexed.to_vec(), partition, timestamp, value });
         })?;
         Ok(Some(decoded).filter(|_| !self.lookups.as_ref().is_some_and(Lookups::is_pending)))
     }

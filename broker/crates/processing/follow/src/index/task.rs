@@ -79,7 +79,7 @@ impl IndexTask {
     /// Returns the number of offsets that it had to read first.
     async fn answer(&mut self, kind: IndexKind, requests: Vec<IndexRequest>) -> u64 {
         let wanted: Option<Vec<_>> = requests.iter().map(|request| request.query.partition).collect();
-        let by_key = !matches!(kind, IndexKind::Changelog);
+        let is_state = matches!(kind, IndexKind::Changelog);
         let (read, is_typed) = match self.catch_up(kind, wanted).await {
             Ok(outcome) => outcome,
             Err(error) => {
@@ -95,9 +95,9 @@ impl IndexTask {
                     query.ignore_spaces();
                 }
                 let covers = |it: &IndexedPartition| query.partition.is_none_or(|wanted| wanted == it.partition);
-                let page = select(&store, partitions.iter().copied().filter(covers).collect(), &query, by_key);
-                is_intact &= page.is_ok();
-                drop(reply.send(page.map_err(IndexError::from)));
+                let page = select(&store, partitions.iter().copied().filter(covers).collect(), &query, is_state);
+                is_intact &= matches!(page, Ok(_) | Err(IndexError::UnknownRow(_)));
+                drop(reply.send(page));
             }
             is_intact
         };

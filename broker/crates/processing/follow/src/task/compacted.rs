@@ -82,16 +82,36 @@ pub(super) struct Stop {
     pub record: Offset,
     /// It remains between the attempts, so that each reads only the new records.
     search: KeySearch,
+    /// In a merged topic, the offset up to which no record of its key is later.
+    compared: Offset,
 }
 
 impl Stop {
     pub fn at(record: Offset) -> Self {
-        Self { record, search: KeySearch::new([record]) }
+        Self { record, search: KeySearch::new([record]), compared: Offset::ZERO }
+    }
+
+    /// Returns true if a merged topic has a record with the same key and a later timestamp, from an offset on. The order of
+    /// its offsets says nothing about that of several partitions.
+    async fn is_outdated(&mut self, io: &TopicIo, log: &PartitionHandle, from: Offset) -> Result<bool, FollowError> {
+        let own = chunk::read(io, log, self.record..self.record.next(), 1).await?.owned_records()?.pop();
+        let Some((_, own)) = own else { return Ok(false) };
+        self.compared = self.compared.max(from);
+        while self.compared < log.last_stable_offset() {
+            let chunk = chunk::read(io, log, self.compared..log.last_stable_offset(), usize::MAX).await?;
+            if chunk.owned_records()?.iter().any(|(_, it)| it.key == own.key && it.timestamp > own.timestamp) {
+                return Ok(true);
+            } else if chunk.next <= self.compared {
+                break;
+            }
+            self.compared = chunk.next;
+        }
+        Ok(false)
     }
 }
 
 impl Task {
-    /// Returns true if the chain has stopped at this offset, and the results do not need that record any more.
+    /// Returns true if the chain has stopped at its next record, and the results do not need that any more.
     pub(super) async fn may_leave_out(
         &self,
         log: &PartitionHandle,
@@ -99,9 +119,12 @@ impl Task {
         stop: Option<&mut Stop>,
     ) -> Result<bool, FollowError> {
         let needs_latest = self.chain.main.query_input() == Some(&StepInput::Table { has_versions: false });
-        match stop.filter(|stop| needs_latest && stop.record == offset && log.log_start() <= offset) {
-            Some(stop) => Ok(stop.search.run(&self.io, log, log.last_stable_offset()).await?.contains(&offset)),
-            None => Ok(false),
+        match stop.filter(|stop| needs_latest && offset <= stop.record && log.log_start() <= offset) {
+            Some(stop) if self.is_merged() => stop.is_outdated(&self.io, log, offset).await,
+            Some(stop) if stop.record == offset => {
+                Ok(stop.search.run(&self.io, log, log.last_stable_offset()).await?.contains(&offset))
+            }
+            _ => Ok(false),
         }
     }
 

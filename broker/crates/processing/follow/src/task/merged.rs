@@ -60,7 +60,7 @@ impl Task {
         &self,
         partition: &PartitionHandle,
         changelog: Option<&Changelog>,
-        Extent { end, time, stopped_at, .. }: Extent,
+        Extent { end, time, stopped_at, skips_first, .. }: Extent,
         work: &mut Work<'_>,
     ) -> Result<Offset, FollowError> {
         let began = Instant::now();
@@ -90,7 +90,11 @@ impl Task {
             let is_idle = !has_records && !is_released && merge.cursor().scanned == cursor.scanned;
             work.codec = merge.codec;
             work.timekeeper.note_scanned();
-            if let Some((taken, is_in_turn)) = taken {
+            if let Some(record) =
+                stopped_at.filter(|at| skips_first && taken.as_ref().is_some_and(|it| it.0.offsets == [*at]))
+            {
+                self.leave_out(record, work);
+            } else if let Some((taken, is_in_turn)) = taken {
                 let handled = self.process_taken(&taken, is_in_turn, work).await?;
                 work.timekeeper.merge_mut()?.defer((&taken, is_in_turn), handled, cursor)?;
             }

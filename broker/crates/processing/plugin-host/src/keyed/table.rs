@@ -1,18 +1,25 @@
-//! A store as a table: the last value of each key (`wit/table.wit`), or its versions (`wit/table-history.wit`).
+//! A store as a table: the current row of each key (`wit/table.wit`), or its history (`wit/table-history.wit`).
 //!
-//! A record gives its key a value from its timestamp on, and so replaces the versions with later timestamps. Compaction keeps the last record of a
-//! key, whatever its timestamp is. So only under this rule does a compacted log give the same answers as the whole one.
+//! Without a history, an entry has the [`Versions`] of its key. One that has only deletions expires at the time at which
+//! it was read.
 //!
-//! A version is an entry whose key has the length of the row's key, that key, and the timestamp in descending order. It expires at the time from
-//! which on no look-up finds it.
+//! With a history, a record gives its key a value in its partition from its timestamp on, and so replaces the versions
+//! of that partition with later timestamps. Compaction keeps the last record of a key, whatever its timestamp is. So only
+//! under this rule does a compacted log give the same answers as the whole one.
+//!
+//! Such a version is an entry whose key has the length of the row's key, that key, the partition, and the timestamp in
+//! descending order. It expires at the time from which on no look-up finds it.
 
 use super::{Entries, Entry, KeyedStore};
 use crate::values::StoredValue;
 use millrace_plugin_types::Fault;
 use std::sync::{Arc, Mutex};
+use table_rows::{Place, Tie, Versions};
 
 /// The first byte of a version that has a value. That of a tombstone has no bytes.
 const VALUE: u8 = 1;
+/// The bytes of the partition and the timestamp in the key of a version.
+const SUFFIX: usize = 12;
 
 /// The value of a key, if it has one.
 type Row = Option<Arc<[u8]>>;
@@ -35,20 +42,33 @@ impl KeyedStore {
         Self(Arc::new(Mutex::new(Entries { history, ..Entries::default() })))
     }
 
-    /// Applies the next record of a table. Returns true if that has replaced versions with later timestamps.
-    pub fn insert_row(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64) -> bool {
+    /// Applies the next record of a partition. Returns true if that has replaced versions with later timestamps.
+    pub fn insert_row(&self, key: &[u8], value: Option<&[u8]>, partition: i32, timestamp: i64) -> bool {
         let mut entries = self.lock();
         let Some(history) = &mut entries.history else {
-            entries.replace(&key.into(), value.map(|value| StoredValue { bytes: value.into(), expires: None }));
+            entries.replace_row(key, value, partition, timestamp);
             return false;
         };
         history.start = history.start.max(timestamp.saturating_sub(history.length));
-        let start = history.start;
-        let replaces_later = entries.insert_version(key, value, timestamp);
-        while let Some((_, expired)) = entries.access(|it| it.first_to_expire()).filter(|(at, _)| *at <= start) {
-            entries.replace(&expired, None);
+        entries.insert_version(&prefix_of(key), value, partition, timestamp)
+    }
+
+    /// Sets the time of the clock at which the next records are read.
+    pub fn set_read_time(&self, now: i64) {
+        self.lock().time = now;
+    }
+
+    /// Removes the versions that the history no longer covers, or else the deletions that were read before a time. The
+    /// caller must have read all partitions to their ends, because a deletion can concern any of them. Blocks.
+    pub fn forget_old(&self, read_before: i64) {
+        let mut entries = self.lock();
+        let limit = entries.history.map_or(read_before, |history| history.start);
+        while let Some((_, name)) = entries.access(|it| it.first_to_expire()).filter(|(at, _)| *at <= limit) {
+            let removed = entries.replace(&name, None);
+            if entries.history.is_some() && removed.is_some_and(|it| it.bytes.is_empty()) {
+                entries.remove_before_deletion(&name);
+            }
         }
-        replaces_later
     }
 
     /// Makes look-ups before a time fail, because the log of the table has lost records that were older.
@@ -64,16 +84,36 @@ impl KeyedStore {
     }
 }
 
-/// Returns the key of a version.
-fn version_key(key: &[u8], timestamp: i64) -> Arc<[u8]> {
-    let (length, descending) = (key.len() as u64, timestamp.cast_unsigned() ^ (u64::MAX >> 1));
-    [length.to_be_bytes().as_slice(), key, descending.to_be_bytes().as_slice()].concat().into()
+/// Returns the beginning of the keys of a row's versions.
+fn prefix_of(key: &[u8]) -> Vec<u8> {
+    [(key.len() as u64).to_be_bytes().as_slice(), key].concat()
+}
+
+fn version_key(prefix: &[u8], partition: i32, timestamp: i64) -> Arc<[u8]> {
+    let descending = timestamp ^ i64::MAX;
+    [prefix, partition.to_be_bytes().as_slice(), descending.to_be_bytes().as_slice()].concat().into()
+}
+
+/// Reverses [`version_key`].
+fn parse_version_key(name: &[u8]) -> Option<(&[u8], i32, i64)> {
+    let (prefix, suffix) = name.split_last_chunk::<SUFFIX>()?;
+    Some((prefix, i32::from_be_bytes(*suffix.first_chunk()?), i64::from_be_bytes(*suffix.last_chunk()?) ^ i64::MAX))
+}
+
+fn unknown_row(tie: Tie) -> String {
+    format!("it looks up a key in its table, but {tie}")
 }
 
 impl Entries {
-    /// Returns the last value of a key in a table.
+    /// Returns the current row of a key.
     pub(crate) fn row(&mut self, key: &[u8]) -> Result<Row, Fault> {
-        if self.history.is_some() { self.value_at(key, i64::MAX) } else { self.get(key) }
+        if self.history.is_some() {
+            return self.value_at(key, i64::MAX)?.map_err(Fault::Trap);
+        }
+        let stored = self.access(|values| values.get(key));
+        let versions = stored.as_ref().and_then(|it| Versions::read(&it.bytes)).unwrap_or_default();
+        let current = self.check(versions.current())?.map_err(|tie| Fault::Trap(unknown_row(tie)))?;
+        Ok(current.map(|row| row.value.into()))
     }
 
     /// Returns the value that a key had at a time, or the reason why that is not known.
@@ -91,31 +131,59 @@ impl Entries {
                  write the rows to a new topic with a lag that covers their age"
             )));
         }
-        self.value_at(key, time).map(Ok)
+        self.value_at(key, time)
     }
 
-    fn value_at(&mut self, key: &[u8], time: i64) -> Result<Row, Fault> {
-        let version = self.version_at(key, time);
-        self.check(version.and_then(|(_, value)| value.bytes.strip_prefix(&[VALUE]).map(Arc::from)))
+    fn replace_row(&mut self, key: &[u8], value: Option<&[u8]>, partition: i32, timestamp: i64) {
+        let stored = self.access(|values| values.get(key));
+        let mut versions = stored.as_ref().and_then(|it| Versions::read(&it.bytes)).unwrap_or_default();
+        versions.add(partition, Place::at(timestamp), value);
+        versions.erase_deleted();
+        let expires = versions.rows().next().is_none().then_some(self.time);
+        self.replace(&key.into(), Some(StoredValue { bytes: versions.to_bytes().into(), expires }));
     }
 
-    /// Returns the version of a key with the largest timestamp up to a time.
-    fn version_at(&mut self, key: &[u8], time: i64) -> Option<Entry> {
-        let (start, last) = (version_key(key, time), version_key(key, i64::MIN));
-        let mut found: Option<Entry> = None;
-        let mut visit = |next: &[u8], value: &StoredValue| {
-            found = (next <= &*last).then(|| (next.into(), value.clone()));
+    fn value_at(&mut self, key: &[u8], time: i64) -> Result<Result<Row, String>, Fault> {
+        let (found, mut versions) = (self.versions_at(&prefix_of(key), time), Versions::default());
+        for (name, value) in &found {
+            let Some((_, partition, timestamp)) = parse_version_key(name) else { continue };
+            versions.add(partition, Place::at(timestamp), value.bytes.strip_prefix(&[VALUE]));
+        }
+        self.check(versions.current().map(|row| row.map(|it| it.value.into())).map_err(unknown_row))
+    }
+
+    /// Returns the first version of a row from a partition and a time on, with its partition and its timestamp.
+    fn next_version(&mut self, prefix: &[u8], partition: i32, time: i64) -> Option<(Entry, i32, i64)> {
+        let mut found = None;
+        let mut visit = |name: &[u8], value: &StoredValue| {
+            let own = parse_version_key(name).filter(|(other, ..)| *other == prefix);
+            found = own.map(|(_, partition, timestamp)| ((name.into(), value.clone()), partition, timestamp));
             false
         };
-        self.access(|values| values.scan(&start, &mut visit));
+        self.access(|values| values.scan(&version_key(prefix, partition, time), &mut visit));
+        found
+    }
+
+    /// Returns the version of a row that each partition had at a time.
+    fn versions_at(&mut self, prefix: &[u8], time: i64) -> Vec<Entry> {
+        let (mut found, mut from) = (Vec::new(), 0);
+        while let Some((entry, partition, timestamp)) = self.next_version(prefix, from, time) {
+            from = partition;
+            if timestamp <= time {
+                found.push(entry);
+                from += 1;
+            }
+        }
         found
     }
 
     /// Adds a version. Returns true if it has removed later ones.
-    fn insert_version(&mut self, key: &[u8], value: Option<&[u8]>, timestamp: i64) -> bool {
-        let (own, mut replaces_later) = (version_key(key, timestamp), false);
-        while let Some((newest, stored)) = self.version_at(key, i64::MAX) {
-            if newest >= own {
+    fn insert_version(&mut self, prefix: &[u8], value: Option<&[u8]>, partition: i32, timestamp: i64) -> bool {
+        let mut replaces_later = false;
+        while let Some(((newest, stored), _, time)) =
+            self.next_version(prefix, partition, i64::MAX).filter(|(_, other, _)| *other == partition)
+        {
+            if time <= timestamp {
                 let expires = Some(stored.expires.map_or(timestamp, |expires| expires.min(timestamp)));
                 self.replace(&newest, Some(StoredValue { expires, ..stored }));
                 break;
@@ -124,8 +192,17 @@ impl Entries {
             replaces_later = true;
         }
         let bytes = value.map(|value| [[VALUE].as_slice(), value].concat()).unwrap_or_default();
-        self.replace(&own, Some(StoredValue { bytes: bytes.into(), expires: value.is_none().then_some(timestamp) }));
+        let version = StoredValue { bytes: bytes.into(), expires: value.is_none().then_some(timestamp) };
+        self.replace(&version_key(prefix, partition, timestamp), Some(version));
         replaces_later
+    }
+
+    /// Removes the versions that a deletion has hidden, which would be found again without it.
+    fn remove_before_deletion(&mut self, deletion: &[u8]) {
+        let Some((prefix, _, time)) = parse_version_key(deletion) else { return };
+        while let Some((name, _)) = self.versions_at(prefix, time.saturating_sub(1)).pop() {
+            self.replace(&name, None);
+        }
     }
 }
 
@@ -138,7 +215,8 @@ mod tests {
     fn table_of(log: &[Logged], history: u64) -> KeyedStore {
         let table = KeyedStore::table(Some(history));
         for (key, value, timestamp) in log {
-            table.insert_row(&vec![0; usize::from(*key)], value.as_ref().map(std::slice::from_ref), *timestamp);
+            table.insert_row(&vec![0; usize::from(*key)], value.as_ref().map(std::slice::from_ref), 0, *timestamp);
+            table.forget_old(0);
         }
         table
     }
@@ -170,7 +248,7 @@ mod tests {
         let table = table_of(&[(1, Some(1), 1), (1, Some(2), 2), (2, Some(3), 3), (2, None, 4), (3, Some(4), 14)], 10);
         assert_eq!(table.lock().first(9).len(), 2);
         assert_eq!(table.lock().row(&[0]).unwrap().as_deref(), Some([2].as_slice()));
-        assert!(table.insert_row(&[0; 3], None, 13), "the version at 14 is replaced");
+        assert!(table.insert_row(&[0; 3], None, 0, 13), "the version at 14 is replaced");
     }
 
     #[test]
@@ -179,5 +257,28 @@ mod tests {
         table.note_compacted(6);
         assert!(value_at(&table, 1, 5).unwrap_err().contains("min.compaction.lag.ms"));
         assert_eq!(value_at(&table, 1, 6), Ok(Some(1)));
+    }
+
+    #[test]
+    fn a_row_stays_deleted_if_its_partition_is_read_after_that_of_its_tombstone() {
+        for history in [None, Some(10)] {
+            let table = KeyedStore::table(history);
+            table.insert_row(b"k", None, 0, 5);
+            table.insert_row(b"other", Some(b"x"), 0, 50);
+            table.insert_row(b"k", Some(b"old"), 2, 3);
+            assert_eq!(table.lock().row(b"k").unwrap(), None, "{history:?}");
+            table.forget_old(0);
+            assert_eq!(table.lock().first(9).len(), 1, "{history:?}");
+        }
+    }
+
+    #[test]
+    fn the_history_of_a_key_has_the_versions_of_all_partitions() {
+        let table = KeyedStore::table(Some(100));
+        for (partition, value, time) in [(0, 3, 30), (0, 4, 40), (5, 1, 10), (5, 2, 20), (7, 9, 40)] {
+            assert!(!table.insert_row(&[0], Some(&[value]), partition, time));
+        }
+        assert_eq!([5, 15, 25, 35].map(|time| value_at(&table, 1, time).unwrap()), [None, Some(1), Some(2), Some(3)]);
+        assert!(value_at(&table, 1, 45).unwrap_err().contains("in the partitions 0 and 7"));
     }
 }

@@ -26,7 +26,7 @@ const VIEW_BYTES: usize = 4 << 20;
 const STALL: Duration = Duration::from_millis(20);
 
 impl RecordService {
-    /// Returns the last record of each key that matches a query, unless it is a tombstone.
+    /// Returns the current row of each key that matches a query.
     ///
     /// # Errors
     /// Fails if the topic is missing or not compacted, if the query is invalid, or if the index has no answer yet.

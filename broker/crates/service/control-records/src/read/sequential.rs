@@ -3,6 +3,7 @@
 //! Invariant: each offset up to the ends is returned, has no committed record within the wanted times, or is reported as a
 //! fault. A partition that cannot be read for long fails the reader, and lost records do so at once.
 
+mod current;
 mod portion;
 
 use super::decode::Decoder;
@@ -14,9 +15,9 @@ use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_api::SqlProgress;
 use millrace_client::{FetchedPartition, Isolation, OffsetSpec};
-use millrace_control::ControlError;
+use millrace_control::{ControlError, required};
 use millrace_model::{Offset, PartitionId, TopicId};
-use portion::{Backlog, Portion, WriterCheck};
+use portion::{Backlog, Choice, Portion, WriterCheck};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -98,6 +99,32 @@ impl SequentialReader {
                 }
                 pause(self.partitions()).await;
             }
+        })
+    }
+
+    /// Makes it leave out the records of a compacted topic that are no current rows. It reads the topic once for that, and
+    /// gives up if the keys need more than so many bytes of memory.
+    pub fn skip_replaced(&mut self, memory: u64) -> BoxFuture<'_, Result<(), ControlError>> {
+        Box::pin(async move {
+            let (mut first, leaders) = (self.clone(), self.leaders().await?);
+            // A record that a view leaves out also replaces the earlier ones of its key. Only offsets leave the survey.
+            if leaders.topic.view_of.is_some() {
+                let source = leaders.image.source(&leaders.topic);
+                first.topic = (source.name.clone(), source.id);
+                first.caller = Caller::Node(required(&self.service.io)?.cluster.node_id());
+            }
+            first.backlog.choice = Choice::Surveying(Box::default());
+            loop {
+                let Some(partition) = first.unread().next() else { break };
+                if matches!(&first.backlog.choice, Choice::Surveying(survey) if survey.memory() > memory) {
+                    return Ok(());
+                }
+                first.read(partition, (0, Box::new(|_, _| Ok(()))), false).await?;
+            }
+            if let Choice::Surveying(survey) = first.backlog.choice {
+                self.backlog.choice = Choice::Only(self.service.compute(|_| survey.finish().into()).await?);
+            }
+            Ok(())
         })
     }
 

@@ -225,12 +225,12 @@ impl Trial<'_> {
         let until = Instant::now() + READ_TIME;
         while Instant::now() < until && table.bytes() < STORE_BYTES {
             let page = reader.page(4096, READ_TIME).await?;
-            for batch in page.found.iter().flat_map(|it| &it.whole).map(|it| &it.decoded) {
+            for (found, batch) in page.found.iter().filter_map(|it| Some((it, &it.whole.as_ref()?.decoded))) {
                 let section = batch.records_section();
                 let Some(record) = Records::new(&section, 1).flatten().next() else { continue };
                 let Some(key) = record.key() else { continue };
                 let timestamp = batch.header().base_timestamp.plus_ms(record.timestamp_delta());
-                table.insert_row(key, record.value(), timestamp.get());
+                table.insert_row(key, record.value(), found.info.partition, timestamp.get());
             }
             if page.answer.complete {
                 return Ok(Some(table));

@@ -55,6 +55,7 @@ pub(super) fn assemble(
         reporter: Arc::clone(&reports.reporter),
         schemas: processing.schemas.clone(),
         backup: upkeep.bucket.as_ref().map(|it| it.backup()),
+        bucket_delay: options.bucket.as_ref().map(|it| it.part_age + it.keep),
         clients_clock: seams.sandbox.as_ref().map(|_| Arc::<millrace_model::SystemClock>::default() as _),
     };
     Arc::new(Control::new(&control_options, Some(&handles)))

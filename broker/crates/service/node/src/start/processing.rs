@@ -103,6 +103,7 @@ impl Workers {
         let state_files = StateFiles::open(
             Arc::clone(&seams.disk),
             Arc::clone(&seams.offload),
+            Arc::clone(&seams.random),
             member.cluster.problems().clone(),
             options.data_dir.join(PLUGINS_DIR).join("state"),
             options.plugins.state.of_partition,
@@ -115,6 +116,7 @@ impl Workers {
         let task_starts = TaskStarts::default();
         let follow = FollowStage::new(Arc::clone(io), plugins.clone(), state_files, task_starts.clone());
         let following = keep_running("plugins at the follow stage", follow, FollowStage::run);
+        tasks.push(keep_running("tombstones of tables", Arc::clone(io), millrace_follow::check_tombstones));
         let for_logs = (Arc::clone(io), plugins.clone());
         tasks.push(keep_running("logs of plugins", for_logs, |(io, plugins)| plugin_logs::store(io, plugins)));
         tasks.push(keep_running("audit log", (Arc::clone(audit), Arc::clone(io)), |(audit, io)| audit.run(io)));

@@ -3,13 +3,14 @@
 use super::super::decode::Decoder;
 use super::super::scan::{DECOMPRESSED_BYTES, nearest, timestamp_of};
 use super::super::selection::NAMED_SKIPS;
+use super::current::Survey;
 use millrace_model::builder::BuildError;
 use millrace_model::record::{NewRecord, RecordView};
 use millrace_model::{Batch, Offset, PartitionId, Timestamp, rewrite};
 use millrace_plugin_host::CancelToken;
 use millrace_plugins::{RecordOrigin, TracedRecords};
 use millrace_schema::{Part, Writer};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
@@ -22,6 +23,17 @@ pub(super) struct Backlog {
     pub offsets: BTreeMap<PartitionId, Range<Offset>>,
     /// The fetched batches, each with false if it has no records for consumers.
     pub batches: VecDeque<(PartitionId, Batch, bool)>,
+    pub choice: Choice,
+}
+
+/// The records that a reader returns.
+#[derive(Clone, Default)]
+pub(super) enum Choice {
+    #[default]
+    All,
+    /// None. It only notes their keys.
+    Surveying(Box<Survey>),
+    Only(Arc<BTreeSet<(PartitionId, Offset)>>),
 }
 
 impl Backlog {
@@ -93,7 +105,7 @@ impl Portion {
         {
             let wanted = rest.start..batch.header().next_offset().clamp(rest.start, rest.end);
             rest.start = match *has_records && !wanted.is_empty() {
-                true => self.add_batch(*partition, batch, &wanted, decoder)?,
+                true => self.add_batch((*partition, batch), &wanted, decoder, &mut backlog.choice)?,
                 false => wanted.end,
             };
             if rest.start < wanted.end {
@@ -107,10 +119,10 @@ impl Portion {
     /// Returns the first of the wanted offsets that it has not passed.
     fn add_batch(
         &mut self,
-        partition: PartitionId,
-        batch: &Batch,
+        (partition, batch): (PartitionId, &Batch),
         wanted: &Range<Offset>,
         decoder: &mut Decoder,
+        choice: &mut Choice,
     ) -> Result<Offset, BuildError> {
         let (header, mut next) = (batch.header(), wanted.start);
         let plain = rewrite::plain_records(batch, DECOMPRESSED_BYTES).map_err(|error| error.to_string());
@@ -136,7 +148,17 @@ impl Portion {
             let (offset, timestamp) =
                 (header.base_offset.plus(record.offset_delta().into()), timestamp_of(header, record));
             next = offset.next();
-            if self.times.contains(&timestamp.get()) {
+            let is_chosen = match choice {
+                Choice::All => true,
+                Choice::Only(chosen) => chosen.contains(&(partition, offset)),
+                Choice::Surveying(survey) => {
+                    let decoded = (!are_plain).then(|| decoder.decode(record, false));
+                    let key = decoded.as_ref().and_then(|[key, _]| key.bytes.as_deref()).or(record.key());
+                    survey.add((partition, offset), timestamp, key, record.value().is_some());
+                    false
+                }
+            };
+            if is_chosen && self.times.contains(&timestamp.get()) {
                 self.add_record((partition, offset), timestamp, record, (!are_plain).then_some(&mut *decoder))?;
             }
         }

@@ -1,0 +1,314 @@
+//! Keeps a tombstone for as long as it hides a row in another partition of its table.
+//!
+//! Compaction sees one partition. If it removed such a tombstone, the row would return for the next reader. So the cleaner
+//! of a topic that is read as a table removes only the tombstones that a *check* has found needless. Each node with a
+//! replica checks by itself, twice within `delete.retention.ms`.
+//!
+//! With `millrace.delete.scope = topic`, the leader of the hidden row's partition also writes a tombstone for it. That needs
+//! the consent of the topic's owner, because the partitions of a topic may be independent for its other readers.
+
+use crate::FollowError;
+use futures::future::BoxFuture;
+use millrace_client::{AbortedProducers, OffsetSpec};
+use millrace_config::kafka_keys::DELETE_SCOPE;
+use millrace_metadata::Topic;
+use millrace_model::builder::BatchBuilder;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::record::{NewRecord, RecordView};
+use millrace_model::{Batch, BatchError, Offset, PartitionId, Timestamp, TopicId};
+use millrace_partition::{AppendCondition, AppendError, Origin, PartitionHandle, ReadRequest};
+use millrace_problems::{Code, Slot};
+use millrace_schema::Part;
+use millrace_storage::clean::KeptTombstones;
+use millrace_topic_io::{TopicError, TopicIo, chunk};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use table_rows::{Place, Versions};
+use tokio::time::{Instant, sleep};
+
+/// How often the tables of a node are looked at.
+const TICK: Duration = Duration::from_secs(1);
+/// The most time before the first check of a table, and before the next one after a failure.
+const SOON: Duration = Duration::from_secs(60);
+/// The pause after a check is at least so many times as long as the check.
+const REST: u32 = 10;
+/// The most bytes of deleted keys in memory. For more, the topic is read again.
+const KEY_BYTES: usize = 32 << 20;
+/// The memory that a key takes besides its bytes, roughly.
+const KEY_OVERHEAD: usize = 150;
+/// The most bytes of keys in a batch of tombstones.
+const BATCH_BYTES: usize = 256 << 10;
+/// How often a batch of tombstones may lose the race against producers. The next check then tries again.
+const ATTEMPTS: usize = 100;
+
+/// The last record of a key in a partition.
+#[derive(Clone, Debug)]
+struct LastRecord {
+    offset: Offset,
+    timestamp: Timestamp,
+    is_tombstone: bool,
+    /// The header that names the schema of the key.
+    frame: Option<Vec<u8>>,
+}
+
+/// Deleted keys, each with its last records by partition.
+type DeletedKeys = BTreeMap<Vec<u8>, BTreeMap<PartitionId, LastRecord>>;
+
+/// The rows of one partition that tombstones of other partitions hide.
+type HiddenRows = BTreeMap<Vec<u8>, LastRecord>;
+
+/// What a node remembers of a table.
+struct CheckedTable {
+    /// The time of the clock at which the last check has begun, or at which the table was first seen.
+    began: Timestamp,
+    /// The ends of the partitions at the last check, if that has succeeded and has found no hidden row.
+    clean_ends: Option<BTreeMap<PartitionId, Offset>>,
+    has_succeeded: bool,
+    rests_until: Instant,
+    hidden_rows: Slot,
+}
+
+/// Checks the tables of which this node has replicas. Never returns.
+pub fn check_tombstones(io: Arc<TopicIo>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut tables = BTreeMap::<TopicId, CheckedTable>::new();
+        loop {
+            sleep(TICK).await;
+            let (image, local) = (io.cluster.image(), io.partitions.sharing_keys());
+            tables.retain(|id, _| local.contains_key(id));
+            for (topic, replicas) in local.iter().filter_map(|(id, replicas)| Some((image.topic_by_id(*id)?, replicas)))
+            {
+                let table = tables.entry(topic.id).or_insert_with(|| CheckedTable {
+                    began: io.clock.now(),
+                    clean_ends: None,
+                    has_succeeded: false,
+                    rests_until: Instant::now(),
+                    hidden_rows: io.cluster.problems().slot(Code::RowsNotErased, format!("topic {}", topic.name)),
+                });
+                table.check_if_due(&io, topic, replicas).await;
+            }
+        }
+    })
+}
+
+impl CheckedTable {
+    async fn check_if_due(&mut self, io: &TopicIo, topic: &Topic, replicas: &[PartitionHandle]) {
+        let Some(any) = replicas.first() else { return };
+        let deadline = any.erasure_deadline();
+        let interval = any.settings().delete_retention.min(deadline.unwrap_or(Duration::MAX)) / 2;
+        let interval = if self.has_succeeded { interval } else { interval.min(SOON) };
+        let (now, began) = (io.clock.now(), Instant::now());
+        if Duration::from_millis(now.since(self.began).unsigned_abs()) < interval || began < self.rests_until {
+            return;
+        }
+        let outcome = self.check(io, topic, replicas).await;
+        (self.began, self.has_succeeded) = (now, outcome.is_ok());
+        self.rests_until = Instant::now() + REST * began.elapsed();
+        match outcome {
+            Ok(rows) if rows > 0 && deadline.is_some() && !repeats_tombstones(topic) => self.hidden_rows.report(
+                format!(
+                    "compaction cannot erase {rows} deleted rows, because their tombstones are in other partitions. \
+                     Plugins, queries and look-ups no longer find these rows, but consumers do"
+                ),
+                format!("set {DELETE_SCOPE}=topic for {}, and the broker deletes them where they are", topic.name),
+            ),
+            Ok(_) => self.hidden_rows.clear(),
+            Err(error) => tracing::debug!(topic = topic.name, %error, "tombstones stay, because they are not checked"),
+        }
+    }
+
+    /// Returns the number of the hidden rows in the partitions that this node leads.
+    async fn check(&mut self, io: &TopicIo, topic: &Topic, replicas: &[PartitionHandle]) -> Result<usize, FollowError> {
+        let ends = io.offsets(topic, OffsetSpec::LastStable).await?;
+        let mut kept = BTreeMap::from_iter(ends.iter().map(|(at, end)| (*at, KeptTombstones::from_offset(*end))));
+        let (mut after, mut total) = (None, 0);
+        let leads = |at: &PartitionId| topic.partition(*at).is_some_and(|it| it.leader == io.cluster.node_id());
+        while self.clean_ends.as_ref() != Some(&ends) {
+            let (keys, is_complete) = deleted_keys(io, topic, &ends, after.take()).await?;
+            after = keys.last_key_value().map(|(key, _)| key.clone());
+            let mut hidden = find_hidden(with_last_records(io, topic, &ends, keys).await?, &mut kept);
+            hidden.retain(|at, _| leads(at));
+            total += hidden.values().map(BTreeMap::len).sum::<usize>();
+            for replica in replicas.iter().filter(|_| repeats_tombstones(topic)) {
+                let Some((rows, end)) = hidden.remove(&replica.index()).zip(ends.get(&replica.index())) else {
+                    continue;
+                };
+                delete(io, replica, rows, *end).await?;
+            }
+            if is_complete {
+                break;
+            }
+        }
+        self.clean_ends = kept.values().all(|it| it.earlier.is_empty()).then_some(ends);
+        for replica in replicas {
+            replica.set_kept_tombstones(kept.remove(&replica.index()).unwrap_or_default());
+        }
+        Ok(total)
+    }
+}
+
+fn repeats_tombstones(topic: &Topic) -> bool {
+    // A mirror topic has the offsets of its original.
+    topic.config.get(DELETE_SCOPE).is_some_and(|scope| scope.trim() == "topic") && !topic.is_mirror()
+}
+
+/// Passes all committed records with a key before some ends to a function, on another thread. Returns its state.
+async fn fold<T: Send + 'static>(
+    io: &TopicIo,
+    topic: &Topic,
+    ends: &BTreeMap<PartitionId, Offset>,
+    mut state: T,
+    visit: fn(&mut T, (PartitionId, Offset, Timestamp), &[u8], &RecordView<'_>),
+) -> Result<T, TopicError> {
+    for (partition, mut next) in io.offsets(topic, OffsetSpec::LogStart).await? {
+        let end = ends.get(&partition).copied().unwrap_or(next);
+        while next < end {
+            let chunk = io.read(topic, partition, next..end).await?;
+            next = chunk.next;
+            let job = move || {
+                let base = chunk.records.as_ref().map_or(Timestamp::NONE, |batch| batch.header().base_timestamp);
+                let mut offsets = chunk.offsets.iter();
+                let outcome = chunk.for_each(|record| {
+                    let Some((offset, key)) = offsets.next().zip(record.key()) else { return };
+                    visit(&mut state, (partition, *offset, base.plus_ms(record.timestamp_delta())), key, &record);
+                });
+                outcome.map(|()| state)
+            };
+            state = io.compute(job).await??;
+        }
+    }
+    Ok(state)
+}
+
+/// Returns the least keys after one that have tombstones, and whether there are no greater ones.
+async fn deleted_keys(
+    io: &TopicIo,
+    topic: &Topic,
+    ends: &BTreeMap<PartitionId, Offset>,
+    after: Option<Vec<u8>>,
+) -> Result<(DeletedKeys, bool), TopicError> {
+    #[derive(Default)]
+    struct Search {
+        after: Option<Vec<u8>>,
+        /// The least key for which there was no room.
+        before: Option<Vec<u8>>,
+        keys: DeletedKeys,
+        bytes: usize,
+    }
+    let found = fold(io, topic, ends, Search { after, ..Search::default() }, |search, _, key, record| {
+        let is_within = search.after.as_deref() < Some(key) && search.before.as_deref().is_none_or(|it| key < it);
+        if record.value().is_none() && is_within && search.keys.insert(key.to_vec(), BTreeMap::new()).is_none() {
+            search.bytes += key.len() + KEY_OVERHEAD;
+        }
+        while search.bytes > KEY_BYTES && search.keys.len() > 1 {
+            search.before = search.keys.pop_last().map(|(key, _)| key);
+            search.bytes -= search.before.as_ref().map_or(0, |key| key.len() + KEY_OVERHEAD);
+        }
+    });
+    found.await.map(|search| (search.keys, search.before.is_none()))
+}
+
+async fn with_last_records(
+    io: &TopicIo,
+    topic: &Topic,
+    ends: &BTreeMap<PartitionId, Offset>,
+    keys: DeletedKeys,
+) -> Result<DeletedKeys, TopicError> {
+    if keys.is_empty() {
+        return Ok(keys);
+    }
+    let found = fold(io, topic, ends, keys, |keys, (partition, offset, timestamp), key, record| {
+        let Some(last) = keys.get_mut(key) else { return };
+        let frame = record.headers().last(Part::Key.header()).and_then(|header| header.value).map(<[u8]>::to_vec);
+        last.insert(partition, LastRecord { offset, timestamp, is_tombstone: record.value().is_none(), frame });
+    });
+    found.await
+}
+
+/// Returns the rows that tombstones hide, and adds these tombstones to those that are kept.
+fn find_hidden(
+    keys: DeletedKeys,
+    kept: &mut BTreeMap<PartitionId, KeptTombstones>,
+) -> BTreeMap<PartitionId, HiddenRows> {
+    let mut hidden = BTreeMap::<PartitionId, HiddenRows>::new();
+    for (key, records) in keys.into_iter().filter(|(_, records)| records.len() > 1) {
+        let mut versions = Versions::default();
+        for (partition, last) in &records {
+            versions.add(partition.get(), Place::at(last.timestamp.get()), (!last.is_tombstone).then_some(&[]));
+        }
+        let deleted = Vec::from_iter(versions.rows().filter(|row| versions.is_deleted(row)).map(|row| row.partition));
+        // Without its tombstone, a tie would end in favour of the row.
+        let are_needed = !deleted.is_empty() || versions.current().is_err();
+        for (partition, last) in records {
+            if deleted.contains(&partition.get()) {
+                hidden.entry(partition).or_default().insert(key.clone(), last);
+            } else if last.is_tombstone && are_needed {
+                kept.entry(partition).or_default().earlier.insert(last.offset);
+            }
+        }
+    }
+    hidden
+}
+
+/// Appends tombstones for the rows of a log, unless their keys have got records from an offset on.
+async fn delete(
+    io: &TopicIo,
+    log: &PartitionHandle,
+    mut rows: HiddenRows,
+    mut next: Offset,
+) -> Result<(), FollowError> {
+    let (epoch, mut failures) = (log.leader_epoch(), 0);
+    while failures < ATTEMPTS {
+        next = forget_rewritten(io, log, &mut rows, next).await?;
+        let mut batch = BatchBuilder::new();
+        for (key, LastRecord { timestamp, frame, .. }) in &rows {
+            if batch.len() >= BATCH_BYTES {
+                break;
+            }
+            let frame = frame.as_deref().map(|frame| (Part::Key.header(), Some(frame)));
+            // With the timestamp of the row, it decides nothing between the partitions.
+            let headers = HeaderSource::Pairs(frame.as_slice());
+            NewRecord { timestamp: *timestamp, key: Some(key), value: None, headers }.append_to(&mut batch)?;
+        }
+        if batch.is_empty() {
+            break;
+        }
+        let condition = AppendCondition { epoch: Some(epoch), log_end: Some(next), ..AppendCondition::default() };
+        match log.append_with(batch.build()?, Origin::Coordinator, condition).await {
+            // The next search finds these tombstones, too.
+            Ok(_) => {}
+            Err(AppendError::NotLeader) if log.leader_epoch() == epoch => failures += 1,
+            Err(error) => return Err(TopicError::Refused(error.to_string()).into()),
+        }
+    }
+    Ok(())
+}
+
+/// Removes the rows whose keys have records from an offset on, whether these are committed or not. Returns the log's end.
+async fn forget_rewritten(
+    io: &TopicIo,
+    log: &PartitionHandle,
+    rows: &mut HiddenRows,
+    mut next: Offset,
+) -> Result<Offset, TopicError> {
+    let end = log.log_end();
+    while next < end {
+        let slice = log.read(ReadRequest::new(next, end, chunk::READ)).batches().await?.slice;
+        let decode = move || {
+            let batches: Result<_, BatchError> = Batch::all(slice.to_bytes()?).collect();
+            chunk::merge(batches?, AbortedProducers::new(Vec::new()), next..end, usize::MAX)
+        };
+        let chunk = io.compute(decode).await??;
+        if chunk.next <= next {
+            return Err(TopicError::Uncommitted {
+                topic: log.topic().to_string(),
+                partition: log.index(),
+                offset: next,
+            });
+        }
+        chunk.for_each(|record| drop(record.key().and_then(|key| rows.remove(key))))?;
+        next = chunk.next;
+    }
+    Ok(next)
+}
