@@ -330,3 +330,14 @@ fn an_unknown_name_of_a_step_is_refused_with_the_known_ones() {
     let (code, _, error) = run(&broker, &["state", "scan", "a", "--name", "nope"], "");
     assert!(code != 0 && error.contains("a has no plugin nope with state") && error.contains("join"), "{error}");
 }
+
+#[test]
+fn a_window_after_a_join_closes_when_the_inputs_have_moved_on() {
+    let Some(broker) = start() else { return };
+    let join = step("join", "inputs = ['payments']\nstate = '1MiB'\nconfig.within = '30s'");
+    let count = step("count-by-window", "state = '1MiB'\nconfig.window.tumbling = '1m'");
+    apply(&broker, &[("orders", &(join + &count + &to("counts"))), ("payments", ""), ("counts", "")]);
+    let records = [("orders", "a", 0), ("payments", "a", 1), ("orders", "b", 9000), ("payments", "c", 9000)];
+    send(&broker, &records.map(|(topic, key, second)| (topic, key, second, json!({}))));
+    assert_eq!(results(&broker, "counts", 1)[0].1["count"], 1);
+}

@@ -45,6 +45,7 @@ mod directories;
 mod events;
 mod exactly_once;
 mod exchange;
+mod expiry;
 mod failover;
 mod faults;
 mod first_party;

@@ -42,9 +42,10 @@ fn dedupe(record: &Record, state: &mut State, config: &Config) -> Result<Option<
             let header = record.header(name).and_then(|header| header.value);
             header.ok_or_else(|| format!("the header {name} is missing or null"))?.into()
         }
-        Id::Field(path) => {
-            Json::parse(value).and_then(|json| path.require(json)).map_err(|error| error.to_string())?.content_bytes()
-        }
+        Id::Field(path) => Json::parse(value)
+            .and_then(|json| toolkit::require(path, json, record))
+            .map_err(|error| error.to_string())?
+            .content_bytes(),
     };
     let id = if id.len() > LONGEST_ID { Sha256::digest(id).to_vec().into() } else { id };
     let within = i64::try_from(Duration::from(config.within).as_millis()).unwrap_or(i64::MAX);

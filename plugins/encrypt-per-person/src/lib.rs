@@ -61,7 +61,7 @@ impl Config {
         let row = match &self.person {
             Some(path) => {
                 let object = Json::parse(record.value().unwrap_or_default());
-                let id = object.and_then(|object| path.find_available(object)).ok().flatten();
+                let id = object.and_then(|object| toolkit::find_available(path, object, record)).ok().flatten();
                 let id =
                     id.filter(|id| id.kind != Kind::Null).ok_or("has no person: the field `person` has no value")?;
                 millrace::look_up(id.content().as_bytes())

@@ -48,7 +48,7 @@ pub fn add(record: &Record, config: &Config, look_up: impl Fn(&[u8]) -> Result<O
         let object = scanner.value()?;
         let found = match &config.field {
             Some(path) => {
-                let key = path.find_available(object)?.filter(|key| key.kind != Kind::Null);
+                let key = toolkit::find_available(path, object, record)?.filter(|key| key.kind != Kind::Null);
                 key.map(|key| match &config.key_field {
                     Some(name) => look_up(object_key(name, key).as_slice()),
                     None => look_up(key.content().as_bytes()),

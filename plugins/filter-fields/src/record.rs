@@ -7,6 +7,8 @@ use crate::scan::action::TOMBSTONE;
 use crate::scan::path::Fields;
 use crate::scan::types::{self, AMBIGUOUS, Ambiguous, Types};
 use crate::scan::{Json, Kind, Scanner, ValueError, unavailable};
+use json_scan::time;
+use json_scan::types::Type;
 use millrace::Record;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -83,7 +85,8 @@ impl Filter {
                 {
                     return self.invalid.on_error(error);
                 }
-                if results.open.is_empty() {
+                let is_meant = || unavailable::is_meant(json, &mut record.headers().map(|header| header.name));
+                if results.open.is_empty() || !results.is_ambiguous && !is_meant() {
                     self.condition.holds(results.end())
                 } else {
                     let reason = if results.is_ambiguous { AMBIGUOUS } else { unavailable::REASON };
@@ -122,7 +125,7 @@ impl Filter {
             results.open.insert(number);
             return;
         };
-        if typed.unwrap_or_else(|| check.holds(value, caller::has)) {
+        if typed.or_else(|| as_time(&self.tests[number], value)).unwrap_or_else(|| check.holds(value, caller::has)) {
             results.held[number] = true;
         } else if self.is_at_produce
             && matches!(check, Check::IsCaller(_))
@@ -200,6 +203,15 @@ fn by_type(test: &Test, value: Value<'_>, types: &Types) -> Result<Option<bool>,
         _ => types::meaning(&types.value, &[], json)?,
     };
     Ok(of.map(|of| test.holds_as(of, json, value)))
+}
+
+/// Returns the result of a test, if it compares a string that is a time of RFC 3339 with another. Their order is not that of their bytes.
+#[inline]
+fn as_time(test: &Test, value: Value<'_>) -> Option<bool> {
+    let Value::Json(json @ Json { kind: Kind::String, .. }) = value else { return None };
+    let has_time = test.meanings.iter().flatten().any(|it| it.applies_to(Type::TimestampText));
+    (has_time && time::read(Type::TimestampText, json).is_some())
+        .then(|| test.holds_as(Type::TimestampText, json, value))
 }
 
 #[cfg(test)]

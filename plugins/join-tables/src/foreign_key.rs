@@ -15,7 +15,7 @@
 //! - Before a left row changes, it gets the results of the queued updates that have not reached it.
 
 use crate::{Config, Update, tombstone};
-use millrace::{NewRecord, State};
+use millrace::{NewRecord, Record, State};
 use std::borrow::Cow;
 use toolkit::joins::{FOREIGN, JoinKind, Side, check_size, length_of, split_time, take_step};
 use toolkit::{Json, Kind, Path, object_key};
@@ -28,8 +28,8 @@ pub(crate) struct ForeignKey {
 
 impl ForeignKey {
     /// Returns the reference of a left value, or `None` if its field is missing or null.
-    pub(crate) fn of<'a>(&self, value: Json<'a>) -> Result<Option<Cow<'a, [u8]>>, String> {
-        let found = self.field.find_available(value).map_err(|error| error.to_string())?;
+    pub(crate) fn of<'a>(&self, value: Json<'a>, record: &Record) -> Result<Option<Cow<'a, [u8]>>, String> {
+        let found = toolkit::find_available(&self.field, value, record).map_err(|error| error.to_string())?;
         Ok(found.filter(|found| found.kind != Kind::Null).map(|found| match &self.key_field {
             Some(name) => object_key(name, found).into(),
             None => found.content_bytes(),
@@ -48,6 +48,13 @@ fn name_under(tag: u8, reference: &[u8], rest: &[u8]) -> Vec<u8> {
 /// Returns the number of updates that were ever queued.
 fn ever_queued(state: &State) -> Result<i64, &'static str> {
     state.get(b"n").map_or(Ok(0), |stored| split_time(&stored).map(|(number, _)| number))
+}
+
+/// Returns the stored left row with a key. One without a reference is not stored.
+pub(crate) fn left_row(key: &[u8], state: &State) -> Option<Vec<u8>> {
+    let own = state.get(name(b'f', key))?;
+    let entry = state.get(name_under(b'i', own.strip_prefix(b"=")?, key))?;
+    split_time(&entry).ok().map(|(_, row)| row.to_vec())
 }
 
 /// Applies a record of the left table, and returns its results.

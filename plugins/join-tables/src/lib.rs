@@ -6,16 +6,21 @@
 //! | key | value |
 //! |---|---|
 //! | `l KEY`, `r KEY` | the left or the right row |
+//! | `t` | the types of the results, if an input is typed |
+//!
+//! `partitions.rs` has the entries for a key that is in several partitions of its table.
 
 mod foreign_key;
+mod partitions;
 #[cfg(test)]
 mod tests;
 
 use foreign_key::ForeignKey;
 use millrace::{NewRecord, Record, State, inputs};
+use partitions::Decision;
 use serde::Deserialize;
-use toolkit::Path;
-use toolkit::joins::{JoinKind, Side, Sides, check_size, split_time, value_of};
+use toolkit::joins::{JoinKind, Side, Sides, check_size, split_time, value_of, with_types};
+use toolkit::{Json, Path};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -82,21 +87,40 @@ impl Update<'_> {
     }
 }
 
-#[millrace::aggregate(wake = foreign_key::continue_updates)]
+#[millrace::aggregate(wake = wake)]
 fn join(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
     let side = config.sides.of(record)?;
     let Some(key) = record.key() else { return Ok(Vec::new()) };
     let json = value_of(record)?;
-    let update = Update { key, value: json.map(|json| json.text), time: record.timestamp() };
-    check_size(&[key, update.value.unwrap_or_default()])?;
-    match (&config.foreign_key, side) {
-        (None, _) => by_key(update, side, state, config).map(Vec::from_iter),
-        (Some(foreign_key), Side::Left) => {
-            let reference = json.map(|json| foreign_key.of(json)).transpose()?.flatten();
-            foreign_key::update_left(update, reference.as_deref(), state, config)
+    let own = Update { key, value: json.map(|json| json.text), time: record.timestamp() };
+    check_size(&[key, own.value.unwrap_or_default()])?;
+    config.sides.note_types(side, record, state);
+    let foreign_key = config.foreign_key.as_ref().filter(|_| side == Side::Left);
+    let stored = |state: &State| match foreign_key {
+        Some(_) => foreign_key::left_row(key, state),
+        None => state.get([&[side as u8], key].concat()),
+    };
+    let partition = record.origin().map_or(0, |origin| origin.partition);
+    let decision = partitions::decide(own, (side, partition), &stored, state)?;
+    let (update, json) = match &decision {
+        Decision::Record => (own, json),
+        Decision::Deleted => (Update { value: None, ..own }, None),
+        Decision::Outdated => return Ok(Vec::new()),
+        Decision::Other(time, value) => (Update { key, value: Some(value), time: *time }, Json::parse(value).ok()),
+    };
+    let results = match (foreign_key, &config.foreign_key) {
+        (_, None) => Vec::from_iter(by_key(update, side, state, config)?),
+        (Some(foreign_key), _) => {
+            let reference = json.map(|json| foreign_key.of(json, record)).transpose()?.flatten();
+            foreign_key::update_left(update, reference.as_deref(), state, config)?
         }
-        (Some(_), Side::Right) => foreign_key::update_right(update, state, config),
-    }
+        (None, Some(_)) => foreign_key::update_right(update, state, config)?,
+    };
+    Ok(with_types(results, state))
+}
+
+fn wake(state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
+    foreign_key::continue_updates(state, config).map(|results| with_types(results, state))
 }
 
 fn by_key(update: Update<'_>, side: Side, state: &mut State, config: &Config) -> Result<Option<NewRecord>, String> {

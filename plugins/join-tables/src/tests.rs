@@ -97,7 +97,47 @@ fn each_record_emits_the_difference_between_the_joins_of_the_whole_tables() {
         for (side, table) in tables.iter().enumerate() {
             table.keys().for_each(|key| drop(add(side, key, None, 0, &config)));
         }
-        assert_eq!(testing::state().scan(b"", None).count(), 0, "seed {seed}");
+        assert_eq!(testing::state().scan(b"", None).filter(|(key, _)| key[0] != b's').count(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn the_latest_record_of_a_key_wins_in_whatever_order_its_partitions_arrive() {
+    for seed in 0..300_u64 {
+        let mut bits = seed;
+        let mut below = |bound: u64| {
+            bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (bits >> 33) % bound
+        };
+        let is_foreign = seed % 2 == 0;
+        let config = configured(json!({"kind": "left", "foreign-key": is_foreign.then_some("to")}));
+        let (mut tables, mut logs) = ([Table::new(), Table::new()], vec![Vec::new(); 6]);
+        for time in 0..60 {
+            let (side, key) = (below(2) as usize, ["1", "2", "3"][below(3) as usize]);
+            let value = (below(4) > 0).then(|| json!({"n": time, "to": (below(5) > 0).then(|| below(4))}));
+            tables[side].remove(key);
+            tables[side].extend(value.clone().map(|value| (key.to_owned(), (value, time))));
+            logs[3 * side + below(3) as usize].push((key, value, time));
+        }
+        // Deletions are remembered once a table has shown a second partition.
+        logs.iter_mut().for_each(|log| log.insert(0, ("0", None, 0)));
+        let mut order = Vec::from_iter((0..6).flat_map(|at| vec![at; logs[at].len() - 1]));
+        (1..order.len()).for_each(|at| order.swap(at, below(at as u64 + 1) as usize));
+        let mut results = BTreeMap::new();
+        for at in (0..6).chain(order) {
+            let (key, value, time) = logs[at].remove(0);
+            let record = TestRecord::new().origin(TOPICS[at / 3], at as i32 % 3, 0).key(key).timestamp(time);
+            for result in run(value.iter().map(Value::to_string).fold(record, TestRecord::value), &config).unwrap() {
+                let is_of = |key: &&str| result.clone().key(Some((*key).into())) == result;
+                let key = ["1", "2", "3"].into_iter().find(is_of).unwrap_or(key);
+                results.insert(key, result.key(Some(key.into())).timestamp(0));
+            }
+        }
+        let expected = model(&tables, "left", is_foreign);
+        for key in ["1", "2", "3"] {
+            let wanted = result(key, expected.get(key).map(|row| &row.0), 0);
+            assert_eq!(results.remove(key).unwrap_or_else(|| result(key, None, 0)), wanted, "seed {seed}");
+        }
     }
 }
 

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `SIDE LENGTH KEY TIME NUMBER` | the value of a record, while it can get partners |
 //! | `n SIDE LENGTH KEY TIME` | the last `NUMBER`, if that is not 0 |
+//! | `t` | the types of the results, if an input is typed |
 //! | `u TIME SIDE NUMBER KEY` | the value of a record that is a result unless it gets a partner. It does not expire |
 
 #[cfg(test)]
@@ -20,7 +21,9 @@ use millrace::window::Period;
 use millrace::{NewRecord, Record, State, inputs};
 use serde::Deserialize;
 use std::time::Duration;
-use toolkit::joins::{FOREIGN, JoinKind, Side, Sides, check_size, length_of, split_time, take_step, value_of};
+use toolkit::joins::{
+    FOREIGN, JoinKind, Side, Sides, check_size, length_of, split_time, take_step, value_of, with_types,
+};
 
 /// The largest timestamp. Sums with periods do not overflow.
 const LARGEST: i64 = i64::MAX / 4;
@@ -87,8 +90,10 @@ fn join(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRe
         state.report_late();
         return Ok(Vec::new());
     }
+    config.sides.note_types(side, record, state);
     let Some(key) = record.key() else {
-        return Ok(Vec::from_iter(config.kind.keeps(side).then(|| config.sides.result(side, Some(value), None, time))));
+        let alone = config.kind.keeps(side).then(|| config.sides.result(side, Some(value), None, time));
+        return Ok(with_types(Vec::from_iter(alone), state));
     };
     check_size(&[key, value])?;
     let (other, closes_at) = (side.other(), config.closes_at(time));
@@ -111,7 +116,7 @@ fn join(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRe
         state.put(unmatched_name(time, side, &number, key), value);
         state.wake_at(closes_at);
     }
-    Ok(results)
+    Ok(with_types(results, state))
 }
 
 /// Returns the key of the entry of the first record with this key and time.
@@ -152,5 +157,6 @@ fn write_unmatched(state: &mut State, config: &Config) -> Result<Vec<NewRecord>,
         let side = if *side == Side::Left as u8 { Side::Left } else { Side::Right };
         Ok(config.sides.result(side, Some(&value), None, time).key(Some(key.to_vec())))
     };
-    closed.into_iter().map(write).collect()
+    let results = closed.into_iter().map(write).collect::<Result<_, String>>()?;
+    Ok(with_types(results, state))
 }

@@ -8,7 +8,7 @@
 //! Every other character needs a backslash, and so does a name of digits only. So a path of another language, such as
 //! `$.items[*].sku` or `items.0.sku`, is an error instead of the name of a field that no value has.
 
-use super::{Json, Kind, MAX_DEPTH, Scanner, ValueError, unavailable};
+use super::{Json, Kind, MAX_DEPTH, Scanner, ValueError};
 
 /// The path of a field.
 #[derive(Clone, Debug, serde::Deserialize)]
@@ -37,20 +37,6 @@ impl Path {
     /// Returns the value at this path, which does not pass through arrays.
     pub fn find<'a>(&self, value: Json<'a>) -> Option<Json<'a>> {
         Scanner::at(value.text, 0).find(&self.names).ok()?
-    }
-
-    /// Like [`Self::find`], but rejects the record if the value is [unavailable].
-    pub fn find_available<'a>(&self, value: Json<'a>) -> Result<Option<Json<'a>>, ValueError> {
-        match self.find(value) {
-            Some(found) if found.is_unavailable() => Err(self.rejects(unavailable::REASON)),
-            found => Ok(found),
-        }
-    }
-
-    /// Like [`Self::find_available`], but also rejects the record if the field is missing or null.
-    pub fn require<'a>(&self, value: Json<'a>) -> Result<Json<'a>, ValueError> {
-        let found = self.find_available(value)?;
-        found.filter(|found| found.kind != Kind::Null).ok_or_else(|| self.rejects("is missing or null"))
     }
 
     /// Returns a rejection that names the field.

@@ -3,6 +3,8 @@
 //! A sink keeps the old value of such a column. So a plugin must pass the placeholder on as it is, and must not decide by it. All forms are
 //! constants, so a value that passes a mask as a placeholder contains no data.
 
+use super::Json;
+
 /// The end of the reason for a record that needs the value.
 pub const REASON: &str = "is the placeholder for an unchanged large column; give the table REPLICA IDENTITY FULL";
 
@@ -18,6 +20,29 @@ const STRINGS: [&str; 4] = [
 const UUID: &str = "b68a35a7-17ad-35b3-af2a-ae46edb4545a";
 /// The points that stand for a `geometry` and a `geography` of PostGIS.
 const POINTS: [&str; 2] = ["AQEAACDmEAAAAAAA/IPXl8EAAAD8g9eXwQ==", "AQEAACDmEAAADCHn/f9/ZkAYQs77/39WQA=="];
+
+/// The header of a row that has left its change event, and has a placeholder.
+pub const HEADER: &str = "__millrace.unavailable";
+/// The header with which postgres-cdc marks an event that has no placeholder, although a value looks like one.
+const LITERAL: &str = "__millrace.literal";
+
+/// Returns true if what looks like a placeholder in a record can be one. Otherwise it is a user's text, because the record
+/// is a row of a snapshot, or shows no trace of a change event.
+#[cold]
+pub fn is_meant(value: &[u8], headers: &mut dyn Iterator<Item = &str>) -> bool {
+    let mut is_marked = false;
+    for name in headers {
+        if name == LITERAL {
+            return false;
+        }
+        is_marked |= name == HEADER || name.starts_with("__debezium.");
+    }
+    let Ok(value) = Json::parse(value) else { return is_marked };
+    let value = value.field("payload").unwrap_or(value);
+    // Debezium's transform that unwraps events can add these two fields.
+    let code = value.field("op").filter(|_| value.field("after").is_some()).or_else(|| value.field("__op"));
+    code.map_or_else(|| is_marked || value.field("__deleted").is_some(), |code| code.content() != "r")
+}
 
 /// Returns true if a JSON text begins with a placeholder. It reads only up to the first byte that differs.
 #[inline]

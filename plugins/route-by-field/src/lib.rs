@@ -79,7 +79,11 @@ impl Router {
         match found {
             Ok(Some(value)) => match self.topic_of(record, value)? {
                 Some(output) => Ok(output),
-                None if value.is_unavailable() => Err(self.config.field.rejects(unavailable::REASON).to_string()),
+                None if value.is_unavailable()
+                    && unavailable::is_meant(json, &mut record.headers().map(|it| it.name)) =>
+                {
+                    Err(self.config.field.rejects(unavailable::REASON).to_string())
+                }
                 None => self.otherwise("no topic belongs to the value of the field"),
             },
             Ok(None) => self.otherwise("the field does not exist"),

@@ -55,9 +55,9 @@ fn sample(record: &Record, config: &Config) -> Change {
         Source::Key => config.fallbacks.with_value(record, &|_| {
             decide(hash(record.key().ok_or_else(|| ValueError::Rejected("the record has no key".to_owned()))?))
         }),
-        Source::Field(path) => config
-            .fallbacks
-            .with_object(record, &|scanner| decide(hash(path.require(scanner.value()?)?.content().as_bytes()))),
+        Source::Field(path) => config.fallbacks.with_object(record, &|scanner| {
+            decide(hash(toolkit::require(path, scanner.value()?, record)?.content().as_bytes()))
+        }),
     }
 }
 

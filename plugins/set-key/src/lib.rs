@@ -42,12 +42,12 @@ impl TryFrom<Table> for Config {
 #[millrace::transform]
 fn set_key(record: &Record, config: &Config) -> Change {
     let with_key = |key| Change::Record(NewRecord::new().key(Some(key)));
-    let change = config.fallbacks.with_object(record, &|scanner| config.key.of(scanner.value()?).map(with_key));
+    let change = config.fallbacks.with_object(record, &|scanner| config.key.of(scanner.value()?, record).map(with_key));
     let (Change::Keep, Some(old), None) = (&change, record.key(), record.value()) else {
         return config.retyping.apply(record, change, &|types| types.key = config.key.types(&types.value));
     };
     // The keys of change events are objects with the columns of the primary key.
-    Json::parse(old).and_then(|old| config.key.of(old)).map_or(Change::Keep, with_key)
+    Json::parse(old).and_then(|old| config.key.of(old, record)).map_or(Change::Keep, with_key)
 }
 
 impl Key {
@@ -60,15 +60,15 @@ impl Key {
         }
     }
 
-    fn of(&self, object: Json) -> Result<Vec<u8>, ValueError> {
+    fn of(&self, object: Json, record: &Record) -> Result<Vec<u8>, ValueError> {
         let paths = match self {
-            Self::Field(path) => return Ok(path.require(object)?.content_bytes().into_owned()),
+            Self::Field(path) => return Ok(toolkit::require(path, object, record)?.content_bytes().into_owned()),
             Self::Object(paths) => paths,
         };
         let mut key = vec![b'{'];
         for path in paths {
             push_plain_name(&mut key, &path.names.join("."));
-            match path.require(object)? {
+            match toolkit::require(path, object, record)? {
                 // Equal texts must give equal keys, whichever escapes the producer chose.
                 value if value.kind == Kind::String => push_string(&mut key, &value.content()),
                 value => key.extend_from_slice(value.text),

@@ -30,7 +30,8 @@ impl TryFrom<Table> for Config {
 fn split(record: &Record, config: &Config) -> Change {
     let change = config.fallbacks.with_value(record, &|value| {
         let whole = Json::parse(value)?;
-        let array = config.field.as_ref().map_or(Ok(Some(whole)), |path| path.find_available(whole))?;
+        let array =
+            config.field.as_ref().map_or(Ok(Some(whole)), |path| toolkit::find_available(path, whole, record))?;
         let array = array.filter(|array| array.kind == Kind::Array);
         let array = array.ok_or_else(|| ValueError::Invalid("there is no array to split".to_owned()))?;
         let (mut scanner, mut records) = (Scanner::new(array.text)?, Vec::new());

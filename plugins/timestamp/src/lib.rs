@@ -63,7 +63,8 @@ impl TryFrom<Table> for Config {
             _ => return Err("`from` and `to` are the same".to_owned()),
         };
         let offset = |zone: Setting| {
-            format::offset(zone.text()?).ok_or_else(|| zone.error("expected Z, or an offset such as +01:00"))
+            toolkit::iso::offset(zone.text()?.as_bytes())
+                .ok_or_else(|| zone.error("expected Z, or an offset such as +01:00"))
         };
         let zone = table.take("zone").map(offset).transpose()?;
         let texts = Vec::from_iter(conversion.written().map(|(_, to)| to.sample().to_owned()));
@@ -94,7 +95,7 @@ fn convert(record: &Record, config: &Config) -> Change {
             converted.map(Change::Value)
         }
         Conversion::ToRecord { field, from } => {
-            match config.read(*from, (types, field), field.require(scanner.value()?)?) {
+            match config.read(*from, (types, field), toolkit::require(field, scanner.value()?, record)?) {
                 Ok(..0) => Err(field.rejects("is before 1970, which the timestamp of a record cannot be")),
                 Ok(time) => Ok(Change::Record(NewRecord::new().timestamp((time / MILLISECOND) as i64))),
                 Err(reason) => Err(field.rejects(reason)),

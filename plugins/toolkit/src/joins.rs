@@ -1,12 +1,16 @@
 //! What `join` and `join-tables` share: their two inputs, the entries of their state, and the form of their results.
 
-use crate::{Json, push_plain_name};
-use millrace::{NewRecord, Record};
+use crate::types::{HEADER, Types, within};
+use crate::{Json, push_plain_name, types_of};
+use millrace::{NewRecord, Record, State};
 
 /// The most bytes of the key and the value of a record. An entry of the state may have 512 KiB, including times and lengths.
 const LARGEST: usize = 500 << 10;
 /// The most stored records that one step turns into results, and their bytes. The memory and the time of a call are limited.
 const STEP: (usize, usize) = (1000, 1 << 20);
+
+/// The key of the entry with the types of the results. A join of plain JSON has none.
+const TYPES: &[u8] = b"t";
 
 /// The error for a state that another plugin has written.
 pub const FOREIGN: &str = "the state has an entry that is not of this join; reset the plugin, or give it a new name";
@@ -54,6 +58,8 @@ impl JoinKind {
 pub struct Sides {
     left_topic: String,
     right_topic: String,
+    /// The fields of a result that have the left and the right value.
+    names: [String; 2],
     /// What precedes the left value in a result, and what precedes the right one.
     before: [Vec<u8>; 2],
 }
@@ -78,7 +84,7 @@ impl Sides {
             field[0] = first;
             field
         });
-        Ok(Self { left_topic, right_topic, before })
+        Ok(Self { left_topic, right_topic, names: [left, right].map(str::to_owned), before })
     }
 
     /// Returns the side of a record.
@@ -91,6 +97,20 @@ impl Sides {
         }
     }
 
+    /// Adds the types of a typed record to those of the results. They remain, because stored records can have any of them.
+    pub fn note_types(&self, side: Side, record: &Record, state: &mut State) {
+        let Some(own) = types_of(record) else { return };
+        let known = Types::of(state.get(TYPES).as_deref()).unwrap_or_default();
+        let name = &self.names[usize::from(side == Side::Right)];
+        let mut of_value = within(name, &own.value);
+        of_value.retain(|field| !known.value.contains(field));
+        let of_key = Vec::from_iter(own.key.iter().filter(|it| side == Side::Left && !known.key.contains(it)).cloned());
+        if !of_value.is_empty() || !of_key.is_empty() {
+            let (key, value) = ([known.key.clone(), of_key].concat(), [known.value.clone(), of_value].concat());
+            state.put(TYPES, Types { key, value, ..Types::default() }.to_header());
+        }
+    }
+
     /// Returns a result with the values of a side and of the other one. It has the key of the current record, and no headers, so that it does
     /// not depend on which record came last.
     #[inline]
@@ -98,6 +118,14 @@ impl Sides {
         let [left, right] = if side == Side::Left { [own, other] } else { [other, own] };
         let parts = [&self.before[0], left.unwrap_or(b"null"), &self.before[1], right.unwrap_or(b"null"), b"}"];
         NewRecord::new().value(Some(parts.concat())).timestamp(time).without_headers()
+    }
+}
+
+/// Gives results the types of their fields, for the steps after the join.
+pub fn with_types(results: Vec<NewRecord>, state: &State) -> Vec<NewRecord> {
+    match results.first().and_then(|_| state.get(TYPES)) {
+        Some(types) => results.into_iter().map(|result| result.header(HEADER, Some(&types))).collect(),
+        None => results,
     }
 }
 

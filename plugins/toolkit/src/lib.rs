@@ -4,6 +4,7 @@
 //! compiled once, not once for each plugin.
 
 mod config;
+mod decisive;
 pub mod effects;
 pub mod joins;
 mod json;
@@ -14,10 +15,11 @@ pub mod testing;
 mod typed;
 
 pub use config::{Setting, Table, instantiate};
+pub use decisive::{find_available, require};
 pub use json::{add_fields, object_key, push_name, push_plain_name, push_string, separate};
 pub use json_scan::path::Path;
 pub use json_scan::tree::parse as parse_tree;
-pub use json_scan::{Json, Kind, Scanner, ValueError, check_names, tags, time, types, unavailable};
+pub use json_scan::{Json, Kind, Scanner, ValueError, check_names, iso, tags, time, types, unavailable};
 pub use lookalikes::Lookalikes;
 pub use paths::{Node, Paths};
 pub use typed::{Retyping, ask_for_types, types_of, with_types};

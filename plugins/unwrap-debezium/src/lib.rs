@@ -3,7 +3,7 @@
 use millrace::{Change, NewRecord, Record};
 use toolkit::effects::{self, Effects};
 use toolkit::types::{Field, below, within};
-use toolkit::{Fallbacks, Json, Kind, Path, Retyping, Scanner, Table, ValueError, add_fields};
+use toolkit::{Fallbacks, Json, Kind, Path, Retyping, Scanner, Table, ValueError, add_fields, unavailable};
 
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
@@ -60,8 +60,8 @@ fn unwrap(record: &Record, config: &Config) -> Change {
         // Connect's JsonConverter puts the event beside its schema, unless `schemas.enable` is false.
         let event = value.field("payload").unwrap_or(value);
         match (event.field("op").map(Json::content).as_deref(), config.deletes) {
-            (Some("c" | "r" | "u"), _) => config.row(event, false),
-            (Some("d"), Deletes::Rewrite) => config.row(event, true),
+            (Some("c" | "r" | "u"), _) => config.row(record, event, false),
+            (Some("d"), Deletes::Rewrite) => config.row(record, event, true),
             (Some("d"), Deletes::Tombstone) => Ok(Change::Record(NewRecord::new().value(None))),
             (Some("d" | "t" | "m"), _) => Ok(Change::Drop),
             _ => Err(ValueError::Invalid("the value is not a change event: op is missing or unknown".to_owned())),
@@ -81,12 +81,15 @@ impl Config {
         row
     }
 
-    fn row(&self, event: Json, is_deleted: bool) -> Result<Change, ValueError> {
+    fn row(&self, record: &Record, event: Json, is_deleted: bool) -> Result<Change, ValueError> {
         let field = if is_deleted { "before" } else { "after" };
         let row = event.field(field).filter(|row| row.kind == Kind::Object);
         let row = row.ok_or_else(|| ValueError::Rejected(format!("the field {field} is not an object")))?;
-        if self.rejects_unavailable && !is_deleted {
-            check_available(row)?;
+        let lacks_value = !is_deleted
+            && has_placeholder(row)?
+            && unavailable::is_meant(event.text, &mut record.headers().map(|header| header.name));
+        if lacks_value && self.rejects_unavailable {
+            return Err(ValueError::Rejected("the event lacks the value of an unchanged column".to_owned()));
         }
         let mut added: Vec<(&str, &[u8])> = Vec::new();
         for (name, path) in &self.added {
@@ -95,23 +98,24 @@ impl Config {
         if self.deletes == Deletes::Rewrite {
             added.push(("__deleted", if is_deleted { b"\"true\"" } else { b"\"false\"" }));
         }
-        Ok(Change::Value(if added.is_empty() {
-            row.text.to_vec()
-        } else {
-            add_fields(&mut Scanner::new(row.text)?, &added)?
-        }))
+        let value =
+            if added.is_empty() { row.text.to_vec() } else { add_fields(&mut Scanner::new(row.text)?, &added)? };
+        Ok(match lacks_value {
+            true => Change::Record(NewRecord::new().value(Some(value)).header(unavailable::HEADER, Some(b"true"))),
+            false => Change::Value(value),
+        })
     }
 }
 
-fn check_available(row: Json) -> Result<(), ValueError> {
+fn has_placeholder(row: Json) -> Result<bool, ValueError> {
     let mut scanner = Scanner::new(row.text)?;
     scanner.enter()?;
     while scanner.next_field()?.is_some() {
         if scanner.value()?.is_unavailable() {
-            return Err(ValueError::Rejected("the event lacks the value of an unchanged column".to_owned()));
+            return Ok(true);
         }
     }
-    Ok(())
+    Ok(false)
 }
 
 #[cfg(test)]

@@ -138,3 +138,32 @@ fn a_router_compares_a_decimal_by_value_and_a_producer_cannot_name_types() {
     );
     assert_eq!(values(&broker, "orders", 1), [order_json(2, "a", "eu")]);
 }
+
+#[test]
+fn types_pass_through_a_join_and_through_steps_whose_values_have_lost_their_schema() {
+    let Some(broker) = with_sales() else { return };
+    let step = |name: &str, id: &str, keys: &str| plugin(name, "follow", &format!("name = '{id}'\n{keys}"));
+    let filter = |id: &str, condition: &str| {
+        step("filter-fields", &format!("filter-{id}"), &format!("config.where = \"{condition}\"\noutputs = ['{id}']"))
+    };
+    let join = "inputs = ['paid']\nstate = '1MiB'\nconfig = { within = '1d', grace = '1d' }";
+    let chains = [
+        step("join", "join", join) + &filter("joined", "left.total > 50 and left.day > '2022-01-05'"),
+        step("rename-fields", "rename", "config.fields = { total = 'sum', day = 'on' }")
+            + &filter("renamed", "sum > 50 and on > '2022-01-05'"),
+    ];
+    apply(
+        &broker,
+        &[("proto", &(TYPED.to_owned() + &chains.concat())), ("paid", ""), ("joined", JSON), ("renamed", JSON)],
+    );
+    for key in ["5.00", "250.00"] {
+        done(&broker, &["produce", "paid", "{}", "--key", key], "");
+    }
+    for topic in ["joined", "renamed"] {
+        let records = read(&broker, topic, &[], 1);
+        assert_eq!(
+            Vec::from_iter(records.iter().map(|it| (&it["key"], &it["headers"]))),
+            [(&json!("250.00"), &json!([]))]
+        );
+    }
+}

@@ -77,3 +77,31 @@ fn a_tag_of_any_version_covers_the_records_of_all() {
     register(broker.http(), "orders-value", "AVRO", &tagged);
     until(|| values(&broker, "masked", 1), |values| *values == [order_json(1, "***", "***")]);
 }
+
+#[test]
+fn a_mask_hides_its_field_under_the_names_of_earlier_versions() {
+    let Some(broker) = start() else { return };
+    let avro = |name: &str, aliases: &[&str]| {
+        let card =
+            json!({"type": "record", "name": "Card", "fields": [{"name": name, "aliases": aliases, "type": "string"}]});
+        json!({"type": "record", "name": "User", "fields": [{"name": "cards", "type": {"type": "map", "values": card}}]}).to_string()
+    };
+    let proto = |name| {
+        format!(
+            "syntax = 'proto3'; message User {{ map<string, Card> cards = 1; }} message Card {{ string {name} = 1; }}"
+        )
+    };
+    let names = ["email", "contact", "reach"];
+    let versions = [avro("email", &[]), avro("contact", &["email"]), avro("reach", &["contact"])];
+    for (topic, format, versions) in [("avro", "AVRO", versions), ("proto", "PROTOBUF", names.map(proto))] {
+        apply(&broker, &[(topic, TYPED)]);
+        for (name, schema) in names.iter().zip(versions) {
+            register(broker.http(), &format!("{topic}-value"), format, &schema);
+            done(&broker, &["produce", topic, &json!({"cards": {"own": {*name: "secret"}}}).to_string()], "");
+        }
+        let (view, mask) =
+            (format!("{topic}-view"), plugin("mask-fields", "fetch", "config.fields = ['cards.own.reach']"));
+        apply(&broker, &[(&view, &format!("kind = 'view'\nof = '{topic}'\n{mask}"))]);
+        assert_eq!(values(&broker, &view, 3), names.map(|name| json!({"cards": {"own": {name: "***"}}}).to_string()));
+    }
+}

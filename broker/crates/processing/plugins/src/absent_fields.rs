@@ -40,7 +40,7 @@ impl AbsentFields {
                         named(fields)
                     ),
                     "compare a record with the query, in which names are case-sensitive. If the field is merely rare, \
-                     declare it in [columns], or wait for a record that contains it",
+                     wait for a record that contains it",
                 ),
                 fields => slot.report(
                     format!(

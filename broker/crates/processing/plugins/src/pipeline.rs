@@ -47,6 +47,8 @@ pub(super) struct Pipeline {
     pub(super) attachments: Vec<(Attached, Arc<AttachmentState>)>,
     /// It is there if a plugin has asked for the types of fields.
     pub(super) describer: Option<Describer>,
+    /// It takes the place of that if further steps get the results.
+    later_describer: Option<Describer>,
     hiding: Arc<Hiding>,
     planned: Vec<PlannedStep>,
     buffers: Mutex<Vec<Records>>,
@@ -342,6 +344,7 @@ impl Pipeline {
         let retracts = attachments.iter().flat_map(|it| &it.follow).any(|follow| follow.retracts);
         let (buffers, inline) = Default::default();
         let describer = Describer::of(started.iter().map(|(attached, _)| attached));
+        let later_describer = Describer::for_later_steps(started.iter().map(|(attached, _)| attached));
         let hiding = Hiding::of(stage, attachments.iter().zip(started.iter().map(|(attached, _)| attached))).into();
         Self {
             plugins,
@@ -349,6 +352,7 @@ impl Pipeline {
             retracts,
             attachments: started,
             describer,
+            later_describer,
             hiding,
             planned: PlannedStep::all(attachments),
             buffers,
@@ -505,8 +509,11 @@ impl BatchRun<'_> {
             records.keep(0..records.len(), &mut kept);
             part = Some(replace(records, kept, self.base)?);
         }
-        let Passed { mut processed, changed, deferred, snapshots } = self.process(types, records)?;
+        let Passed { mut processed, mut changed, deferred, snapshots } = self.process(types, records)?;
         drop(snapshots);
+        if types.typing.ends_types() {
+            changed = self.remove_types(records)?.or(changed);
+        }
         let deferred = deferred.or(next);
         processed.deferred = deferred.and_then(|delta| usize::try_from(delta).ok());
         let Some(Changed { bytes, count, latest }) = changed.or(part) else { return Ok(processed) };

@@ -3,7 +3,7 @@
 use super::{BatchRun, Changed, Passed, malformed, replace, unencodable};
 use crate::known_faults::KnownFaults;
 use crate::refusals::KEPT;
-use crate::typed::{Decoded, Encoded, Session, Turn, TypedError, Typing, without_types};
+use crate::typed::{Decoded, Encoded, Session, Turn, TypedError, Typing, may_have_types, without_types};
 use bytes::Bytes;
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::{Offset, record};
@@ -75,8 +75,10 @@ impl BatchRun<'_> {
         if self.pipeline.attachments.is_empty() {
             self.report("schema", &decoded.unreadable, Effect::StoredUnchanged);
         }
-        let described =
-            self.pipeline.describer.as_ref().map_or(Ok(None), |it| decoded.described(it, session, limit))?;
+        let passes_types_on = session.typing().passes_types_on();
+        let for_later = self.pipeline.later_describer.as_ref().filter(|_| passes_types_on);
+        let describer = for_later.or(self.pipeline.describer.as_ref());
+        let described = describer.map_or(Ok(None), |it| decoded.described(it, session, limit))?;
         let (mut faults, waiting) = self.screen(session, &decoded)?;
         let mut end = described.as_ref().and_then(|it| it.deferred).into_iter().chain(waiting).min();
         let given = described.as_ref().map_or(&decoded.section, |it| &it.section).clone();
@@ -100,7 +102,7 @@ impl BatchRun<'_> {
                 records.parse(stored.clone(), decoded.count, self.base).map_err(malformed)?;
                 return Ok(passed);
             }
-            if described.is_some() {
+            if described.is_some() && !passes_types_on {
                 let results = without_types(records.data(), count_of(records))?;
                 records.parse(results.into(), count_of(records), self.base).map_err(unencodable)?;
             }
@@ -116,6 +118,18 @@ impl BatchRun<'_> {
             }
             self.check_passes(&faults)?;
         }
+    }
+
+    /// Removes the types that an earlier step has passed on. Returns `None` if the records stay as they are.
+    pub(super) fn remove_types(&self, records: &mut Records) -> Result<Option<Changed>, StageOutcome> {
+        if !may_have_types(records.data()) {
+            return Ok(None);
+        }
+        let results = without_types(records.data(), count_of(records))?;
+        records.parse(results.into(), count_of(records), self.base).map_err(unencodable)?;
+        let mut all = Applied::with_capacity(records.data().len());
+        records.keep(0..records.len(), &mut all);
+        replace(records, all, self.base).map(Some)
     }
 
     /// Returns the records that are at fault before any call, and the offset delta of the first one that has to wait.

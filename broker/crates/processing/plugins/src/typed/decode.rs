@@ -121,10 +121,13 @@ impl Decoder<'_> {
             json.clear();
             return datum.decode(part, json).map(|()| Some(datum));
         }
-        let hiding = self.hiding.filter(|_| datum.writer.registered.schema.format() == Format::Protobuf);
+        let format = datum.writer.registered.schema.format();
+        let hiding = self.hiding.filter(|_| format == Format::Protobuf);
         let unseen =
             hiding.and_then(|it| if self.typing.later.have_allow_list { Some(Unseen::Everywhere) } else { it.unseen });
-        let hides = unseen.is_some() || hiding.is_some_and(|it| it.has_undeclared) || self.typing.uses_tags();
+        let has_paths = format != Format::Json && self.hiding.is_some_and(|it| !it.paths.is_empty());
+        let hides =
+            has_paths || unseen.is_some() || hiding.is_some_and(|it| it.has_undeclared) || self.typing.uses_tags();
         if hides && self.last.as_ref().is_none_or(|last| !Arc::ptr_eq(&last.named, &datum.writer)) {
             self.last = Some(self.hidden_in(&datum.writer)?);
         }

@@ -1,9 +1,9 @@
 //! Tells plugins the types of fields, in the header `millrace.types`. `plugins/json-scan/src/types.rs` has its content.
 //!
 //! Invariants:
-//! - Only the records of a pipeline in which a plugin has asked get the header, and only if there is anything to tell.
-//! - A header of that name from a producer reaches no plugin of such a pipeline, and no result keeps one.
-//! - Decoding and encoding do not see the header.
+//! - Records get the header if a plugin has asked or if further steps follow, and only if there is anything to tell.
+//! - A header of that name from a producer reaches no plugin of such a pipeline.
+//! - Between two steps, a value that has lost its schema keeps the header. No other result does.
 
 use super::decode::{Decoded, Origin};
 use super::yield_point::between_records;
@@ -75,6 +75,17 @@ impl Describer {
         all.map(|wanted| Self { wanted, is_chained, recent: Mutex::default() })
     }
 
+    /// Returns the describer for a step whose results further steps get. It also tells all logical types, as those may need any.
+    /// A step that changes no record needs none, because its results keep their schemas.
+    pub(crate) fn for_later_steps<'a>(plugins: impl Iterator<Item = &'a Attached> + Clone) -> Option<Self> {
+        let only_selects = |plugin: &Attached| matches!(plugin.kind(), PluginKind::Filter | PluginKind::Router);
+        if plugins.clone().next().is_some() && plugins.clone().all(only_selects) {
+            return None;
+        }
+        let wanted = Self::of(plugins).map(|own| own.wanted).unwrap_or_default();
+        Some(Self { wanted, is_chained: true, recent: Mutex::default() })
+    }
+
     /// Returns the header for a key and a value that are only read, each with its schema and its JSON.
     pub fn header(&self, parts: [Option<(&Writer, &[u8])>; 2]) -> Option<Vec<u8>> {
         let schemas = parts.map(|part| (part.map(|(writer, _)| writer), Vec::new()));
@@ -97,12 +108,14 @@ impl Describer {
         let in_value = asked.iter().cloned().chain(by_tag.into_values().flatten()).into_set();
         let (of_key, key_varies) = self.own(key.0, &in_key);
         let (of_value, value_varies) = self.own(value.0, if self.wanted.zeros { &in_value } else { &asked });
+        let is_read = !(self.wanted.key.is_empty() && self.wanted.value.is_empty());
+        let has_any = is_read || key_varies || value_varies || !of_key.is_empty() || !of_value.is_empty();
         let types = Types {
             key: of_key,
             value: of_value,
             stored_key: self.stored(key, &in_key),
             stored_value: self.stored(value, &in_value),
-            chained: self.is_chained && key.0.or(value.0).is_some(),
+            chained: self.is_chained && has_any && key.0.or(value.0).is_some(),
         };
         let new = Arc::new(Description {
             schemas: all().map(|it| it.map(|it| (Arc::clone(&it.registered), it.root))).collect(),
@@ -251,11 +264,13 @@ impl Decoded<'_> {
                 return Ok(None);
             }
             let [key, value] = writers.map(|it| it.map(|it| &**it));
-            let is_wanted = !origin.is_unreadable && deferred.is_none();
+            let has_types = origin.stored.headers().last(HEADER.as_bytes()).is_some();
+            let is_carried = has_types && value.is_none() && session.typing.source.is_mixed();
+            let is_wanted = !origin.is_unreadable && !is_carried && deferred.is_none();
             let header =
                 is_wanted.then(|| description.header_for([key.zip(record.key()), value.zip(record.value())])).flatten();
-            let is_forged = || !origin.is_unreadable && origin.stored.headers().last(HEADER.as_bytes()).is_some();
-            if header.is_some() || is_forged() {
+            let is_forged = has_types && !is_carried && !origin.is_unreadable;
+            if header.is_some() || is_forged {
                 if out.is_empty() {
                     out.extend_from_slice(self.section.get(..position).unwrap_or_default());
                 }
@@ -307,6 +322,11 @@ impl Decoded<'_> {
             }
         })
     }
+}
+
+/// Returns false if no record has the header.
+pub(crate) fn may_have_types(section: &[u8]) -> bool {
+    memchr::memmem::find(section, HEADER.as_bytes()).is_some()
 }
 
 /// Returns results without the header.

@@ -226,8 +226,11 @@ impl Encoding<'_> {
             self.out.bytes.extend_from_slice(origin.stored.bytes());
             return Ok(());
         }
-        let pairs = (has_tags || data.iter().flatten().any(|datum| datum.is_in_header)).then(|| {
-            let others = result.headers().iter().filter(|header| !is_of_host(header.key, data, has_tags));
+        // The next step finds the types of a value in its schema, if it still has one.
+        let has_spare_types = forms[1] != Form::Result && self.typing.passes_types_on();
+        let pairs = (has_tags || has_spare_types || data.iter().flatten().any(|datum| datum.is_in_header)).then(|| {
+            let is_spare = |name: &[u8]| has_spare_types && name == json_scan::types::HEADER.as_bytes();
+            let others = result.headers().iter().filter(|it| !is_of_host(it.key, data, has_tags) && !is_spare(it.key));
             let frames = Part::BOTH.into_iter().zip(data).zip(forms).filter_map(|((part, datum), form)| {
                 let datum = datum.as_ref().filter(|it| it.is_in_header && matches!(form, Form::Stored | Form::Own))?;
                 Some((part.header(), Some(datum.writer.frame())))

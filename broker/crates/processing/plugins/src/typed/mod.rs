@@ -20,8 +20,8 @@ mod validate;
 mod yield_point;
 
 pub use decode::Decoded;
-pub(crate) use describe::without_types;
 pub use describe::{Described, Describer};
+pub(crate) use describe::{may_have_types, without_types};
 pub use encode::{Encoded, Unfit};
 pub(crate) use hiding::{Hiding, effects_of};
 pub(crate) use hint::{TypingProblems, with_hint};
@@ -251,6 +251,16 @@ impl Typing {
     pub fn converts(&self) -> bool {
         let has_typed_output = self.stage == Stage::Follow && self.targets.iter().any(|it| it.schemas.is_typed());
         has_typed_output || self.source.schemas.is_typed() && (self.traits.has_plugins || self.stage == Stage::Fetch)
+    }
+
+    /// Returns true if further steps get the results, and so need the types of those that have lost their schemas.
+    pub(crate) fn passes_types_on(&self) -> bool {
+        self.stage == Stage::Follow && self.targets.iter().any(TypedTopic::is_mixed)
+    }
+
+    /// Returns true if its records can have the types that an earlier step has passed on, and its results must not.
+    pub(crate) fn ends_types(&self) -> bool {
+        self.stage == Stage::Follow && self.source.is_mixed() && !self.passes_types_on()
     }
 
     /// Returns true if records are validated.

@@ -30,6 +30,7 @@ pub use decode::{Keys, append_json, skip, too_large, too_many_empty};
 pub use model::{Enum, Field, Model, Node, Record, Shape, Union};
 
 use crate::schema::{Codec, Parsed};
+use crate::tagged::present::NewNames;
 use crate::{
     Earlier, FieldEnd, Format, Incompatibility, Reference, Schema, SchemaError, TypeId, Types, ValueError, limits,
 };
@@ -57,6 +58,25 @@ impl AvroSchema {
         prepare(&mut model)?;
         let types = model.types();
         Ok(Self { ambiguous: ambiguous(&model, &types), types, model })
+    }
+
+    /// Returns the same schema with other names for some fields.
+    pub fn with_names(&self, names: &NewNames) -> Self {
+        let mut model = self.model.clone();
+        for ((id, at), name) in names {
+            if let Some(Node { shape: Shape::Record(record), .. }) = model.nodes.get_mut(id.0) {
+                record.rename(*at, name);
+            }
+        }
+        let types = model.types();
+        Self { ambiguous: ambiguous(&model, &types), types, model }
+    }
+
+    /// Returns the JSON of the default of a record's field.
+    pub fn default_of(&self, record: TypeId, name: &str) -> Option<Vec<u8>> {
+        let Shape::Record(record) = &self.model[record].shape else { return None };
+        let field = record.fields.iter().find(|field| field.name == name && field.default.is_some())?;
+        decode::json_of(&self.model, field.of, Input(field.fallback.as_ref()?)).ok()
     }
 
     /// Appends the payload for one of a writer. `result` is the JSON that a plugin has made of that, unless it is unchanged. Returns `None` if

@@ -7,7 +7,7 @@ use json_scan::Kind;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The types of a schema and its references.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Model {
     pub(super) nodes: Vec<Node>,
     pub(super) root: TypeId,
@@ -26,7 +26,7 @@ impl std::ops::Index<TypeId> for Model {
 }
 
 /// One type.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Node {
     /// What decides its bytes.
     pub shape: Shape,
@@ -38,7 +38,7 @@ pub struct Node {
 }
 
 /// What decides the bytes of a type.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[repr(u8)]
 pub enum Shape {
     /// `null`.
@@ -75,7 +75,7 @@ pub(super) const PRIMITIVES: [Shape; 8] =
     [Shape::Null, Shape::Boolean, Shape::Int, Shape::Long, Shape::Float, Shape::Double, Shape::Bytes, Shape::String];
 
 /// The names and the description of a named type.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Title {
     pub name: Name,
     pub aliases: Vec<Name>,
@@ -87,7 +87,7 @@ pub(super) struct Title {
 pub(super) struct Name(pub String);
 
 /// The definition of an enum.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Enum {
     /// Its symbols, in their order.
     pub symbols: Vec<String>,
@@ -96,7 +96,7 @@ pub struct Enum {
 }
 
 /// The definition of a record.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Record {
     /// Its fields, in their order.
     pub fields: Vec<Field>,
@@ -109,7 +109,7 @@ pub struct Record {
 pub(super) type Positions = BTreeMap<Box<[u8]>, usize>;
 
 /// A field of a record.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Field {
     /// Its name.
     pub name: String,
@@ -130,7 +130,7 @@ pub struct Field {
 }
 
 /// The definition of a union.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Union {
     /// Its branches, in their order.
     pub branches: Vec<TypeId>,
@@ -240,7 +240,23 @@ impl Node {
     }
 }
 
+impl Record {
+    /// Gives the field at a position another name, and keeps the old one as an alias.
+    pub(super) fn rename(&mut self, at: usize, name: &str) {
+        let Some(field) = self.fields.get_mut(at) else { return };
+        self.positions.remove(field.name.as_bytes());
+        self.positions.insert(name.as_bytes().into(), at);
+        field.key = Field::key(name, at == 0);
+        field.aliases.push(std::mem::replace(&mut field.name, name.to_owned()));
+    }
+}
+
 impl Field {
+    /// Returns the [`Field::key`] for a name.
+    pub(super) fn key(name: &str, is_first: bool) -> Box<[u8]> {
+        format!("{}\"{name}\":", if is_first { "" } else { "," }).into_bytes().into()
+    }
+
     /// Returns a property that is an integer, such as the `field-id` of Iceberg.
     pub fn integer_property(&self, name: &str) -> Option<i32> {
         member(&self.properties, name)?.integer()

@@ -160,7 +160,7 @@ impl Parser {
             }
             (default, _) => default.cloned(),
         };
-        let key = format!("{}\"{name}\":", if is_first { "" } else { "," }).into_bytes().into();
+        let key = Field::key(name, is_first);
         let (name, aliases, properties) = (name.to_owned(), aliases(tree)?, properties(tree, &OF_FIELDS));
         Ok(Field { name, of, key, fallback: None, default, doc: doc(tree), order, aliases, properties })
     }

@@ -7,6 +7,7 @@ use super::plan::{Field, Form, Kind, Message, Plan, Visibility};
 use super::{ANY, ProtobufSchema, types, value};
 use crate::tagged::identity::{FieldOutline, Outline, RecordOutline};
 use crate::tagged::marks::FieldTags;
+use crate::tagged::present::NewNames;
 use crate::{Type, TypeId, Types, Unseen};
 use millrace_model::IntoOrdered as _;
 use std::collections::BTreeSet;
@@ -102,6 +103,20 @@ impl ProtobufSchema {
 
     pub fn outline(&self) -> Outline {
         outline(self.whole())
+    }
+
+    /// Returns the same schema with other names for some fields.
+    pub fn with_names(&self, names: &NewNames) -> Self {
+        let mut plan = self.whole().clone();
+        for ((id, at), name) in names {
+            let Some(Message { fields, by_name, .. }) = plan.messages.get_mut(id.0) else { continue };
+            let Some(field) = fields.get_mut(*at) else { continue };
+            by_name.remove(field.name.as_bytes());
+            by_name.insert(name.as_bytes().into(), *at);
+            (field.name, field.key) = (name.clone(), format!("\"{name}\":").into_bytes().into());
+        }
+        let types = types::of(&plan);
+        self.with_plan(plan, types)
     }
 
     fn with_plan(&self, plan: Plan, types: Types) -> Self {

@@ -1,10 +1,12 @@
-//! What a reader that plans without records must know about a field: the tags that it can have, and its former names.
+//! What a reader that plans without records must know about a field: the tags that it can have, its default, and its former names.
 
 use super::marks::Marks;
 use super::{Kin, Search, TaggedFields, outline};
 use crate::json_schema::Tagged;
 use crate::protobuf::ANY;
+use crate::schema::Parsed;
 use crate::{Schema, Type, TypeId, Types};
+use json_scan::Json;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Kin {
@@ -63,6 +65,21 @@ fn step(marks: &Marks, types: &Types, mut open: Vec<TypeId>, name: &str) -> (Vec
 }
 
 impl Schema {
+    /// Returns the JSON that a reader with this schema gets for a field of a record that was written without it.
+    pub fn default_of(&self, record: TypeId, name: &str) -> Option<String> {
+        let json = match &self.0 {
+            Parsed::Avro(schema) => schema.default_of(record, name)?,
+            Parsed::Protobuf(_) => {
+                let mut empty = Vec::new();
+                self.decode(record, &[], &mut empty).ok()?;
+                Json::parse(&empty).ok()?.field(name)?.text.to_vec()
+            }
+            // A default of JSON Schema is only an annotation.
+            Parsed::Json(_) => return None,
+        };
+        String::from_utf8(json).ok()
+    }
+
     /// Returns the fields that have another name in another version: that name, by the record and the name that they have here.
     pub fn renamed_fields(&self, other: &Self) -> BTreeMap<(TypeId, String), String> {
         let (own, theirs, mut renamed) = (outline(self), outline(other), BTreeMap::new());

@@ -10,6 +10,7 @@ pub(crate) mod identity;
 mod lineage;
 pub(crate) mod marks;
 pub(crate) mod pattern;
+pub(crate) mod present;
 #[cfg(test)]
 mod tests;
 
@@ -59,6 +60,9 @@ pub enum Unseen {
 /// The fields of a schema that have one of some tags.
 #[derive(Debug)]
 pub struct TaggedFields {
+    /// The schema for which it was made.
+    named: Arc<Registered>,
+    /// The same, with the [`present`] names of its hidden fields.
     registered: Arc<Registered>,
     root: TypeId,
     tags: Vec<String>,
@@ -90,13 +94,15 @@ impl TaggedFields {
     }
 
     /// Like [`Self::new`], for all that plugins hide.
-    pub fn selected(registered: Arc<Registered>, root: TypeId, selection: Selection<'_>, kin: &Kin) -> Self {
-        let format = registered.schema.format();
+    pub fn selected(named: Arc<Registered>, root: TypeId, selection: Selection<'_>, kin: &Kin) -> Self {
+        let format = named.schema.format();
         let is_live = |it: &&Arc<Registered>| !kin.deleted.contains(&it.id);
         let (mut all, mut foreign): (Vec<_>, Vec<_>) = kin.versions.iter().partition(|it| it.schema.format() == format);
         all.retain(|it| format != Format::Json || is_live(it));
         foreign.retain(is_live);
-        let own = all.iter().position(|it| it.id == registered.id).unwrap_or(all.len());
+        let own = all.iter().position(|it| it.id == named.id).unwrap_or(all.len());
+        let registered =
+            present::with_later_names(&all, own, root, selection.paths).unwrap_or_else(|| Arc::clone(&named));
         all.splice(own..all.len().min(own + 1), [&registered]);
         let family = Family { own, all };
         let (search, mut listed, is_complete) = family.search(kin, root, selection);
@@ -111,12 +117,12 @@ impl TaggedFields {
             [&mut certain, &mut listed].into_iter().for_each(|paths| merge(paths, &other));
         }
         let common = is_complete.then(|| cursor::header(selection.tags, &certain));
-        Self { registered, root, tags: selection.tags.to_vec(), certain, listed, common, search }
+        Self { named, registered, root, tags: selection.tags.to_vec(), certain, listed, common, search }
     }
 
     /// Returns true if it was made for this schema and type.
     pub fn is_for(&self, registered: &Arc<Registered>, root: TypeId) -> bool {
-        Arc::ptr_eq(&self.registered, registered) && self.root == root
+        Arc::ptr_eq(&self.named, registered) && self.root == root
     }
 
     /// Returns true if it was made for the schema of a writer, which can also be that of [`Self::writer`].
@@ -147,10 +153,10 @@ impl TaggedFields {
     }
 
     /// Returns the writer with which a value must be converted, if its own would leave selected fields out of the JSON: extensions, fields of other
-    /// versions, or the content of an `Any`.
+    /// versions, or the content of an `Any`. So it is if a selected field has had another name.
     pub fn writer(&self, own: &Writer) -> Option<Writer> {
-        let Search::Protobuf(_, _, Some(wider)) = &self.search else { return None };
-        Some(own.with_schema(Arc::clone(wider)))
+        let shown = if let Search::Protobuf(_, _, Some(wider)) = &self.search { wider } else { &self.registered };
+        (!Arc::ptr_eq(shown, &self.named)).then(|| own.with_schema(Arc::clone(shown)))
     }
 
     /// Returns a payload without what its JSON does not show, or `None` if it has nothing of that kind, or is invalid.
