@@ -106,14 +106,6 @@ impl Difference<'_> {
         })
     }
 
-    /// The functions that show only whole matches have no excuse.
-    fn shows_ambiguous_groups(&self) -> bool {
-        let expression = &self.case.expression;
-        let shows_groups =
-            self.form_has(&["regexp_match", "substring", "`flags`, `tiny`"]) || expression.contains(r"[\1,\2]");
-        self.form_has(&["`regex`"]) && shows_groups && has(expression, &[")*", ")+", ")?", "){", "|", "*?", "+?", "??"])
-    }
-
     fn other_value(&self, ours: &str, theirs: &str) -> Option<&'static str> {
         let of = self.case.expected.of.as_deref()?;
 
@@ -131,7 +123,6 @@ impl Difference<'_> {
             "numeric" if self.form_has(&["pow", " ^ "]) && are_neighbors_near_one(ours, theirs) => "last digits",
             "numeric" if theirs.len() > 2000 && differs_in_zeros => "`NUMERIC`",
             "timestamptz" if is_outside_years(theirs) && has(ours, &["0001-01-01", "9999-12-31"]) => "range of times",
-            "text" | "text[]" if self.shows_ambiguous_groups() => "groups of a match",
             "time" if has(self.input, &["25620477"]) => "overflows",
             "text" if self.form_has(&["right("]) && ours.is_empty() && has(self.input, &["-2147483648"]) => "overflows",
             "text"

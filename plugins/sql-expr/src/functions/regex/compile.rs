@@ -1,6 +1,7 @@
 //! From the text of a regular expression to its instructions, in one pass.
 
 use super::class::{Class, Member};
+use super::groups::{Division, Part};
 use super::{Anchor, Instruction, Preference, Regex};
 use crate::Error;
 
@@ -34,7 +35,9 @@ impl Regex {
             compiler.rest = rest;
             compiler.set_flags(flags)?;
         }
-        let preference = compiler.alternatives(0)?.unwrap_or(Preference::Longest);
+        let (Leaning { preference, .. }, division) = compiler.alternatives(0)?;
+        let (preference, division) =
+            (preference.unwrap_or(Preference::Longest), division.filter(|_| compiler.has_choices));
         let Compiler { rest: "", mut code, classes, groups, .. } = compiler else {
             return Err(invalid("has a `)` without a `(`"));
         };
@@ -48,7 +51,7 @@ impl Regex {
         let first_bytes = first_bytes(&code, &classes);
         let mut possible = (0..=u8::MAX).filter(|byte| first_bytes[usize::from(*byte)]);
         let only_first_byte = possible.next().filter(|_| possible.next().is_none());
-        Ok(Self { first_bytes, only_first_byte, code, classes, forks, preference, groups })
+        Ok(Self { first_bytes, only_first_byte, code, classes, forks, preference, division, groups })
     }
 }
 
@@ -100,13 +103,51 @@ struct Quantifier {
     preference: Option<Preference>,
 }
 
-/// The methods that compile a part of the pattern return that part's preference, if it has one.
+/// Whether a part of a pattern takes much or little.
+#[derive(Clone, Copy, Default)]
+struct Leaning {
+    /// That of its first quantifier, or of its alternatives.
+    preference: Option<Preference>,
+    /// Whether it has lazy parts and greedy ones.
+    is_mixed: bool,
+}
+
+impl Leaning {
+    const fn of(preference: Option<Preference>) -> Self {
+        Self { preference, is_mixed: false }
+    }
+
+    fn followed_by(self, next: Self) -> Self {
+        let differs = self.preference.zip(next.preference).is_some_and(|(one, other)| one != other);
+        Self { preference: self.preference.or(next.preference), is_mixed: self.is_mixed || next.is_mixed || differs }
+    }
+}
+
+/// What is known about a compiled part of a pattern. One without groups has no division.
+type Compiled = (Leaning, Option<Division>);
+
+/// Returns the code that repeats some other.
+fn repeated(body: &[Instruction], fewest: usize, most: Option<usize>, lazy: bool) -> Vec<Instruction> {
+    let (copies, mut code) = (most.unwrap_or(fewest.max(1)), Vec::new());
+    for copy in 0..copies {
+        if copy >= fewest {
+            let to_end = (copies - copy) * (body.len() + 1) + usize::from(most.is_none());
+            code.push(fork(1, to_end as isize, lazy));
+        }
+        code.extend_from_slice(body);
+    }
+    code.extend(most.is_none().then(|| fork(-(body.len() as isize), 1, lazy)));
+    code
+}
+
 #[derive(Default)]
 struct Compiler<'a> {
     rest: &'a str,
     code: Vec<Instruction>,
     classes: Vec<Class>,
     groups: usize,
+    /// Whether it has alternatives, a lazy quantifier, or a quantifier after parentheses.
+    has_choices: bool,
     ignore_case: bool,
     /// Whether `.` and `[^a]` exclude the line break.
     stops_at_lines: bool,
@@ -147,22 +188,52 @@ impl Compiler<'_> {
         (length >= fewest).then(|| u32::from_str_radix(digits, radix).unwrap_or(u32::MAX))
     }
 
-    fn alternatives(&mut self, depth: usize) -> Result<Option<Preference>, Error> {
-        let (mut start, mut jumps, mut preference) = (self.code.len(), Vec::new(), None);
-        while !self.rest.is_empty() && !self.rest.starts_with(')') {
-            if self.eat("|") {
-                self.code.insert(start, fork(1, (self.code.len() - start + 2) as isize, false));
-                jumps.push(self.code.len());
-                self.code.push(Instruction::Jump(0));
-                (start, preference) = (self.code.len(), Some(Preference::Longest));
-            } else if !self.anchor() {
-                preference = preference.or(self.quantified(depth)?);
+    fn alternatives(&mut self, depth: usize) -> Result<Compiled, Error> {
+        let (mut start, mut jumps, mut all) = (self.code.len(), Vec::new(), Vec::new());
+        let (mut own, mut division) = self.sequence(depth)?;
+        if !self.rest.starts_with('|') {
+            return Ok((own, division));
+        }
+        self.has_choices = true;
+        let mut leaning = Leaning::of(Some(Preference::Longest));
+        loop {
+            leaning = leaning.followed_by(own);
+            all.push((self.code[start..].to_vec(), division));
+            if !self.eat("|") {
+                break;
             }
+            self.code.insert(start, fork(1, (self.code.len() - start + 2) as isize, false));
+            jumps.push(self.code.len());
+            self.code.push(Instruction::Jump(0));
+            start = self.code.len();
+            (own, division) = self.sequence(depth)?;
         }
         for at in jumps {
             self.code[at] = Instruction::Jump((self.code.len() - at) as isize);
         }
-        Ok(preference)
+        Ok((leaning, all.iter().any(|(_, division)| division.is_some()).then_some(Division::Choice(all))))
+    }
+
+    /// Compiles one alternative. Neighbours without groups that lean the same way are one part of its division.
+    fn sequence(&mut self, depth: usize) -> Result<Compiled, Error> {
+        let (start, mut parts) = (self.code.len(), Vec::new());
+        let (mut whole, mut plain) = (Leaning::default(), Leaning::default());
+        while !self.rest.is_empty() && !self.rest.starts_with([')', '|']) {
+            if self.anchor() {
+                continue;
+            }
+            let before = self.code.len() - start;
+            let (own, division) = self.quantified(depth)?;
+            whole = whole.followed_by(own);
+            if division.is_none() && !plain.followed_by(own).is_mixed {
+                plain = plain.followed_by(own);
+                continue;
+            }
+            parts.push(Part { end: before, preference: std::mem::take(&mut plain).preference, division: None });
+            parts.push(Part { end: self.code.len() - start, preference: own.preference, division });
+        }
+        let has_groups = parts.iter().any(|part| part.division.is_some());
+        Ok((whole, has_groups.then(|| Division::Sequence(self.code[start..].to_vec(), parts))))
     }
 
     fn anchor(&mut self) -> bool {
@@ -176,30 +247,36 @@ impl Compiler<'_> {
         true
     }
 
-    fn quantified(&mut self, depth: usize) -> Result<Option<Preference>, Error> {
+    fn quantified(&mut self, depth: usize) -> Result<Compiled, Error> {
         if self.quantifier()?.is_some() {
             return Err(invalid("has a quantifier with nothing to repeat"));
         }
-        let (start, groups) = (self.code.len(), self.groups);
-        let inner = if self.eat("(") { self.group(depth + 1)? } else { self.one_character().map(|()| None)? };
-        let Some(Quantifier { fewest, most, preference }) = self.quantifier()? else { return Ok(inner) };
-        let mut body = Vec::from_iter((groups + 1..=self.groups).map(|group| Instruction::Unset(2 * group + 1)));
-        body.append(&mut self.code.split_off(start));
+        let (start, is_group) = (self.code.len(), self.eat("("));
+        let (inner, division) =
+            if is_group { self.group(depth + 1)? } else { self.one_character().map(|()| Compiled::default())? };
+        let Some(Quantifier { fewest, most, preference }) = self.quantifier()? else { return Ok((inner, division)) };
+        let body = self.code.split_off(start);
         let (copies, lazy) = (most.unwrap_or(fewest.max(1)), preference == Some(Preference::Shortest));
         if start + copies * (body.len() + 1) > MAX_INSTRUCTIONS {
             return Err(invalid("is too large; use smaller counts in its repetitions"));
         }
-        for copy in 0..copies {
-            if copy >= fewest {
-                let to_end = (copies - copy) * (body.len() + 1) + usize::from(most.is_none());
-                self.code.push(fork(1, to_end as isize, lazy));
+        self.has_choices |= is_group || lazy;
+        self.code.extend(repeated(&body, fewest, most, lazy));
+        if copies == 0 {
+            return Ok(Compiled::default());
+        }
+        let leaning = Leaning::of(preference).followed_by(inner);
+        let division = division.map(|last| match fewest.checked_sub(1) {
+            // The repetitions before the last one choose together.
+            Some(before) => {
+                let code = repeated(&body, before, most.map(|most| most - 1), lazy);
+                let first = Part { end: code.len(), preference: leaning.preference, division: None };
+                let last = Part { end: code.len() + body.len(), preference: None, division: Some(last) };
+                Division::Sequence([code, body.clone()].concat(), vec![first, last])
             }
-            self.code.extend_from_slice(&body);
-        }
-        if most.is_none() {
-            self.code.push(fork(-(body.len() as isize), 1, lazy));
-        }
-        Ok(preference.or(inner).filter(|_| copies > 0))
+            None => Division::Repetition { code: body.clone(), most, preference: inner.preference, last: last.into() },
+        });
+        Ok((leaning, division))
     }
 
     fn quantifier(&mut self) -> Result<Option<Quantifier>, Error> {
@@ -223,7 +300,7 @@ impl Compiler<'_> {
         Ok(Some(Quantifier { fewest, most, preference: (!exact).then_some(preference) }))
     }
 
-    fn group(&mut self, depth: usize) -> Result<Option<Preference>, Error> {
+    fn group(&mut self, depth: usize) -> Result<Compiled, Error> {
         if depth > MAX_DEPTH {
             return Err(invalid(&format!("has more than {MAX_DEPTH} levels of parentheses")));
         } else if ["?=", "?!", "?<=", "?<!"].iter().any(|it| self.rest.starts_with(it)) {
@@ -236,9 +313,10 @@ impl Compiler<'_> {
         self.groups += usize::from(captures);
         let bound = 2 * self.groups;
         self.code.extend(captures.then_some(Instruction::Save(bound)));
-        let preference = self.alternatives(depth)?;
+        let (leaning, inner) = self.alternatives(depth)?;
         self.code.extend(captures.then_some(Instruction::Save(bound + 1)));
-        if self.eat(")") { Ok(preference) } else { Err(invalid("has a `(` without a `)`")) }
+        let division = if captures { Some(Division::Group(bound / 2, inner.map(Box::new))) } else { inner };
+        if self.eat(")") { Ok((leaning, division)) } else { Err(invalid("has a `(` without a `)`")) }
     }
 
     fn one_character(&mut self) -> Result<(), Error> {

@@ -8,9 +8,11 @@
 
 mod class;
 mod compile;
+mod groups;
 
 use crate::{Error, bytes};
 use class::{Class, is_word};
+use groups::Division;
 use std::ops::Range;
 
 /// The maximum of the forks of a pattern times the bytes of a text. Each takes one bit.
@@ -38,8 +40,6 @@ enum Instruction {
     Jump(isize),
     /// Sets a bound to the position. Group n has the bounds 2n and 2n + 1.
     Save(usize),
-    /// Forgets a bound from an earlier repetition.
-    Unset(usize),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -90,6 +90,8 @@ pub(super) struct Regex {
     first_bytes: Box<[bool; 256]>,
     /// The byte of `first_bytes`, if there is exactly one.
     only_first_byte: Option<u8>,
+    /// How its groups divide a match, unless the first path that a search finds has the same bounds.
+    division: Option<Division>,
     /// The number of capturing groups.
     pub groups: usize,
 }
@@ -170,6 +172,10 @@ impl Search<'_> {
             }
             if let Some(found) = self.group(0) {
                 self.start = found.end + usize::from(found.is_empty());
+                if let Some(division) = self.regex.division.as_ref().filter(|_| self.preference != Preference::Any) {
+                    self.best[2..].fill(UNSET);
+                    self.divide(division, found.clone())?;
+                }
                 return Ok(Some(found));
             }
         }
@@ -224,7 +230,6 @@ impl Search<'_> {
                 }
                 Instruction::Jump(to) => distance = to,
                 Instruction::Save(bound) => self.set(bound, position),
-                Instruction::Unset(bound) => self.set(bound, UNSET),
                 _ => return Ok(()),
             }
             next = next.wrapping_add_signed(distance);
