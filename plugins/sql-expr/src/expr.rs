@@ -138,6 +138,9 @@ pub struct Cast {
     pub zone: Option<String>,
     /// Whether a value that cannot be converted becomes null.
     pub is_try: bool,
+    /// Whether it makes an `ANY` a `TIMESTAMPTZ` that is compared with a date. A small number then counts days.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_beside_date: bool,
     /// The name of the operand, for errors.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,

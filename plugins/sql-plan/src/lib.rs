@@ -40,6 +40,10 @@ pub struct StepConfig {
     pub expiry: Option<i64>,
     /// Whether no later step uses the stream time, so records need not wait for their turn unless `stateful` needs that.
     pub any_order: bool,
+    /// Whether [`Input::Record`] gets change events, and its fields and its value are those of their new rows. The output
+    /// must be [`Output::Versions`], without operators before it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_events: bool,
 }
 
 /// How a record becomes rows.
@@ -176,6 +180,8 @@ pub enum Output {
     },
     /// For the table of [`Operator::LookUp`]. The stateful operator must be [`Stateful::Collect`], with nothing after it.
     Table,
+    /// For [`Stateful::Current`]. Each record of a table, also a tombstone, becomes one record with all its rows.
+    Versions,
     /// For the readers of the query.
     Results(Results),
 }

@@ -12,8 +12,13 @@ use sql_expr::aggregate::AggregateFunction;
 /// An operator with state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Stateful {
-    /// Reads a compacted topic as a table: the rows of a record replace those of the last one with its key.
+    /// Reads one partition of a compacted topic as a table: the rows of a record replace those of the last one with its key.
     Latest,
+    /// Reads the records of [`crate::Output::Versions`] as a table, by the rule of the crate `table-rows`.
+    Current {
+        /// Whether they are change events. These must all be in one partition, because a truncation concerns every key.
+        has_events: bool,
+    },
     /// `GROUP BY` and `DISTINCT`.
     Aggregate(Aggregate),
     /// Session windows.
@@ -197,6 +202,9 @@ pub struct Over {
     pub order: Vec<SortKey>,
     /// The functions.
     pub calls: Vec<OverCall>,
+    /// Whether only the first row of each key is used, so that any row of a known key is a duplicate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_first: bool,
 }
 
 /// A function of the earlier rows.

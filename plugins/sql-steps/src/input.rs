@@ -4,7 +4,9 @@ use crate::operators::Operators;
 use crate::placeholders::Placeholders;
 use crate::rows::{self, Row, RowChange};
 use crate::undeclared::UndeclaredNames;
+use crate::versions::Lacking;
 use crate::{Outcome, results};
+use json_scan::unavailable::is_meant;
 use millrace::{Caller, Reads, Record};
 use sql_expr::json::{self, Reader, Shape};
 use sql_expr::{Text, Type, Value};
@@ -65,7 +67,11 @@ impl RowSource {
     pub fn reads(&self) -> Reads {
         let Self::Record(scan) = self else { return Reads::ALL };
         let value = scan.fields.is_some() || scan.has(|part| matches!(part, RecordPart::Value(_)));
-        Reads { key: true, value, headers: scan.has(|part| *part == RecordPart::Headers) }
+        Reads {
+            key: true,
+            value,
+            headers: scan.placeholders.are_checked() || scan.has(|part| *part == RecordPart::Headers),
+        }
     }
 }
 
@@ -78,7 +84,7 @@ impl Delta {
         changes.into_iter().try_for_each(|mut change| self.add(&mut change.row, change.is_insertion, operators))
     }
 
-    fn add(&mut self, row: &mut Row, is_insertion: bool, operators: &Operators) -> Outcome {
+    pub fn add(&mut self, row: &mut Row, is_insertion: bool, operators: &Operators) -> Outcome {
         let before = self.changes.len();
         let outcome = operators.run(row, &mut |row, timestamp| {
             self.changes.push(RowChange { row: operators.keep(row), is_insertion });
@@ -110,7 +116,10 @@ pub fn returned(record: &Record, shape: &Shape) -> Outcome<Vec<RowChange>> {
 
 /// Reads the records of a user's topic.
 pub struct Scan {
+    pub has_events: bool,
     fields: Option<Reader>,
+    /// The column of each field.
+    names: Vec<(usize, String)>,
     others: Vec<(usize, RecordPart)>,
     undeclared: UndeclaredNames,
     placeholders: Placeholders,
@@ -128,10 +137,19 @@ impl Scan {
                 other => others.push((column, other)),
             }
         }
-        let undeclared = UndeclaredNames::new(&fields, results::excepted(&config.output));
+        let undeclared = UndeclaredNames::new(&fields, &config.before, results::excepted(&config.output));
+        let names = fields.iter().map(|(column, field)| (*column, field.name.clone())).collect();
         let fields = (!fields.is_empty()).then(|| Reader::new(fields));
         let placeholders = Placeholders::new(config);
-        Self { fields, others, undeclared, placeholders, width: parts.len(), row: RefCell::default() }
+        let (has_events, width) = (config.has_events, parts.len());
+        Self { has_events, fields, names, others, undeclared, placeholders, width, row: RefCell::default() }
+    }
+
+    /// Returns the columns that have a field.
+    pub fn columns_with(&self, field: &str) -> impl Iterator<Item = Lacking> {
+        let own = self.names.iter().filter(move |(_, name)| name == field).map(|(column, _)| (*column, false));
+        let whole = self.others.iter().filter(|(_, part)| matches!(part, RecordPart::Value(_)));
+        own.chain(whole.map(|(column, _)| (*column, true))).map(|(column, is_whole)| Lacking { column, is_whole })
     }
 
     pub fn has(&self, is_wanted: fn(&RecordPart) -> bool) -> bool {
@@ -139,22 +157,34 @@ impl Scan {
     }
 
     /// Lends the row of a record to a function. The fields of a tombstone are null.
+    #[inline]
     pub fn with_row(&self, record: &Record, receive: &mut dyn FnMut(&mut Row) -> Outcome) -> Outcome {
+        self.with_row_of(record, record.value(), receive)
+    }
+
+    /// Does the same with another value.
+    pub fn with_row_of(
+        &self,
+        record: &Record,
+        value: Option<&[u8]>,
+        receive: &mut dyn FnMut(&mut Row) -> Outcome,
+    ) -> Outcome {
         let row = &mut *self.row.borrow_mut();
         row.truncate(self.width);
         if row.len() < self.width {
             row.resize(self.width, Value::Null);
         }
-        match (&self.fields, record.value()) {
+        match (&self.fields, value) {
             (Some(fields), Some(value)) => fields.read(value, row)?,
             (Some(_), None) => row.fill(Value::Null),
             (None, _) => {}
         }
         for (column, part) in &self.others {
-            row[*column].set(read_part(part, record)?);
+            row[*column].set(read_part(part, record, value)?);
         }
-        record.value().inspect(|value| self.undeclared.note(value, row));
-        self.placeholders.check(row)?;
+        value.inspect(|value| self.undeclared.note(value, row));
+        let is_placeholder = || is_meant(value.unwrap_or_default(), &mut record.headers().map(|header| header.name));
+        self.placeholders.check(row).or_else(|reason| if is_placeholder() { Err(reason) } else { Ok(()) })?;
         receive(row)
     }
 }
@@ -163,10 +193,10 @@ pub const fn is_of_caller(part: &RecordPart) -> bool {
     matches!(part, RecordPart::CallerName | RecordPart::CallerPrincipal | RecordPart::CallerGroups)
 }
 
-fn read_part(part: &RecordPart, record: &Record) -> Outcome<Value> {
+fn read_part(part: &RecordPart, record: &Record, value: Option<&[u8]>) -> Outcome<Value> {
     Ok(match part {
         RecordPart::Key(encoding) => decode(record.key(), encoding).map_err(|error| format!("_key: {error}"))?,
-        RecordPart::Value(encoding) => decode(record.value(), encoding).map_err(|error| format!("_value: {error}"))?,
+        RecordPart::Value(encoding) => decode(value, encoding).map_err(|error| format!("_value: {error}"))?,
         RecordPart::Headers => headers(record)?,
         RecordPart::Timestamp if record.timestamp() < 0 => Value::Null,
         RecordPart::Timestamp => {

@@ -23,6 +23,7 @@ mod stateless;
 mod tests;
 mod tombstones;
 mod undeclared;
+mod versions;
 
 pub use output::Written;
 pub use stateful::StatefulStep;

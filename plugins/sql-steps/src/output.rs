@@ -76,6 +76,8 @@ pub enum Writer {
     },
     /// The stateful operator writes the records itself.
     Table,
+    /// The scan writes them itself.
+    Versions,
     Results(ResultWriter),
 }
 
@@ -85,6 +87,7 @@ impl Writer {
             Output::Rows { port, key, splits, mini_batch } => Self::Rows { port, key, splits, mini_batch },
             Output::Call { arguments, guard, .. } => Self::Call { arguments, guard },
             Output::Table => Self::Table,
+            Output::Versions => Self::Versions,
             Output::Results(results) => Self::Results(ResultWriter::new(results)),
         }
     }
@@ -98,6 +101,9 @@ impl Writer {
             }
             Self::Rows { port, key, .. } => internal(*port, key_of(key.as_deref(), row), (row, true), headers),
             Self::Table => return Err("only a step that collects rows can write a table".to_owned()),
+            Self::Versions => {
+                return Err("only a step that reads a topic can write the versions of its rows".to_owned());
+            }
         };
         Ok(Written { timestamp: written.timestamp.or(timestamp), ..written })
     }

@@ -1,6 +1,6 @@
 //! Refuses a record if a query would compute with Debezium's placeholder for an unchanged large column, or store it.
 //!
-//! A table does not keep the earlier value instead. Compaction removes that value, so a rebuild would give other results.
+//! Only a table of change events keeps the earlier value instead (`stateful/current.rs`).
 
 use crate::Outcome;
 use json_scan::unavailable::{REASON, is_named_by};
@@ -54,7 +54,7 @@ impl Placeholders {
             }
         }
         row.into_iter().enumerate().for_each(|(column, place)| all.add(place, !is_copied(config, column)));
-        if all.is_named { Self::default() } else { all }
+        if all.is_named || config.has_events { Self::default() } else { all }
     }
 
     fn add(&mut self, place: Option<Place>, is_used: bool) {
@@ -89,6 +89,10 @@ impl Placeholders {
             },
         }
         None
+    }
+
+    pub const fn are_checked(&self) -> bool {
+        !self.places.is_empty()
     }
 
     /// Checks the row that was read from a record, before any operator.

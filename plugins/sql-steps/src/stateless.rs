@@ -5,7 +5,7 @@ use crate::mini_batch::MiniBatch;
 use crate::operators::Operators;
 use crate::output::{Inherited, Writer, Written};
 use crate::tombstones::Tombstones;
-use crate::{Outcome, nested, split};
+use crate::{Outcome, nested, split, versions};
 use millrace::{Batch, Changes, NewRecord, Record};
 use sql_plan::{Input, Member, Operator, Output, ResultPart, Results, StepConfig};
 
@@ -72,6 +72,9 @@ impl StatelessStep {
         let Self { source, operators, writer, .. } = self;
         match (source, self.tombstones.as_ref().filter(|_| record.value().is_none())) {
             (_, Some(tombstones)) => tombstones.pass(record, source, writer, out),
+            (RowSource::Record(scan), None) if matches!(writer, Writer::Versions) => {
+                versions::of_record(record, scan, operators).map(|written| out.extend(written))
+            }
             (RowSource::Record(_), None) if record.value().is_none() => Ok(()),
             (RowSource::Record(scan), None) => scan.with_row(record, &mut |row| {
                 operators.run(row, &mut |row, timestamp| {

@@ -20,7 +20,17 @@ const RETURNED: usize = 3;
 /// Returns the results of a record, with all their parts.
 fn run(input: Input, before: &[Operator], output: Output, record: &Written) -> Outcome<Vec<Written>> {
     let (before, after) = (before.to_vec(), Vec::new());
-    let config = StepConfig { input, before, stateful: None, after, output, grace: 0, expiry: None, any_order: true };
+    let config = StepConfig {
+        input,
+        before,
+        stateful: None,
+        after,
+        output,
+        grace: 0,
+        expiry: None,
+        any_order: true,
+        has_events: false,
+    };
     let read = record.key.iter().flatten().fold(TestRecord::new(), TestRecord::key);
     let read = record.value.iter().flatten().fold(read, TestRecord::value);
     let read = record.headers.iter().flatten().fold(read, |read, (name, value)| {
@@ -138,7 +148,17 @@ fn a_mini_batch_has_only_rows_of_one_key_and_period_that_cannot_fail() {
     let input = Input::Record(vec![RecordPart::Key(Encoding::Text), amount]);
     let output = Output::Rows { port: 0, key: Some(vec![KEY]), splits: false, mini_batch: Some(10) };
     let (before, after) = (Vec::new(), Vec::new());
-    let config = StepConfig { input, before, stateful: None, after, output, grace: 0, expiry: None, any_order: true };
+    let config = StepConfig {
+        input,
+        before,
+        stateful: None,
+        after,
+        output,
+        grace: 0,
+        expiry: None,
+        any_order: true,
+        has_events: false,
+    };
     let records = [("a", "1", 11), ("b", "2", 12), ("a", "1e999", 13), ("a", "x", 14), ("a", "3", 10), ("a", "4", 20)];
     let records = records.into_iter().chain([("a", "5", 19); 513]);
     let batch: TestBatch =

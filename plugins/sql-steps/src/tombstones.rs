@@ -79,7 +79,7 @@ fn result(row: &[Value], sources: &[Sources], writer: &Writer, headers: Inherite
             let row = [row, &[Value::bytes(&[sources, &[of_result]].concat())]].concat();
             output::call(arguments, guard, &[RowChange { row, is_insertion: true }], headers)
         }
-        Writer::Rows { .. } | Writer::Table => Err(FOREIGN.to_owned()),
+        Writer::Rows { .. } | Writer::Table | Writer::Versions => Err(FOREIGN.to_owned()),
     }
 }
 

@@ -3,16 +3,21 @@
 mod failover;
 mod faults;
 mod files;
+mod guesses;
 mod names;
 mod operating;
+mod rows;
 mod sources;
+mod times;
 mod tutorial;
 mod typed;
 mod versions;
 
 use crate::commands::{done, run};
 use millrace_tests::broker::{Broker, skipped_on_kafka};
-use millrace_tests::patience::until;
+use millrace_tests::librdkafka::config;
+use millrace_tests::patience::{Closing, PATIENCE, until};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use serde_json::Value;
 use std::path::Path;
 
@@ -54,6 +59,27 @@ fn exported(broker: &Broker, topic: &str) -> String {
 #[track_caller]
 fn produce(broker: &Broker, topic: &str, values: &[Value]) {
     done(broker, &["produce", topic], &String::from_iter(values.iter().map(|value| format!("{value}\n"))));
+}
+
+/// The start of a day.
+const START: i64 = 1_714_521_600_000;
+
+/// Produces records, each with its partition, its key, its second after [`START`] and its value. Null is a tombstone.
+fn send(broker: &Broker, topic: &str, records: &[(i32, &str, i64, Value)]) {
+    let producer: Closing<BaseProducer> =
+        config(&broker.bootstrap()).set("enable.idempotence", "true").create().map(Closing::new).unwrap();
+    for (partition, key, second, value) in records {
+        let text = value.to_string();
+        let record = BaseRecord::<str, str>::to(topic).partition(*partition).key(key).timestamp(START + second * 1000);
+        producer.send(if value.is_null() { record } else { record.payload(&text) }).unwrap();
+    }
+    producer.flush(PATIENCE).unwrap();
+}
+
+/// Runs an ad hoc query. Returns its rows, and its warnings or its error.
+fn ask(broker: &Broker, query: &str, flags: &[&str]) -> (Vec<Value>, String) {
+    let (_, out, err) = run(broker, &[&["sql", query, "--json"], flags].concat(), "");
+    (out.lines().map(|line| serde_json::from_str(line).unwrap()).collect(), err)
 }
 
 /// Waits until a topic has as many values, and compares them.

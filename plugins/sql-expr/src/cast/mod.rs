@@ -9,6 +9,7 @@ pub use print::to_text;
 use crate::json::{self, Shape};
 use crate::time::{self, DAY, Zone};
 use crate::{Decimal, Error, Interval, Json, Type, Value, number};
+use std::ops::Range;
 
 /// Returns true if `CAST` converts between two types.
 pub fn exists(from: &Type, to: &Type) -> bool {
@@ -103,11 +104,15 @@ fn from_any(json: &Json, to: &Type, zone: &Zone) -> Result<Value, Error> {
         (_, Type::Text) => Ok(json.to_text()),
         (_, Type::Json) => Ok(Value::Json(json.clone())),
         (Json::Number(decimal), _) if to.is_number() => from_decimal(decimal, to),
+        (Json::Number(decimal), Type::Date) if counts_days(decimal) => as_declared(),
         // The field can be an instant, whose date depends on the zone.
         (Json::Number(_) | Json::String(_), Type::Date) => {
             from_time(&from_any(json, &Type::TimestampTz, zone)?, to, zone)
         }
-        (Json::Number(decimal), _) if to.is_timestamp() => json::from_decimal(decimal.clone(), &Shape::plain(to)),
+        (Json::Number(decimal), _) if to.is_timestamp() => {
+            check_milliseconds(decimal)?;
+            json::from_decimal(decimal.clone(), &Shape::plain(to))
+        }
         (Json::Boolean(truth), Type::Boolean) => Ok(Value::Boolean(*truth)),
         (Json::String(text), _) if to.is_number() || to.is_timestamp() => {
             parse(text, to, zone).or_else(|_| as_declared()).map_err(|error| {
@@ -121,6 +126,52 @@ fn from_any(json: &Json, to: &Type, zone: &Zone) -> Result<Value, Error> {
         }
         _ => as_declared(),
     }
+}
+
+/// Returns true if an undeclared number that stands for a date counts days since 1970, as in Avro, Kafka Connect and Debezium.
+/// As milliseconds, the years 1 to 9999 would all be within an hour of 1970.
+fn counts_days(number: &Decimal) -> bool {
+    number.trimmed().scale() == 0 && number.to_i64().is_some_and(|days| (-719_162..=2_932_896).contains(&days))
+}
+
+/// Fails if an undeclared number that stands for a time is more likely in another unit than milliseconds.
+fn check_milliseconds(number: &Decimal) -> Result<(), Error> {
+    /// The seconds of the years 1980 to 2099, which as milliseconds are in the first weeks of 1970.
+    const SECONDS: Range<i64> = 315_532_800..4_102_444_800;
+    /// The microseconds of the years 1980 to 2099. Nanoseconds are out of range anyway.
+    const MICROSECONDS: Range<i64> = SECONDS.start * 1_000_000..SECONDS.end * 1_000_000;
+    let is_midnight = |count: i64| count % (DAY / 1000) == 0;
+    let (unit, divisor) = match number.to_i64() {
+        Some(count) if SECONDS.contains(&count) && !is_midnight(count) => ("seconds", ""),
+        Some(count) if MICROSECONDS.contains(&count) => ("microseconds", " / 1000000"),
+        _ => return Ok(()),
+    };
+    Err(Error::new(format!(
+        "the number seems to count {unit}; write to_timestamp(FIELD{divisor}), or declare the field as TIMESTAMPTZ if it counts milliseconds"
+    )))
+}
+
+/// Converts an undeclared field that is compared with a date. It can have a time of day, which a cast to a date would cut off.
+pub(crate) fn beside_date(value: &Value, zone: &Zone) -> Result<Value, Error> {
+    match value {
+        Value::Json(json @ Json::Number(number)) if counts_days(number) => {
+            from_time(&from_any(json, &Type::Date, zone)?, &Type::TimestampTz, zone)
+        }
+        _ => convert(value, &Type::Any, &Type::TimestampTz, zone),
+    }
+}
+
+/// Fails if two undeclared fields that are compared as JSON hold the same time in different spellings.
+pub(crate) fn check_spellings(one: &Value, other: &Value) -> Result<(), Error> {
+    let (Value::Json(Json::String(one)), Value::Json(Json::String(other))) = (one, other) else { return Ok(()) };
+    let instant = |text: &str| match text.as_bytes() {
+        [b'0'..=b'9', _, _, b'0'..=b'9', b'-', _, _, b'-', ..] => time::parse_timestamptz(text, &Zone::UTC).ok(),
+        _ => None,
+    };
+    if instant(one).is_some_and(|time| one != other && instant(other) == Some(time)) {
+        return Err(Error::new("two spellings of one time are compared; cast one side with ::TIMESTAMPTZ or ::TEXT"));
+    }
+    Ok(())
 }
 
 /// Computes [`crate::Operation::SortValue`].

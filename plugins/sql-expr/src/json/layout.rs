@@ -66,7 +66,7 @@ impl Target {
             Shape::Plain(Type::Timestamp) => Self::Timestamp,
             Shape::Plain(Type::TimestampTz) => Self::TimestampTz,
             Shape::Plain(Type::Any | Type::Json) => Self::Any,
-            Shape::Renamed(_, shape) | Shape::Optional(shape) => Self::of(shape),
+            Shape::Renamed(_, shape) | Shape::Defaulted(_, shape) | Shape::Optional(shape) => Self::of(shape),
             _ => Self::Other,
         }
     }

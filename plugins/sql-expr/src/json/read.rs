@@ -19,6 +19,7 @@ pub struct Reader {
     name_bits: u64,
     /// Reads the fields whose names are in `fields` already, for another column.
     repeated: Option<Box<Reader>>,
+    has_defaults: bool,
     layout: RefCell<Layout>,
 }
 
@@ -34,10 +35,11 @@ impl Reader {
             if is_repeated { &mut repeated } else { &mut fields }.push((column, field));
         }
         let repeated = (!repeated.is_empty()).then(|| Box::new(Self::new(repeated)));
-        Self { fields, name_bits, repeated, layout: RefCell::default() }
+        let has_defaults = fields.iter().any(|(_, field)| field.default_json().is_some());
+        Self { fields, name_bits, repeated, has_defaults, layout: RefCell::default() }
     }
 
-    /// Sets the column of each field, to null if the object lacks it.
+    /// Sets the column of each field, to its default or to null if the object lacks it.
     ///
     /// # Errors
     /// Fails if the text is not a JSON object, or if a field does not fit its shape.
@@ -45,6 +47,11 @@ impl Reader {
         self.clear(row)?;
         if !self.layout.borrow_mut().read(object, &self.fields, row) {
             self.read_any_layout(object, row)?;
+        }
+        if self.has_defaults {
+            for (column, field) in &self.fields {
+                fill_in_default(object, field, &mut row[*column])?;
+            }
         }
         self.repeated.as_ref().map_or(Ok(()), |reader| reader.read(object, row))
     }
@@ -79,6 +86,17 @@ impl Reader {
         let current = self.fields.iter().find(|(_, field)| field.name.as_bytes() == name);
         current.or_else(|| self.fields.iter().find(|(column, field)| field.was_named(name) && row[*column].is_null()))
     }
+}
+
+/// Sets the value that was read for a field to its default, if the object has the field under none of its names.
+fn fill_in_default(object: &[u8], field: &Field, value: &mut Value) -> Result<(), Error> {
+    let Some(default) = field.default_json().filter(|_| value.is_null()) else { return Ok(()) };
+    let mut is_present = false;
+    members(object, &mut |name, _| is_present |= name == field.name || field.was_named(name.as_bytes()))?;
+    if !is_present {
+        *value = read(default.as_bytes(), &field.shape).map_err(|error| error.in_field(&field.name))?;
+    }
+    Ok(())
 }
 
 #[inline(always)]
@@ -137,7 +155,7 @@ pub(super) fn scan(scanner: &mut Scanner, shape: &Shape) -> Result<Value, Error>
         (_, Shape::Member(..)) => Ok(scanner.skip().map(|()| Value::Null)?),
         (_, Shape::Plain(Type::Any | Type::Json)) => Json::scan(scanner).map(Value::Json),
         (_, Shape::Plain(Type::Text)) => Ok(Value::Text(text_of(scanner.value()?))),
-        (_, Shape::Renamed(_, shape) | Shape::Optional(shape)) => scan(scanner, shape),
+        (_, Shape::Renamed(_, shape) | Shape::Defaulted(_, shape) | Shape::Optional(shape)) => scan(scanner, shape),
         (Kind::Array, Shape::Array(element)) => scan_array(scanner, element),
         (Kind::Object, Shape::Row(fields)) => scan_row(scanner, fields),
         (Kind::Object, Shape::Map(value)) => scan_map(scanner, value),
@@ -160,7 +178,7 @@ pub(super) fn from_scalar(raw: Raw, shape: &Shape) -> Result<Value, Error> {
             _ => Json::Boolean(kind == Kind::True),
         })),
         (_, Shape::Plain(Type::Text)) => Ok(Value::Text(text_of(raw))),
-        (_, Shape::Renamed(_, shape) | Shape::Optional(shape)) => from_scalar(raw, shape),
+        (_, Shape::Renamed(_, shape) | Shape::Defaulted(_, shape) | Shape::Optional(shape)) => from_scalar(raw, shape),
         (Kind::Number, _) => from_number(raw, shape),
         (Kind::String, _) => from_string(raw, shape),
         (kind, Shape::Plain(Type::Boolean)) => Ok(Value::Boolean(kind == Kind::True)),
@@ -196,6 +214,7 @@ fn scan_array(scanner: &mut Scanner, element: &Shape) -> Result<Value, Error> {
 fn scan_row(scanner: &mut Scanner, fields: &[Field]) -> Result<Value, Error> {
     let mut row: Arc<[Value]> = fields.iter().map(|_| Value::Null).collect();
     let values = Arc::get_mut(&mut row).ok_or_else(Error::mismatch)?;
+    let start = scanner.offset();
     scanner.enter()?;
     while let Some(name) = scanner.next_field()? {
         let former = || (0..fields.len()).find(|at| fields[*at].was_named(&name.plain) && values[*at].is_null());
@@ -203,6 +222,9 @@ fn scan_row(scanner: &mut Scanner, fields: &[Field]) -> Result<Value, Error> {
             Some(at) => values[at] = scan(scanner, &fields[at].shape).map_err(|it| it.in_field(&fields[at].name))?,
             None => scanner.skip()?,
         }
+    }
+    for (field, value) in fields.iter().zip(values) {
+        fill_in_default(&scanner.text()[start..scanner.offset()], field, value)?;
     }
     Ok(Value::Row(row))
 }

@@ -39,6 +39,8 @@ pub enum Shape {
     Optional(Box<Shape>),
     /// The field with this name in an object, and null for any other JSON. It is only for reading.
     Member(String, Box<Shape>),
+    /// The shape of a [`Field`] that has this JSON in an object that lacks it. It is within any [`Shape::Renamed`].
+    Defaulted(String, Box<Shape>),
 }
 
 /// The unit of a time that is a number. What is finer than the unit or than a microsecond is cut off.
@@ -64,6 +66,11 @@ pub struct Field {
 impl Field {
     pub(super) fn former_names(&self) -> &[String] {
         if let Shape::Renamed(names, _) = &self.shape { names } else { &[] }
+    }
+
+    pub(super) fn default_json(&self) -> Option<&str> {
+        let shape = if let Shape::Renamed(_, inner) = &self.shape { inner } else { &self.shape };
+        if let Shape::Defaulted(json, _) = shape { Some(json) } else { None }
     }
 
     pub(super) fn was_named(&self, name: &[u8]) -> bool {
@@ -102,6 +109,11 @@ impl Shape {
         }
     }
 
+    /// Returns the shape of a field without what it says about earlier versions.
+    pub fn without_history(&self) -> &Self {
+        if let Self::Renamed(_, inner) | Self::Defaulted(_, inner) = self { inner.without_history() } else { self }
+    }
+
     /// Returns the type of its values.
     pub fn sql_type(&self) -> Type {
         match self {
@@ -116,7 +128,9 @@ impl Shape {
             Self::Array(element) => Type::array(element.sql_type()),
             Self::Row(fields) => Type::Row(fields.iter().map(|it| (it.name.clone(), it.shape.sql_type())).collect()),
             Self::Map(value) => Type::Map(Box::new(value.sql_type())),
-            Self::Renamed(_, shape) | Self::Optional(shape) | Self::Member(_, shape) => shape.sql_type(),
+            Self::Renamed(_, shape) | Self::Defaulted(_, shape) | Self::Optional(shape) | Self::Member(_, shape) => {
+                shape.sql_type()
+            }
         }
     }
 }

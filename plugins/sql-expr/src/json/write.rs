@@ -25,7 +25,9 @@ pub fn write(value: &Value, shape: &Shape, out: &mut Vec<u8>) -> Result<(), Erro
 
 fn write_other(value: &Value, shape: &Shape, out: &mut Vec<u8>) -> Result<(), Error> {
     match (value, shape) {
-        (_, Shape::Renamed(_, shape) | Shape::Optional(shape)) => return write(value, shape, out),
+        (_, Shape::Renamed(_, shape) | Shape::Defaulted(_, shape) | Shape::Optional(shape)) => {
+            return write(value, shape, out);
+        }
         (Value::Null, _) => out.extend_from_slice(b"null"),
         (Value::Boolean(true), _) => out.extend_from_slice(b"true"),
         (Value::Boolean(false), _) => out.extend_from_slice(b"false"),

@@ -56,9 +56,11 @@ impl Program {
             Node::Condition(_) | Node::Between(..) => Ok(self.truth(row)?.map_or(Value::Null, Value::Boolean)),
             Node::Cast(parts) => {
                 let (operand, cast, zone) = &**parts;
-                cast::convert(operand.borrow(row, &mut None)?, &cast.from, &cast.to, zone).or_else(|error| match &cast
-                    .field
-                {
+                let converted = match cast.is_beside_date {
+                    true => cast::beside_date(operand.borrow(row, &mut None)?, zone),
+                    false => cast::convert(operand.borrow(row, &mut None)?, &cast.from, &cast.to, zone),
+                };
+                converted.or_else(|error| match &cast.field {
                     _ if cast.is_try => Ok(Value::Null),
                     Some(name) => Err(error.in_field(name)),
                     None => Err(error),
@@ -175,7 +177,7 @@ impl Condition {
             }
             Self::CompareBoth([a, b], comparison) => Ok(match (a.borrow(row, &mut None)?, b.borrow(row, &mut None)?) {
                 (Value::Null, _) | (_, Value::Null) => None,
-                (a, b) => Some(comparison.accepts(a.compare(b))),
+                (a, b) => cast::check_spellings(a, b).map(|()| Some(comparison.accepts(a.compare(b))))?,
             }),
             Self::In { operand, constants } => Ok(match operand.borrow(row, &mut None)? {
                 Value::Null => None,

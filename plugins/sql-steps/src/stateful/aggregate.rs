@@ -99,7 +99,7 @@ fn head(aggregate: &Aggregate, key: &[Value], context: &mut Context) -> Outcome<
         context.wake_for(END_OF_INPUT);
         return Ok(Some(entries::waiting(END_OF_INPUT, key)));
     }
-    context.open_group(key, aggregate.window_end)
+    context.open_group(key, aggregate.window_end, aggregate.retracts)
 }
 
 fn update(aggregate: &Aggregate, key: &[Value], changes: &[RowChange], context: &mut Context) -> Outcome {

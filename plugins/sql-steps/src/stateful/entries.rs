@@ -7,6 +7,8 @@
 //! | `m [TIME] KEY NAME` | a member of a group |
 //! | `t KEY` | with an expiry, the time of the key's last row |
 //! | `x TIME KEY` | nothing. The key had a row at this time, so it is checked one expiry later |
+//! | `e HASH` | the time of the last row of a key that has expired, for one further expiry |
+//! | `l HASH` | for a day, the latest time of a key's rows, by which a late row is found to be in order |
 //! | `n` | the last number that was given to a waiting row |
 //! | `c` | the time of the last entry that has ended its wait |
 //!
@@ -15,6 +17,7 @@
 use super::{Context, ROWS_PER_CALL};
 use crate::Outcome;
 use crate::rows::{self, RowChange, number_bytes, read_number};
+use sha2::{Digest, Sha256};
 use sql_expr::Value;
 
 pub const GROUP: u8 = b'g';
@@ -22,8 +25,13 @@ pub const WAITING: u8 = b'w';
 pub const MEMBER: u8 = b'm';
 const LAST_ROW: u8 = b't';
 const EXPIRING: u8 = b'x';
+const EXPIRED: u8 = b'e';
+const LATEST: u8 = b'l';
 const SEQUENCE: &[u8] = b"n";
 pub const CLOSED: &[u8] = b"c";
+
+/// The stream time for which a step remembers what it needs only for records that are out of order.
+pub const DAY: i64 = 86_400_000;
 
 /// The most members of an expired group that one check deletes.
 const MEMBERS_PER_CHECK: usize = 32;
@@ -55,6 +63,11 @@ pub fn retagged(tag: u8, name: &[u8]) -> Vec<u8> {
     other
 }
 
+/// Returns the key of an entry about another one, which does not show the columns in that one's key.
+pub fn hashed(tag: u8, name: &[u8]) -> Vec<u8> {
+    [&[tag], &Sha256::digest(&name[1..])[..16]].concat()
+}
+
 /// Returns the first key after all that have a prefix.
 pub fn after(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
@@ -77,9 +90,18 @@ pub fn sort_by_window(changes: &mut [RowChange], window_end: Option<usize>) {
 }
 
 impl Context<'_> {
-    /// Returns the key of the head of a group, unless its window has closed.
-    pub(super) fn open_group(&mut self, key: &[Value], window_end: Option<usize>) -> Outcome<Option<Vec<u8>>> {
-        let Some(column) = window_end else { return self.group(key, self.state.record_time()).map(Some) };
+    /// Returns the key of the head of a group, unless its window has closed, or it has expired before this record came.
+    pub(super) fn open_group(
+        &mut self,
+        key: &[Value],
+        window_end: Option<usize>,
+        retracts: bool,
+    ) -> Outcome<Option<Vec<u8>>> {
+        let Some(column) = window_end else {
+            // The timestamp of an update says nothing about its order, and no step may miss a retraction.
+            let is_timely = retracts || !self.has_missed_group(key)?;
+            return self.note_row(is_timely).then(|| self.group(key, self.state.record_time())).transpose();
+        };
         let end = rows::millis(&key[column])?;
         if !self.admits(end) {
             return Ok(None);
@@ -88,13 +110,48 @@ impl Context<'_> {
         Ok(Some(waiting(end, key[..column].iter().chain(&key[column + 1..]))))
     }
 
+    /// Returns true if the record may belong to a group that has expired. It would replace the total by that of itself.
+    fn has_missed_group(&self, key: &[Value]) -> Outcome<bool> {
+        let now = self.state.record_time();
+        let Some(expiry) = self.step.expiry.filter(|_| self.timestamp < now) else { return Ok(false) };
+        let name = rows::key_bytes(&[LAST_ROW], key);
+        let last = match self.number(&name)?.filter(|last| *last != LONG_AGO) {
+            Some(last) => Some(last),
+            None => self.number(&hashed(EXPIRED, &name))?,
+        };
+        Ok(match last {
+            Some(last) if last > now - expiry => false,
+            Some(last) if last > self.timestamp - expiry => true,
+            _ => self.timestamp < now - expiry,
+        })
+    }
+
+    /// Notes that a key has a row of this time.
+    pub(super) fn note_latest(&mut self, key: &[Value], time: i64) -> Outcome {
+        let name = hashed(LATEST, &rows::key_bytes(&[GROUP], key));
+        if self.latest(&name)?.is_none_or(|latest| latest < time) {
+            self.state.keep_until(name, number_bytes(time), time.saturating_add(DAY + self.step.grace));
+        }
+        Ok(())
+    }
+
+    fn latest(&self, name: &[u8]) -> Outcome<Option<i64>> {
+        self.state.kept(name).map(|(value, _)| read_number(&mut &*value)).transpose()
+    }
+
+    /// Returns true if a key has had no [row](Self::note_latest) after a time, and `None` if that is no longer known.
+    pub(super) fn is_latest(&self, key: &[Value], time: i64) -> Outcome<Option<bool>> {
+        let latest = self.latest(&hashed(LATEST, &rows::key_bytes(&[GROUP], key)))?;
+        Ok(latest.map(|latest| latest <= time).or((time > self.watermark() - DAY).then_some(true)))
+    }
+
     /// Returns the key of the head of a group without a window, which gets a row at a time. An expired group is empty again.
     pub(super) fn group(&mut self, key: &[Value], time: i64) -> Outcome<Vec<u8>> {
         let head = rows::key_bytes(&[GROUP], key);
         let Some(expiry) = self.step.expiry else { return Ok(head) };
         // Each row can add one key, so checking two keeps up.
         for _ in 0..2 {
-            self.expire_one(time.min(self.state.time()) - expiry)?;
+            self.expire_one(time.min(self.state.time()) - expiry, expiry)?;
         }
         let name = retagged(LAST_ROW, &head);
         let last = self.number(&name)?;
@@ -108,13 +165,17 @@ impl Context<'_> {
     }
 
     /// Deletes the next group that is to be checked, if it has had no row after a time.
-    fn expire_one(&mut self, time: i64) -> Outcome {
+    fn expire_one(&mut self, time: i64, expiry: i64) -> Outcome {
         let end = [&[EXPIRING][..], &number_bytes(time + 1)].concat();
         let Some(check) = self.state.first_key(&[EXPIRING], &end) else { return Ok(()) };
         let name = [&[LAST_ROW], &check[end.len()..]].concat();
-        if let Some(last) = self.number(&name)?.filter(|last| *last > time) {
+        let last = self.number(&name)?;
+        if let Some(last) = last.filter(|last| *last > time) {
             self.state.put([&[EXPIRING][..], &number_bytes(last), &name[1..]].concat(), []);
         } else {
+            if let Some(last) = last.filter(|last| *last > time - expiry) {
+                self.state.keep_until(hashed(EXPIRED, &name), number_bytes(last), last + 2 * expiry);
+            }
             self.state.delete(retagged(GROUP, &name));
             if self.delete_members(&name, MEMBERS_PER_CHECK) == MEMBERS_PER_CHECK {
                 self.state.put(name, number_bytes(LONG_AGO));
@@ -173,9 +234,10 @@ impl Context<'_> {
     }
 
     /// Keeps a value until no row can arrive that is not after a time in microseconds. Values of one time come back in the order
-    /// of `order`, and then of their arrival.
+    /// of `order`, and then of their arrival. One that is late waits for the next advance of the time, so that its turn does not
+    /// depend on when the others are taken.
     pub(super) fn hold(&mut self, micros: i64, order: &[u8], value: &[u8]) -> Outcome {
-        let due = micros.div_euclid(1000) + 1;
+        let due = micros.div_euclid(1000).max(self.watermark()) + 1;
         let name = [&waiting(due, &[])[..], &number_bytes(micros), order, &self.next_sequence()?].concat();
         self.state.put(name, value);
         self.wake_for(due);

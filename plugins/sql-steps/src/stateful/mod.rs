@@ -4,6 +4,7 @@
 //! whether a row is late. So it does not matter how long after its time a result is taken from the state.
 
 mod aggregate;
+mod current;
 mod distinct;
 mod entries;
 mod join;
@@ -64,10 +65,11 @@ impl StatefulStep {
     /// Prepares a step, and tells the broker how its results depend on the time.
     pub fn new(config: StepConfig) -> Outcome<Self> {
         let source = RowSource::new(&config);
-        let StepConfig { input: _, before, stateful, after, output, grace, expiry, any_order } = config;
+        let StepConfig { before, stateful, after, output, grace, expiry, any_order, .. } = config;
         let stateful = stateful.ok_or("this step has no state, so the plugin `sql` must run it")?;
         let operator: Box<dyn StatefulOperator> = match stateful {
             Stateful::Latest => Box::new(tables::Latest),
+            Stateful::Current { has_events } => Box::new(current::Current { has_events }),
             Stateful::Collect { keys } => Box::new(tables::Collect { keys }),
             Stateful::Upsert { keys } => Box::new(tables::Upsert { keys }),
             Stateful::Identify => Box::new(tables::Identify),
@@ -101,7 +103,7 @@ impl StatefulStep {
                         add WHERE _key IS NOT NULL, or set repartition = true in [query]"
                 .to_owned());
         }
-        let mut context = Context::new(self, state);
+        let mut context = Context { timestamp: record.timestamp(), ..Context::new(self, state) };
         self.operator.process(record, delta, &mut context)?;
         context.flush(None)?;
         if context.has_late_rows && !context.has_timely_rows {
@@ -134,6 +136,8 @@ impl StatefulStep {
 struct Context<'a> {
     step: &'a StatefulStep,
     state: &'a mut State,
+    /// The timestamp of the record.
+    timestamp: i64,
     /// The changes that the operator has yielded since the last flush.
     changes: Vec<RowChange>,
     /// The number of all that it has yielded, and of other work that counts as much.
@@ -150,6 +154,7 @@ impl<'a> Context<'a> {
         Self {
             step,
             state,
+            timestamp: 0,
             changes: Vec::new(),
             rows: 0,
             written: Vec::new(),
@@ -204,7 +209,15 @@ impl<'a> Context<'a> {
 
     /// Returns true unless a row is late that must arrive before the watermark reaches a time. A record is late if all its rows are.
     fn admits(&mut self, deadline: i64) -> bool {
-        let is_timely = self.watermark() < deadline && !self.has_closed(deadline);
+        self.note_row(self.is_open(deadline))
+    }
+
+    fn is_open(&self, deadline: i64) -> bool {
+        self.watermark() < deadline && !self.has_closed(deadline)
+    }
+
+    /// Notes whether a row of the record counts, and returns that.
+    const fn note_row(&mut self, is_timely: bool) -> bool {
         self.has_timely_rows |= is_timely;
         self.has_late_rows |= !is_timely;
         is_timely

@@ -3,7 +3,7 @@
 //! The head of a key has, for each call, the number of rows, an accumulator, or the last values as a row.
 
 use super::aggregate::argument;
-use super::entries::Waiting;
+use super::entries::{GROUP, Waiting};
 use super::{Context, StatefulOperator};
 use crate::Outcome;
 use crate::input::Delta;
@@ -15,7 +15,18 @@ use sql_plan::{Over, OverCall};
 impl StatefulOperator for Over {
     fn process(&self, _: &Record, delta: Delta, context: &mut Context) -> Outcome {
         for RowChange { row, .. } in &delta.changes {
-            if context.admits(rows::millis(&row[self.time])? + 1) {
+            let (key, time) = (&row[..self.keys], rows::millis(&row[self.time])?);
+            // A row that is behind the others still has its result if it is the latest one of its key.
+            let is_new = |context: &Context| context.state.get(rows::key_bytes(&[GROUP], key)).is_none();
+            let is_timely = context.is_open(time + 1)
+                || match self.keeps_first {
+                    true => is_new(context),
+                    false => context.is_latest(key, time)?.unwrap_or_else(|| is_new(context)),
+                };
+            if context.note_row(is_timely) {
+                if !self.keeps_first {
+                    context.note_latest(key, time)?;
+                }
                 let mut order = Vec::new();
                 rows::write_order(row, &self.order, &mut order);
                 context.hold(rows::micros(&row[self.time])?, &order, &rows::row_bytes(row))?;
@@ -27,18 +38,18 @@ impl StatefulOperator for Over {
     fn close(&self, entry: &Waiting, context: &mut Context) -> Outcome {
         context.state.delete(&entry.name);
         let mut row = rows::read_row(&mut &*entry.value)?;
-        let head = context.group(&row[..self.keys], entry.time - 1)?;
+        let (time, head) = (rows::millis(&row[self.time])?, context.group(&row[..self.keys], entry.time - 1)?);
         let (stored, mut updated) = (context.state.get(&head), Vec::new());
         let mut stored = stored.as_deref();
         for call in &self.calls {
             match advance(call, &row, stored.as_mut(), &mut updated) {
                 Ok(result) => row.push(result),
-                Err(reason) => return context.fail(row, &reason, entry.time - 1),
+                Err(reason) => return context.fail(row, &reason, time),
             }
         }
         context.state.put(head, updated);
         context.emit(row, true);
-        context.flush(Some(entry.time - 1))
+        context.flush(Some(time))
     }
 
     fn delay(&self) -> Option<i64> {

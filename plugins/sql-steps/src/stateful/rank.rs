@@ -17,7 +17,7 @@ impl StatefulOperator for Rank {
     fn process(&self, _: &Record, mut delta: Delta, context: &mut Context) -> Outcome {
         entries::sort_by_window(&mut delta.changes, self.window_end);
         for run in entries::runs(&delta.changes, self.keys) {
-            if let Some(head) = context.open_group(&run[0].row[..self.keys], self.window_end)? {
+            if let Some(head) = context.open_group(&run[0].row[..self.keys], self.window_end, self.retracts)? {
                 update(self, &head, run, context)?;
             }
         }

@@ -12,6 +12,17 @@ use sql_expr::Value;
 /// The most bytes of the rows that one entry holds.
 const LARGEST_LIST: usize = 480 << 10;
 
+/// Fails if the rows of one key have too many bytes for an entry.
+pub(super) fn check_size(bytes: usize, rows: usize) -> Outcome {
+    if bytes <= LARGEST_LIST {
+        return Ok(());
+    }
+    Err(format!(
+        "the {rows} rows of one key of a table have more than {} KiB; select fewer columns, or join by a key with fewer rows",
+        LARGEST_LIST >> 10
+    ))
+}
+
 impl Context<'_> {
     pub(super) fn list(&self, head: &[u8]) -> Outcome<Vec<RowChange>> {
         rows::read_changes(&self.state.get(head).unwrap_or_default())
@@ -21,13 +32,7 @@ impl Context<'_> {
     pub(super) fn set_list(&mut self, head: &[u8], list: &[RowChange]) -> Outcome<Vec<u8>> {
         let mut bytes = Vec::new();
         rows::write_changes(list, &mut bytes);
-        if bytes.len() > LARGEST_LIST {
-            return Err(format!(
-                "the {} rows of one key of a table have more than {} KiB; select fewer columns, or join by a key with fewer rows",
-                list.len(),
-                LARGEST_LIST >> 10
-            ));
-        }
+        check_size(bytes.len(), list.len())?;
         if list.is_empty() {
             self.state.delete(head)
         } else {

@@ -58,7 +58,7 @@ impl TemporalJoiner {
 
     fn look_up(&self, mut row: Row, time: i64, context: &mut Context) -> Outcome {
         let TemporalJoin { keys, width, kind, .. } = self.join;
-        let head = context.group(&row[..keys], time)?;
+        let (own_time, head) = (rows::millis(&row[self.join.time])?, context.group(&row[..keys], time)?);
         for partner in context.list(&head)?.iter().filter(|partner| partner.is_insertion) {
             let joined = [&row, &partner.row[..width]].concat();
             if self.condition.holds(&joined)? {
@@ -69,7 +69,7 @@ impl TemporalJoiner {
             row.resize(row.len() + width, Value::Null);
             context.emit(row, true);
         }
-        context.flush(Some(time))
+        context.flush(Some(own_time))
     }
 }
 
@@ -82,13 +82,18 @@ impl StatefulOperator for TemporalJoiner {
         }
         for RowChange { mut row, is_insertion } in changes {
             let micros = if port == 0 {
-                if !context.admits(rows::millis(&row[self.join.time])? + 1) {
+                // For a row that is behind the others, the present version is right unless its key has had a later one.
+                let time = rows::millis(&row[self.join.time])?;
+                let is_timely =
+                    context.is_open(time + 1) || context.is_latest(&row[..self.join.keys], time)? == Some(true);
+                if !context.note_row(is_timely) {
                     continue;
                 }
-                rows::micros(&row[self.join.time])?
+                rows::micros(&row[self.join.time])?.max(context.watermark().saturating_mul(1000))
             } else if row[..self.join.keys].iter().any(Value::is_null) {
                 continue;
             } else {
+                context.note_latest(&row[..self.join.keys], record.timestamp())?;
                 row.extend((!self.join.retracts).then(|| Value::TimestampTz(record.timestamp().saturating_mul(1000))));
                 since.saturating_mul(1000)
             };

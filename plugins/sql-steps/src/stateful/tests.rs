@@ -26,7 +26,17 @@ impl Run {
         let (input, output) =
             (Input::Rows, Output::Rows { port: 0, key: Some(Vec::new()), splits: true, mini_batch: None });
         let (before, after, stateful) = (Vec::new(), Vec::new(), Some(stateful));
-        let config = StepConfig { input, before, stateful, after, output, grace: 0, expiry, any_order: false };
+        let config = StepConfig {
+            input,
+            before,
+            stateful,
+            after,
+            output,
+            grace: 0,
+            expiry,
+            any_order: false,
+            has_events: false,
+        };
         Self { step: StatefulStep::new(config).unwrap(), changes: Vec::new(), faults: Vec::new(), largest_call: 0 }
     }
 
@@ -156,7 +166,8 @@ fn a_key_expires_only_if_it_gets_no_rows() {
     run.send(0, [990, 1000], true);
     run.send(0, [991, 1000], true);
     let results = [0, 990, 991].map(|key| run.changes.iter().filter(|(row, _)| *row == [key]).count());
-    assert_eq!((results, entries()), ([1, 2, 1], 3 * 12));
+    // Besides the living keys, the state knows those that have expired last.
+    assert_eq!((results, entries()), ([1, 2, 1], 3 * 12 + 10));
 }
 
 #[test]
@@ -236,7 +247,8 @@ fn a_version_does_not_begin_before_the_one_that_it_replaces() {
     run.send(0, [1, 7], true);
     run.send(0, [1, 10], true);
     assert_eq!(run.rows(200), [[1, 7, 1, 0], [1, 10, 1, 5]]);
-    assert_eq!(entries(), 1);
+    // The row, and the time of its key's latest version.
+    assert_eq!(entries(), 2);
 }
 
 #[test]
@@ -275,7 +287,14 @@ fn rows_that_come_together_share_entries_of_a_join_and_find_all_partners() {
 #[test]
 fn a_pair_that_fails_after_it_has_waited_or_within_an_update_is_left_to_the_fault_policy() {
     let Stateful::Join(join) = join(JoinKind::Inner, None) else { unreachable!() };
-    let cast = sql_expr::Cast { from: Type::BigInt, to: Type::SmallInt, zone: None, is_try: false, field: None };
+    let cast = sql_expr::Cast {
+        from: Type::BigInt,
+        to: Type::SmallInt,
+        zone: None,
+        is_try: false,
+        is_beside_date: false,
+        field: None,
+    };
     let small = Expr::Call(Operation::Cast(cast.into()), vec![Expr::Column(0)]);
     let condition = Some(Expr::Call(Operation::Compare(sql_expr::Comparison::Equal), vec![small, Expr::Column(2)]));
     let mut run = Run::new(Stateful::Join(Join { condition, ..join }), None);
@@ -294,7 +313,8 @@ fn a_row_that_overflows_a_running_sum_is_left_to_the_fault_policy() {
     let function = AggregateFunction::Sum(Type::BigInt);
     let call = AggregateCall { function, argument: Some(0), filter: None, is_distinct: false };
     let calls = vec![OverCall::RowNumber, OverCall::Aggregate { call, preceding: None }];
-    let mut run = Run::new(Stateful::Over(Over { keys: 0, time: 1, order: Vec::new(), calls }), None);
+    let mut run =
+        Run::new(Stateful::Over(Over { keys: 0, time: 1, order: Vec::new(), calls, keeps_first: false }), None);
     [[1, 1], [i64::MAX, 2], [5, 3]].into_iter().for_each(|row| run.send(0, row, true));
     assert_eq!((run.rows(10), run.faults.len()), (vec![vec![1, 1, 1, 1], vec![5, 3, 2, 6]], 1));
 }

@@ -52,6 +52,10 @@ pub(crate) struct Scan {
     pub number: usize,
     pub topic: String,
     pub is_table: bool,
+    /// Whether the records are change events, and the columns those of their rows. It is a table then.
+    pub has_events: bool,
+    /// Whether a key can be in several partitions.
+    pub has_partitions: bool,
     pub key_bytes: Id,
     pub value_bytes: Id,
     pub timestamp: Id,
@@ -88,6 +92,7 @@ pub(crate) enum KeyedKind {
     Over {
         order: Vec<SortKey>,
         calls: Vec<(Id, OverCall)>,
+        keeps_first: bool,
     },
     Collect,
     Upsert,

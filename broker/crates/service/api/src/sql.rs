@@ -149,7 +149,7 @@ pub struct SqlProgress {
     pub dropped: u64,
     /// The places of the first ten of those, with the reasons.
     pub faults: Vec<String>,
-    /// The undeclared names in the query that no record has had so far. They are null, and may be misspelt.
+    /// The names in the query that no record has had so far. They are null, and may be misspelt.
     pub absent_fields: Vec<String>,
     /// The topics in which a transaction has stayed open. All records after its first one in a partition are left out.
     pub held_topics: Vec<String>,

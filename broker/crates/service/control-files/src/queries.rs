@@ -20,6 +20,7 @@ use millrace_metadata::{Image, MetadataVersion, VIEW_KEYS, topic_of_file};
 use millrace_plugin_host::Interfaces;
 use millrace_sql::NamedTopic;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The interface that a plugin of the kind function exports.
 const FUNCTION: &str = "millrace:plugin/evaluate";
@@ -269,7 +270,9 @@ impl QueryPlanner<'_> {
                 Some(_) if name.starts_with("__") => "is an internal topic; name one of your own",
                 Some(topic) if topic.is_view => "is a view, which has no log to follow; name its source",
                 Some(topic) => {
-                    sources.insert(name.clone(), self.columns(name, &topic).await?);
+                    let mut columns = self.columns(name, &topic).await?;
+                    columns.source.has_partitions = self.has_partitions(name);
+                    sources.insert(name.clone(), columns);
                     continue;
                 }
             };
@@ -280,7 +283,20 @@ impl QueryPlanner<'_> {
             configs.entry(format.to_owned()).or_insert_with(|| "registry".to_owned());
         }
         let other_topics = if sources.len() < named.len() { self.visible_topics(own) } else { Vec::new() };
-        Ok(Surroundings { typed: self.target(own, &configs, file).await?, sources, other_topics })
+        let present = self.schemas.image.topic(own).and_then(|it| Some(Arc::clone(&it.build.as_ref()?.query)));
+        Ok(Surroundings { typed: self.target(own, &configs, file).await?, sources, other_topics, present })
+    }
+
+    /// Returns false if a topic has one partition after the files are applied, and gets no others behind a query's back.
+    fn has_partitions(&self, name: &str) -> bool {
+        let present = self.schemas.image.topic(name);
+        let wanted = self.files.iter().find(|file| file.name.value == name).and_then(|file| {
+            let assigned = file.replica_assignment.as_ref().map(|it| it.value.len());
+            assigned.or_else(|| usize::try_from(file.partitions.as_ref()?.value).ok())
+        });
+        let by_default = usize::try_from(self.service.defaults.partitions).unwrap_or(1);
+        let count = wanted.or(present.map(|it| it.partitions.len())).unwrap_or(by_default);
+        count > 1 || present.is_some_and(|it| it.is_mirror())
     }
 
     fn visible_topics(&self, except: &str) -> Vec<String> {

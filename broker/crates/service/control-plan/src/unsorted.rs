@@ -4,7 +4,7 @@
 //! records of several upstream partitions in the order of their arrival, and so has a copy of it.
 
 use millrace_config::builtin::{Builtin, first_party};
-use millrace_files::repartition::is_known_to_keep_keys;
+use millrace_metadata::is_known_to_keep_keys;
 use millrace_metadata::{Follow, Image, REPARTITION_PREFIX, Topic, is_merged, topic_of_file};
 use std::collections::BTreeSet;
 

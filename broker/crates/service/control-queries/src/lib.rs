@@ -146,7 +146,10 @@ impl SqlService {
             .iter()
             .try_for_each(|name| self.guard.authorize(caller, Operation::Read, Resource::topic(name)))?;
         for name in parsed.topics.iter().filter(|name| image.topic(name).is_some()) {
-            parsed.sources.insert(name.clone(), self.schemas.columns(caller, image, name).await?);
+            let mut columns = self.schemas.columns(caller, image, name).await?;
+            let has_partitions = image.topic(name).is_some_and(|it| image.source(it).partitions.len() > 1);
+            columns.source.has_partitions = has_partitions || parsed.request.follow;
+            parsed.sources.insert(name.clone(), columns);
         }
         if parsed.sources.len() < parsed.topics.len() {
             let readable =

@@ -12,6 +12,8 @@ use millrace_control_records::{RecordService, SequentialReader, panicked, pause}
 use millrace_model::PartitionId;
 use millrace_plugin_host::CancelToken;
 use millrace_plugins::Plugins;
+use millrace_sql::{Plan, Program, Task, TaskInput};
+use sql_plan::{Stateful, StepConfig};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
@@ -86,13 +88,18 @@ impl SqlQuery {
         let PreparedQuery { plan, options, times, tables, .. } = &self.prepared;
         let runner = PlanRunner::start(&self.plugins, plan, options).await.map_err(refused)?;
         for input in runner.inputs() {
-            let times = if tables.contains(&*input.topic) { i64::MIN..=i64::MAX } else { times.clone() };
+            let has_events = steps_on(plan, &input.topic).any(|step| step.has_events);
+            let is_table = tables.contains(&*input.topic);
+            let times = if is_table || has_events { i64::MIN..=i64::MAX } else { times.clone() };
             let reader = match self.readers.iter().find(|(other, _)| other.topic == input.topic) {
                 Some((_, reader)) => reader.clone(),
                 None => {
                     let mut reader = SequentialReader::open(&self.records, &self.caller, &input.topic, times).await?;
                     if !options.follows {
                         reader.await_transactions().await?;
+                    }
+                    if is_table && !has_events && !options.follows && !needs_versions(plan) {
+                        reader.skip_replaced(self.records.budget().query_bytes).await?;
                     }
                     reader
                 }
@@ -207,6 +214,22 @@ impl SqlQuery {
         self.memory = Some(self.records.budget().query_memory(bytes)?);
         Ok(())
     }
+}
+
+fn configs(task: &Task) -> impl Iterator<Item = &StepConfig> {
+    task.steps.iter().filter_map(|step| if let Program::Sql(config) = &step.program { Some(&**config) } else { None })
+}
+
+/// Returns the steps of the tasks that read a topic.
+fn steps_on<'a>(plan: &'a Plan, topic: &'a str) -> impl Iterator<Item = &'a StepConfig> {
+    plan.tasks
+        .iter()
+        .filter(move |task| matches!(&task.input, TaskInput::Topic(name) if name == topic))
+        .flat_map(configs)
+}
+
+fn needs_versions(plan: &Plan) -> bool {
+    plan.tasks.iter().flat_map(configs).any(|step| matches!(step.stateful, Some(Stateful::TemporalJoin(_))))
 }
 
 /// Returns the position of a reader, and its partition that should be read next.

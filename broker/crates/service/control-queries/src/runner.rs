@@ -210,8 +210,9 @@ impl PlanRunner {
             &Destination::Task(first) => self.enqueue(first, results.without_ticks().map_err(|it| it.to_string())?),
             Destination::Table(table) => {
                 for (record, _) in results.iter() {
-                    table.insert_row(record.key().unwrap_or_default(), record.value(), record.timestamp_delta());
+                    table.insert_row(record.key().unwrap_or_default(), record.value(), 0, record.timestamp_delta());
                 }
+                table.forget_old(0);
             }
             Destination::Results => return Ok(results),
         }

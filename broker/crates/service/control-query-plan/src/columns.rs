@@ -1,6 +1,6 @@
 //! What is known about the records that a query reads: from schemas, from the query that has written them, or from a file.
 
-use super::results::GivenSchema;
+use super::results::{GivenSchema, results};
 use super::shapes::{CommonShape, common_shape};
 use super::tags::{self, SubjectTags};
 use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
@@ -8,7 +8,7 @@ use millrace_schema::{Kin, Registered, Writer};
 use millrace_sql::{Column, Plan, Program, Source, TaskInput};
 use sql_expr::Type;
 use sql_expr::json::{Field, Shape};
-use sql_plan::{Input, RecordPart};
+use sql_plan::{Input, RecordPart, StepConfig};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -73,7 +73,9 @@ impl TopicColumns {
         let key = is_json.then(|| key_column(Shape::Plain(Type::Any), BTreeMap::new()));
         let is_table = has_policy(configs, "compact");
         let loses_versions = is_table && configs.get("min.compaction.lag.ms").is_none_or(|lag| lag == "0");
-        Self { source: Source { columns: None, key, is_table, loses_versions }, ..Self::default() }
+        let deletes = !is_table || has_policy(configs, "delete");
+        let loses_records = deletes && configs.get("retention.ms").is_none_or(|time| time.trim() != "-1");
+        Self { source: Source { key, is_table, loses_versions, loses_records, ..Source::default() }, ..Self::default() }
     }
 
     /// Returns the columns of a topic with these configs and schemas.
@@ -121,8 +123,14 @@ impl TopicColumns {
 
     /// Adds declared columns. One with the name of a known column replaces it, and keeps its tags.
     pub fn declare(&mut self, declared: Vec<Column>) {
-        for Column { field, .. } in declared {
+        for Column { mut field, .. } in declared {
             let (name, mut inherited) = (field.name.clone(), self.loose_tags.clone());
+            // The type alone does not say in which unit a time is, or what earlier versions have in place of the field.
+            if let Some(known) = self.column(&name).filter(|_| name != KEY && !self.conflicts.contains_key(&name))
+                && field.shape == Shape::Plain(known.field.shape.sql_type())
+            {
+                field.shape = known.field.shape.clone();
+            }
             let column = match self.schema.as_ref().filter(|_| name != KEY && !self.is_changed && inherited.is_empty())
             {
                 Some(schema) => schema.tags.column(field),
@@ -173,7 +181,7 @@ impl TopicColumns {
     pub fn check(&self, topic: &str, plan: &Plan) -> Result<Vec<String>, String> {
         let mut warnings = BTreeSet::new();
         for part in parts_read(plan, topic) {
-            let name = match part {
+            let name = match &part {
                 RecordPart::Field(field) => field.name.as_str(),
                 RecordPart::Key(_) => KEY,
                 RecordPart::Value(_) if !self.loose_tags.is_empty() => "_value",
@@ -193,7 +201,29 @@ impl TopicColumns {
         if self.is_typed && self.schema.is_none() && !self.declared.is_empty() && !self.is_changed {
             warnings.insert(format!("{topic} has no one schema, so the tags of its fields do not reach the results"));
         }
+        warnings.extend(self.events_warning(topic, plan));
         Ok(Vec::from_iter(warnings))
+    }
+
+    /// Returns a warning if a plan takes the change events of this topic for its rows.
+    fn events_warning(&self, topic: &str, plan: &Plan) -> Option<String> {
+        let mut plain = scans(plan, topic).filter(|(config, _)| !config.has_events).peekable();
+        plain.peek().filter(|_| results(plan).all(|it| !it.is_attached))?;
+        let is_row = |part: &RecordPart| {
+            matches!(part, RecordPart::Field(Field { name, shape }) if name == "after"
+                && matches!(shape.sql_type(), Type::Any | Type::Json | Type::Row(_)))
+        };
+        let beginning = match self.is_typed {
+            true if ["op", "source", "after"].iter().all(|name| self.column(name).is_some()) => {
+                "has change events, and"
+            }
+            false if plain.any(|(_, parts)| parts.iter().any(is_row)) => "seems to have change events, and",
+            _ => return None,
+        };
+        Some(format!(
+            "{topic} {beginning} the query takes each event for a row. To read the table that they describe, with the \
+             fields of `after` as its columns, write FROM APPLY_CHANGES({topic})"
+        ))
     }
 }
 
@@ -205,11 +235,28 @@ pub(super) fn has_policy(configs: &BTreeMap<String, String>, policy: &str) -> bo
     configs.get("cleanup.policy").is_some_and(|words| words.split(',').any(|word| word.trim() == policy))
 }
 
-/// Returns the parts that a plan reads of the records of a topic.
-pub(super) fn parts_read<'a>(plan: &'a Plan, topic: &'a str) -> impl Iterator<Item = &'a RecordPart> {
+/// Returns the steps of a plan that read the records of a topic, each with its columns.
+fn scans<'a>(plan: &'a Plan, topic: &'a str) -> impl Iterator<Item = (&'a StepConfig, &'a [RecordPart])> {
     let tasks = plan.tasks.iter().filter(move |task| matches!(&task.input, TaskInput::Topic(name) if name == topic));
-    tasks.flat_map(|task| &task.steps).flat_map(|step| match &step.program {
-        Program::Sql(config) if let Input::Record(parts) = &config.input => &parts[..],
-        _ => &[],
+    tasks.flat_map(|task| &task.steps).filter_map(|step| match &step.program {
+        Program::Sql(config) if let Input::Record(parts) = &config.input => Some((&**config, &parts[..])),
+        _ => None,
     })
+}
+
+/// Returns the parts that a plan reads of the records of a topic. The columns of applied events are within `after`.
+pub(super) fn parts_read(plan: &Plan, topic: &str) -> impl Iterator<Item = RecordPart> + use<> {
+    let (mut all, mut of_rows) = (Vec::new(), Vec::<Field>::new());
+    for (config, parts) in scans(plan, topic) {
+        for part in parts {
+            match part {
+                RecordPart::Field(field) if config.has_events => {
+                    of_rows.extend((!of_rows.contains(field)).then(|| field.clone()))
+                }
+                other => all.push(other.clone()),
+            }
+        }
+    }
+    let after = (!of_rows.is_empty()).then(|| Field { name: "after".to_owned(), shape: Shape::Row(of_rows) });
+    after.map(RecordPart::Field).into_iter().chain(all)
 }

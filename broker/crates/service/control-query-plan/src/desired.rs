@@ -66,11 +66,17 @@ fn step_input(plan: &Plan, step: &Step) -> StepInput {
     fn operator(step: &Step) -> Option<&Stateful> {
         if let Program::Sql(config) = &step.program { config.stateful.as_ref() } else { None }
     }
+    let config = if let Program::Sql(config) = &step.program { Some(config) } else { None };
+    let has_temporal_join = || {
+        let mut all = plan.tasks.iter().flat_map(|task| &task.steps).filter_map(operator);
+        all.any(|it| matches!(it, Stateful::TemporalJoin(_)))
+    };
     match (step.rows.clone(), operator(step)) {
         (Some(StepRows { columns, layout, retracts }), _) => StepInput::Rows { columns, layout, retracts },
-        (None, Some(Stateful::Latest)) => {
-            let mut all = plan.tasks.iter().flat_map(|task| &task.steps).filter_map(operator);
-            StepInput::Table { has_versions: all.any(|it| matches!(it, Stateful::TemporalJoin(_))) }
+        (None, Some(Stateful::Latest)) => StepInput::Table { has_versions: has_temporal_join() },
+        (None, Some(Stateful::Current { .. })) => StepInput::Table { has_versions: false },
+        (None, None) if let Some(scan) = config.filter(|it| it.output == Output::Versions) => {
+            StepInput::Table { has_versions: scan.has_events || has_temporal_join() }
         }
         (None, _) => StepInput::Stream,
     }

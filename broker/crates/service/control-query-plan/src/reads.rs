@@ -1,11 +1,11 @@
 //! What a query expects of the schemas of one source, and whether the schema of a record has that.
 //!
 //! A record is readable if its version, or a later one that can stand for it, has the planned columns. So a field that was
-//! added after the record was written is null, and one that was removed before stops the query.
+//! added after the record was written has its default, and one that was removed before stops the query.
 
 use super::columns::{KEY, parts_read};
 use super::results::fit_type;
-use super::shapes::{CommonShape, bare, common_shape, describe, widen};
+use super::shapes::{CommonShape, common_shape, describe, widen};
 use super::stored::{StoredColumn, columns_read};
 use super::tags::{self, SubjectTags};
 use super::{TopicColumns, Versions};
@@ -130,7 +130,7 @@ pub(super) fn compare_field(path: &str, planned: &Field, present: &[Field]) -> R
 }
 
 fn compare_shapes(path: &str, planned: &Shape, present: &Shape) -> Result<(), String> {
-    match (bare(planned), bare(present)) {
+    match (planned.without_history(), present.without_history()) {
         (Shape::Array(old), Shape::Array(new)) | (Shape::Map(old), Shape::Map(new)) => compare_shapes(path, old, new),
         (Shape::Row(old), Shape::Row(new)) => {
             old.iter().try_for_each(|old| compare_field(&format!("{path}.{}", old.name), old, new))

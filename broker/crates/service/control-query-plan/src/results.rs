@@ -1,6 +1,6 @@
 //! Makes the results of a plan fit what their topic stores: plain JSON, a derived schema, or a schema that is given.
 
-use super::shapes::{bare, common_shape, describe};
+use super::shapes::{common_shape, describe};
 use super::tags::{self, SubjectTags};
 use super::{Planned, Versions, avro};
 use millrace_config::kafka_keys::PartSchemas;
@@ -208,7 +208,7 @@ fn fit_version(plan: &Plan, writer: &Writer) -> Result<Vec<Field>, String> {
 
 /// Returns the form in which a type can be written to a field. The encoder checks each value, and refuses what it would have to cut.
 pub(super) fn fit_type(of: &Type, target: &Shape) -> Option<Shape> {
-    let (target, wanted) = (bare(target), target.sql_type());
+    let (target, wanted) = (target.without_history(), target.sql_type());
     Some(match (of, target) {
         (Type::Array(inner), Shape::Array(target)) => Shape::Array(fit_type(inner, target)?.into()),
         (Type::Map(inner), Shape::Map(target)) => Shape::Map(fit_type(inner, target)?.into()),

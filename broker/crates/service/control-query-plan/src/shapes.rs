@@ -2,7 +2,7 @@
 //!
 //! A plugin gets each record as JSON of the version that has written it. So all versions are walked side by side.
 
-use millrace_schema::{TimeUnit, Type, TypeId, Types, Writer};
+use millrace_schema::{Schema, TimeUnit, Type, TypeId, Writer};
 use sql_expr::Type as SqlType;
 use sql_expr::json::{Field, Shape, Unit};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ pub(super) struct CommonShape {
     pub shape: Shape,
     /// By outermost field, why it cannot be read from all versions.
     pub conflicts: BTreeMap<String, String>,
-    /// By outermost field, a version that lacks it or a part of it.
+    /// By outermost field, a version that lacks it or a part of it, which has no default.
     pub gaps: BTreeMap<String, String>,
 }
 
@@ -30,7 +30,7 @@ type Renames = BTreeMap<(TypeId, String), String>;
 
 struct Version<'a> {
     id: i32,
-    types: &'a Types,
+    schema: &'a Schema,
     /// Its names for the fields of the next version, and for those of the latest one.
     renames: [Renames; 2],
 }
@@ -53,11 +53,7 @@ pub(super) fn common_shape(writers: &[Writer]) -> CommonShape {
         let (schema, next) = (&writer.registered.schema, writers.get(at + 1));
         let renames =
             |later: Option<&Writer>| later.map(|it| it.registered.schema.renamed_fields(schema)).unwrap_or_default();
-        Version {
-            id: writer.registered.id,
-            types: schema.types(),
-            renames: [next, next.and(writers.last())].map(renames),
-        }
+        Version { id: writer.registered.id, schema, renames: [next, next.and(writers.last())].map(renames) }
     });
     let versions = Vec::from_iter(versions);
     let found = CommonShape { shape: ANY, conflicts: BTreeMap::new(), gaps: BTreeMap::new() };
@@ -66,18 +62,13 @@ pub(super) fn common_shape(writers: &[Writer]) -> CommonShape {
     CommonShape { shape, ..walk.found }
 }
 
-/// Returns a shape without the former names of its field.
-pub(super) fn bare(shape: &Shape) -> &Shape {
-    if let Shape::Renamed(_, inner) = shape { inner } else { shape }
-}
-
 impl<'a> Version<'a> {
     /// Replaces unions by their branches, and leaves out null.
     fn branches(&self, mut open: Vec<TypeId>) -> Vec<TypeId> {
         let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
         open.reverse();
         while let Some(id) = open.pop() {
-            match self.types.get(id) {
+            match self.schema.types().get(id) {
                 _ if !seen.insert(id) => {}
                 Type::Union(branches) => open.extend(branches.iter().rev()),
                 Type::Null => {}
@@ -88,7 +79,7 @@ impl<'a> Version<'a> {
     }
 
     fn fields(&self, records: &[TypeId]) -> impl Iterator<Item = &'a millrace_schema::Field> {
-        let types = self.types;
+        let types = self.schema.types();
         records
             .iter()
             .flat_map(move |id| if let Type::Record { fields, .. } = types.get(*id) { &fields[..] } else { &[] })
@@ -96,7 +87,10 @@ impl<'a> Version<'a> {
 
     /// Returns the outermost level of the shape of these branches, unless there are none.
     fn outline(&self, branches: &[TypeId]) -> Option<Shape> {
-        branches.iter().map(|id| outline(self.types.get(*id))).reduce(|one, other| widen(&one, &other).unwrap_or(ANY))
+        branches
+            .iter()
+            .map(|id| outline(self.schema.types().get(*id)))
+            .reduce(|one, other| widen(&one, &other).unwrap_or(ANY))
     }
 }
 
@@ -111,7 +105,7 @@ impl<'a> Walk<'a> {
             return ANY;
         }
         let elements = versions.iter().zip(&candidates).map(|(version, ids)| {
-            Vec::from_iter(ids.iter().filter_map(|id| match version.types.get(*id) {
+            Vec::from_iter(ids.iter().filter_map(|id| match version.schema.types().get(*id) {
                 Type::Array(inner) | Type::Map(inner) => Some(*inner),
                 _ => None,
             }))
@@ -156,6 +150,7 @@ impl<'a> Walk<'a> {
         self.path.push(name);
         let (names, mut candidates) = (self.names(records, name), Vec::new());
         let mut former = BTreeSet::from_iter(names.iter().filter(|it| **it != name).map(|it| (*it).to_owned()));
+        let mut default = None;
         for ((version, ids), own) in self.versions.iter().zip(records).zip(&names) {
             let (same, others): (Vec<_>, Vec<_>) =
                 version.fields(ids).filter(|it| names.contains(&it.name.as_str())).partition(|it| it.name == *own);
@@ -165,14 +160,27 @@ impl<'a> Walk<'a> {
                 note(&mut self.found.conflicts, &self.path, &reason);
                 former.clear();
             } else if same.is_empty() && !ids.is_empty() {
-                note(&mut self.found.gaps, &self.path, &format!("is not in the schema {}", version.id));
+                default = default.or_else(|| self.default_of(records, name));
+                if default.is_none() {
+                    note(&mut self.found.gaps, &self.path, &format!("is not in the schema {}", version.id));
+                }
             }
             candidates.push(same.iter().map(|field| field.of).collect());
         }
         let shape = self.shape(candidates);
         self.path.pop();
+        let shape = match default.filter(|json| json != "null") {
+            Some(json) => Shape::Defaulted(json, shape.into()),
+            None => shape,
+        };
         let shape = if former.is_empty() { shape } else { Shape::Renamed(Vec::from_iter(former), shape.into()) };
         Field { name: name.to_owned(), shape }
+    }
+
+    /// Returns the default of a field of the latest version. In a union of records, one that lacks the field has none.
+    fn default_of(&self, records: &Candidates, name: &str) -> Option<String> {
+        let [record] = records.first()?[..] else { return None };
+        self.versions.first()?.schema.default_of(record, name)
     }
 
     /// Returns the name that a field of the latest version has in each version.
@@ -245,7 +253,7 @@ pub(super) fn widen(one: &Shape, other: &Shape) -> Option<Shape> {
 
 /// Describes a shape for a message, with the unit of a time.
 pub(super) fn describe(shape: &Shape) -> String {
-    match bare(shape) {
+    match shape.without_history() {
         Shape::Time(unit) | Shape::Timestamp(unit) | Shape::TimestampTz(unit) => {
             format!("{} in {}econds", shape.sql_type(), format!("{unit:?}").to_lowercase())
         }

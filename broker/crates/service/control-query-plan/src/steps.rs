@@ -58,7 +58,15 @@ pub fn step_plugin(file: &TopicFile, query: &PluginUse, step: &Step) -> PluginUs
         state: options.state.clone().filter(|_| step.state.is_some()),
         standby: options.standby && step.state.is_some(),
         time: match &step.state {
+            // Otherwise the newest rows of a quiet topic would wait for ever.
+            Some(state) if state.holds_rows => {
+                let idle = options.time.upstream_idle_ms.unwrap_or(TimeOptions::UPSTREAM_IDLE_MS);
+                TimeOptions { idle_timeout_ms: options.time.idle_timeout_ms.or(Some(idle)), ..options.time }
+            }
             Some(state) if state.uses_time => options.time,
+            Some(StepState { bound: StateBound::Expiry(_), .. }) => {
+                TimeOptions { idle_timeout_ms: None, ..options.time }
+            }
             Some(_) => TimeOptions { upstream_idle_ms: options.time.upstream_idle_ms, ..TimeOptions::default() },
             None => TimeOptions::default(),
         },

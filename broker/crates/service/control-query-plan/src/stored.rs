@@ -171,7 +171,7 @@ pub(super) fn columns_read(plan: &Plan, topic: &str, source: &TopicColumns) -> V
     let read = parts_read(plan, topic).flat_map(|part| match part {
         RecordPart::Field(field) => {
             let tags = source.column(&field.name).map(|column| column.tags.clone()).unwrap_or_default();
-            vec![Column { field: field.clone(), tags }]
+            vec![Column { field, tags }]
         }
         RecordPart::Value(_) => source.source.columns.clone().unwrap_or_default(),
         RecordPart::Key(_) => Vec::from_iter(source.column(KEY).cloned()),

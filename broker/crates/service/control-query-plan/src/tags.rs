@@ -1,7 +1,6 @@
 //! Gives columns the tags that any version of a subject gives their fields.
 
 use super::Versions;
-use super::shapes::bare;
 use millrace_schema::{Kin, Selection, TaggedFields, Writer};
 use millrace_sql::Column;
 use sql_expr::json::{Field, Shape};
@@ -51,7 +50,7 @@ impl SubjectTags {
 
     /// Returns the tags of what has this shape at a path. A part without known fields has all tags that are within it.
     pub fn within(&self, path: &[String], shape: &Shape) -> ColumnTags {
-        let fields = match bare(shape) {
+        let fields = match shape.without_history() {
             _ if self.0.is_empty() => return ColumnTags::new(),
             Shape::Array(element) => return self.within(path, element),
             Shape::Row(fields) => &fields[..],

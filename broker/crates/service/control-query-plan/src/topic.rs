@@ -11,9 +11,10 @@ use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas};
 use millrace_files::query::TopicQuery;
 use millrace_files::topic::PluginUse;
 use millrace_files::{Located, TopicFile};
-use millrace_metadata::VIEW_KEYS;
+use millrace_metadata::{Query, QueryTask, VIEW_KEYS};
 use millrace_sql::{Place, Plan, ResultKey, TaskInput};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 const POLICY: &str = "cleanup.policy";
 const RETENTION: &str = "retention.ms";
@@ -27,6 +28,8 @@ pub struct Surroundings {
     pub other_topics: Vec<String>,
     /// What the topic stores if it is typed.
     pub typed: Target,
+    /// The query that the topic has now.
+    pub present: Option<Arc<Query>>,
 }
 
 /// Plans the query of a topic file without a broker. A topic that is not among `sources` has plain JSON, and so do the results.
@@ -47,6 +50,7 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
     let formats = TopicSchemas::of(name, &file.configs());
     let mut planner = planner(file, query, around.sources)?;
     planner.other_topics = around.other_topics;
+    let trusted = around.present.map(|present| keep_trusting(&mut planner, &present)).unwrap_or_default();
     let mut planned = planner.plan(&Place::Topic)?;
     let has_typed_source = planner.sources.values().any(|source| source.is_typed);
     let is_typed = match formats.value.is_declared {
@@ -57,6 +61,12 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
         planner.settings.has_typed_results = true;
         planned = planner.plan(&Place::Topic)?;
     }
+    planned.warnings.extend(trusted.iter().map(|source| {
+        format!(
+            "the query keeps its state, which is right only while each key of {source} is in one partition; to have \
+             that checked, set repartition = true in [query], which rebuilds it"
+        )
+    }));
     let (target, place) = (if is_typed { around.typed } else { Target::Json }, planned.place.clone());
     planned.write_to(&target, (name, name)).map_err(|reason| place.problem(reason))?;
     derive_key(&mut planned, name, &formats).map_err(|reason| place.problem(reason))?;
@@ -78,6 +88,27 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
         file.config.insert(key.to_owned(), Located { value: value.to_owned(), place: place.clone() });
     }
     Ok(planned)
+}
+
+/// Lets a query of an earlier release go on with its state in the partitions of its sources, because a rebuild can repeat
+/// results or lack old records. Returns these sources. A query that is rebuilt anyway has none.
+fn keep_trusting(planner: &mut Planner<'_>, present: &Query) -> Vec<String> {
+    let in_place = present.tasks.iter().filter(|task| task.steps.iter().any(|step| step.state.is_some()));
+    let has_partitions = |name: &&str| planner.sources.get(*name).is_some_and(|it| it.source.has_partitions);
+    let trusted = BTreeSet::from_iter(in_place.filter_map(QueryTask::source).filter(has_partitions).map(str::to_owned));
+    if trusted.is_empty() || planner.settings.repartitions {
+        return Vec::new();
+    }
+    let set = |planner: &mut Planner<'_>, has_partitions| {
+        let sources = planner.sources.iter_mut().filter(|(name, _)| trusted.contains(*name));
+        sources.for_each(|(_, it)| it.source.has_partitions = has_partitions);
+    };
+    set(planner, false);
+    // The id of a state with the results of functions has these, too.
+    let is_kept = planner.text() == present.text
+        || planner.plan(&Place::Topic).is_ok_and(|it| it.plan.state_id == present.state_id);
+    set(planner, !is_kept);
+    if is_kept { Vec::from_iter(trusted) } else { Vec::new() }
 }
 
 fn query_of(file: &TopicFile) -> Result<&TopicQuery, Problem> {

@@ -251,7 +251,7 @@ impl Frame<'_> {
             let calls = sharing
                 .chain([(id, first)])
                 .filter_map(|(id, call)| Some((*id, self.over_call(node, call, skipped, columns)?)));
-            let kind = KeyedKind::Over { order, calls: calls.collect() };
+            let kind = KeyedKind::Over { order, calls: calls.collect(), keeps_first: false };
             node.add_keyed(keys, kind, first.span);
         }
     }

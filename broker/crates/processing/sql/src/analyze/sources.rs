@@ -6,13 +6,14 @@ use crate::bind::Tags;
 use crate::columns::{Id, derived_tags};
 use crate::error::suggestion;
 use crate::exprs::used;
-use crate::syntax::means;
+use crate::syntax::{APPLY_CHANGES, EVENTS_QUOTE, means};
 use crate::tree::{Core, Node, Scan};
 use crate::{Column, Place, Planner, Source, SqlError};
 use sql_expr::Type;
 use sql_expr::json::{Field, Shape};
 use sql_plan::{Encoding, RecordPart};
 use sqlparser::ast::{self, Ident};
+use std::collections::BTreeSet;
 
 /// Maximum number of uses of topics, with each use of a `WITH` name written out
 const MAX_SCANS: usize = 48;
@@ -51,6 +52,10 @@ impl<'a> Planner<'a> {
 
     /// Returns the rows of a topic or of a `WITH` name. Each use is a scan of its own.
     pub(super) fn named(&mut self, name: &Ident) -> Result<Relation, SqlError> {
+        if name.quote_style == Some(EVENTS_QUOTE) {
+            self.refuse_if_attached(name.span, APPLY_CHANGES)?;
+            return self.topic(name);
+        }
         let mut latest_first = self.definitions.iter_mut().enumerate().rev();
         let Some((at, (definition, is_used))) = latest_first.find(|(_, (it, _))| means(name, &it.alias.name.value))
         else {
@@ -76,6 +81,10 @@ impl<'a> Planner<'a> {
             (Place::Attached { topic, .. }, _) if *topic != name.value => {
                 format!("this plugin gets the records of `{topic}`, not of `{}`; leave FROM out", name.value)
             }
+            (_, Some(source)) if name.quote_style == Some(EVENTS_QUOTE) => {
+                let rows = self.rows_of_events(name, source)?;
+                return Ok(self.scan(name, &rows));
+            }
             (_, Some(source)) => return Ok(self.scan(name, source)),
             (Place::Attached { .. }, None) => return Ok(self.scan(name, &Source::default())),
             (_, None) => {
@@ -85,6 +94,39 @@ impl<'a> Planner<'a> {
             }
         };
         Err(SqlError::at(name.span, message))
+    }
+
+    /// Returns the table whose changes a topic has. Columns without an `after` among them are declared for its rows.
+    fn rows_of_events(&mut self, topic: &Ident, events: &Source) -> Result<Source, SqlError> {
+        if events.loses_records {
+            let message = format!(
+                "retention deletes the old events of {}, so a row is missing if its last change was deleted before the \
+                 query began; make that topic compacted, or set its retention.ms to -1",
+                topic.value
+            );
+            self.warn(topic.span, message);
+        }
+        let after = events.columns.iter().flatten().find(|column| column.field.name == "after");
+        let columns = match after.map(|it| (it.field.shape.without_history(), &it.tags)) {
+            None => events.columns.clone(),
+            Some((Shape::Row(fields), tags)) => {
+                let column = |field: &Field| {
+                    let within = |(path, tags): (&Vec<String>, &BTreeSet<String>)| match path.split_first() {
+                        Some((first, rest)) => (*first == field.name).then(|| (rest.to_vec(), tags.clone())),
+                        None => Some((Vec::new(), tags.clone())),
+                    };
+                    let mut own = Tags::new();
+                    for (path, tags) in tags.iter().filter_map(within) {
+                        own.entry(path).or_default().extend(tags);
+                    }
+                    Column { field: field.clone(), tags: own }
+                };
+                Some(fields.iter().map(column).collect())
+            }
+            Some((_, tags)) if tags.is_empty() => None,
+            Some(_) => return Err(SqlError::at(topic.span, "`after` has tags, but is no row; declare it as a ROW")),
+        };
+        Ok(Source { columns, is_table: true, ..events.clone() })
     }
 
     fn scan(&mut self, topic: &Ident, source: &Source) -> Relation {
@@ -128,9 +170,23 @@ impl<'a> Planner<'a> {
         entries.extend([key, value, headers, timestamp, partition, offset].map(|id| entry(id, Role::Pseudo)));
         let mut names = Names { entries, record: Some(value_bytes) };
         names.set_table(&topic.value);
+        let has_events = topic.quote_style == Some(EVENTS_QUOTE);
+        let has_partitions = source.has_partitions || self.request.settings.repartitions;
         let (topic, is_table) = (topic.value.clone(), source.is_table && !self.is_attached());
         self.topics.insert(number, topic.clone());
-        let scan = Scan { number, topic, is_table, key_bytes, value_bytes, timestamp, offset, declared, time: None };
+        let scan = Scan {
+            number,
+            topic,
+            is_table,
+            has_events,
+            has_partitions,
+            key_bytes,
+            value_bytes,
+            timestamp,
+            offset,
+            declared,
+            time: None,
+        };
         Relation { node: Node::new(Core::Scan(scan)), names, ..Relation::default() }
     }
 

@@ -6,7 +6,7 @@ use super::{Entry, Purpose, Relation, Role, refuse, span_of};
 use crate::bind::Typed;
 use crate::columns::{Id, Window, WindowKind};
 use crate::error::suggestion;
-use crate::syntax::{PARTITION_ARGUMENT, WINDOW_FUNCTIONS, single};
+use crate::syntax::{APPLY_CHANGES, PARTITION_ARGUMENT, WINDOW_FUNCTIONS, single};
 use crate::tree::{KeyedKind, Node, Op};
 use crate::{MAX_DURATION, Planner, SqlError, duration_text};
 use sql_expr::{Expr, Interval, Type, Value};
@@ -87,8 +87,13 @@ impl<'a> Planner<'a> {
         let (ast::TableFunctionArgs { args, settings }, function, span) =
             (arguments, name.value.to_ascii_uppercase(), name.span);
         refuse(span, &[(settings.is_some(), "SETTINGS")])?;
-        if !WINDOW_FUNCTIONS.contains(&function.as_str()) {
-            let advice = suggestion(&function, WINDOW_FUNCTIONS.into_iter().chain(["UNNEST"]));
+        if function == APPLY_CHANGES {
+            return Err(SqlError::at(
+                span,
+                format!("{APPLY_CHANGES} takes the name of one topic, as in {APPLY_CHANGES}(orders)"),
+            ));
+        } else if !WINDOW_FUNCTIONS.contains(&function.as_str()) {
+            let advice = suggestion(&function, WINDOW_FUNCTIONS.into_iter().chain(["UNNEST", APPLY_CHANGES]));
             return Err(SqlError::at(span, format!("the function `{}` is not supported in FROM{advice}", name.value)));
         }
         let (source, rest) = args.split_at(args.len().min(1));

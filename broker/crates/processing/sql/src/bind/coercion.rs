@@ -1,7 +1,7 @@
 //! Casts, the implicit ones among them, and the common type of several values.
 
 use super::{Builder, Typed, derived_tags};
-use sql_expr::{Cast, Operation, Type, Value, cast};
+use sql_expr::{Cast, Expr, Operation, Type, Value, cast};
 
 /// A type is cast implicitly to the later ones of its list.
 static WIDENINGS: [&[Type]; 2] = [
@@ -96,6 +96,24 @@ impl Builder<'_> {
         values.into_iter().map(|value| self.cast(value, to)).collect()
     }
 
+    /// Like [`Self::cast_all`], for values that are compared with each other.
+    pub fn cast_compared(self, values: Vec<Typed>, to: &Type) -> Result<Vec<Typed>, String> {
+        let is_date = |value: &Typed| match value.expr.as_constant().and_then(Value::as_text) {
+            Some(literal) => !literal.contains(':'),
+            None => value.ty == Type::Date,
+        };
+        let has_date = *to == Type::TimestampTz && values.iter().any(is_date);
+        let cast = |value: Typed| {
+            let is_beside_date = has_date && value.ty == Type::Any;
+            let mut value = self.cast(value, to)?;
+            if let (Expr::Call(Operation::Cast(cast), _), true) = (&mut value.expr, is_beside_date) {
+                cast.is_beside_date = true;
+            }
+            Ok(value)
+        };
+        values.into_iter().map(cast).collect()
+    }
+
     /// Casts values to their common type, and returns that too.
     pub fn unify(self, values: Vec<Typed>) -> Result<(Vec<Typed>, Type), String> {
         let ty = common_type_of(&values)?;
@@ -115,7 +133,8 @@ impl Builder<'_> {
         let literal = value.expr.as_constant().filter(|_| from == Type::Unknown).and_then(Value::as_text);
         let literal: Option<String> = literal.map(|text| text.chars().take(60).collect());
         let zone = self.zone.filter(|_| has_instant(&from) || has_instant(to)).map(str::to_owned);
-        let operation = Operation::Cast(Box::new(Cast { from, to: to.clone(), zone, is_try, field: None }));
+        let operation =
+            Operation::Cast(Box::new(Cast { from, to: to.clone(), zone, is_try, is_beside_date: false, field: None }));
         match literal {
             // A wrong literal is refused even where no row reaches it.
             Some(text) => Builder::new(self.zone, &[])

@@ -84,7 +84,7 @@ impl Builder<'_> {
     pub fn relate(self, operation: Operation, operands: [Typed; 2]) -> Result<Typed, String> {
         let are_times = is_inequality(&operation) && are_undeclared_times(&operands);
         let ty = if are_times { Type::TimestampTz } else { compared_type(&operands)? };
-        self.test_in_order(operation, self.cast_all(operands.into(), &ty)?)
+        self.test_in_order(operation, self.cast_compared(operands.into(), &ty)?)
     }
 
     pub fn compare(self, comparison: Comparison, a: Typed, b: Typed) -> Result<Typed, String> {

@@ -52,7 +52,7 @@ impl Builder<'_> {
     /// Applies `greatest` or `least`.
     pub fn extreme(self, operation: Operation, mut values: Vec<Typed>) -> Result<Typed, String> {
         if are_undeclared_times(&values) {
-            values = self.cast_all(values, &Type::TimestampTz)?;
+            values = self.cast_compared(values, &Type::TimestampTz)?;
         }
         let (values, ty) = self.unify(values)?;
         let values = values.into_iter().map(|value| self.with_sort_value(value)).collect::<Result<_, _>>()?;

@@ -82,7 +82,7 @@ impl Planner<'_> {
         match keyed.kind.clone() {
             KeyedKind::Aggregate(_) => self.choose_aggregate(keyed),
             KeyedKind::Rank { order, number, limit, .. } => self.choose_rank(keyed, order, number, limit),
-            KeyedKind::Over { order, calls } => self.choose_over(keyed, order, calls),
+            KeyedKind::Over { order, calls, .. } => self.choose_over(keyed, order, calls),
             KeyedKind::Sessions(window, _) => {
                 keyed.clock = Some(self.require_clock(&mut keyed.input, window.time, "SESSION", keyed.span)?);
                 Ok(with_traits(keyed.input.traits.clone(), keyed))
@@ -206,7 +206,8 @@ impl Planner<'_> {
         order.remove(0);
         order.extend(tie_breaker(&keyed.input, first));
         self.use_sort_values(&mut keyed.input, &mut order);
-        keyed.kind = KeyedKind::Over { order, calls };
+        let keeps_first = matches!(keyed.kind, KeyedKind::Rank { limit: Some(1), .. });
+        keyed.kind = KeyedKind::Over { order, calls, keeps_first };
         Ok(with_traits(keyed.input.traits.clone(), keyed))
     }
 }

@@ -17,10 +17,19 @@ pub(super) fn added(op: &Op, columns: &Columns) -> Op {
 /// Removes the names again. They can be aliases, which say nothing about a state.
 pub(super) fn remove(operator: &mut Operator) {
     match operator {
-        Operator::Filter(expr) | Operator::Unnest { array: expr, .. } => rename(expr, &|_| None),
-        Operator::Project(exprs) => exprs.iter_mut().for_each(|expr| rename(expr, &|_| None)),
+        Operator::Filter(expr) | Operator::Unnest { array: expr, .. } => simplify(expr),
+        Operator::Project(exprs) => exprs.iter_mut().for_each(simplify),
         _ => {}
     }
+}
+
+/// Leaves of each cast what the plans of all releases have.
+fn simplify(expr: &mut Expr) {
+    let Expr::Call(operation, operands) = expr else { return };
+    if let Operation::Cast(cast) = operation {
+        (cast.field, cast.is_beside_date) = (None, false);
+    }
+    operands.iter_mut().for_each(simplify);
 }
 
 fn rename(expr: &mut Expr, name: &dyn Fn(&Expr) -> Option<String>) {

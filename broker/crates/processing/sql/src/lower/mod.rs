@@ -7,6 +7,7 @@ mod operators;
 mod state_id;
 mod stateful;
 mod steps;
+mod table;
 
 use crate::columns::{Columns, Id};
 use crate::tree::{Call, Core, LookUp, Node, Op, Scan};
@@ -110,6 +111,9 @@ impl Lowering<'_> {
         ops.reverse();
         let needed = self.columns.sorted(needed);
         let (input, head) = match node.core {
+            Core::Scan(scan) if scan.is_table && (scan.has_partitions || scan.has_events) => {
+                return Ok(vec![self.current_rows(scan, ops, wanted, is_timed)?]);
+            }
             Core::Scan(scan) => (TaskInput::Topic(scan.topic.clone()), Head::Scan(scan)),
             Core::Keyed(keyed) => self.keyed(*keyed, &needed, is_timed)?,
             Core::Join(join) => self.join(*join, &needed, is_timed)?,

@@ -145,7 +145,7 @@ pub(crate) fn part_columns(part: &mut ResultPart) -> Vec<&mut Id> {
 /// Returns the columns that an output names.
 pub(crate) fn output_columns(output: &mut Output) -> Vec<&mut Id> {
     match output {
-        Output::Table => Vec::new(),
+        Output::Table | Output::Versions => Vec::new(),
         Output::Rows { key, .. } => key.iter_mut().flatten().collect(),
         Output::Call { arguments, guard, .. } => arguments.iter_mut().map(|(id, _)| id).chain(guard).collect(),
         Output::Results(results) => {

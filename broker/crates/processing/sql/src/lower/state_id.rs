@@ -33,8 +33,17 @@ pub(crate) fn state_id(tasks: &[Task], keys: &str) -> String {
 
 /// Returns a config without the settings that can change while its state stays.
 fn essence(config: StepConfig, is_last: bool) -> serde_json::Value {
-    let StepConfig { mut input, mut before, mut stateful, mut after, mut output, grace: _, expiry: _, any_order: _ } =
-        config;
+    let StepConfig {
+        mut input,
+        mut before,
+        mut stateful,
+        mut after,
+        mut output,
+        grace: _,
+        expiry: _,
+        any_order: _,
+        has_events: _,
+    } = config;
     before.iter_mut().chain(&mut after).for_each(super::cast_names::remove);
     if let Input::Record(parts) = &mut input {
         for part in parts {
@@ -43,8 +52,10 @@ fn essence(config: StepConfig, is_last: bool) -> serde_json::Value {
             }
         }
     }
-    if let Some(Stateful::Join(join)) = &mut stateful {
-        join.skips_faults = false;
+    match &mut stateful {
+        Some(Stateful::Join(join)) => join.skips_faults = false,
+        Some(Stateful::Over(over)) => over.keeps_first = false,
+        _ => {}
     }
     if let Output::Rows { splits, mini_batch, .. } = &mut output {
         (*splits, *mini_batch) = (false, None);

@@ -79,7 +79,7 @@ impl Lowering<'_> {
     /// Returns true if the topic of `task` has the rows of each key in one partition already, with their times.
     fn is_divided(&self, task: &OpenTask, partition: &[Id]) -> bool {
         let Head::Scan(scan) = &task.head else { return false };
-        (*self.request.place == Place::Topic && !self.request.settings.repartitions && !scan.is_table)
+        (*self.request.place == Place::Topic && !scan.has_partitions && !scan.is_table)
             && self.columns.determine(partition, &[scan.key_bytes])
             && !task.ops.iter().any(|op| matches!(op, Op::SetTime(_) | Op::Call(_) | Op::LookUp(_)))
     }
@@ -143,7 +143,8 @@ impl Lowering<'_> {
             (_, None) if expires(keyed) => self.expiry(),
             (_, None) => StateBound::Size,
         };
-        (kind, phrase, StepState { content: content.to_owned(), bound, uses_time: keyed.clock.is_some() })
+        let (uses_time, holds_rows) = (keyed.clock.is_some(), matches!(keyed.kind, KeyedKind::Over { .. }));
+        (kind, phrase, StepState { content: content.to_owned(), bound, uses_time, holds_rows })
     }
 
     pub(super) fn join(&mut self, join: Join, needed: &[Id], is_timed: bool) -> Result<(TaskInput, Head), SqlError> {
@@ -220,7 +221,8 @@ impl Lowering<'_> {
             },
         };
         let uses_time = !matches!(join.method, Method::Regular);
-        (format!("{verb} by {by}"), StepState { content: content.to_owned(), bound, uses_time })
+        let holds_rows = matches!(join.method, Method::Temporal { .. });
+        (format!("{verb} by {by}"), StepState { content: content.to_owned(), bound, uses_time, holds_rows })
     }
 }
 
@@ -257,7 +259,7 @@ fn arguments(kind: &mut KeyedKind) -> Vec<&mut Id> {
             calls.iter_mut().flat_map(|(_, call)| of_call(call)).collect()
         }
         KeyedKind::Rank { order, .. } => order.iter_mut().map(|key| &mut key.column).collect(),
-        KeyedKind::Over { order, calls } => {
+        KeyedKind::Over { order, calls, .. } => {
             let of_calls = calls.iter_mut().flat_map(|(_, call)| match call {
                 OverCall::RowNumber => Vec::new(),
                 OverCall::Lag { column, default, .. } => [column].into_iter().chain(default).collect(),
@@ -301,8 +303,8 @@ fn operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful, Vec<I
             let (limit, numbers) = (limit.ok_or_else(bug)?, needed.contains(&number));
             Stateful::Rank(plan::Rank { keys, order, limit, numbers, retracts, window_end: time })
         }
-        KeyedKind::Over { order, calls } => {
-            Stateful::Over(plan::Over { keys, time: time.ok_or_else(bug)?, order, calls: bare(calls) })
+        KeyedKind::Over { order, calls, keeps_first } => {
+            Stateful::Over(plan::Over { keys, time: time.ok_or_else(bug)?, order, calls: bare(calls), keeps_first })
         }
         KeyedKind::Collect => Stateful::Collect { keys },
         KeyedKind::Upsert => Stateful::Upsert { keys },

@@ -4,6 +4,7 @@
 //! state.
 
 use super::operators::{bug, output_columns, place};
+use super::table::latest_rows;
 use super::{Head, Lowering, OpenTask, Sink};
 use crate::columns::Id;
 use crate::tree::{Call, Op, Scan};
@@ -22,7 +23,7 @@ impl Head {
     }
 
     /// Returns the number of operators that can be in its step.
-    fn capacity(&self, ops: &[Op]) -> usize {
+    pub(super) fn capacity(&self, ops: &[Op]) -> usize {
         let follows_state = matches!(self, Self::Stateful(..));
         let mut can_have_table = !self.has_state();
         let fits = |op: &&Op| match op {
@@ -108,11 +109,13 @@ impl Lowering<'_> {
             Head::Stateless(_, row) | Head::Stateful(_, row) => (row.clone(), false),
         };
         let first_row = row.clone();
-        let is_exact = is_stored || matches!(output, Output::Rows { .. } | Output::Call { .. });
+        let is_exact = is_stored || matches!(output, Output::Rows { .. } | Output::Call { .. } | Output::Versions);
         let before = self.operators(&mut row, ops, wanted, is_exact)?;
         place(&row, output_columns(&mut output))?;
         let (input, after, any_order) = (Input::Rows, Vec::new(), !is_timed);
-        let mut config = StepConfig { input, before, stateful: None, after, output, grace: 0, expiry: None, any_order };
+        let has_events = matches!(head, Head::Scan(Scan { has_events: true, .. }));
+        let mut config =
+            StepConfig { input, before, stateful: None, after, output, grace: 0, expiry: None, any_order, has_events };
         let (name, mut summary, state) = self.begin(head, &first_row, &mut config)?;
         summary.extend(self.describe(ops));
         if summary.is_empty() {
@@ -142,8 +145,7 @@ impl Lowering<'_> {
             Head::Scan(scan) => {
                 let (input, summary) = self.read(row)?;
                 (config.input, config.stateful) = (input, scan.is_table.then_some(Stateful::Latest));
-                let content = format!("the latest row of each key of {}", scan.topic);
-                let state = scan.is_table.then_some(StepState { content, bound: StateBound::Size, uses_time: false });
+                let state = scan.is_table.then(|| latest_rows(&scan.topic));
                 Ok((self.name(if scan.is_table { "latest" } else { "scan" })?, vec![summary], state))
             }
             Head::Stateless(input, _) => {

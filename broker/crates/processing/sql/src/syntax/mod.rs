@@ -10,7 +10,7 @@ use dialect::QueryDialect;
 use sqlparser::ast::{self, BinaryOperator};
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, Whitespace};
-pub(crate) use tokens::{PARTITION_ARGUMENT, WINDOW_FUNCTIONS};
+pub(crate) use tokens::{APPLY_CHANGES, EVENTS_QUOTE, PARTITION_ARGUMENT, WINDOW_FUNCTIONS};
 pub(crate) use topics::topics;
 
 /// Maximum length of a query in bytes

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `FROM shop.orders-v2` | one identifier |
 //! | `TABLE(TUMBLE(TABLE t, …))` | `TUMBLE(t, …)` |
+//! | `APPLY_CHANGES(t)` | `t` in [`EVENTS_QUOTE`] |
 //! | `SESSION(t PARTITION BY k, …)` | a named argument after `t` |
 //! | `LATERAL UNNEST(…)` | `UNNEST(…)` |
 
@@ -13,6 +14,9 @@ use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Span, Token, TokenWithSpan, Word};
 
 /// The functions in `FROM` whose first argument is a topic.
+pub(crate) const APPLY_CHANGES: &str = "APPLY_CHANGES";
+/// The quote of a topic whose change events are applied. No text can have it, and a name can stand where a call cannot.
+pub(crate) const EVENTS_QUOTE: char = '[';
 pub(crate) const WINDOW_FUNCTIONS: [&str; 4] = ["TUMBLE", "HOP", "CUMULATE", "SESSION"];
 
 /// The name of the argument that has the partition of a session window.
@@ -108,6 +112,12 @@ impl Rewriter<'_> {
         if has(&["TABLE"]) && is_call && self.context != Context::WindowArguments {
             self.enter(Context::Wrapper);
             return 1;
+        } else if has(&[APPLY_CHANGES])
+            && let Some((name, count)) = self.only_argument(following)
+        {
+            let word = Word { value: name.0, quote_style: Some(EVENTS_QUOTE), keyword: Keyword::NoKeyword };
+            self.written.push(TokenWithSpan::new(Token::Word(word), name.1));
+            return count;
         } else if has(&WINDOW_FUNCTIONS) && is_call {
             self.written.extend([token].into_iter().chain(following.first()).cloned());
             self.enter(Context::WindowArguments);
@@ -126,6 +136,20 @@ impl Rewriter<'_> {
             return joined.len();
         }
         0
+    }
+
+    /// Returns the name of a topic in parentheses with its place, and the number of these tokens.
+    fn only_argument(&self, tokens: &[TokenWithSpan]) -> Option<((String, Span), usize)> {
+        let [open, first, following @ ..] = tokens else { return None };
+        let joined = joined_tokens(first, following);
+        let span = joined.last().map_or(first.span, |last| first.span.union(&last.span));
+        let name = match &first.token {
+            Token::Word(word) if joined.is_empty() => word.value.clone(),
+            _ if is_in_topic(first) => self.source(span),
+            _ => return None,
+        };
+        let is_enclosed = open.token == Token::LParen && is(following.get(joined.len()), &Token::RParen);
+        is_enclosed.then_some(((name, span), joined.len() + 3))
     }
 
     fn elsewhere(&mut self, token: &TokenWithSpan, following: &[TokenWithSpan]) -> usize {

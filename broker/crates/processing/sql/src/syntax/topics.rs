@@ -1,6 +1,6 @@
 //! Finds the topics that a query names. It skips the forms that planning refuses.
 
-use super::{SubqueryTest, conjuncts, means, single};
+use super::{EVENTS_QUOTE, SubqueryTest, conjuncts, means, single};
 use crate::NamedTopic;
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, SetExpr, TableFactor};
 
@@ -64,7 +64,8 @@ impl Finder {
     }
 
     fn name(&mut self, name: &ast::Ident) {
-        let is_defined = self.defined.iter().any(|defined| means(name, defined));
+        let is_defined =
+            name.quote_style != Some(EVENTS_QUOTE) && self.defined.iter().any(|defined| means(name, defined));
         if !is_defined && self.found.iter().all(|topic| topic.name != name.value) {
             let (line, column) = crate::error::position(name.span);
             self.found.push(NamedTopic { name: name.value.clone(), line, column });

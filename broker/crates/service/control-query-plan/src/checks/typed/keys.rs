@@ -3,7 +3,7 @@
 use super::upstream;
 use crate::SchemaChecks;
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
-use millrace_files::repartition::is_known_to_keep_keys;
+use millrace_metadata::is_known_to_keep_keys;
 use millrace_metadata::{Attachment, Image, Topic, topic_of_file};
 use millrace_schema::{Part, Type, TypeId, Types};
 

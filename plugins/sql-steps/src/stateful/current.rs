@@ -1,0 +1,191 @@
+//! Keeps the current row of each key of a table whose records come from several partitions, or are change events.
+//!
+//! | key | value |
+//! |---|---|
+//! | `g KEY` | the number of the truncations that it has had, and its [`Versions`]. A value is a list of rows |
+//! | `d HASH` | for a key without a row, a number, and its [`Versions`]. The key itself must not outlast its row |
+//! | `q NUMBER` | the time of the deletion with this number, and its `HASH` |
+//! | `u` | as [`Versions`], the last truncation of each partition. Its value is its number |
+//! | `v` | while a truncation has not reached all keys, the next one |
+
+use super::entries::{self, GROUP};
+use super::tables::check_size;
+use super::{Context, StatefulOperator};
+use crate::Outcome;
+use crate::input::Delta;
+use crate::rows::{self, FOREIGN, RowChange, number_bytes, read_number};
+use crate::versions::{Action, Lacking, Version, with_earlier_values};
+use json_scan::unavailable::REASON;
+use millrace::Record;
+use sql_expr::Value;
+use table_rows::{Row, Versions};
+
+const DELETED: u8 = b'd';
+const QUEUED: u8 = b'q';
+const TRUNCATIONS: &[u8] = b"u";
+const CURSOR: &[u8] = b"v";
+
+/// A deletion hides the older rows of other partitions while it is among so many last ones, and for [`entries::DAY`].
+const KEPT_DELETIONS: i64 = 100_000;
+
+/// See [`sql_plan::Stateful::Current`].
+pub struct Current {
+    pub has_events: bool,
+}
+
+/// A key, after all truncations so far.
+struct Key<'a> {
+    head: &'a [u8],
+    versions: Versions<'a>,
+    /// The row that the later steps have got.
+    shown: Option<Row<'a>>,
+    truncations: i64,
+}
+
+impl<'a> Key<'a> {
+    fn read(head: &'a [u8], stored: Option<&'a [u8]>, truncations: &[u8]) -> Outcome<Self> {
+        let mut bytes = stored.unwrap_or_default();
+        let had = stored.map_or(Ok(0), |_| read_number(&mut bytes))?;
+        let mut versions = Versions::read(bytes).ok_or(FOREIGN)?;
+        let (shown, mut last) = (versions.current().map_err(|_| FOREIGN)?, had);
+        for Row { partition, place, mut value } in Versions::read(truncations).ok_or(FOREIGN)?.rows() {
+            let number = read_number(&mut value)?;
+            if number > had {
+                versions.add(partition, place, None);
+                last = last.max(number);
+            }
+        }
+        Ok(Self { head, versions, shown, truncations: last })
+    }
+
+    fn current(&self) -> Outcome<Option<Row<'a>>> {
+        self.versions.current().map_err(|tie| tie.to_string())
+    }
+
+    /// Stores it, and yields the change of its row. Returns false if no partition has a row for it.
+    fn update(&mut self, context: &mut Context) -> Outcome<bool> {
+        self.versions.erase_deleted();
+        let (current, has_rows) = (self.current()?, self.versions.rows().next().is_some());
+        for (row, is_insertion) in [(self.shown, false), (current, true)].into_iter().filter(|_| current != self.shown)
+        {
+            let changes = rows::read_changes(row.map(|it| it.value).unwrap_or_default())?;
+            changes.into_iter().for_each(|change| context.emit(change.row, is_insertion));
+        }
+        if has_rows {
+            context.state.put(self.head, self.bytes()?);
+        } else {
+            context.state.delete(self.head);
+        }
+        Ok(has_rows)
+    }
+
+    fn bytes(&self) -> Outcome<Vec<u8>> {
+        let bytes = [&number_bytes(self.truncations)[..], &self.versions.to_bytes()].concat();
+        check_size(bytes.len(), self.versions.rows().count()).map(|()| bytes)
+    }
+}
+
+impl Current {
+    fn truncations(&self, context: &Context) -> Vec<u8> {
+        self.has_events.then(|| context.state.get(TRUNCATIONS)).flatten().unwrap_or_default()
+    }
+
+    fn truncate(&self, partition: i32, version: &Version, context: &mut Context) -> Outcome {
+        let (stored, number) = (self.truncations(context), context.next_sequence()?);
+        let mut all = Versions::read(&stored).ok_or(FOREIGN)?;
+        all.add(partition, version.place, Some(&number));
+        context.state.put(TRUNCATIONS, all.to_bytes());
+        context.state.put(CURSOR, [GROUP]);
+        context.state.wake_at(context.state.time());
+        Ok(())
+    }
+}
+
+impl StatefulOperator for Current {
+    fn process(&self, record: &Record, Delta { mut changes, .. }: Delta, context: &mut Context) -> Outcome {
+        let (version, partition) = (Version::of(record)?, record.origin().map_or(0, |origin| origin.partition));
+        if version.action == Action::Truncate {
+            return self.truncate(partition, &version, context);
+        }
+        let head = entries::retagged(GROUP, record.key().ok_or(FOREIGN)?);
+        let stored = context.state.get(&head).or_else(|| recall(&head, context));
+        let mut key = Key::read(&head, stored.as_deref(), &self.truncations(context))?;
+        if !version.lacking.is_empty() {
+            fill(&mut changes, &version.lacking, key.current()?)?;
+        }
+        let mut value = Vec::new();
+        rows::write_changes(&changes, &mut value);
+        let is_deleted =
+            key.versions.last_deletion().is_some() && key.versions.rows().all(|it| it.partition != partition);
+        if !(version.action == Action::ConfirmDeletion && is_deleted) {
+            key.versions.add(partition, version.place, (version.action == Action::Replace).then_some(&value));
+        }
+        if !key.update(context)? {
+            remember(&key, record.timestamp(), context)?;
+        }
+        Ok(())
+    }
+
+    fn resume(&self, context: &mut Context) -> Outcome {
+        let Some(from) = self.has_events.then(|| context.state.get(CURSOR)).flatten() else { return Ok(()) };
+        let (truncations, (page, next)) = (self.truncations(context), context.page(&from, &[GROUP + 1]));
+        for [head, stored] in &page {
+            Key::read(head, Some(stored), &truncations)?.update(context)?;
+            context.flush(None)?;
+        }
+        match next {
+            Some(next) => {
+                context.state.put(CURSOR, next);
+                context.state.wake_at(context.state.time());
+            }
+            None => context.state.delete(CURSOR),
+        }
+        Ok(())
+    }
+}
+
+/// Gives the columns with placeholders the values of the earlier row.
+fn fill(changes: &mut [RowChange], lacking: &[Lacking], earlier: Option<Row<'_>>) -> Outcome {
+    let missing = || format!("the key has no earlier row, and a value of the event {REASON}");
+    let earlier = rows::read_change(&mut earlier.ok_or_else(missing)?.value)?.row;
+    let row = &mut changes.first_mut().ok_or(FOREIGN)?.row;
+    for &Lacking { column, is_whole } in lacking {
+        row[column] = match (&row[column], &earlier[column]) {
+            (Value::Bytes(new), Value::Bytes(old)) if is_whole => Value::bytes(&with_earlier_values(new, old)?),
+            (Value::Text(new), Value::Text(old)) if is_whole => {
+                Value::text(&String::from_utf8_lossy(&with_earlier_values(new.as_bytes(), old.as_bytes())?))
+            }
+            (_, old) => old.clone(),
+        };
+    }
+    Ok(())
+}
+
+/// Takes what is known of a key without a row from the state.
+fn recall(head: &[u8], context: &mut Context) -> Option<Vec<u8>> {
+    let name = entries::hashed(DELETED, head);
+    let stored = context.state.get(&name)?;
+    context.state.delete(name);
+    Some(stored.get(8..)?.to_vec())
+}
+
+/// Keeps the deletions of a key without a row, and forgets those of others that are too old.
+fn remember(key: &Key<'_>, time: i64, context: &mut Context) -> Outcome {
+    let (name, number) = (entries::hashed(DELETED, key.head), context.next_sequence()?);
+    context.state.put(&name, [&number[..], &key.bytes()?].concat());
+    context.state.put([&[QUEUED], &number[..]].concat(), [&number_bytes(time)[..], &name].concat());
+    let end = [&[QUEUED], &number_bytes(read_number(&mut &number[..])? - KEPT_DELETIONS)[..]].concat();
+    // Each deletion adds one entry, so forgetting two keeps up.
+    for _ in 0..2 {
+        let Some((queued, stored)) = context.state.first(&[QUEUED], &end) else { break };
+        let mut name = &stored[..];
+        if read_number(&mut name)? > context.state.time() - entries::DAY {
+            break;
+        }
+        if context.state.get(name).is_some_and(|it| it.starts_with(&queued[1..])) {
+            context.state.delete(name);
+        }
+        context.state.delete(queued);
+    }
+    Ok(())
+}

@@ -1,0 +1,37 @@
+//! What a query must guess about plain JSON is right, or is said.
+
+use super::*;
+use serde_json::json;
+
+#[test]
+fn a_name_that_no_record_has_is_reported_also_if_it_is_declared_or_nested() {
+    let Some(broker) = start() else { return };
+    apply(&broker, &[("visits", "")]);
+    produce(&broker, "visits", &[json!({"userId": 1, "address": {"City": "Oslo"}, "before": null})]);
+    let declared = ["--columns", "visits=USERID INT, address ROW<city TEXT, zip TEXT>"];
+    let said = ask(&broker, "SELECT USERID, address.city FROM visits", &declared).1;
+    has(&said, &["the field USERID in", "the field address.city in"]);
+    has(
+        &ask(&broker, "SELECT 1 AS one FROM visits WHERE address.city = 'Oslo'", &[]).1,
+        &["the field address.city in"],
+    );
+    let said = ask(&broker, "SELECT userId, address.City, before.id FROM visits", &[]).1;
+    assert!(!said.contains("has not found"), "{said}");
+}
+
+#[test]
+fn a_number_is_no_time_in_1970_and_two_times_are_not_compared_as_text() {
+    let Some(broker) = start() else { return };
+    apply(&broker, &[("invoices", "")]);
+    let times = json!({"days": 20_484, "seconds": 1_769_817_600, "millis": 1_769_817_600_000_i64,
+        "paid": "2026-01-31T01:00:00+01:00", "due": "2026-01-31T00:00:00Z"});
+    produce(&broker, "invoices", &[times]);
+    for field in ["days", "millis"] {
+        let query = format!(
+            "SELECT {field}::date AS day FROM invoices WHERE {field} > DATE '2026-01-01' AND {field} < '2026-02-01'"
+        );
+        assert_eq!(ask(&broker, &query, &[]).0, [json!({"day": "2026-01-31"})], "{field}");
+    }
+    has(&ask(&broker, "SELECT seconds::date FROM invoices", &[]).1, &["seems to count seconds; write to_timestamp"]);
+    has(&ask(&broker, "SELECT paid = due FROM invoices", &[]).1, &["two spellings of one time"]);
+}

@@ -1,0 +1,38 @@
+//! Time passes through every step, with the default settings.
+
+use super::*;
+use serde_json::json;
+
+const KEPT: &str = "partitions = 1\nconfig = { 'retention.ms' = -1 }\n";
+
+#[test]
+fn the_newest_row_of_a_temporal_join_arrives_without_another_record() {
+    let Some(broker) = start() else { return };
+    let rates = "config = { 'cleanup.policy' = 'compact', 'min.compaction.lag.ms' = 9000000000000 }";
+    let join =
+        "SELECT o.n, r.rate FROM orders AS o JOIN rates FOR SYSTEM_TIME AS OF o._timestamp AS r ON o._key = r._key";
+    apply(&broker, &[("orders", KEPT), ("rates", rates), ("priced", &format!("{KEPT}query = '{join}'"))]);
+    send(&broker, "rates", &[(0, "eur", 0, json!({"rate": 2}))]);
+    send(&broker, "orders", &[(0, "eur", 1, json!({"n": 1}))]);
+    expect(&broker, "priced", &[json!({"n": 1, "rate": 2})]);
+    // The time has moved on meanwhile, but the key has had no later version.
+    send(&broker, "orders", &[(0, "eur", 2, json!({"n": 2}))]);
+    expect(&broker, "priced", &[json!({"n": 1, "rate": 2}), json!({"n": 2, "rate": 2})]);
+}
+
+#[test]
+fn a_late_record_does_not_replace_the_total_of_a_group_that_has_expired() {
+    let Some(broker) = start() else { return };
+    let daily = "query = \"SELECT date_trunc('day', _timestamp) AS day, count(*) AS n FROM views GROUP BY 1\"\n\
+        [query]\nexpire-after = '1d'";
+    apply(&broker, &[("views", KEPT), ("daily", daily)]);
+    let await_counts = |counts: [i64; 3]| {
+        let rows = || ask(&broker, "SELECT n FROM daily ORDER BY day", &[]).0;
+        until(rows, |rows| *rows == counts.map(|n| json!({"n": n})));
+    };
+    send(&broker, "views", &Vec::from_iter((0..72).map(|hour| (0, "", hour * 3600, json!({})))));
+    await_counts([24, 24, 24]);
+    send(&broker, "views", &[(0, "", 3600, json!({})), (0, "", 71 * 3600, json!({}))]);
+    await_counts([24, 24, 25]);
+    until(|| crate::problems::list(broker.http(), ""), |all| all.iter().any(|it| it["code"] == "records-late"));
+}
