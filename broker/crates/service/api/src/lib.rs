@@ -10,6 +10,7 @@ mod bytes;
 mod cluster;
 pub mod connect;
 mod connections;
+mod copies;
 mod dead_letters;
 mod error;
 mod export;
@@ -49,6 +50,7 @@ pub use cluster::{
     VersionsAnswer,
 };
 pub use connections::{ClientConnection, ConnectionFilter, ConnectionKind, ConnectionsAnswer};
+pub use copies::{CopyKind, DataCopy, TopicCopies};
 pub use dead_letters::{DeadLetterInfo, DeadLetterSender, DeadLetterSource, DeadLetterState, DeadLetterTopicInfo};
 pub use error::{ErrorAnswer, ErrorKind};
 pub use export::{Export, ExportNote};

@@ -7,6 +7,7 @@ use millrace_control_query_plan::StoredTypes;
 use millrace_files::iceberg::{CATALOG, WAREHOUSE};
 use millrace_metadata::{Attachment, Connector, Image, Topic};
 use millrace_model::IntoOrdered as _;
+use millrace_topic_io::hidden::deletes_hidden_rows;
 use serde_json::Value;
 use sql_expr::Type;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +36,8 @@ pub(super) fn warnings(runtime: &Connectors, before: &Image, after: &Image) -> B
         for topic in &topics {
             let is_known = is_unchanged && outdated_rows(sink, &topic.name, before).is_some();
             all.extend(outdated_rows(sink, &topic.name, after).filter(|_| !is_known));
+            let is_known = is_unchanged && decrypted_rows(&topic.name, before).is_some();
+            all.extend(decrypted_rows(&topic.name, after).filter(|_| !is_known));
             if !is_unchanged || before.topic(&topic.name).and_then(|old| query_of(old)) != query_of(topic) {
                 all.extend(key_of_updates(sink, topic).into_iter().chain(other_fields(sink, topic, before, after)));
             }
@@ -122,17 +125,38 @@ fn changed_view(view: &Topic, before: &Image) -> Option<String> {
     Some(format!("the Iceberg table of {} keeps its rows, also what the view now hides; {NEW_TABLE}", view.name))
 }
 
-/// Warns of a view that filters a compacted topic, because a view cannot retract a key.
+/// Warns of a view that filters the changes of rows, unless the sink deletes the rows that it hides.
 fn outdated_rows(sink: &Connector, name: &str, image: &Image) -> Option<String> {
     let view = image.topic(name).filter(|it| it.view_of.is_some() && !appends(sink))?;
     let source = image.source(view);
-    (source.has_policy("compact") == Some(true) && view.attachments.iter().any(may_hide_changes)).then(|| {
+    let filters = Vec::from_iter(view.attachments.iter().filter(|it| may_hide_changes(it)));
+    let reads_events = filters.iter().any(|it| ["after", "before"].iter().any(|row| it.config.contains(row)));
+    let (is_compacted, has_key) = (source.has_policy("compact") == Some(true), !setting(sink, KEY).is_empty());
+    let is_followed = deletes_hidden_rows(image, view) && setting(sink, "transforms").is_empty();
+    let advice = match is_compacted {
+        true => format!("give the table to a topic with query = \"SELECT … FROM {} WHERE …\" instead", source.name),
+        false if reads_events => {
+            format!("give the table to a topic with query = \"SELECT … FROM APPLY_CHANGES({}) WHERE …\"", source.name)
+        }
+        false => format!("make {} a compacted topic", source.name),
+    };
+    (!filters.is_empty() && !is_followed && (is_compacted || has_key || reads_events)).then(|| {
         format!(
             "the Iceberg table of {name} keeps the old row of a key whose new record or tombstone the view drops; to \
-             have such rows deleted, give the table to a topic with query = \"SELECT … FROM {} WHERE …\" instead",
-            source.name
+             have such rows deleted, {advice}"
         )
     })
+}
+
+/// Warns of a view that decrypts fields with the keys of a table.
+fn decrypted_rows(name: &str, image: &Image) -> Option<String> {
+    let view = image.topic(name).filter(|it| it.view_of.is_some())?;
+    let keys = &view.attachments.iter().find(|it| it.plugin.name == "encrypt-per-person")?.lookup_table()?.topic;
+    Some(format!(
+        "the Iceberg table of {name} keeps the fields of a person in clear text after a tombstone in {keys}; give the \
+         table to {}, whose fields are encrypted, or remove these fields from the view",
+        image.source(view).name
+    ))
 }
 
 /// Returns true if a first-party plugin can drop some records of a key and keep others.

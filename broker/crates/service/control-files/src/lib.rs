@@ -8,6 +8,7 @@
 
 mod apply;
 mod connectors;
+mod copies;
 mod export;
 mod iceberg;
 mod iceberg_warnings;
@@ -54,6 +55,7 @@ pub struct FileService {
     stats: Option<Arc<ClusterStats>>,
     connectors: Option<Connectors>,
     queues: Option<Queues>,
+    bucket_delay: Option<std::time::Duration>,
     change_lock: ChangeLock,
     /// Topics that do not exist, each with the topic file that describes it and was not applied.
     expected: Mutex<BTreeMap<String, String>>,
@@ -86,6 +88,7 @@ impl FileService {
             stats,
             connectors: node.map(|node| node.connectors.clone()),
             queues: node.map(|node| node.queues.clone()),
+            bucket_delay: node.and_then(|node| node.bucket_delay),
             change_lock,
             expected: Mutex::default(),
         }

@@ -3,7 +3,7 @@
 use crate::FileService;
 use futures::FutureExt;
 use millrace_access::Operation::DescribeConfigs;
-use millrace_api::{ApplyRequest, Export, PlanAnswer};
+use millrace_api::{ApplyRequest, Export, PlanAnswer, TopicCopies};
 use millrace_http::Rule::{Each, Topic};
 use millrace_http::{Answer, Call, Content, Method, Route, applied, json, to_service, within_limit};
 use std::sync::Arc;
@@ -25,6 +25,13 @@ impl FileService {
                 "Writes a topic's file",
             )
             .returns(Content::json::<Export>()),
+            Route::new(
+                Method::GET,
+                "/v1/topics/{name}/copies",
+                to_service(Topic(DescribeConfigs), self, copies),
+                "Lists where a topic's data is, and until when",
+            )
+            .returns(Content::json::<TopicCopies>()),
             Route::new(
                 Method::GET,
                 "/v1/export",
@@ -49,6 +56,10 @@ async fn apply(service: Arc<FileService>, call: Call) -> Answer {
 
 async fn file(service: Arc<FileService>, call: Call) -> Answer {
     Ok(json(&service.topic_file(&call.caller, call.name())?))
+}
+
+async fn copies(service: Arc<FileService>, call: Call) -> Answer {
+    Ok(json(&service.copies(&call.caller, call.name())?))
 }
 
 async fn export(service: Arc<FileService>, call: Call) -> Answer {

@@ -1,6 +1,7 @@
 //! `millrace topic`: creates, describes, changes, promotes and deletes topics.
 
 mod change;
+mod copies;
 mod describe;
 mod list;
 
@@ -39,6 +40,14 @@ pub enum TopicCommand {
     Create(CreateTopicOptions),
     /// Show a topic's configs, plugins, partitions and offsets.
     Describe(TopicOptions),
+    /// Show where a topic's data is, and when a deleted row has left each place.
+    Copies {
+        /// The topic's name
+        name: String,
+        /// How to reach the broker.
+        #[command(flatten)]
+        connection: Connection,
+    },
     /// Set configs of a topic, or return them to their defaults.
     #[command(after_help = "Example:\n  millrace topic alter-config orders -c retention.ms=7d --delete segment.ms")]
     AlterConfig(change::AlterConfigOptions),
@@ -129,6 +138,7 @@ pub fn run(command: &TopicCommand, output: &mut Output) -> Result<ExitCode, CliE
         TopicCommand::List(options) => list(options, output),
         TopicCommand::Create(options) => create(options, output),
         TopicCommand::Describe(options) => describe::describe(options, output),
+        TopicCommand::Copies { name, connection } => copies::copies(name, connection, output),
         TopicCommand::AlterConfig(options) => change::alter_config(options, output),
         TopicCommand::AddPartitions(options) => change::add_partitions(options, output),
         TopicCommand::Trim(options) => change::trim(options, output),

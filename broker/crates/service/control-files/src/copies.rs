@@ -1,0 +1,180 @@
+//! Lists the places that have the data of a topic, each with the time after which a deleted row has left it.
+//!
+//! All copies get a tombstone at once, so their times run side by side. Only the bucket follows the logs.
+
+use super::FileService;
+use millrace_access::{Caller, Operation, Resource};
+use millrace_api::{CopyKind, DataCopy, TopicCopies};
+use millrace_config::kafka_keys::{BrokerKeys, TableRules, TopicSettings, copies_of, declared_topics, table_rules};
+use millrace_connect::Connectors;
+use millrace_control::requests::existing;
+use millrace_control::{ControlError, required};
+use millrace_metadata::{
+    Connector, ConnectorKind, DEAD_LETTER_TOPIC, Image, InternalTopic, PLUGIN_LOGS, Relation, Topic, inbox_name,
+};
+use millrace_model::{PartitionId, TopicId};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+/// The time that the periodic work of a node takes besides the settings: the checks of retention and of the cleaner, and
+/// the first pass after a start.
+const MARGIN: Duration = Duration::from_secs(15 * 60);
+
+struct Search<'a> {
+    service: &'a FileService,
+    caller: &'a Caller,
+    image: &'a Image,
+    keys: BrokerKeys,
+    rules: BTreeMap<TopicId, TableRules>,
+    /// The topics that are still to be listed, and all that were found.
+    open: VecDeque<(&'a Topic, CopyKind)>,
+    seen: BTreeSet<TopicId>,
+    copies: Vec<DataCopy>,
+    /// The time of each topic that is in the bucket.
+    backed_up: Vec<Option<Duration>>,
+}
+
+impl FileService {
+    /// Returns the places that have the data of a topic or a view.
+    ///
+    /// # Errors
+    /// Fails if it does not exist, or if the caller may not read its configs.
+    pub fn copies(&self, caller: &Caller, name: &str) -> Result<TopicCopies, ControlError> {
+        self.guard.authorize_topic(caller, Operation::DescribeConfigs, name)?;
+        let image = self.metadata.image();
+        let (topic, keys) = (existing(&image, name)?, required(&self.io)?.broker_keys(&image));
+        self.guard.authorize_source(caller, Operation::DescribeConfigs, (&image, name))?;
+        let (open, seen, copies, backed_up) = Default::default();
+        let rules = table_rules(&image, &keys);
+        let mut search = Search { service: self, caller, image: &image, keys, rules, open, seen, copies, backed_up };
+        search.find(&image.source(topic).name, CopyKind::Topic);
+        while let Some((topic, kind)) = search.open.pop_front() {
+            search.add_log(topic, kind);
+            search.follow(topic, required(&self.connectors)?);
+        }
+        if let Some(delay) = self.bucket_delay {
+            search.add_bucket(delay);
+        }
+        let erased_within_ms = longest(search.copies.iter().map(|it| it.erased_within_ms));
+        Ok(TopicCopies { copies: search.copies, erased_within_ms })
+    }
+}
+
+/// Returns the longest of some times, unless one is unlimited.
+fn longest<T: Ord + Default>(mut times: impl Iterator<Item = Option<T>>) -> Option<T> {
+    times.try_fold(T::default(), |longest, time| Some(longest.max(time?)))
+}
+
+impl Search<'_> {
+    fn find(&mut self, name: &str, kind: CopyKind) {
+        let Some(topic) = self.image.topic(name.trim()).filter(|it| self.seen.insert(it.id)) else { return };
+        let kind = match InternalTopic::of(&topic.name) {
+            Some(InternalTopic::Changelog) => CopyKind::State,
+            Some(InternalTopic::PluginLogs) => CopyKind::PluginLogs,
+            Some(_) => CopyKind::InternalTopic,
+            None => kind,
+        };
+        self.open.push_back((topic, kind));
+    }
+
+    fn add(&mut self, kind: CopyKind, name: Option<&str>, (time, reason): (Option<Duration>, &str)) {
+        let erased_within_ms = time.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
+        self.copies.push(DataCopy { kind, name: name.map(str::to_owned), erased_within_ms, reason: reason.to_owned() });
+    }
+
+    fn add_log(&mut self, topic: &Topic, kind: CopyKind) {
+        let rules = self.rules.get(&topic.id).copied().unwrap_or_default();
+        let settings = TopicSettings::of(topic, &self.keys).ok();
+        let (time, reason) = settings.map_or((None, "its configs are not valid"), |it| time_of_log(topic, &it, rules));
+        if self.image.is_backed_up(topic.at(PartitionId::new(0))) {
+            self.backed_up.push(time);
+        }
+        let is_seen = self.service.guard.may_topic(self.caller, Operation::Describe, &topic.name);
+        self.add(kind, is_seen.then_some(&topic.name), (time, reason));
+    }
+
+    /// Finds what gets the records of a topic.
+    fn follow(&mut self, topic: &Topic, runtime: &Connectors) {
+        let image = self.image;
+        let of_query = topic.build.iter().flat_map(|build| build.own_topics(&topic.name));
+        copies_of(topic).into_iter().chain(of_query).for_each(|name| self.find(&name, CopyKind::Topic));
+        let of_plugins = topic.attachments.iter().chain(topic.followers().map(|(step, _)| step));
+        for plugin in of_plugins {
+            plugin.dead_letters().into_iter().for_each(|name| self.find(name, CopyKind::DeadLetters));
+            self.find(PLUGIN_LOGS, CopyKind::PluginLogs);
+        }
+        // A plugin that looks up a row can copy it into its results.
+        for reader in image.topics().filter(|it| it.attachments.iter().any(|it| looks_up(it, topic))) {
+            let plugins = reader.attachments.iter().filter(|it| looks_up(it, topic));
+            if plugins.clone().any(|it| it.follow.is_some()) {
+                copies_of(reader).into_iter().for_each(|name| self.find(&name, CopyKind::Topic));
+            }
+        }
+        let views = image.topics().filter(|it| it.view_of == Some(topic.id)).map(|it| it.name.as_str());
+        for name in views.chain([topic.name.as_str()]) {
+            for (group, configs) in image.group_configs() {
+                let reads = declared_topics(configs).any(|it| it == name)
+                    || image.linked(&Relation::GivenUpByQueue(group.to_string())).contains(name);
+                configs.get(DEAD_LETTER_TOPIC).filter(|_| reads).inspect(|it| self.find(it, CopyKind::DeadLetters));
+            }
+            for sink in image.connectors().filter(|it| it.spec.kind == ConnectorKind::Sink) {
+                self.add_sink(sink, name, runtime);
+            }
+        }
+    }
+
+    fn add_sink(&mut self, sink: &Connector, topic: &str, runtime: &Connectors) {
+        let tables = runtime.iceberg_tables(self.image, sink);
+        let table = tables.iter().find(|table| table.topics.iter().any(|it| it == topic));
+        if table.is_none() && !sink.topics.contains(topic) {
+            return;
+        }
+        sink.spec.settings.get(DEAD_LETTER_TOPIC).inspect(|name| self.find(name, CopyKind::DeadLetters));
+        self.find(&inbox_name(topic, &sink.group()), CopyKind::InternalTopic);
+        let is_seen = self.service.guard.may(self.caller, Operation::Describe, Resource::connector(&sink.name));
+        let Some(table) = table else {
+            let reason = "it is up to the other system";
+            return self.add(CopyKind::Sink, is_seen.then_some(&sink.name), (None, reason));
+        };
+        let is_compacted = self.image.topic(topic).and_then(|it| self.image.source(it).has_policy("compact"));
+        let time = match runtime.iceberg_erasure(sink, table) {
+            Some(time) if is_compacted == Some(true) => (Some(time), "erase.within"),
+            Some(time) => (Some(time), "erase.within, for a row that a change event or a tombstone deletes"),
+            None => (None, "it only appends, or has no maintenance"),
+        };
+        self.add(CopyKind::IcebergTable, is_seen.then(|| table.name.to_string()).as_deref(), time);
+    }
+
+    fn add_bucket(&mut self, delay: Duration) {
+        if !self.backed_up.is_empty() {
+            let time = longest(self.backed_up.iter().copied()).map(|it| it + delay + MARGIN);
+            let reason =
+                "the time of the logs, part-age and keep; add that for which the store keeps versions or locks";
+            self.add(CopyKind::Bucket, None, (time, reason));
+        }
+    }
+}
+
+fn looks_up(plugin: &millrace_metadata::Attachment, table: &Topic) -> bool {
+    plugin.lookup_table().is_some_and(|it| it.topic == table.name)
+}
+
+/// Returns the time after which a log has no deleted row, and the reason for it.
+fn time_of_log(topic: &Topic, settings: &TopicSettings, rules: TableRules) -> (Option<Duration>, &'static str) {
+    let deadline = rules.deadline(settings);
+    let is_trimmed = InternalTopic::of(&topic.name) == Some(InternalTopic::Repartition);
+    let by_deadline = deadline.filter(|_| settings.compact || is_trimmed).map(|it| it + settings.min_compaction_lag);
+    let until_closed = deadline.unwrap_or(Duration::MAX).min(settings.segment_age);
+    let by_retention = settings.retention.filter(|_| settings.delete).map(|it| it.saturating_add(until_closed));
+    let (time, reason) = match (by_deadline, by_retention) {
+        (Some(time), _) if by_retention.is_none_or(|it| time <= it) => match deadline == rules.inherited_deadline {
+            true => (time, "max.compaction.lag.ms of its source"),
+            false => (time, "max.compaction.lag.ms"),
+        },
+        (_, Some(time)) => (time, "retention.ms and segment.ms"),
+        _ if InternalTopic::of(&topic.name).is_some() => return (None, "give its source max.compaction.lag.ms"),
+        _ if settings.compact => return (None, "give it max.compaction.lag.ms"),
+        _ => return (None, "give it retention.ms"),
+    };
+    (Some(time.saturating_add(settings.file_delete_delay + MARGIN)), reason)
+}
