@@ -150,3 +150,20 @@ fn a_setting_must_name_a_declared_column_unless_a_schema_brings_more() {
         &json!({"key.columns": "ID,_topic", "record.columns": "timestamp", "partition.by": "day(_timestamp),_topic"}),
     );
 }
+
+#[needs(python)]
+#[test]
+fn a_truncation_creates_the_copy_of_an_empty_table_and_its_first_row_brings_the_key() {
+    let lake = Lake::start();
+    let (table, bootstrap) = (Table::at(lake.folder("orders")), lake.broker.bootstrap());
+    let truncation = event(1, "t", &row(0, "", None));
+    let mut value: Value = serde_json::from_slice(truncation.value.as_ref().unwrap()).unwrap();
+    value["payload"]["after"].take();
+    let value = format!(r#"{{"schema":{},"payload":{}}}"#, value["schema"], value["payload"]);
+    produce(&bootstrap, "orders", &[Record::new(None, Some(value.as_bytes()), truncation.timestamp)]);
+    lake.deploy(&json!({}));
+    table.wait_for(ROWS, &json!([]));
+
+    produce(&bootstrap, "orders", &[event(2, "c", &row(1, "a", None)), event(3, "u", &row(1, "bb", None))]);
+    table.wait_for(ROWS, &json!([[1, 2, null]]));
+}

@@ -104,3 +104,26 @@ fn a_table_waits_for_the_record_that_ends_a_transaction_of_its_source() {
     send(&[event(row(41, 3), false)]);
     lake.expect("orders", &Vec::from_iter(0..42));
 }
+
+#[needs(python)]
+#[test]
+fn a_new_table_gets_its_name_in_lower_case_and_an_existing_one_keeps_its_own() {
+    let lake = Lake::start();
+    for topic in ["Old", "New", "Orders"] {
+        lake.run(&format!("topic create {topic} -p 1"));
+        lake.write(topic, 0, &json!([1]));
+    }
+    lake.deploy(&json!({"topics": "Old", "table.case": "keep"}));
+    lake.expect("Old", &[1]);
+
+    lake.deploy(&json!({"topics": "Old,New"}));
+    lake.write("Old", 0, &json!([2]));
+    lake.expect("Old", &[1, 2]);
+    lake.expect("new", &[1]);
+    for name in ["millrace.new", "millrace.New"] {
+        Table::of_node(lake.http(), name).wait_for("SELECT id FROM t", &json!([[1]]));
+    }
+
+    lake.deploy(&json!({"topics": "Orders,orders"}));
+    lake.failure("lake", "would both get the table millrace.orders");
+}

@@ -201,3 +201,21 @@ fn a_table_stops_only_if_it_has_missed_a_tombstone() {
     lake.recover("lake", "it may keep deleted rows");
     expect(json!([3, 5, 6, 7]));
 }
+
+#[needs(python)]
+#[test]
+fn a_late_record_is_left_out_also_after_a_restart_and_among_many_rows() {
+    let (lake, time) = (Lake::start(), a_minute_ago());
+    lake.run("topic add-partitions orders -p 2");
+    let row = |partition, id: i64, n: i64| record(partition, None, Some(json!({"id": id, "n": n})), time + n);
+    let send = |records: &[Record]| produce(&lake.broker.bootstrap(), "orders", records);
+    send(&Vec::from_iter((0..40_000).map(|id| row(0, id, 10 + id / 10))));
+    lake.deploy(&keyed());
+    let (table, rows) = (Table::at(lake.folder("orders")), "SELECT id, n FROM t WHERE id < 2 ORDER BY id");
+    table.wait_for("SELECT count(*) FROM t", &json!([[40_000]]));
+
+    send(&[row(1, 0, 5), row(1, -1, 5)]);
+    table.wait_for(rows, &json!([[-1, 5], [0, 10], [1, 10]]));
+    lake.while_stopped("lake", || send(&[row(1, 1, 5), row(1, -2, 5)]));
+    table.wait_for(rows, &json!([[-2, 5], [-1, 5], [0, 10], [1, 10]]));
+}

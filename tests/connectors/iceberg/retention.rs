@@ -174,3 +174,21 @@ fn a_plan_warns_of_a_view_that_hides_changes_and_its_query_deletes_the_rows() {
     lake.expect("agreed", &[3]);
     lake.expect("a", &[1, 3]);
 }
+
+#[needs(python)]
+#[test]
+fn an_append_table_deletes_the_partitions_that_have_expired() {
+    let lake = Lake::start();
+    let (now, day) = (SystemClock::default().now().get(), 86_400_000);
+    let ages = [Some(0), Some(2), Some(5), Some(40), None].into_iter().zip(1..);
+    lake.write("orders", 0, &ages.map(|(age, id)| json!({"id": id, "at": age.map(|it| now - it * day)})).collect());
+    let config = json!({"mode": "append", "columns": "id BIGINT, at TIMESTAMPTZ", "partition.by": "day(at)"});
+    lake.deploy(&config);
+    lake.expect("orders", &[1, 2, 3, 4, 5]);
+
+    lake.deploy(&merged(config, &json!({"expire.after": "3d"})));
+    lake.expect("orders", &[1, 2, 5]);
+    lake.expect_problem("maintenance-failed", "1 of its rows never expire");
+    lake.write("orders", 0, &json!([{"id": 6, "at": now - 9 * day}, {"id": 7, "at": now}]));
+    lake.expect("orders", &[1, 2, 5, 7]);
+}

@@ -37,6 +37,7 @@ pub const FIELDS: &[Field] = &[
     Field::boolean("publish.via.partition.root", "Whether a partitioned table is one table.").default("true"),
     Field::text("snapshot.mode", "initial reads the existing rows first, and no_data does not.").default("initial"),
     Field::integer("snapshot.max.threads", "The connections that read a table at the same time.").default("2"),
+    Field::boolean("snapshot.truncate.empty", "Whether a table without rows gets the event t.").default("false"),
     Field::integer("heartbeat.interval.ms", "How often the position is saved without changes.").default("10000"),
     Field::boolean("tombstones.on.delete", "Whether a record without a value follows a deletion.").default("true"),
     Field::texts("skipped.operations", "The operations to leave out: c, u, d, t, or none.").default("none"),
@@ -148,6 +149,7 @@ pub struct Config {
     pub publish_via_partition_root: bool,
     pub snapshot_mode: SnapshotMode,
     pub snapshot_max_threads: usize,
+    pub snapshot_truncate_empty: bool,
     pub heartbeat_interval_ms: u64,
     pub tombstones_on_delete: bool,
     skipped_operations: Vec<String>,
@@ -174,6 +176,7 @@ impl Config {
         let is_slot = sql::is_valid_name(slot) && slot.chars().all(|it| matches!(it, 'a'..='z' | '0'..='9' | '_'));
         let are_operations =
             self.skipped_operations.iter().all(|it| ["c", "u", "d", "t", "none"].contains(&it.as_str()));
+        let may_truncate = !self.snapshot_truncate_empty || !self.skips(Operation::Truncate);
         let is_timeout = (1000..=280_000).contains(&self.database_query_timeout_ms);
         let checks = [
             ("topic.prefix", is_prefix, "write 1 to 120 letters, digits, dots, hyphens or underscores"),
@@ -182,6 +185,7 @@ impl Config {
             ("database.query.timeout.ms", is_timeout, "write a number from 1000 to 280000"),
             ("snapshot.max.threads", (1..=16).contains(&self.snapshot_max_threads), "write a number from 1 to 16"),
             ("heartbeat.interval.ms", self.heartbeat_interval_ms > 0, "write at least 1, or an idle slot retains WAL"),
+            ("snapshot.truncate.empty", may_truncate, "remove it, or remove t from skipped.operations"),
             ("skipped.operations", are_operations, "write some of c, u, d and t, or none"),
         ];
         let invalid = checks.into_iter().filter(|check| !check.1).map(|(field, _, reason)| Problem::new(field, reason));

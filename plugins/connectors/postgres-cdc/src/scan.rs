@@ -85,6 +85,8 @@ pub struct Scan {
     last: Option<(KeyRange, Message)>,
     /// Whether a truncation must precede the first row.
     must_truncate: bool,
+    /// Whether a truncation must tell of the table if it has no row.
+    marks_empty: bool,
 }
 
 impl Scan {
@@ -115,6 +117,7 @@ impl Scan {
             }
         };
         let mut waiting = std::mem::take(&mut offset.ranges);
+        let is_unread = !offset.is_again && (waiting.is_empty() || waiting == [KeyRange::default()]);
         offset.is_again |= !waiting.is_empty() && waiting != [KeyRange::default()] && offset.order != order;
         if waiting.is_empty() || waiting == [KeyRange::default()] || offset.order != order {
             waiting = divide(session, &selection, cursors.len())?;
@@ -127,6 +130,7 @@ impl Scan {
             waiting,
             last: None,
             must_truncate,
+            marks_empty: is_unread && capture.config.snapshot_truncate_empty,
         })
     }
 
@@ -159,7 +163,7 @@ impl Scan {
         if is_read {
             let row = self.last.take().map(|(_, row)| row);
             if row.is_none() && !self.must_truncate {
-                self.must_truncate = capture.writer.outbox.repeat_last_record(&self.format, polled);
+                self.must_truncate = capture.writer.outbox.repeat_last_record(&self.format, polled) || self.marks_empty;
             }
             self.send(row.as_ref(), Cause::EndOfSnapshot, capture, polled)?;
         }

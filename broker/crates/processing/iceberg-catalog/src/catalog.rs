@@ -47,6 +47,12 @@ impl TableName {
         &self.namespace
     }
 
+    /// Returns the name in lower case, in the same namespace.
+    #[must_use]
+    pub fn to_lowercase(&self) -> Self {
+        Self { namespace: self.namespace.clone(), name: self.name.to_lowercase() }
+    }
+
     /// Returns the name within the namespace.
     pub fn name(&self) -> &str {
         &self.name

@@ -75,6 +75,16 @@ impl Transform {
         }
     }
 
+    /// Returns true if its results are periods of time.
+    pub const fn is_of_time(&self) -> bool {
+        matches!(self, Self::Year | Self::Month | Self::Day | Self::Hour)
+    }
+
+    /// Returns the period with a time in milliseconds, if its results are periods.
+    pub fn period_of(&self, time_ms: i64) -> Option<i64> {
+        self.is_of_time().then(|| self.of_integer(time_ms.saturating_mul(1000), &Type::Timestamp))
+    }
+
     /// Returns the type of its results, or `None` if it does not apply to the type.
     pub fn result_type(&self, source: &Type) -> Option<Type> {
         match (self, source) {

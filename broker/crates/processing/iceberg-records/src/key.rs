@@ -1,5 +1,6 @@
 //! Chooses the columns that identify a row, and reads them from the key of a record.
 
+use crate::event::Action;
 use crate::mapping::OpenedRecord;
 use crate::plan::Plan;
 use crate::read::{self, Reader};
@@ -28,7 +29,7 @@ fn needs_key(options: &Options, record: &OpenedRecord<'_>) -> bool {
 
 /// Returns the names of the key columns of a new table. Only a change event is known to repeat its key in its row.
 pub(crate) fn of_new_table(options: &Options, record: &OpenedRecord<'_>, columns: &[Field]) -> Vec<String> {
-    if !options.key_columns.is_empty() || !needs_key(options, record) {
+    if !options.key_columns.is_empty() || !needs_key(options, record) || record.event.action == Action::Truncate {
         return options.key_columns.clone();
     }
     let column = |(name, _): &json::Member<'_>| {

@@ -1,6 +1,6 @@
 //! Decides what each record does to its table.
 
-use crate::event::{Action, Event};
+use crate::event::{Action, Event, UNFINISHED};
 use crate::mapping::{Mapping, OpenedRecord, TableSchema};
 use crate::read::{Buffers, Reader};
 use crate::source::{Body, MOST_SCHEMAS, Sources};
@@ -123,7 +123,11 @@ impl Mapper {
             changes.push(Operation::Truncate, Span::EMPTY);
             return Ok(place);
         }
-        let has_key = self.schema().map(|it| !it.identifier_field_ids.is_empty());
+        // The first event can give an empty table its key.
+        let has_key = self.table.as_ref().and_then(|it| match it.schema.identifier_field_ids.is_empty() {
+            true => (!it.is_empty).then_some(false),
+            false => Some(true),
+        });
         if only_keys && action.is_some() && has_key == Some(false) {
             changes.push(Operation::Append, Span::EMPTY);
             return Ok(place);
@@ -161,9 +165,20 @@ impl Mapper {
                 mappings.clear();
                 return Ok(Outcome::Changed);
             }
+            Action::Truncate => {
+                // Its schema describes an original that has no rows, unless some follow at once.
+                let record = &OpenedRecord { record, key, value, event };
+                if record.row_shape().members().is_empty() || record.has_header(UNFINISHED) {
+                    return Ok(Outcome::Skipped);
+                }
+                let (_, created) = Mapping::new(options, None, record).map_err(|it| incompatible(record, it))?;
+                (*table, *has_evolved) = (Some(TableSchema { is_empty: true, ..created }), true);
+                changes.push(Operation::Truncate, Span::EMPTY);
+                return Ok(Outcome::Changed);
+            }
             Action::Delete if key.is_some() && (appends || has_key == Some(true)) => {}
             Action::Delete if event.is_change() && table.is_some() => {}
-            Action::Delete | Action::Truncate | Action::Message => return Ok(Outcome::Skipped),
+            Action::Delete | Action::Message => return Ok(Outcome::Skipped),
             Action::Read | Action::Create | Action::Update => {}
         }
         let record = &OpenedRecord { record, key, value, event };

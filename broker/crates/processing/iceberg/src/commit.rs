@@ -63,7 +63,8 @@ impl Writer {
         if let Some(checkpoint) = &self.checkpoint {
             checkpoint.progress.check_next(&progress)?;
             let has_same_schema = self.staged.schema.same_as(self.table.metadata.schema());
-            if checkpoint.progress == progress && self.staged.changes.is_empty() && has_same_schema {
+            let has_changes = !self.staged.changes.is_empty() || !self.expired_files().is_empty();
+            if checkpoint.progress == progress && !has_changes && has_same_schema {
                 return Ok(());
             }
         }
@@ -119,6 +120,7 @@ impl Writer {
         let mut edit = Edit {
             added: changes.files.iter().map(|(id, file)| (*id, file.clone())).collect(),
             runs: Some(changes.runs.clone()).filter(|runs| !runs.is_empty()),
+            removed: self.expired_files().into_iter().into_set(),
             deletes: changes.deletes.clone(),
             ..Edit::default()
         };

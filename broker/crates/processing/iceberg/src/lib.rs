@@ -31,6 +31,7 @@ mod options;
 mod positions;
 mod progress;
 mod properties;
+mod retention;
 mod scan;
 mod snapshot;
 mod staged;

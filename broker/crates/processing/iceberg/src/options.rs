@@ -18,6 +18,8 @@ pub struct TableOptions {
     pub snapshot_retention: Duration,
     /// The time after which no file has a deleted or replaced row. It must be at least twice the retention.
     pub erase_within: Duration,
+    /// The age at which a partition is deleted, from the end of its period. Only for a table without a key.
+    pub expire_after: Option<Duration>,
 }
 
 impl Default for TableOptions {
@@ -29,6 +31,7 @@ impl Default for TableOptions {
             maintains: true,
             snapshot_retention: Duration::from_secs(15 * 60),
             erase_within: Duration::from_secs(24 * 3600),
+            expire_after: None,
         }
     }
 }

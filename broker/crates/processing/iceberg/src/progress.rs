@@ -41,6 +41,9 @@ pub struct Checks {
     pub needs_recount: bool,
     /// The latest change of a row from each partition.
     pub newest: BTreeMap<PartitionId, StoredPlace>,
+    /// The number of partitions, and for each usual partitioner the latest change that was not where that would have put it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strays: Option<(usize, [Option<StoredPlace>; 2])>,
     /// The last truncation.
     pub truncation: Option<(PartitionId, StoredPlace)>,
     /// The reason why the table has stopped. It remains until an operator sets an offset.

@@ -153,7 +153,13 @@ impl Table {
 
     /// Returns what hinders the maintenance.
     pub fn warnings(&self) -> Vec<Warning> {
-        self.writer().map(|it| it.maintenance.warnings()).unwrap_or_default()
+        let Some(writer) = self.writer() else { return Vec::new() };
+        writer.maintenance.warnings().into_iter().chain(writer.retention_warning()).collect()
+    }
+
+    /// Returns true if the next [`Self::commit`] deletes rows because of their age.
+    pub fn has_expired_rows(&self) -> bool {
+        self.writer().is_some_and(|it| !it.expired_files().is_empty())
     }
 
     /// Sets the schema of the next changes, which becomes the table's with the next commit. It may have gained fields

@@ -98,9 +98,10 @@ impl CatalogService {
                 loads.push(timeout_at(deadline, self.open(&image, caller, connector, table, false)));
             }
             for (loaded, (_, table)) in join_all(loads).await.into_iter().zip(some) {
-                if !matches!(loaded, Ok(Ok(None))) {
-                    names.insert(table.name.clone());
-                }
+                names.extend(match loaded {
+                    Ok(Ok(loaded)) => loaded.map(|it| it.name),
+                    _ => Some(table.new_name.clone()),
+                });
             }
         }
         names
@@ -118,7 +119,13 @@ impl CatalogService {
     ) -> Result<Option<CatalogEntry>, ControlError> {
         let image = self.metadata.image();
         let mut known = self.known(&image, caller, only);
-        known.retain(|(_, table)| table.name.namespace() == namespace && table.name.name() == name);
+        known.retain(|(_, table)| {
+            table.name.namespace() == namespace && [table.name.name(), table.new_name.name()].contains(&name)
+        });
+        // An earlier release can have created two tables whose names differ only in case.
+        if known.iter().any(|(_, table)| table.name.name() == name) {
+            known.retain(|(_, table)| table.name.name() == name);
+        }
         let mut found = Vec::new();
         for (connector, table) in &known {
             found.extend(self.open(&image, caller, connector, table, true).await?);
@@ -172,7 +179,7 @@ impl CatalogService {
             if !self.admits(caller, &self.rights(image, caller, connector, &table.topics).await, is_asked)? {
                 return Ok(None);
             }
-            let loaded = required(&self.connectors)?.load_iceberg_table(connector, &table.name).await;
+            let loaded = required(&self.connectors)?.load_iceberg_table(connector, table).await;
             if loaded.is_err() && !self.guard.may_see_errors(caller, connector) {
                 let reason = format!(
                     "this node cannot load the table {}; a user with READ on its connector is told the cause",

@@ -78,8 +78,9 @@ impl ConnectorService {
         let found = loaded.as_ref().ok().and_then(Option::as_ref);
         let status = self.status_of(caller, connector);
         let run = status.tasks.get(table.task).unwrap_or(&status.connector);
+        let name = found.map_or(&table.new_name, |it| &it.name);
         IcebergTableInfo {
-            name: table.name.to_string(),
+            name: name.to_string(),
             connector: connector.name.clone(),
             topics: table.topics.clone(),
             state: run.state,
@@ -88,8 +89,7 @@ impl ConnectorService {
             last_commit: found.and_then(|it| last_commit(it, sees_size)),
             catalog_error: loaded.as_ref().err().map(|error| visible(error)),
             location: found.filter(|_| sees_place).map(|it| it.metadata.location.clone()),
-            attach: sees_place
-                .then(|| attach_lines(&connector.name, &shown(&connector.spec), &table.name, listing.catalog)),
+            attach: sees_place.then(|| attach_lines(&connector.name, &shown(&connector.spec), name, listing.catalog)),
         }
     }
 }
@@ -98,7 +98,7 @@ impl Listing<'_> {
     async fn load(&self, connector: &Connector, table: &IcebergTable) -> Result<Option<LoadedTable>, String> {
         let load = async {
             let _permit = self.loads.acquire().await;
-            self.runtime.load_iceberg_table(connector, &table.name).await.map_err(|error| error.to_string())
+            self.runtime.load_iceberg_table(connector, table).await.map_err(|error| error.to_string())
         };
         let loaded = tokio::time::timeout(CATALOG_WAIT, load).await;
         loaded.unwrap_or_else(|_| Err(format!("the catalog has not answered within {CATALOG_WAIT:?}")))

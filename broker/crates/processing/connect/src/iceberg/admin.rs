@@ -38,6 +38,16 @@ impl Connectors {
         settings.tables(image, connector, &Owner::new(&self.io, spec))
     }
 
+    /// Returns the time after which no file of a sink's table has a deleted row, unless the sink erases nothing.
+    pub fn iceberg_erasure(&self, connector: &Connector, table: &IcebergTable) -> Option<std::time::Duration> {
+        let settings = Arc::new(IcebergSettings::read(&connector.spec.settings, self.lake.column_parser()).0);
+        let settings = settings.of_table(&table.name);
+        let layout =
+            settings.layout_within(super::table::deadline_of(&self.io, table.topics.iter().map(String::as_str)));
+        (layout.maintains && settings.records.mode != millrace_iceberg_records::Mode::Append)
+            .then_some(layout.erase_within)
+    }
+
     /// Returns the current version of a table of an Iceberg sink, or `None` if it does not exist.
     ///
     /// # Errors
@@ -45,12 +55,12 @@ impl Connectors {
     pub fn load_iceberg_table<'a>(
         &'a self,
         connector: &'a Connector,
-        name: &'a TableName,
+        table: &'a IcebergTable,
     ) -> BoxFuture<'a, Result<Option<LoadedTable>, ConnectError>> {
         Box::pin(async move {
             let open = self.catalog_of(connector).await?;
-            match open.catalog.load(name).await {
-                Ok(None) => self.check_absence(connector, name).map(|()| None),
+            match table.load(&open).await {
+                Ok(None) => self.check_absence(connector, &table.new_name).map(|()| None),
                 loaded => loaded.map_err(|error| ConnectError::Unavailable(open.shown(&error))),
             }
         })
@@ -83,8 +93,9 @@ pub(super) async fn alter_offsets(
     let image = node.io.cluster.image();
     let settings = Arc::new(IcebergSettings::read(&sink.spec.settings, node.lake.column_parser()).0);
     let open = node.catalog_of(sink).await?;
-    for IcebergTable { name, topics, .. } in node.iceberg_tables(&image, sink) {
-        let names = Vec::from_iter(topics.into_iter().flat_map(|topic| [inbox_name(&topic, &sink.group()), topic]));
+    let all = node.iceberg_tables(&image, sink);
+    for listed @ IcebergTable { name, topics, .. } in &all {
+        let names = Vec::from_iter(topics.iter().flat_map(|topic| [inbox_name(topic, &sink.group()), topic.clone()]));
         let own = Vec::from_iter(offsets.iter().filter(|it| names.iter().any(|name| **name == *it.topic)));
         if own.is_empty() {
             continue;
@@ -94,12 +105,12 @@ pub(super) async fn alter_offsets(
             retriable: error.is_retriable(),
         };
         let (environment, catalog) = (node.lake.environment(None), Arc::clone(&open.catalog));
-        let mut table = Table::open(environment, catalog, name.clone(), settings.of_table(&name).layout.clone())
-            .await
-            .map_err(failure)?;
+        let stored_name = listed.own_name(&open, &all).await.map_err(failure)?;
+        let layout = settings.of_table(name).layout.clone();
+        let mut table = Table::open(environment, catalog, stored_name, layout).await.map_err(failure)?;
         table.restore_comments(with_notes_of);
         if table.metadata().is_none() {
-            node.check_absence(sink, &name)?;
+            node.check_absence(sink, name)?;
         }
         let progress = match table.check() {
             Err(TableError::RolledBack(Some(earlier))) => own_progress(&image, &sink.name, Some(&earlier)),
@@ -136,7 +147,7 @@ async fn with_offsets(
     progress.checks.caught_up.take_if(|_| matches!(accepted, Some(Doubt::Tombstones(_))));
     let is_set = |partition: &PartitionId| offsets.iter().any(|it| it.partition == partition.get());
     if matches!(accepted, Some(Doubt::Order(_))) || before.iter().all(|(partition, _)| is_set(partition)) {
-        (progress.checks.newest, progress.checks.truncation) = Default::default();
+        (progress.checks.newest, progress.checks.strays, progress.checks.truncation) = Default::default();
     }
     Ok(progress)
 }

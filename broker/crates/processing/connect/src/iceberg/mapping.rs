@@ -23,7 +23,7 @@ use millrace_model::validate::TimestampType;
 use millrace_model::{Offset, PartitionId};
 use millrace_plugin_host::connector::{Failure, Outcome, Unconfirmed};
 use millrace_schema::{Datum, Part};
-use millrace_topic_io::TopicError;
+use millrace_topic_io::{TopicError, hidden};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hasher};
@@ -68,6 +68,12 @@ fn hash_of(key: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(key);
     hasher.finish()
+}
+
+/// Returns true for the tombstone of a record that a view hides.
+fn is_hidden(record: &NewRecord<'_>) -> bool {
+    let HeaderSource::Encoded(headers) = record.headers else { return false };
+    record.value.is_none() && headers.last(hidden::HEADER.as_bytes()).is_some()
 }
 
 fn key_of(schema: &Schema) -> Option<KeyColumns> {
@@ -158,6 +164,8 @@ impl Mapping {
             let Err(interruption) = self.push((row, source), &record) else { continue };
             self.changes.roll_back(mark);
             match interruption {
+                // A key that the table cannot have needs no deletion.
+                Interruption::Refused(_) if is_hidden(&record) => {}
                 Interruption::Refused(reason) if self.tolerates => {
                     self.refused.insert(source);
                     self.receipt.unconfirmed.push(Unconfirmed {
@@ -307,13 +315,7 @@ impl Mapping {
 impl OpenTable {
     /// Writes all records, or those before the one at which the task must halt.
     pub async fn put(&mut self, offer: Offer<'_>) -> Result<Receipt, Failure> {
-        let mapper = self.mapper.take().unwrap_or_else(|| {
-            let mut mapper = self.new_mapper();
-            if self.writer.is_empty() {
-                mapper.set_empty();
-            }
-            mapper
-        });
+        let mapper = self.mapper.take().unwrap_or_else(|| self.new_mapper());
         let mut mapping = self.begin(offer, mapper)?;
         self.note_records();
         while mapping.receipt.taken < offer.rows.sources.len() && mapping.receipt.halt.is_none() {
@@ -326,6 +328,9 @@ impl OpenTable {
             if let Some(schema) = mapping.mapper.take_schema() {
                 self.writer.evolve(schema).await.map_err(|error| self.failure(&error))?;
                 self.describe_to(&mut mapping.mapper);
+                if changes.operations.last() == Some(&Operation::Truncate) {
+                    mapping.mapper.set_empty();
+                }
                 self.previewer = None;
             }
             let refused = self.writer.write(changes, mapping.tolerates).await.map_err(|error| self.failure(&error))?;
@@ -352,6 +357,9 @@ impl OpenTable {
         }
         let mut mapper = Mapper::new(options);
         self.describe_to(&mut mapper);
+        if self.writer.is_empty() {
+            mapper.set_empty();
+        }
         mapper
     }
 

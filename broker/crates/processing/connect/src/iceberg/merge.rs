@@ -7,6 +7,9 @@
 //! A partition without records must not hold up the others. So the caller notes the ends of the logs from time to time:
 //! a record before one set of ends may leave when each partition has shown a later record, or has reached the next set.
 //! Records after the next set do not count, so a timestamp in the future holds up nothing.
+//!
+//! A record can still come after a newer one of its row. The last changes are remembered for that. If a record is older than
+//! what is remembered, and its key may have been in another partition since, the caller searches the logs (`late.rs`).
 
 use crate::error::TaskError;
 use crate::fetch::Fetched;
@@ -39,6 +42,8 @@ pub(super) struct KeyChange {
     pub is_inside: bool,
     /// Whether its source says that its transaction goes on.
     pub is_unfinished: bool,
+    /// For each usual partitioner, whether it would have put the record into another partition.
+    pub is_stray: [bool; 2],
 }
 
 impl KeyChange {
@@ -52,6 +57,7 @@ impl KeyChange {
             columns: None,
             is_inside: false,
             is_unfinished: false,
+            is_stray: [true; 2],
         }
     }
 }
@@ -69,7 +75,22 @@ struct Change {
     columns: Option<u64>,
     is_inside: bool,
     is_unfinished: bool,
+    is_event: bool,
+    is_stray: [bool; 2],
+    search: Option<Search>,
 }
+
+/// What the logs had about the row of a change.
+#[derive(Clone, Copy)]
+struct Search {
+    /// The [`Merge::generation`] at that time.
+    generation: u64,
+    /// The queue and the place of the latest change from another partition.
+    rival: Option<(usize, Place)>,
+}
+
+/// By the hash of a row, the place of its latest change in each queue that has any.
+pub(super) type Rivals = BTreeMap<u64, BTreeMap<usize, Place>>;
 
 /// The size at which a queue is full. A round has no more records either.
 #[derive(Clone, Copy, Default)]
@@ -103,7 +124,7 @@ pub(super) struct Queue {
     bytes: usize,
     changes: VecDeque<Change>,
     last_added: Option<Change>,
-    /// The records of this round that a truncation has overtaken.
+    /// The records of this round that a truncation or a newer record of their row has overtaken.
     overtaken: Vec<Offset>,
 }
 
@@ -127,9 +148,8 @@ impl Queue {
     }
 
     pub fn add(&mut self, chunk: Chunk, changes: Vec<KeyChange>, has_events: bool) {
-        for KeyChange { offset, key: row, operation, mut place, is_tombstone, columns, is_inside, is_unfinished } in
-            changes
-        {
+        for change in changes {
+            let KeyChange { offset, key: row, mut place, is_tombstone, columns, is_inside, is_unfinished, .. } = change;
             let is_trailing = has_events && is_tombstone;
             if let Some(tombstone) = self.changes.back_mut().filter(|it| it.is_trailing) {
                 tombstone.place = tombstone.place.min(place);
@@ -139,8 +159,19 @@ impl Queue {
             if let Some(deletion) = self.last_added.filter(|last| is_trailing && is_its_event(last)) {
                 place = deletion.place;
             }
-            let truncates = operation == Operation::Truncate;
-            let change = Change { offset, row, place, truncates, is_trailing, columns, is_inside, is_unfinished };
+            let change = Change {
+                offset,
+                row,
+                place,
+                truncates: change.operation == Operation::Truncate,
+                is_trailing,
+                columns,
+                is_inside,
+                is_unfinished,
+                is_event: has_events,
+                is_stray: change.is_stray,
+                search: None,
+            };
             self.changes.push_back(*self.last_added.insert(change));
         }
         let section = chunk.records.as_ref().map(Batch::records_section).unwrap_or_default();
@@ -219,6 +250,7 @@ enum Turn {
     Now,
     NextRound,
     Overtaken,
+    AfterSearch,
     Unknown(TopicPartition, &'static str),
 }
 
@@ -286,6 +318,14 @@ pub(super) struct Merge {
     recent: LastChanges,
     /// The rows that were recent before, and the latest of their places.
     earlier: (LastChanges, Option<Place>),
+    /// How often rows have become the earlier ones.
+    generation: u64,
+    /// The latest place of the changes that are no longer remembered.
+    forgotten: Option<StoredPlace>,
+    /// See [`Checks::strays`].
+    strays: [Option<StoredPlace>; 2],
+    /// Whether the last round has ended at a change for which the logs must be searched.
+    pub needs_search: bool,
     newest: BTreeMap<PartitionId, StoredPlace>,
     truncation: Option<(PartitionId, StoredPlace)>,
 }
@@ -296,11 +336,46 @@ const fn stored(place: Place) -> StoredPlace {
 
 impl Merge {
     pub fn new(queues: Vec<Queue>, room: Room, checks: &Checks) -> Self {
-        Self { queues, room, newest: checks.newest.clone(), truncation: checks.truncation, ..Self::default() }
+        let forgotten = checks.newest.values().max().copied();
+        let strays = checks.strays.map(|(_, strays)| strays).unwrap_or_default();
+        let (newest, truncation) = (checks.newest.clone(), checks.truncation);
+        Self { queues, room, forgotten, strays, newest, truncation, ..Self::default() }
+    }
+
+    /// Notes that partitions were added, so that any row that was changed up to this time can have moved.
+    pub fn note_new_partitions(&mut self, now_ms: i64) {
+        self.forgotten = self.forgotten.max(Some(stored(Place { time_ms: now_ms, ..Place::default() })));
+        self.strays = [self.forgotten; 2];
     }
 
     pub fn save(&self, checks: &mut Checks) {
         (checks.newest, checks.truncation) = (self.newest.clone(), self.truncation);
+        checks.strays = Some((self.queues.len(), self.strays));
+    }
+
+    /// Returns true if a change is older than what is remembered, and its row may have been in another partition since.
+    fn may_be_outdated(&self, change: &Change) -> bool {
+        let place = Some(stored(change.place));
+        let stays_at_home = |(is_stray, last): (&bool, Option<StoredPlace>)| !is_stray && place > last;
+        place <= self.forgotten && !change.is_trailing && !change.is_stray.iter().zip(self.strays).any(stays_at_home)
+    }
+
+    /// Returns the queued rows for which the logs must be searched, and the earliest time of their changes.
+    pub fn doubtful_rows(&self) -> Option<(Rivals, i64)> {
+        let doubtful = self.queues.iter().flat_map(|it| &it.changes).filter(|it| self.may_be_outdated(it));
+        let rows = doubtful.clone().filter_map(|it| Some((it.row?, BTreeMap::new()))).collect();
+        Some((rows, doubtful.map(|it| it.place.time_ms).min()?))
+    }
+
+    /// Takes the result of a search for [`Self::doubtful_rows`].
+    pub fn note_rivals(&mut self, rivals: &Rivals, since: i64) {
+        for (index, queue) in self.queues.iter_mut().enumerate() {
+            for change in queue.changes.iter_mut().filter(|it| it.place.time_ms >= since) {
+                let Some(places) = change.row.and_then(|row| rivals.get(&row)) else { continue };
+                let others = places.iter().filter(|(other, _)| **other != index).map(|(other, place)| (*other, *place));
+                change.search = Some(Search { generation: self.generation, rival: others.max_by_key(|it| it.1) });
+            }
+        }
     }
 
     pub fn queue(&mut self, at: TopicPartition) -> Option<&mut Queue> {
@@ -335,8 +410,10 @@ impl Merge {
     /// Returns the next round, which ends early when `is_enough`. The table must have got the last one.
     pub fn next_round(&mut self, is_enough: &dyn Fn(&Self) -> bool) -> Result<Vec<Fetched>, TaskError> {
         (self.round, self.truncating, self.disorder) = (self.round + 1, None, None);
+        self.needs_search = false;
         if self.recent.all.len() >= MOST_ROWS {
             let latest = self.recent.all.iter().map(|it| it.place).max();
+            (self.generation, self.forgotten) = (self.generation + 1, self.forgotten.max(self.earlier.1.map(stored)));
             self.earlier = (std::mem::take(&mut self.recent), latest);
         }
         if !self.queues.iter().any(|it| it.changes.is_empty() && it.is_behind()) {
@@ -364,6 +441,10 @@ impl Merge {
                     self.disorder = Some(Disorder { at, offset, other, conflict });
                     break;
                 }
+                Some(Turn::AfterSearch) => {
+                    self.needs_search = true;
+                    break;
+                }
                 Some(Turn::NextRound) => break,
                 _ => {}
             }
@@ -382,7 +463,10 @@ impl Merge {
                     let newest = self.newest.entry(at.partition).or_default();
                     *newest = stored(place).max(*newest);
                 }
-                if let Some(row) = row {
+                for (last, _) in self.strays.iter_mut().zip(change.is_stray).filter(|(_, is_stray)| *is_stray) {
+                    *last = Some(stored(place)).max(*last);
+                }
+                if let Some(row) = row.filter(|_| turn.is_none()) {
                     self.recent.insert(LastChange { row, queue: index, round: self.round, place });
                 }
             }
@@ -426,15 +510,24 @@ impl Merge {
         if (change.place.has_new_key || is_migrated) && !is_first {
             return Turn::NextRound;
         }
-        let earlier = |row| (Some(change.place) <= self.earlier.1).then(|| self.earlier.0.find(row).1).flatten();
-        match change.row.and_then(|row| self.recent.find(row).1.or_else(|| earlier(row))).filter(|it| it.queue != queue)
-        {
-            Some(last) if last.place >= change.place && !change.is_trailing => {
-                let other = self.queues.get(last.queue).map_or(at, |it| it.at);
+        let Some(row) = change.row else { return Turn::Now };
+        let earlier = || (Some(change.place) <= self.earlier.1).then(|| self.earlier.0.find(row).1).flatten();
+        let last = self.recent.find(row).1.or_else(earlier);
+        // What has left since a search is remembered, unless it has become the earlier rows twice.
+        let search = change.search.filter(|it| it.generation + 1 >= self.generation);
+        if search.is_none() && last.is_none() && self.may_be_outdated(change) {
+            return Turn::AfterSearch;
+        }
+        let rival = last.map(|it| (it.queue, it.place)).or(search.and_then(|it| it.rival));
+        match rival.filter(|(other, place)| *other != queue && *place >= change.place && !change.is_trailing) {
+            // An event can lack columns or change its key, so only a whole row can be left out.
+            Some((_, place)) if place > change.place && !change.is_event => Turn::Overtaken,
+            Some((other, _)) => {
+                let other = self.queues.get(other).map_or(at, |it| it.at);
                 Turn::Unknown(other, "it changes a row after a record with the same key columns")
             }
-            Some(last) if last.round == self.round => Turn::NextRound,
-            _ => Turn::Now,
+            None if last.is_some_and(|it| it.queue != queue && it.round == self.round) => Turn::NextRound,
+            None => Turn::Now,
         }
     }
 }

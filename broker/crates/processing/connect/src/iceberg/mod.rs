@@ -17,10 +17,12 @@
 
 mod admin;
 mod class;
+mod late;
 mod mapping;
 mod merge;
 #[cfg(test)]
 mod merge_tests;
+mod names;
 mod order;
 mod overdue;
 mod redriven;

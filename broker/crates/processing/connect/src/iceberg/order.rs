@@ -9,9 +9,11 @@ use crate::fetch::Fetched;
 use crate::rows::Rows;
 use millrace_client::{Destination, OffsetSpec, PartitionRef};
 use millrace_iceberg::Doubt;
+use millrace_iceberg_records::Mode;
 use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
 use millrace_plugin_host::connector::Failure;
 use millrace_topic_io::chunk::Chunk;
+use millrace_topic_io::hidden;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -43,6 +45,9 @@ impl OpenTable {
             feed.queued_fetch_bytes = i32::try_from(OVERFILL * bytes).unwrap_or(i32::MAX);
             self.merge = Merge::new(queues, Room { bytes, records: feed.most.max(1) }, &self.checks);
             self.merge.has_schema = self.previewer().schema().is_some();
+            if self.checks.strays.is_some_and(|(partitions, _)| partitions != self.merge.queues.len()) {
+                self.merge.note_new_partitions(self.context.io.clock.now().get());
+            }
         }
     }
 
@@ -54,6 +59,7 @@ impl OpenTable {
             return Ok(None);
         }
         self.check_tombstones(&fetched).await?;
+        self.add_deletions(&mut fetched).await?;
         self.note_transactions(feed, &mut fetched)?;
         let Some(queue) = self.merge.queue(at) else { return Ok(Some(fetched)) };
         // The task stops at a fault only when the table has the records before it.
@@ -74,6 +80,7 @@ impl OpenTable {
             }
         };
         shorten(&mut fetched.chunk, count - unseen)?;
+        self.note_strays(at, &fetched.chunk, &mut changes)?;
         if let Some(transactions) = self.transactions.partitions.get(&at) {
             // The records without a change leave with the change before them.
             let mut end = fetched.chunk.next;
@@ -101,6 +108,23 @@ impl OpenTable {
             (assigned.is_queue_full, assigned.is_urgent) = (queue.is_full(room), queue.is_full(room));
         }
         Ok(None)
+    }
+
+    /// Gives the records of a view a tombstone for each one that it hides. Transforms would show their keys.
+    async fn add_deletions(&self, fetched: &mut Fetched) -> Result<(), Failure> {
+        let (io, image) = (&self.context.io, self.context.io.cluster.image());
+        let is_wanted = fetched.missing.is_none() && self.context.transforms.is_none() && self.may_have_key();
+        let view =
+            image.topic_by_id(fetched.at.topic).filter(|it| is_wanted && hidden::deletes_hidden_rows(&image, it));
+        let Some(view) = view else { return Ok(()) };
+        let shown = std::mem::replace(&mut fetched.chunk, Chunk::empty(fetched.from));
+        let source = (image.source(view), fetched.at.partition);
+        fetched.chunk = hidden::with_deletions(io, source, fetched.from, shown).await.map_err(TaskError::from)?;
+        Ok(())
+    }
+
+    fn may_have_key(&self) -> bool {
+        self.settings.records.mode != Mode::Append && (self.writer.schema().is_none() || self.key_columns().is_some())
     }
 
     /// Empties all queues, or those that do not begin at the offset of the feed because the table has not taken a whole round.
@@ -132,6 +156,9 @@ impl OpenTable {
         let seeks_end = self.transactions.seeks_end();
         if need != Need::Round || seeks_end && !self.is_in_transaction(feed) || self.tombstones.recount.is_some() {
             return Ok(Vec::new());
+        }
+        if self.merge.needs_search {
+            self.search_rivals(feed).await?;
         }
         let is_marked = self.transactions.is_marked;
         if !self.merge.is_in_transaction(true) {

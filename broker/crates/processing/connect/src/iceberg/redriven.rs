@@ -162,7 +162,7 @@ impl OpenTable {
     }
 
     /// Reads a partition up to the records that the table has not got yet.
-    async fn read_from(
+    pub async fn read_from(
         &mut self,
         source: Source<'_>,
         mut next: Offset,

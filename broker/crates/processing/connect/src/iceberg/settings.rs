@@ -10,7 +10,7 @@ use millrace_connector_config::{ConnectorSettings, Converter, Topics, check_type
 use millrace_iceberg::{TableOptions, ignored_property};
 use millrace_iceberg_catalog::TableName;
 use millrace_iceberg_format::{PartitionSpec, PartitionTerm, Schema};
-use millrace_iceberg_records::{ColumnParser, Columns, RecordColumn, RemovedFields};
+use millrace_iceberg_records::{ColumnParser, Columns, Mode, RecordColumn, RemovedFields};
 use millrace_metadata::{Connector, ConnectorKind, IN_TOPIC_FILE, Image, Settings, Topic};
 use millrace_model::{ContentHash, IntoOrdered as _};
 use millrace_plugin_types::FieldType::{Boolean, Text, Texts};
@@ -24,12 +24,13 @@ const TOPIC: &str = "${topic}";
 const PROPERTIES: &str = "properties.";
 const TABLES: &str = "tables.";
 /// The settings that decide which table a topic has, or that concern the whole connector.
-const SHARED: [&str; 4] = ["namespace", "table", TABLES, IN_TOPIC_FILE];
+const SHARED: [&str; 5] = ["namespace", "table", "table.case", TABLES, IN_TOPIC_FILE];
 const LEAST_MEMORY: u64 = 8 << 20;
 
-const FIELDS: [(&str, FieldType, Option<&str>, &str); 20] = [
+const FIELDS: [(&str, FieldType, Option<&str>, &str); 22] = [
     ("namespace", Text, Some("millrace"), "Namespace of the tables, with dots between its levels"),
     ("table", Text, Some(TOPIC), "Name of the table; ${topic} is the name of the topic, with _ for . and -"),
+    ("table.case", Text, Some("lower"), "Case of a new table that is named after its topic: lower or keep"),
     ("mode", Text, Some("auto"), "append, upsert, or auto: upserts for change events and compacted topics"),
     ("key.columns", Texts, None, "Columns that identify a row; by default the fields of the record's key"),
     ("columns", Text, None, "Columns for JSON without a schema, such as: id BIGINT, name TEXT"),
@@ -50,6 +51,7 @@ const FIELDS: [(&str, FieldType, Option<&str>, &str); 20] = [
     ("maintenance", Boolean, Some("true"), "Whether the sink merges files, expires snapshots and removes unused files"),
     ("snapshot.retention", Text, Some("15m"), "How long a snapshot can be read after the next one was committed"),
     ("erase.within", Text, Some("24h"), "Time after which no file has a deleted or replaced row"),
+    ("expire.after", Text, None, "Age at which the partitions of an append table are deleted, by their time"),
     (PROPERTIES, Text, None, "Properties with which a table is created"),
     (TABLES, Text, None, "Settings of single tables, as tables.NAME.KEY"),
     (IN_TOPIC_FILE, Boolean, Some("false"), "Whether [iceberg] in the file of its topic describes the connector"),
@@ -70,8 +72,10 @@ pub(super) fn fields() -> Vec<Field> {
 /// A table of an Iceberg sink. It exists from its first row on.
 #[derive(Clone, Debug)]
 pub struct IcebergTable {
-    /// Its name.
+    /// Its name in the settings. A catalog has it under this name, or else under [`Self::new_name`].
     pub name: TableName,
+    /// The name with which it is created.
+    pub new_name: TableName,
     /// The topics and views whose records it gets. They need not exist.
     pub topics: Vec<String>,
     /// The number of the task that writes it.
@@ -83,6 +87,8 @@ pub(super) struct IcebergSettings {
     common: ConnectorSettings,
     namespace: String,
     table: String,
+    /// Whether a new table gets its name in lower case. Trino, Athena and Hive find no others.
+    lowers_names: bool,
     /// The settings that say which catalog has the tables.
     catalog: String,
     pub commit_interval: Duration,
@@ -92,6 +98,8 @@ pub(super) struct IcebergSettings {
     pub memory: Option<u64>,
     pub records: millrace_iceberg_records::Options,
     pub layout: TableOptions,
+    /// Whether `erase.within` and `snapshot.retention` are set.
+    has_times: [bool; 2],
     /// The settings of the tables that have their own, by their names without the namespace.
     of_tables: BTreeMap<String, Arc<Self>>,
 }
@@ -160,6 +168,18 @@ impl<'a> SettingsReader<'a> {
         properties
     }
 
+    fn check_expiry(&mut self, partition_by: &str) {
+        let terms = PartitionTerm::parse_list(partition_by).unwrap_or_default();
+        let reason = if self.text("mode").parse() != Ok(Mode::Append) {
+            "applies only to tables without a key; set mode to append"
+        } else if terms.iter().filter(|term| term.transform.is_of_time()).count() != 1 {
+            "deletes whole partitions; give partition.by one hour, day, month or year, such as day(at)"
+        } else {
+            return;
+        };
+        self.problems.push(problem("expire.after", reason));
+    }
+
     fn layout(&mut self) -> TableOptions {
         let partition_by = self.parsed("partition.by", |text| {
             PartitionTerm::parse_list(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
@@ -174,12 +194,17 @@ impl<'a> SettingsReader<'a> {
             maintains: self.flag("maintenance"),
             snapshot_retention: self.duration("snapshot.retention", "1s", "3650d"),
             erase_within: self.duration("erase.within", "2s", "7300d"),
+            expire_after: (!self.text("expire.after").is_empty())
+                .then(|| self.duration("expire.after", "1h", "36500d")),
         };
+        if options.expire_after.is_some() {
+            self.check_expiry(options.partition_by.as_deref().unwrap_or_default());
+        }
         if !options.erase_within.is_zero() && options.erase_within < 2 * options.snapshot_retention {
             let reason = "must be at least twice snapshot.retention, because old snapshots have the deleted rows";
             self.problems.push(problem("erase.within", reason));
         }
-        for key in ["snapshot.retention", "erase.within"] {
+        for key in ["snapshot.retention", "erase.within", "expire.after"] {
             if !options.maintains && self.stored.contains_key(key) {
                 self.problems.push(problem(key, "has no effect without maintenance; remove one of them"));
             }
@@ -235,6 +260,18 @@ impl IcebergSettings {
         Arc::clone(self.of_tables.get(table.name()).unwrap_or(self))
     }
 
+    /// Returns the layout for a table whose topics erase deleted rows within some time. That shortens the default times.
+    pub fn layout_within(&self, deadline: Option<Duration>) -> TableOptions {
+        let (mut layout, [has_erasure, has_retention]) = (self.layout.clone(), self.has_times);
+        if let Some(deadline) = deadline.filter(|it| !has_erasure && *it < layout.erase_within) {
+            if !has_retention {
+                layout.snapshot_retention = layout.snapshot_retention.min(deadline / 2).max(Duration::from_secs(1));
+            }
+            layout.erase_within = deadline.max(2 * layout.snapshot_retention);
+        }
+        layout
+    }
+
     /// Returns these settings, and those of the tables that have their own.
     pub fn variants(&self) -> impl Iterator<Item = &Self> {
         [self].into_iter().chain(self.of_tables.values().map(Arc::as_ref))
@@ -247,6 +284,10 @@ impl IcebergSettings {
         let read = Self {
             namespace: reader.parsed("namespace", |text| TableName::new(text, "t").map(|_| text.to_owned())),
             table: reader.parsed("table", |it| TableName::new("n", &it.replace(TOPIC, "t")).map(|_| it.to_owned())),
+            lowers_names: reader.parsed("table.case", |text| match text {
+                "lower" | "keep" => Ok(text == "lower"),
+                _ => Err(format!("expected lower or keep, found {text:.100}")),
+            }),
             catalog: ["catalog.uri", "catalog.prefix", "warehouse"].map(|key| reader.text(key)).join(" "),
             commit_interval: reader.duration("commit.interval", "100ms", "1d"),
             commits_transactions: reader.parsed("commit.at", |text| match text {
@@ -260,6 +301,7 @@ impl IcebergSettings {
             }),
             records: reader.records(column_parser),
             layout: reader.layout(),
+            has_times: ["erase.within", "snapshot.retention"].map(|key| stored.contains_key(key)),
             common,
         };
         if let (Topics::Named(topics), true) = (&read.common.topics, reader.problems.is_empty()) {
@@ -276,6 +318,11 @@ impl IcebergSettings {
 
     pub fn table_of(&self, topic: &str) -> Result<TableName, String> {
         TableName::new(&self.namespace, &self.short_name_of(topic))
+    }
+
+    /// Returns the name with which a table is created.
+    pub fn new_name(&self, table: &TableName) -> TableName {
+        if self.lowers_names && self.table.contains(TOPIC) { table.to_lowercase() } else { table.clone() }
     }
 
     /// Returns a short text that changes if the settings name another table.
@@ -355,7 +402,9 @@ impl IcebergSettings {
             tables.entry(name).or_default().push(topic.clone());
         }
         let task_of = |name: &TableName| task_of_table(name.name(), self.common.most_tasks) as usize;
-        tables.into_iter().map(|(name, topics)| IcebergTable { task: task_of(&name), name, topics }).collect()
+        let table =
+            |(name, topics)| IcebergTable { task: task_of(&name), new_name: self.new_name(&name), name, topics };
+        tables.into_iter().map(table).collect()
     }
 }
 
@@ -404,6 +453,8 @@ mod tests {
             ("properties.millrace.progress", "{}"),
             ("commit.at", "batch"),
             ("infinity", "null"),
+            ("table.case", "upper"),
+            ("expire.after", "30d"),
             ("tables.orders", "x"),
             ("tables.orders.namespace", "x"),
             ("tables.orders.warehouse", "x"),

@@ -1,7 +1,7 @@
 //! One table of a task: its writer, the times of its commits and of its maintenance, and its outages.
 
 use super::merge::Merge;
-use super::settings::IcebergSettings;
+use super::settings::{IcebergSettings, IcebergTable};
 use super::spans::Transactions;
 use super::ways_on::WaysOn;
 use crate::feed::{Assigned, Feed};
@@ -9,6 +9,7 @@ use crate::lake::OpenCatalog;
 use crate::owner::Owner;
 use crate::transforms::Transforms;
 use crate::typed::Converters;
+use millrace_config::kafka_keys::{TopicSettings, table_rules};
 use millrace_connector_config::ConnectorSettings;
 use millrace_iceberg::{CaughtUp, Checks, Doubt, Environment, Progress, Table, TableError};
 use millrace_iceberg_catalog::TableName;
@@ -133,6 +134,8 @@ pub(super) struct OpenTable {
     pub context: Arc<TaskContext>,
     /// The settings of the connector, with those that it has for this table.
     pub settings: Arc<IcebergSettings>,
+    /// Its name in the settings. That in the catalog can differ in case.
+    name: TableName,
     pub ways_on: WaysOn,
     /// Its partitions, with those of inboxes.
     pub partitions: Vec<TopicPartition>,
@@ -166,24 +169,41 @@ pub(super) struct OpenTable {
     maintenance_problem: Slot,
 }
 
+/// Returns the shortest time within which some topics or views erase a deleted row.
+pub(super) fn deadline_of<'a>(io: &TopicIo, topics: impl Iterator<Item = &'a str>) -> Option<Duration> {
+    let image = io.cluster.image();
+    let keys = io.broker_keys(&image);
+    let rules = table_rules(&image, &keys);
+    let deadline = |name| {
+        let topic = image.source(image.topic(name)?);
+        rules.get(&topic.id).copied().unwrap_or_default().deadline(&TopicSettings::of(topic, &keys).ok()?)
+    };
+    topics.filter_map(deadline).min()
+}
+
 impl OpenTable {
-    /// Loads a table, which need not exist.
+    /// Loads one of `all` the tables of a connector. It need not exist.
     pub async fn load(
         context: Arc<TaskContext>,
         name: TableName,
+        all: &[IcebergTable],
         partitions: Vec<TopicPartition>,
         feed: &Feed,
     ) -> Result<Self, Failure> {
         let TaskContext { io, connector, catalog, environment, settings, metrics, .. } = &*context;
         let topic_of = |at| feed.partitions.get(&at).filter(|it| it.inbox_of.is_none()).map(|it| Arc::clone(&it.topic));
-        let ways_on = WaysOn {
+        let mut ways_on = WaysOn {
             connector: connector.name.clone(),
             table: name.clone(),
             catalog: catalog.clone(),
             partitions: partitions.iter().filter_map(|at| Some((*at, topic_of(*at)?))).into_map(),
         };
+        if let Some(listed) = all.iter().find(|it| it.name == name) {
+            ways_on.table = listed.own_name(catalog, all).await.map_err(|error| ways_on.failure(&error, None))?;
+        }
         let settings = settings.of_table(&name);
-        let opened = Table::open(Arc::clone(environment), Arc::clone(&catalog.catalog), name, settings.layout.clone());
+        let layout = settings.layout_within(deadline_of(io, ways_on.partitions.values().map(|it| &**it)));
+        let opened = Table::open(Arc::clone(environment), Arc::clone(&catalog.catalog), ways_on.table.clone(), layout);
         let mut writer = opened.await.map_err(|error| ways_on.failure(&error, None))?;
         writer.restore_comments(with_notes_of);
         let subject = format!("connector {}", connector.name);
@@ -208,6 +228,7 @@ impl OpenTable {
             maintenance_problem: io.cluster.problems().slot(Code::MaintenanceFailed, subject),
             context,
             settings,
+            name,
             ways_on,
             partitions,
             writer,
@@ -241,7 +262,7 @@ impl OpenTable {
     pub fn mark(&self) -> String {
         let uuid =
             self.committed.as_ref().and(self.writer.metadata()).map(|it| it.table_uuid.to_string()).unwrap_or_default();
-        format!("table={}/{uuid}", self.context.settings.fingerprint(&self.ways_on.table))
+        format!("table={}/{uuid}", self.context.settings.fingerprint(&self.name))
     }
 
     /// Returns true if it lacks records that the feed had passed at the last flush.
@@ -275,6 +296,9 @@ impl OpenTable {
             self.since_maintenance = Stopwatch::start(&*self.context.io.clock);
             self.writer.maintain().await.map_err(|error| self.failure(&error))?;
             self.report();
+            if self.writer.has_expired_rows() {
+                self.note_records();
+            }
         }
         if !force {
             self.begin_recount_if_due();
@@ -304,10 +328,8 @@ impl OpenTable {
         let TaskContext { io, connector, common, .. } = &*context;
         let mut progress = own_progress(&io.cluster.image(), &connector.name, self.committed.as_ref());
         self.assigned(feed).for_each(|(at, it)| set_offset(&mut progress, (at, &it.topic), it.next, it.last_epoch));
-        if self.previewer().takes_events() {
-            self.merge.save(&mut self.checks);
-        }
         if self.previewer().needs_order() {
+            self.merge.save(&mut self.checks);
             progress.checks = self.checks.clone();
         }
         let (began, since) =

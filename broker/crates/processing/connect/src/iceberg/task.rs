@@ -1,5 +1,6 @@
 //! The tables of a task as the target of a sink.
 
+use super::settings::IcebergTable;
 use super::table::{OpenTable, TaskContext};
 use crate::error::TaskError;
 use crate::feed::{Assigned, Feed};
@@ -99,13 +100,11 @@ impl Tables {
     }
 
     /// Returns the partitions of each table of the task. The table of a deleted topic has none, and is only maintained.
-    fn divide(&self, feed: &Feed) -> Result<BTreeMap<TableName, Vec<TopicPartition>>, String> {
-        let TaskContext { io, connector, owner, settings, .. } = &*self.context;
+    fn divide(&self, feed: &Feed, all: &[IcebergTable]) -> Result<BTreeMap<TableName, Vec<TopicPartition>>, String> {
+        let settings = &self.context.settings;
         settings.check_topics(feed.partitions.values().map(|it| &**it.origin()).collect())?;
-        let image = io.cluster.image();
-        let all = settings.tables(&image, image.connector(&connector.name).unwrap_or(connector), owner);
-        let own = all.into_iter().filter(|table| feed.has_table(table.name.name()));
-        let mut tables = own.map(|table| (table.name, Vec::new())).into_map();
+        let own = all.iter().filter(|table| feed.has_table(table.name.name()));
+        let mut tables = own.map(|table| (table.name.clone(), Vec::new())).into_map();
         for (at, assigned) in &feed.partitions {
             tables.entry(settings.table_of(assigned.origin())?).or_default().push(*at);
         }
@@ -113,11 +112,15 @@ impl Tables {
     }
 
     async fn open_all(&mut self, feed: &mut Feed) -> Result<(), Failure> {
-        let divided = self.divide(feed).map_err(Failure::fatal)?;
+        let TaskContext { io, connector, owner, settings, .. } = &*self.context;
+        let image = io.cluster.image();
+        let all = settings.tables(&image, image.connector(&connector.name).unwrap_or(connector), owner);
+        let divided = self.divide(feed, &all).map_err(Failure::fatal)?;
         let mut jobs = Vec::<BoxFuture<'_, _>>::new();
         for (name, partitions) in &divided {
             self.names.extend(partitions.iter().map(|at| (*at, name.clone())));
-            jobs.push(Box::pin(OpenTable::load(Arc::clone(&self.context), name.clone(), partitions.clone(), feed)));
+            let context = Arc::clone(&self.context);
+            jobs.push(Box::pin(OpenTable::load(context, name.clone(), &all, partitions.clone(), feed)));
         }
         let loaded = for_all(jobs).await;
         for (name, table) in divided.into_keys().zip(loaded) {
