@@ -40,3 +40,16 @@ fn tables_equal_their_database_after_kills_lost_answers_and_foreign_compactions(
     let class_path = tools::iceberg_catalog().class_path();
     eprintln!("{}", tools::stdout(driver("pgbench").env("ICEBERG_CLASS_PATH", class_path)));
 }
+
+#[needs(python)]
+#[test]
+fn generated_crossings_of_moving_keys_events_versions_and_late_records_equal_duckdb() {
+    let mut command = python_module("crossing");
+    eprintln!("{}", tools::stdout(command.env("MILLRACE_BIN", millrace()).args(["--cases", extent::pick("10", "80")])));
+}
+
+#[needs(python)]
+#[test]
+fn a_deleted_row_is_in_no_file_after_the_stated_time() {
+    eprintln!("{}", tools::stdout(&mut driver("erasure")));
+}

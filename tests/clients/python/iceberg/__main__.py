@@ -7,14 +7,14 @@ from pathlib import Path
 
 from harness.processes import workspace
 
-from . import columns, generated, migrations, order, pgbench
+from . import columns, erasure, generated, migrations, order, pgbench
 from .programs import Run
 from .spark import Spark
 
 
 def main() -> None:
     parser = argparse.ArgumentParser("iceberg", description=__doc__)
-    parser.add_argument("driver", choices=["columns", "generated", "migrations", "order", "pgbench"])
+    parser.add_argument("driver", choices=["columns", "erasure", "generated", "migrations", "order", "pgbench"])
     parser.add_argument("--seed", type=int, default=os.environ.get("MILLRACE_SEED", "1"))
     parser.add_argument("--cases", type=int, default=12, help="of generated and migrations (default: %(default)s)")
     parser.add_argument("--kills", type=int, default=3, help="of order and pgbench (default: %(default)s)")
@@ -29,6 +29,8 @@ def main() -> None:
             generated.main(run, options.cases)
         elif options.driver == "columns":
             columns.main(run)
+        elif options.driver == "erasure":
+            erasure.main(run)
         elif options.driver == "migrations":
             migrations.main(run, options.cases)
         elif options.driver == "order":

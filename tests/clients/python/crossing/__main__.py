@@ -1,0 +1,53 @@
+"""Follows generated inputs through queries, plugins and views into Iceberg tables. README.md describes the cases."""
+
+import argparse
+import collections
+import os
+import sys
+import time
+
+from harness.cluster import PIPELINE_TABLES, Cluster
+from harness.processes import workspace
+
+from .batch import Batch
+from .cases import generate
+
+# The most failures that are described in full.
+DESCRIBED = 3
+# One cluster in so many has three nodes.
+THREE_NODES = 8
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser("crossing", description=__doc__)
+    add = parser.add_argument
+    add("--seed", type=int, default=os.environ.get("MILLRACE_SEED", "1"), help="of the first case")
+    add("--cases", type=int, default=40, help="default: %(default)s")
+    add("--at-once", type=int, default=40, help="the cases that share a cluster (default: %(default)s)")
+    add("--patience", type=float, default=60, help="the seconds without progress after which a case fails")
+    options, began = parser.parse_args(), time.monotonic()
+    binary, end = os.path.abspath(os.environ["MILLRACE_BIN"]), options.seed + options.cases
+    counts, failed = collections.Counter[str](), list[int]()
+    with workspace("millrace-crossing-", keep_after_failure=False) as processes:
+        for number, first in enumerate(range(options.seed, end, options.at_once), 1):
+            cases = [generate(seed) for seed in range(first, min(first + options.at_once, end))]
+            nodes, lake = 1 if number % THREE_NODES else 3, processes.directory / f"lake{number}"
+            print(f"{time.monotonic() - began:.0f} s: seeds from {first} on {nodes} nodes", flush=True)
+            lake.mkdir()
+            with Cluster(processes, binary, nodes, PIPELINE_TABLES) as cluster:
+                cluster.start()
+                batch = Batch(cluster, cases, lake, options.patience)
+                batch.run()
+                for case in (it for it in cases if it.seed in batch.failures):
+                    failed.append(case.seed)
+                    print(f"FAILED seed {case.seed}, {'live' if case.is_live else 'backlog'}: {', '.join(case.kinds)}")
+                    if len(failed) <= DESCRIBED:
+                        print(batch.describe(case), flush=True)
+            counts.update(kind for case in cases for kind in set(case.kinds))
+            counts.update(cases=len(cases), live=sum(case.is_live for case in cases), kills=batch.kills)
+    print(", ".join(f"{name} {count}" for name, count in sorted(counts.items())))
+    print(f"{time.monotonic() - began:.0f} s; " + (f"FAILED: the seeds {failed}" if failed else "all tables are right"))
+    return 1 if failed else 0
+
+
+sys.exit(main())
