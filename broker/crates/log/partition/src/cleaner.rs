@@ -131,10 +131,7 @@ impl Partitions {
                     bytes_before = stats.bytes_before, bytes_after = stats.bytes_after, "log cleaned",
                 );
                 inner.cleaning.set_clean(upto);
-                // If the offset map was full, the pass needs a further round.
-                if upto >= cleanable.upto {
-                    inner.erasure.note_round(stats.has_tombstones);
-                }
+                inner.erasure.note_round(upto, stats.next_expiry);
                 self.keep_everywhere(&[Checkpoint::Cleaned]).await;
                 true
             }
@@ -184,7 +181,9 @@ impl Partition {
         let config = log_config(&self.settings());
         let now = self.options.clock.now();
         match self.reader().cleanable(&config, self.cleaning.clean(), stable, self.options.clock.earliest()) {
-            Ok(cleanable) if self.erasure.needs_round() && cleanable.upto > self.log_start() => Some(cleanable),
+            Ok(cleanable) if self.erasure.needs_round(cleanable.upto) && cleanable.upto > self.log_start() => {
+                Some(cleanable)
+            }
             Ok(cleanable) => Some(cleanable).filter(|cleanable| cleanable.is_due(&config.compaction)),
             Err(error) => {
                 if !self.reader().is_failed() && self.reader().damage().is_empty() {

@@ -2,18 +2,22 @@
 //!
 //! Kafka closes a segment only for a new batch, and judges its age by the timestamps of its records. Here, a log with a
 //! deadline gets a *pass* twice in that time, by the clock: its active segment is closed, so that compaction or retention
-//! can reach all of it, and a compacted log is cleaned if it has dirty records or tombstones.
+//! can reach all of it, and a compacted log is cleaned if it has dirty records or tombstones that can go.
 
 use super::handle::PartitionHandle;
 use super::log_config::millis;
 use super::partitions::Partitions;
-use millrace_model::{Timestamp, lock};
+use millrace_model::{Offset, Timestamp, lock};
 use millrace_storage::clean::KeptTombstones;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The most time from the opening of a log to its first pass. A node that restarts often would otherwise never make one.
 const FIRST_PASS: Duration = Duration::from_secs(600);
+
+/// The most passes that wait for their rounds.
+const MOST_WAITING: usize = 16;
 
 /// The passes of a partition.
 #[derive(Debug, Default)]
@@ -24,10 +28,12 @@ struct Passes {
     /// When the last one has begun, or else when the log was first seen with a deadline.
     since: Option<Timestamp>,
     has_had_one: bool,
-    /// Whether the last one still needs its round of the cleaner.
-    needs_round: bool,
-    /// Whether the last round has left no tombstone.
-    has_no_tombstones: bool,
+    /// The offsets up to which passes still need a round of the cleaner.
+    ends: BTreeSet<Offset>,
+    /// Whether a round has run since the log was opened, and since the kept tombstones have changed.
+    has_had_round: bool,
+    /// The time at which the next tombstone can go, as of that round.
+    next_expiry: Option<Timestamp>,
     /// What the last check against the other partitions has found.
     checked: Option<Arc<KeptTombstones>>,
 }
@@ -45,13 +51,26 @@ impl Erasure {
         is_due
     }
 
-    pub(super) fn needs_round(&self) -> bool {
-        lock(&self.0).needs_round
+    /// Lets a pass wait for a round up to the end of a log, if that can remove anything.
+    fn await_round(&self, end: Offset, is_dirty: bool, now: Timestamp) {
+        let mut passes = lock(&self.0);
+        // The log may have been truncated.
+        passes.ends.retain(|earlier| *earlier < end);
+        let has_work = is_dirty || !passes.has_had_round || passes.next_expiry.is_some_and(|time| time <= now);
+        if has_work && passes.ends.len() < MOST_WAITING {
+            passes.ends.insert(end);
+        }
     }
 
-    pub(super) fn note_round(&self, has_tombstones: bool) {
+    /// Returns true if a round up to an offset would complete a pass. The records of one can be too young for a time.
+    pub(super) fn needs_round(&self, upto: Offset) -> bool {
+        lock(&self.0).ends.first().is_some_and(|end| *end <= upto)
+    }
+
+    pub(super) fn note_round(&self, upto: Offset, next_expiry: Option<Timestamp>) {
         let mut passes = lock(&self.0);
-        (passes.needs_round, passes.has_no_tombstones) = (false, !has_tombstones);
+        passes.ends.retain(|end| *end > upto);
+        (passes.has_had_round, passes.next_expiry) = (true, next_expiry);
     }
 }
 
@@ -72,9 +91,8 @@ impl Partitions {
             if partition.reader().closed_after(active).is_some() {
                 partition.inner().flush_behind();
             }
-            let is_dirty = partition.first_dirty() < partition.log_end();
-            let mut passes = lock(&partition.inner().erasure.0);
-            passes.needs_round = is_dirty || !passes.has_no_tombstones;
+            let end = partition.reader().active_base();
+            partition.inner().erasure.await_round(end, partition.first_dirty() < end, now);
         }
     }
 }
@@ -93,7 +111,9 @@ impl PartitionHandle {
 
     /// Tells the cleaner which tombstones the other partitions of the topic still need.
     pub fn set_kept_tombstones(&self, kept: KeptTombstones) {
-        lock(&self.inner().erasure.0).checked = Some(Arc::new(kept));
+        let mut passes = lock(&self.inner().erasure.0);
+        passes.has_had_round &= passes.checked.as_deref() == Some(&kept);
+        passes.checked = Some(Arc::new(kept));
     }
 
     /// Returns the tombstones that stay beyond their time.

@@ -150,8 +150,8 @@ pub(super) struct Tracker {
     backlog_since: Option<Instant>,
     outdated_since: Option<Instant>,
     untrimmed_since: Option<Instant>,
-    /// The time that the clock has skipped since the backlog began, and since the archive is outdated.
-    skipped: [Duration; 2],
+    /// The time that the clock has skipped since each of these three.
+    skipped: [Duration; 3],
     looked: (Instant, Timestamp),
     mismatch_since: Option<Instant>,
     /// When the upload of full parts last began.
@@ -181,7 +181,7 @@ impl Tracker {
             backlog_since: None,
             outdated_since: None,
             untrimmed_since: None,
-            skipped: [Duration::ZERO; 2],
+            skipped: [Duration::ZERO; 3],
             looked: (Instant::now(), job.context().clock.now()),
             mismatch_since: None,
             filled: None,
@@ -221,11 +221,12 @@ impl Tracker {
         let (facts, borders) = self.facts(job, is_rewrite_requested);
         self.backlog_bytes = facts.backlog_bytes().unwrap_or(self.backlog_bytes);
         let is_outdated = facts.archived_bytes.map_or(self.outdated_since.is_some(), |_| facts.is_outdated());
-        let [of_backlog, of_outdated] = self.note_skipped_time(now, job.context().clock.now());
+        let [of_backlog, of_outdated, of_untrimmed] = self.note_skipped_time(now, job.context().clock.now());
         let held = Times {
             backlog: held_for(&mut self.backlog_since, facts.has_backlog(), now) + of_backlog,
             outdated: held_for(&mut self.outdated_since, is_outdated, now) + of_outdated,
-            untrimmed: held_for(&mut self.untrimmed_since, facts.is_untrimmed() || facts.is_uncounted(), now),
+            untrimmed: held_for(&mut self.untrimmed_since, facts.is_untrimmed() || facts.is_uncounted(), now)
+                + of_untrimmed,
         };
         let age = shortened(options.part_age, self.spread);
         let limits = Times { backlog: age, outdated: age, untrimmed: options.interval.saturating_mul(TRIM_INTERVALS) };
@@ -256,12 +257,14 @@ impl Tracker {
         work.into_iter().flatten().collect()
     }
 
-    /// Lets `part-age` pass on a sandbox's clock too. Until a part replaces them, packs keep rows that compaction has removed.
-    fn note_skipped_time(&mut self, now: Instant, time: Timestamp) -> [Duration; 2] {
+    /// Lets the waits pass on a sandbox's clock too, because the bucket keeps deleted rows until they have ended.
+    fn note_skipped_time(&mut self, now: Instant, time: Timestamp) -> [Duration; 3] {
         let (instant_before, time_before) = std::mem::replace(&mut self.looked, (now, time));
         let passed = Duration::from_millis(u64::try_from(time.since(time_before)).unwrap_or(0));
         let jump = Some(passed.saturating_sub(now.duration_since(instant_before))).filter(|it| *it >= LEAST_JUMP);
-        for (skipped, since) in self.skipped.iter_mut().zip([self.backlog_since, self.outdated_since]) {
+        for (skipped, since) in
+            self.skipped.iter_mut().zip([self.backlog_since, self.outdated_since, self.untrimmed_since])
+        {
             *skipped = since.map_or(Duration::ZERO, |_| *skipped + jump.unwrap_or_default());
         }
         self.skipped

@@ -66,8 +66,8 @@ pub(super) struct Filter<'a> {
     pub(super) removed_end: Option<Offset>,
     /// See [`super::CleanStats::removed_records`].
     pub(super) removed_records: i64,
-    /// Whether it has retained a tombstone.
-    pub(super) has_tombstones: bool,
+    /// See [`super::CleanStats::next_expiry`].
+    pub(super) next_expiry: Option<Timestamp>,
 }
 
 impl Filter<'_> {
@@ -112,10 +112,12 @@ impl Filter<'_> {
             }
             stay.push(stays);
         }
-        self.has_tombstones |= tombstones && !control;
         let staying = stay.iter().filter(|stays| **stays).count();
         let fresh_horizon = ((tombstones || (idle && control)) && horizon.is_none())
             .then(|| self.now.plus_ms(self.delete_retention_ms));
+        if tombstones && !control && !is_over {
+            self.next_expiry = self.next_expiry.into_iter().chain(horizon.or(fresh_horizon)).min();
+        }
         let kept = match staying {
             0 if !keep => Kept::Gone,
             0 if header.records_count == 0 => Kept::AsItIs,

@@ -108,8 +108,8 @@ pub struct CleanStats {
     pub removed_end: Option<Offset>,
     /// The number of such records.
     pub removed_records: i64,
-    /// Whether the cleaned segments have tombstones.
-    pub has_tombstones: bool,
+    /// The earliest time at which a further round can remove a tombstone, apart from the [kept](KeptTombstones) ones.
+    pub next_expiry: Option<Timestamp>,
 }
 
 /// The result of a step.

@@ -314,7 +314,7 @@ impl Round {
             now: self.now,
             retains_expired: self.options.retains_expired,
             kept_tombstones: self.kept_tombstones.as_deref(),
-            has_tombstones: self.stats.has_tombstones,
+            next_expiry: self.stats.next_expiry,
             delete_retention_ms: self.config.compaction.delete_retention_ms,
             decompressed_limit: self.options.decompressed_limit,
             removed_end: self.stats.removed_end,
@@ -338,7 +338,7 @@ impl Round {
         self.stats.bytes_read += len;
         self.stats.removed_end = filter.removed_end;
         self.stats.removed_records = filter.removed_records;
-        self.stats.has_tombstones = filter.has_tombstones;
+        self.stats.next_expiry = filter.next_expiry;
         let (kept, entry) = filtered.map_err(|error| rewrite.batches.corrupt_at(position, error.to_string()))?;
         rewrite.changed |= !matches!(kept, Kept::AsItIs);
         if let Kept::Changed(batch) = kept {
