@@ -103,5 +103,13 @@ fn a_mask_hides_its_field_under_the_names_of_earlier_versions() {
             (format!("{topic}-view"), plugin("mask-fields", "fetch", "config.fields = ['cards.own.reach']"));
         apply(&broker, &[(&view, &format!("kind = 'view'\nof = '{topic}'\n{mask}"))]);
         assert_eq!(values(&broker, &view, 3), names.map(|name| json!({"cards": {"own": {name: "***"}}}).to_string()));
+
+        let rename = plugin("rename-fields", "fetch", "config.fields = { 'cards.own.reach' = 'mail' }");
+        let mask = plugin("mask-fields", "fetch", "config.fields = ['cards.own.mail']");
+        let moved =
+            format!("kind = 'view'\nof = '{topic}'\nconfig = {{ 'millrace.value.format' = 'json' }}\n{rename}{mask}");
+        apply(&broker, &[(&format!("{topic}-moved"), &moved)]);
+        let hidden = json!({"cards": {"own": {"mail": "***"}}}).to_string();
+        assert_eq!(values(&broker, &format!("{topic}-moved"), 3), [hidden.as_str(); 3]);
     }
 }

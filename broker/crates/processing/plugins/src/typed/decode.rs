@@ -154,7 +154,8 @@ impl Decoder<'_> {
             (None, None) => return Err(ReadError::NoFrame),
             (None, Some(lookups)) => {
                 let Typing { origin, traits, tagged, .. } = self.typing;
-                let selection = Selection { tags: &traits.tags, paths: self.hiding.map_or(&[], |it| &it.paths) };
+                let (paths, configs) = self.hiding.map_or((&[][..], ""), |it| (&it.paths, &it.configs));
+                let selection = Selection { tags: &traits.tags, paths, configs };
                 let (fields, is_complete) = tagged.get((origin, named), selection, lookups)?;
                 let is_untagged = !traits.tags.is_empty() && fields.is_empty() && !is_complete;
                 *self.untagged = self.untagged.or(is_untagged.then_some(named.registered.id));

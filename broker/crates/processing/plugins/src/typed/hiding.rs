@@ -36,6 +36,8 @@ pub(crate) struct Hiding {
     pub unseen: Option<Unseen>,
     /// The paths that they hide.
     pub paths: Vec<Vec<String>>,
+    /// See [`Selection::configs`].
+    pub configs: String,
     /// True if a plugin has not declared its effects. A result that lacks a field then counts as that of an allow-list.
     pub has_undeclared: bool,
     /// The config and the effects of each plugin.
@@ -59,7 +61,11 @@ impl Hiding {
             false => hides.then_some(Unseen::InSelected),
         };
         let paths = declared().flat_map(|it| it.hides.iter().flatten()).cloned().collect();
-        Self { unseen, paths, has_undeclared, plugins: all }
+        let last_hider = all.iter().rposition(|(_, effects)| effects.as_ref().is_some_and(|it| it.hides.is_some()));
+        let moves = |effects: &Option<Effects>| effects.as_ref().is_none_or(|it| !it.in_place || !it.copies.is_empty());
+        let moves_first = all.iter().take(last_hider.unwrap_or(0)).any(|(_, effects)| moves(effects));
+        let configs = all.iter().filter(|_| moves_first).map(|(config, _)| config.to_string()).collect();
+        Self { unseen, paths, configs, has_undeclared, plugins: all }
     }
 
     /// Returns the checks of the plugins that precede one which selects by tags, with their positions. `later` are the configs of further steps.

@@ -35,6 +35,8 @@ pub struct Selection<'a> {
     pub tags: &'a [String],
     /// The paths of further fields.
     pub paths: &'a [Vec<String>],
+    /// The configs of the plugins, if some move fields before others hide them. Any field that they name can be hidden.
+    pub configs: &'a str,
 }
 
 /// The schemas that can describe the fields of a record, as [`crate::Relatives`] lists them.
@@ -90,7 +92,7 @@ impl TaggedFields {
     /// its subject. So a new tag covers stored records, and a producer that leaves one out changes nothing.
     pub fn new(registered: Arc<Registered>, root: TypeId, tags: &[String], versions: &[Arc<Registered>]) -> Self {
         let kin = Kin { versions: versions.to_vec(), ..Kin::default() };
-        Self::selected(registered, root, Selection { tags, paths: &[] }, &kin)
+        Self::selected(registered, root, Selection { tags, paths: &[], configs: "" }, &kin)
     }
 
     /// Like [`Self::new`], for all that plugins hide.
@@ -101,8 +103,7 @@ impl TaggedFields {
         all.retain(|it| format != Format::Json || is_live(it));
         foreign.retain(is_live);
         let own = all.iter().position(|it| it.id == named.id).unwrap_or(all.len());
-        let registered =
-            present::with_later_names(&all, own, root, selection.paths).unwrap_or_else(|| Arc::clone(&named));
+        let registered = present::with_later_names(&all, own, root, selection).unwrap_or_else(|| Arc::clone(&named));
         all.splice(own..all.len().min(own + 1), [&registered]);
         let family = Family { own, all };
         let (search, mut listed, is_complete) = family.search(kin, root, selection);

@@ -3,7 +3,7 @@
 //! Neither Avro nor Protobuf has the names of fields in its bytes. So a schema with other names reads and writes the same values.
 
 use super::identity::{self, Outline};
-use super::outline;
+use super::{Selection, outline};
 use crate::schema::Parsed;
 use crate::{Registered, Schema, Type, TypeId, Types};
 use millrace_model::IntoOrdered as _;
@@ -19,14 +19,16 @@ pub(super) fn with_later_names(
     versions: &[&Arc<Registered>],
     own: usize,
     root: TypeId,
-    paths: &[Vec<String>],
+    Selection { paths, configs, .. }: Selection<'_>,
 ) -> Option<Arc<Registered>> {
     let (version, later) = versions.get(own..)?.split_first()?;
     if later.is_empty() || paths.is_empty() {
         return None;
     }
     let outlines = Vec::from_iter([version].into_iter().chain(later).map(|it| outline(&it.schema)));
-    let names = Vec::from_iter(paths.iter().flatten().into_set());
+    let fields = outlines.iter().flat_map(|it| it.records.values()).flat_map(|record| &record.fields);
+    let mentioned = fields.map(|field| &field.name).filter(|name| mentions(configs, name));
+    let names = Vec::from_iter(paths.iter().flatten().chain(mentioned).into_set());
     // A name passes between versions like a tag.
     let marks = outlines.iter().map(|outline| {
         let fields = outline.records.iter().flat_map(|(id, it)| it.fields.iter().enumerate().map(move |it| (*id, it)));
@@ -38,6 +40,7 @@ pub(super) fn with_later_names(
         Search { outline: outlines.first()?, types: version.schema.types(), known, paths, found: NewNames::new() };
     let roots = if search.outline.is_numbered { vec![root] } else { search.outline.roots.clone() };
     paths.iter().for_each(|path| search.follow(&roots, path, &Trail::default()));
+    search.rename_mentioned(configs);
     let schema = match &version.schema.0 {
         _ if search.found.is_empty() => return None,
         Parsed::Avro(schema) => Parsed::Avro(schema.with_names(&search.found).into()),
@@ -46,6 +49,16 @@ pub(super) fn with_later_names(
     };
     let Registered { id, guid, tags, .. } = &***version;
     Some(Arc::new(Registered { id: *id, guid: *guid, schema: Arc::new(Schema(schema)), tags: tags.clone() }))
+}
+
+/// Returns true if a text has a name, also as a part of a path or of a flattened name.
+fn mentions(text: &str, name: &str) -> bool {
+    let is_word = |letter: Option<char>| letter.is_some_and(char::is_alphanumeric);
+    let is_whole = |at: usize| {
+        let (before, after) = (text.get(..at).unwrap_or_default(), text.get(at + name.len()..).unwrap_or_default());
+        !is_word(before.chars().next_back()) && !is_word(after.chars().next())
+    };
+    text.match_indices(name).any(|(at, _)| is_whole(at))
 }
 
 struct Search<'a> {
@@ -86,6 +99,19 @@ impl Search<'_> {
             let (keys, rest) = rest.split_at(self.maps_in(id, at).min(rest.len()));
             trail.own_names.extend_from_slice(keys);
             self.follow(&field.records, rest, &trail);
+        }
+    }
+
+    /// Renames each field, at any depth, that configs know only under a later name.
+    fn rename_mentioned(&mut self, configs: &str) {
+        for &(id, at, name) in &self.known {
+            let fields = self.outline.records.get(&id).map_or(&[][..], |record| &record.fields);
+            let is_unknown = fields.get(at).is_some_and(|field| !mentions(configs, &field.name));
+            let is_taken = fields.iter().any(|field| field.name == name)
+                || self.found.iter().any(|((record, _), new)| *record == id && new == name);
+            if is_unknown && !is_taken && mentions(configs, name) {
+                self.found.entry((id, at)).or_insert_with(|| name.to_owned());
+            }
         }
     }
 

@@ -29,7 +29,7 @@ impl Seen {
     fn new(versions: &[Arc<Registered>], at: usize, payload: Vec<u8>, paths: &[&str]) -> Self {
         let own = Writer::new(versions[at].clone(), None).unwrap();
         let paths = Vec::from_iter(paths.iter().map(|it| it.split('.').map(str::to_owned).collect()));
-        let selection = Selection { tags: &["PII".to_owned()], paths: &paths };
+        let selection = Selection { tags: &["PII".to_owned()], paths: &paths, configs: "" };
         let fields = TaggedFields::selected(
             versions[at].clone(),
             own.root,
@@ -174,8 +174,12 @@ fn a_later_version_of_a_referenced_subject_tags_its_type() {
     let (root, tags) = (schema.root(&[]).unwrap(), ["PII".to_owned()]);
     let order = Arc::new(Registered { id: 9, guid: None, schema: schema.into(), tags: Default::default() });
     let others = vec![subject(Format::Avro, &[&address(""), &address(",!").replace("Address", "v2.Address")])];
-    let fields =
-        TaggedFields::selected(order, root, Selection { tags: &tags, paths: &[] }, &Kin { others, ..Kin::default() });
+    let fields = TaggedFields::selected(
+        order,
+        root,
+        Selection { tags: &tags, paths: &[], configs: "" },
+        &Kin { others, ..Kin::default() },
+    );
     assert_eq!(fields.common_paths(), [["to", "street"]]);
 }
 
@@ -185,7 +189,8 @@ fn a_deleted_version_has_no_tags_but_links_the_names_of_a_field() {
     let (first, last) = (record("R", &[("email", ""), ("note", "")]), record("R", &[("mail", ",!"), ("note", "")]));
     let versions = subject(Format::Avro, &[&first, &renamed, &last]);
     let (own, kin) = (versions[0].clone(), Kin { versions, deleted: [2].into(), ..Kin::default() });
-    let (root, selection) = (own.schema.root(&[]).unwrap(), Selection { tags: &["PII".to_owned()], paths: &[] });
+    let (root, selection) =
+        (own.schema.root(&[]).unwrap(), Selection { tags: &["PII".to_owned()], paths: &[], configs: "" });
     assert_eq!(TaggedFields::selected(own, root, selection, &kin).common_paths(), [["email"]]);
 }
 
