@@ -122,7 +122,7 @@ pub use growth::InternalFactors;
 pub use image::Image;
 pub use inputs::{Feed, Input, is_merged, merged_topic};
 pub use internal::{ConfigLimit, InternalTopic, NAME_IN_INBOX, inbox_name};
-pub use kept_keys::is_known_to_keep_keys;
+pub use kept_keys::{DELETE_SCOPE, is_known_to_keep_keys};
 pub use leadership::{FollowerFetch, Leadership, Progress};
 pub use lineage::{DEAD_LETTER_TOPIC, Relation, topic_of_file};
 pub use links::Precondition;

@@ -7,7 +7,10 @@
 //! - A topic that is left out of the backup is neither tiered nor internal.
 //! - History is deleted only at the request `remote.log.delete.on.disable`.
 
-use crate::{ApplyError, BACKUP_ENABLE, BucketAccess, Image, InternalTopic, MetadataVersion, REMOTE_STORAGE, Settings};
+use crate::{
+    ApplyError, BACKUP_ENABLE, BucketAccess, DELETE_SCOPE, Image, InternalTopic, MetadataVersion, REMOTE_STORAGE,
+    Settings,
+};
 
 /// Kafka's message for a topic that would be both tiered and compacted.
 pub const ONLY_DELETE_POLICY: &str =
@@ -37,14 +40,17 @@ impl Image {
     /// # Errors
     /// Fails with [`ApplyError::Tiering`], with Kafka's message if Kafka has the rule.
     pub fn check_tiering(&self, name: &str, configs: &Settings) -> Result<(), ApplyError> {
-        let obstacle = self.obstacle_to_backup(name, configs).or_else(|| self.obstacle_to_tiering(name, configs));
+        // A node of an earlier release would use none of the topic's configs.
+        let too_new = [BACKUP_ENABLE, DELETE_SCOPE].into_iter().find(|key| configs.contains_key(*key));
+        let too_new = too_new.filter(|_| self.version < MetadataVersion::V13);
+        let obstacle = too_new.map(|key| format!("{key} needs metadata version 13"));
+        let obstacle = obstacle
+            .or_else(|| self.obstacle_to_backup(name, configs))
+            .or_else(|| self.obstacle_to_tiering(name, configs));
         obstacle.map_or(Ok(()), |reason| Err(ApplyError::Tiering { reason }))
     }
 
     fn obstacle_to_backup(&self, name: &str, configs: &Settings) -> Option<String> {
-        if configs.contains_key(BACKUP_ENABLE) && self.version < MetadataVersion::V13 {
-            return Some(format!("{BACKUP_ENABLE} needs metadata version 13"));
-        }
         if !disables_backup(configs) {
             return None;
         }

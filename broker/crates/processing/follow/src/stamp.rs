@@ -14,7 +14,7 @@ use crate::FollowError;
 use crate::progress::Progress;
 use millrace_model::codec::Compression;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::record::{NewRecord, RecordView, Records};
+use millrace_model::record::{NewRecord, OwnedRecord, RecordView, Records};
 use millrace_model::{Batch, Offset, PartitionId};
 use millrace_plugins::{ResultOrdering, RoutePartition};
 use millrace_topic_io::output::{Batches, Output, OutputBatch};
@@ -36,6 +36,12 @@ impl<'a> Stamp<'a> {
     pub fn of(record: &RecordView<'a>) -> Option<Self> {
         let header = record.headers().iter().last()?;
         Self::parse(header.key, header.value?)
+    }
+
+    /// Like [`Self::of`].
+    pub fn of_owned(record: &'a OwnedRecord) -> Option<Self> {
+        let (name, value) = record.headers.last()?;
+        Self::parse(name, value.as_deref()?)
     }
 
     fn parse(name: &[u8], value: &'a [u8]) -> Option<Self> {

@@ -4,27 +4,29 @@
 //! of a topic that is read as a table removes only the tombstones that a *check* has found needless. Each node with a
 //! replica checks by itself, twice within `delete.retention.ms`.
 //!
+//! The same holds for a typed key whose row and tombstone name different schemas, because compaction compares their bytes.
+//!
 //! With `millrace.delete.scope = topic`, the leader of the hidden row's partition also writes a tombstone for it. That needs
 //! the consent of the topic's owner, because the partitions of a topic may be independent for its other readers.
 
 use crate::FollowError;
 use futures::future::BoxFuture;
 use millrace_client::{AbortedProducers, OffsetSpec};
-use millrace_config::kafka_keys::DELETE_SCOPE;
+use millrace_config::kafka_keys::{DELETE_SCOPE, has_typed_keys};
 use millrace_metadata::Topic;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{NewRecord, RecordView};
-use millrace_model::{Batch, BatchError, Offset, PartitionId, Timestamp, TopicId};
+use millrace_model::{Batch, BatchError, Offset, PartitionId, SharedSort as _, Timestamp, TopicId};
 use millrace_partition::{AppendCondition, AppendError, Origin, PartitionHandle, ReadRequest};
 use millrace_problems::{Code, Slot};
-use millrace_schema::Part;
+use millrace_schema::{Part, wire};
 use millrace_storage::clean::KeptTombstones;
 use millrace_topic_io::{TopicError, TopicIo, chunk};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use table_rows::{Place, Versions};
+use table_rows::{Place, Row, Versions};
 use tokio::time::{Instant, sleep};
 
 /// How often the tables of a node are looked at.
@@ -52,8 +54,8 @@ struct LastRecord {
     frame: Option<Vec<u8>>,
 }
 
-/// Deleted keys, each with its last records by partition.
-type DeletedKeys = BTreeMap<Vec<u8>, BTreeMap<PartitionId, LastRecord>>;
+/// Deleted keys without the ids of their schemas. Each has its last records by partition and by the key as it is stored.
+type DeletedKeys = BTreeMap<Vec<u8>, BTreeMap<(PartitionId, Vec<u8>), LastRecord>>;
 
 /// The rows of one partition that tombstones of other partitions hide.
 type HiddenRows = BTreeMap<Vec<u8>, LastRecord>;
@@ -65,6 +67,8 @@ struct CheckedTable {
     /// The ends of the partitions at the last check, if that has succeeded and has found no hidden row.
     clean_ends: Option<BTreeMap<PartitionId, Offset>>,
     has_succeeded: bool,
+    /// The number of checks that have failed in a row.
+    failures: u32,
     rests_until: Instant,
     hidden_rows: Slot,
 }
@@ -83,6 +87,7 @@ pub fn check_tombstones(io: Arc<TopicIo>) -> BoxFuture<'static, ()> {
                     began: io.clock.now(),
                     clean_ends: None,
                     has_succeeded: false,
+                    failures: 0,
                     rests_until: Instant::now(),
                     hidden_rows: io.cluster.problems().slot(Code::RowsNotErased, format!("topic {}", topic.name)),
                 });
@@ -104,6 +109,7 @@ impl CheckedTable {
         }
         let outcome = self.check(io, topic, replicas).await;
         (self.began, self.has_succeeded) = (now, outcome.is_ok());
+        self.failures = if outcome.is_ok() { 0 } else { self.failures.saturating_add(1) };
         self.rests_until = Instant::now() + REST * began.elapsed();
         match outcome {
             Ok(rows) if rows > 0 && deadline.is_some() && !repeats_tombstones(topic) => self.hidden_rows.report(
@@ -114,6 +120,11 @@ impl CheckedTable {
                 format!("set {DELETE_SCOPE}=topic for {}, and the broker deletes them where they are", topic.name),
             ),
             Ok(_) => self.hidden_rows.clear(),
+            // A single failure can be a change of a leader.
+            Err(error) if self.failures > 1 && (deadline.is_some() || repeats_tombstones(topic)) => self.hidden_rows.report(
+                format!("its tombstones stay, and do not reach rows in other partitions, because their check fails: {error}"),
+                "bring all its partitions online, or repair them; the node tries again every minute",
+            ),
             Err(error) => tracing::debug!(topic = topic.name, %error, "tombstones stay, because they are not checked"),
         }
     }
@@ -161,6 +172,7 @@ async fn fold<T: Send + 'static>(
     mut state: T,
     visit: fn(&mut T, (PartitionId, Offset, Timestamp), &[u8], &RecordView<'_>),
 ) -> Result<T, TopicError> {
+    let is_typed = has_typed_keys(topic);
     for (partition, mut next) in io.offsets(topic, OffsetSpec::LogStart).await? {
         let end = ends.get(&partition).copied().unwrap_or(next);
         while next < end {
@@ -171,6 +183,8 @@ async fn fold<T: Send + 'static>(
                 let mut offsets = chunk.offsets.iter();
                 let outcome = chunk.for_each(|record| {
                     let Some((offset, key)) = offsets.next().zip(record.key()) else { return };
+                    let is_framed = is_typed && record.headers().last(Part::Key.header()).is_none();
+                    let key = wire::read_id(key).filter(|_| is_framed).map_or(key, |(_, payload)| payload);
                     visit(&mut state, (partition, *offset, base.plus_ms(record.timestamp_delta())), key, &record);
                 });
                 outcome.map(|()| state)
@@ -221,7 +235,11 @@ async fn with_last_records(
     let found = fold(io, topic, ends, keys, |keys, (partition, offset, timestamp), key, record| {
         let Some(last) = keys.get_mut(key) else { return };
         let frame = record.headers().last(Part::Key.header()).and_then(|header| header.value).map(<[u8]>::to_vec);
-        last.insert(partition, LastRecord { offset, timestamp, is_tombstone: record.value().is_none(), frame });
+        let stored = record.key().unwrap_or_default().to_vec();
+        last.insert(
+            (partition, stored),
+            LastRecord { offset, timestamp, is_tombstone: record.value().is_none(), frame },
+        );
     });
     found.await
 }
@@ -232,17 +250,23 @@ fn find_hidden(
     kept: &mut BTreeMap<PartitionId, KeptTombstones>,
 ) -> BTreeMap<PartitionId, HiddenRows> {
     let mut hidden = BTreeMap::<PartitionId, HiddenRows>::new();
-    for (key, records) in keys.into_iter().filter(|(_, records)| records.len() > 1) {
-        let mut versions = Versions::default();
-        for (partition, last) in &records {
+    for records in keys.into_values().filter(|records| records.len() > 1) {
+        let (mut records, mut versions) = (Vec::from_iter(records), Versions::default());
+        records.shared_sort_by_key(|(_, last)| last.offset);
+        let mut deleted_at = BTreeMap::new();
+        for ((partition, _), last) in &records {
             versions.add(partition.get(), Place::at(last.timestamp.get()), (!last.is_tombstone).then_some(&[]));
+            deleted_at.extend(last.is_tombstone.then_some((*partition, last.offset)));
         }
-        let deleted = Vec::from_iter(versions.rows().filter(|row| versions.is_deleted(row)).map(|row| row.partition));
+        let is_hidden = |partition: PartitionId, last: &LastRecord| {
+            let row = Row { partition: partition.get(), place: Place::at(last.timestamp.get()), value: &[] };
+            !last.is_tombstone && (versions.is_deleted(&row) || deleted_at.get(&partition) > Some(&last.offset))
+        };
         // Without its tombstone, a tie would end in favour of the row.
-        let are_needed = !deleted.is_empty() || versions.current().is_err();
-        for (partition, last) in records {
-            if deleted.contains(&partition.get()) {
-                hidden.entry(partition).or_default().insert(key.clone(), last);
+        let are_needed = records.iter().any(|((at, _), last)| is_hidden(*at, last)) || versions.current().is_err();
+        for ((partition, key), last) in records {
+            if is_hidden(partition, &last) {
+                hidden.entry(partition).or_default().insert(key, last);
             } else if last.is_tombstone && are_needed {
                 kept.entry(partition).or_default().earlier.insert(last.offset);
             }
@@ -272,17 +296,17 @@ async fn delete(
             NewRecord { timestamp: *timestamp, key: Some(key), value: None, headers }.append_to(&mut batch)?;
         }
         if batch.is_empty() {
-            break;
+            return Ok(());
         }
         let condition = AppendCondition { epoch: Some(epoch), log_end: Some(next), ..AppendCondition::default() };
         match log.append_with(batch.build()?, Origin::Coordinator, condition).await {
             // The next search finds these tombstones, too.
-            Ok(_) => {}
+            Ok(_) => failures = 0,
             Err(AppendError::NotLeader) if log.leader_epoch() == epoch => failures += 1,
             Err(error) => return Err(TopicError::Refused(error.to_string()).into()),
         }
     }
-    Ok(())
+    Err(TopicError::Refused(format!("producers have overtaken a tombstone {ATTEMPTS} times")).into())
 }
 
 /// Removes the rows whose keys have records from an offset on, whether these are committed or not. Returns the log's end.
@@ -311,4 +335,28 @@ async fn forget_rewritten(
         next = chunk.next;
     }
     Ok(next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tombstone_stays_while_it_hides_a_row_in_another_partition_or_under_another_schema() {
+        let record = |partition, key: &str, time, is_tombstone| {
+            let last =
+                LastRecord { offset: Offset::new(time), timestamp: Timestamp::new(time), is_tombstone, frame: None };
+            ((PartitionId::new(partition), key.as_bytes().to_vec()), last)
+        };
+        let keys = [
+            [record(0, "moved", 1, false), record(1, "moved", 2, true)],
+            [record(0, "back", 4, false), record(1, "back", 3, true)],
+            [record(1, "1typed", 5, false), record(1, "2typed", 6, true)],
+        ];
+        let mut kept = BTreeMap::new();
+        let hidden = find_hidden(keys.into_iter().zip(0..).map(|(it, at)| (vec![at], it.into())).collect(), &mut kept);
+        let hidden = Vec::from_iter(hidden.into_values().flat_map(BTreeMap::into_keys));
+        assert_eq!(hidden, [&b"moved"[..], b"1typed"]);
+        assert_eq!(Vec::from_iter(kept.into_values().flat_map(|it| it.earlier)), [2, 6].map(Offset::new));
+    }
 }

@@ -10,7 +10,8 @@ use millrace_connect::Connectors;
 use millrace_control::requests::existing;
 use millrace_control::{ControlError, required};
 use millrace_metadata::{
-    Connector, ConnectorKind, DEAD_LETTER_TOPIC, Image, InternalTopic, PLUGIN_LOGS, Relation, Topic, inbox_name,
+    Attachment, Connector, ConnectorKind, DEAD_LETTER_TOPIC, Follow, Image, InternalTopic, PLUGIN_LOGS, Relation,
+    Topic, inbox_name,
 };
 use millrace_model::{PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,6 +20,8 @@ use std::time::Duration;
 /// The time that the periodic work of a node takes besides the settings: the checks of retention and of the cleaner, and
 /// the first pass after a start.
 const MARGIN: Duration = Duration::from_secs(15 * 60);
+
+const UNREACHED: &str = "a look-up or a plugin writes it, and a tombstone of the source may not delete its copy";
 
 struct Search<'a> {
     service: &'a FileService,
@@ -29,6 +32,8 @@ struct Search<'a> {
     /// The topics that are still to be listed, and all that were found.
     open: VecDeque<(&'a Topic, CopyKind)>,
     seen: BTreeSet<TopicId>,
+    /// The topics in which a row can be under another key than its tombstone, or get none.
+    unreached: BTreeSet<String>,
     copies: Vec<DataCopy>,
     /// The time of each topic that is in the bucket.
     backed_up: Vec<Option<Duration>>,
@@ -46,7 +51,9 @@ impl FileService {
         self.guard.authorize_source(caller, Operation::DescribeConfigs, (&image, name))?;
         let (open, seen, copies, backed_up) = Default::default();
         let rules = table_rules(&image, &keys);
-        let mut search = Search { service: self, caller, image: &image, keys, rules, open, seen, copies, backed_up };
+        let unreached = unreached(&image, image.source(topic));
+        let mut search =
+            Search { service: self, caller, image: &image, keys, rules, open, seen, unreached, copies, backed_up };
         search.find(&image.source(topic).name, CopyKind::Topic);
         while let Some((topic, kind)) = search.open.pop_front() {
             search.add_log(topic, kind);
@@ -85,7 +92,14 @@ impl Search<'_> {
     fn add_log(&mut self, topic: &Topic, kind: CopyKind) {
         let rules = self.rules.get(&topic.id).copied().unwrap_or_default();
         let settings = TopicSettings::of(topic, &self.keys).ok();
-        let (time, reason) = settings.map_or((None, "its configs are not valid"), |it| time_of_log(topic, &it, rules));
+        let (time, reason) = match settings {
+            None => (None, "its configs are not valid"),
+            Some(it) if it.compact && self.unreached.contains(&topic.name) => {
+                let time = time_of_log(topic, &TopicSettings { compact: false, ..it }, TableRules::default());
+                if time.0.is_some() { time } else { (None, UNREACHED) }
+            }
+            Some(it) => time_of_log(topic, &it, rules),
+        };
         if self.image.is_backed_up(topic.at(PartitionId::new(0))) {
             self.backed_up.push(time);
         }
@@ -104,11 +118,8 @@ impl Search<'_> {
             self.find(PLUGIN_LOGS, CopyKind::PluginLogs);
         }
         // A plugin that looks up a row can copy it into its results.
-        for reader in image.topics().filter(|it| it.attachments.iter().any(|it| looks_up(it, topic))) {
-            let plugins = reader.attachments.iter().filter(|it| looks_up(it, topic));
-            if plugins.clone().any(|it| it.follow.is_some()) {
-                copies_of(reader).into_iter().for_each(|name| self.find(&name, CopyKind::Topic));
-            }
+        for reader in readers_of(image, topic) {
+            copies_of(reader).into_iter().for_each(|name| self.find(&name, CopyKind::Topic));
         }
         let views = image.topics().filter(|it| it.view_of == Some(topic.id)).map(|it| it.name.as_str());
         for name in views.chain([topic.name.as_str()]) {
@@ -137,7 +148,10 @@ impl Search<'_> {
             return self.add(CopyKind::Sink, is_seen.then_some(&sink.name), (None, reason));
         };
         let is_compacted = self.image.topic(topic).and_then(|it| self.image.source(it).has_policy("compact"));
+        let is_unreached =
+            self.image.topic(topic).is_some_and(|it| self.unreached.contains(&self.image.source(it).name));
         let time = match runtime.iceberg_erasure(sink, table) {
+            _ if is_unreached => (None, UNREACHED),
             Some(time) if is_compacted == Some(true) => (Some(time), "erase.within"),
             Some(time) => (Some(time), "erase.within, for a row that a change event or a tombstone deletes"),
             None => (None, "it only appends, or has no maintenance"),
@@ -155,8 +169,30 @@ impl Search<'_> {
     }
 }
 
-fn looks_up(plugin: &millrace_metadata::Attachment, table: &Topic) -> bool {
-    plugin.lookup_table().is_some_and(|it| it.topic == table.name)
+/// Returns the topics with a plugin at the follow stage that looks up rows in a table.
+fn readers_of<'a>(image: &'a Image, table: &Topic) -> Vec<&'a Topic> {
+    let looks_up = |it: &Attachment| it.follow.is_some() && it.lookup_table().is_some_and(|it| it.topic == table.name);
+    image.topics().filter(|it| it.attachments.iter().any(looks_up)).map(AsRef::as_ref).collect()
+}
+
+/// Returns the copies of a topic that are behind a look-up, or behind a plugin that may not pass on a deletion.
+fn unreached(image: &Image, source: &Topic) -> BTreeSet<String> {
+    // A query and a join of tables retract their results, and a feed runs no plugin.
+    let deletes = |(plugin, follow): &(&Attachment, &Follow)| {
+        plugin.keeps_keys() || follow.query.is_some() || follow.feed.is_some() || plugin.plugin.name == "join-tables"
+    };
+    let (mut open, mut seen) = (vec![(source.name.clone(), false)], BTreeSet::new());
+    while let Some((name, is_unreached)) = open.pop() {
+        let Some(topic) = image.topic(&name).filter(|_| seen.insert((name.clone(), is_unreached))) else { continue };
+        let of_query = topic.build.iter().flat_map(|build| build.own_topics(&topic.name));
+        open.extend(copies_of(topic).into_iter().chain(of_query).map(|it| (it, is_unreached)));
+        for (plugin, follow) in topic.followers().filter(|it| !deletes(it)) {
+            let state = follow.state_bytes.map(|_| follow.changelog(&topic.name));
+            open.extend(plugin.outputs.iter().cloned().chain(state).map(|it| (it, true)));
+        }
+        open.extend(readers_of(image, topic).into_iter().flat_map(copies_of).map(|it| (it, true)));
+    }
+    seen.into_iter().filter(|(name, is_unreached)| *is_unreached && *name != source.name).map(|it| it.0).collect()
 }
 
 /// Returns the time after which a log has no deleted row, and the reason for it.

@@ -1,22 +1,21 @@
 //! What a topic owes to the plugins, queries and Iceberg tables around it: the deadline for erasing deleted rows that it
 //! inherits from its sources, and tombstones that stay for as long as they hide a row in another partition.
 
-use super::{BrokerKeys, TopicSettings};
+use super::{BrokerKeys, RecordFormat, TopicSchemas, TopicSettings};
 use millrace_metadata::{Change, Connector, Delta, Image, InternalTopic, StepInput, Topic, inbox_name};
 use millrace_model::{IntoOrdered as _, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The config that lets the broker repeat a tombstone in the other partitions that have its key.
-pub const DELETE_SCOPE: &str = "millrace.delete.scope";
+pub use millrace_metadata::DELETE_SCOPE;
 
 /// The rules of a topic that do not follow from its own configs alone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TableRules {
     /// The shortest `max.compaction.lag.ms` of the topics whose records it has copies of.
     pub inherited_deadline: Option<Duration>,
-    /// Whether it is read as one table although it has several partitions.
+    /// Whether it is read as one table although a key can be in several partitions, or have several forms.
     pub spans_partitions: bool,
 }
 
@@ -62,11 +61,16 @@ pub fn table_rules(image: &Image, keys: &BrokerKeys) -> BTreeMap<TopicId, TableR
     }
     for name in read_as_tables(image) {
         let topic = image.topic(name).map(|it| image.source(it)).filter(|it| InternalTopic::of(&it.name).is_none());
-        if let Some(topic) = topic.filter(|it| it.partitions.len() > 1 && is_compacted(it)) {
+        if let Some(topic) = topic.filter(|it| (it.partitions.len() > 1 || has_typed_keys(it)) && is_compacted(it)) {
             all.entry(topic.id).or_default().spans_partitions = true;
         }
     }
     all
+}
+
+/// Returns true if one key of a topic can have several forms, with the ids of different schemas.
+pub fn has_typed_keys(topic: &Topic) -> bool {
+    TopicSchemas::of(&topic.name, &topic.config).key.format == RecordFormat::Registry
 }
 
 fn read_as_tables(image: &Image) -> BTreeSet<&str> {

@@ -87,12 +87,12 @@ pub struct IndexEntry {
     pub offset: Offset,
     /// The timestamp of the record.
     pub timestamp: Timestamp,
-    /// The record as a batch has it. The index of a view has only the key of the record.
+    /// The record as a batch has it. The index of a view has only its key, and a hash as its value.
     pub bytes: Vec<u8>,
 }
 
 impl IndexEntry {
-    /// Returns the record. The entry must not come from the index of a view.
+    /// Returns the record.
     pub fn record(&self) -> Option<RecordView<'_>> {
         Records::new(&self.bytes, 1).next()?.ok()
     }

@@ -8,10 +8,12 @@ use millrace_client::Client;
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas, TopicSettings};
 use millrace_metadata::{Relation, Topic};
 use millrace_model::record::RecordView;
+use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::{PartitionId, TopicId};
 use millrace_schema::{Lookups, Part};
 use millrace_topic_io::chunk::Chunk;
 use millrace_topic_io::{TopicError, TopicIo, hidden};
+use std::hash::{DefaultHasher, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -95,6 +97,16 @@ impl IndexSource {
     }
 }
 
+/// Returns a record with the hash of a value in its place. That tells equal rows of two partitions from a tie.
+fn with_hash(key: &[u8], value: &[u8]) -> Vec<u8> {
+    let (mut hasher, mut bytes) = (DefaultHasher::new(), Vec::new());
+    hasher.write(value);
+    let (hash, headers) = (hasher.finish().to_be_bytes(), HeaderSource::Pairs(&[]));
+    let parts = RecordParts { offset_delta: 0, timestamp_delta: 0, key: Some(key), value: Some(&hash), headers };
+    // The key comes from a record, so it fits into one.
+    encode::record(&mut bytes, &parts).map(|()| bytes).unwrap_or_default()
+}
+
 fn undecodable(reason: &dyn std::fmt::Display) -> IndexError {
     IndexError::Unavailable(format!("its keys cannot be decoded: {reason}"))
 }
@@ -131,9 +143,11 @@ impl EntryDecoder {
                 decoded.checkpoint = checkpoint_of(&record).or(decoded.checkpoint);
                 return;
             };
-            let (timestamp, kept) =
-                (base.plus_ms(record.timestamp_delta()), if is_view { key } else { record.bytes() });
-            let value = record.value().map(|_| stored_value(*offset, kept));
+            let timestamp = base.plus_ms(record.timestamp_delta());
+            let value = record.value().map(|value| match is_view {
+                true => stored_value(*offset, &with_hash(key, value)),
+                false => stored_value(*offset, record.bytes()),
+            });
             decoded.changes.push(EntryChange { key: indexed.to_vec(), partition, timestamp, value });
         })?;
         Ok(Some(decoded).filter(|_| !self.lookups.as_ref().is_some_and(Lookups::is_pending)))

@@ -7,8 +7,10 @@ use super::Task;
 use super::steps::Work;
 use crate::FollowError;
 use crate::claim::Claim;
+use crate::stamp::Stamp;
 use millrace_metadata::StepInput;
 use millrace_metrics::RecordBalance;
+use millrace_model::record::OwnedRecord;
 use millrace_model::{IntoOrdered as _, Offset};
 use millrace_partition::{PartitionHandle, RecordOffsets};
 use millrace_plugin_types::Effect;
@@ -91,15 +93,14 @@ impl Stop {
         Self { record, search: KeySearch::new([record]), compared: Offset::ZERO }
     }
 
-    /// Returns true if a merged topic has a record with the same key and a later timestamp, from an offset on. The order of
-    /// its offsets says nothing about that of several partitions.
+    /// Returns true if a merged topic has a record that replaces it, from an offset on.
     async fn is_outdated(&mut self, io: &TopicIo, log: &PartitionHandle, from: Offset) -> Result<bool, FollowError> {
         let own = chunk::read(io, log, self.record..self.record.next(), 1).await?.owned_records()?.pop();
         let Some((_, own)) = own else { return Ok(false) };
         self.compared = self.compared.max(from);
         while self.compared < log.last_stable_offset() {
             let chunk = chunk::read(io, log, self.compared..log.last_stable_offset(), usize::MAX).await?;
-            if chunk.owned_records()?.iter().any(|(_, it)| it.key == own.key && it.timestamp > own.timestamp) {
+            if chunk.owned_records()?.iter().any(|(_, it)| replaces(it, &own)) {
                 return Ok(true);
             } else if chunk.next <= self.compared {
                 break;
@@ -110,6 +111,16 @@ impl Stop {
     }
 }
 
+/// Applies the rule of tables to two records of a merged topic, whose offsets say nothing about the order of its sources.
+fn replaces(later: &OwnedRecord, own: &OwnedRecord) -> bool {
+    let Some((stamp, own_stamp)) = Stamp::of_owned(later).zip(Stamp::of_owned(own)) else { return false };
+    let is_later = match stamp.partition == own_stamp.partition {
+        true => stamp.offset > own_stamp.offset,
+        false => later.timestamp > own.timestamp,
+    };
+    is_later && later.key == own.key && stamp.topic == own_stamp.topic
+}
+
 impl Task {
     /// Returns true if the chain has stopped at its next record, and the results do not need that any more.
     pub(super) async fn may_leave_out(
@@ -118,7 +129,9 @@ impl Task {
         offset: Offset,
         stop: Option<&mut Stop>,
     ) -> Result<bool, FollowError> {
-        let needs_latest = self.chain.main.query_input() == Some(&StepInput::Table { has_versions: false });
+        let main = &self.chain.main;
+        let needs_latest = main.query_input() == Some(&StepInput::Table { has_versions: false })
+            || self.is_merged() && main.attachment.plugin.name == "join-tables";
         match stop.filter(|stop| needs_latest && offset <= stop.record && log.log_start() <= offset) {
             Some(stop) if self.is_merged() => stop.is_outdated(&self.io, log, offset).await,
             Some(stop) if stop.record == offset => {

@@ -120,7 +120,7 @@ impl RecordService {
             let job = move || -> Result<Option<IndexEntry>, TopicError> {
                 let (chunk, mut bytes) = (chunk::merge(batches, aborted, entry.offset..entry.offset.next(), 1)?, None);
                 chunk.for_each(|record| {
-                    let is_same = record.key() == Some(entry.bytes.as_slice()) && record.value().is_some();
+                    let is_same = record.key() == entry.record().and_then(|it| it.key()) && record.value().is_some();
                     bytes = is_same.then(|| record.bytes().to_vec());
                 })?;
                 Ok(bytes.map(|bytes| IndexEntry { bytes, ..entry }))

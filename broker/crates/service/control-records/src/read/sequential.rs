@@ -103,7 +103,7 @@ impl SequentialReader {
     }
 
     /// Makes it leave out the records of a compacted topic that are no current rows. It reads the topic once for that, and
-    /// gives up if the keys need more than so many bytes of memory.
+    /// gives up if the keys need more than so many bytes of memory. For a view, it fails then.
     pub fn skip_replaced(&mut self, memory: u64) -> BoxFuture<'_, Result<(), ControlError>> {
         Box::pin(async move {
             let (mut first, leaders) = (self.clone(), self.leaders().await?);
@@ -117,7 +117,13 @@ impl SequentialReader {
             loop {
                 let Some(partition) = first.unread().next() else { break };
                 if matches!(&first.backlog.choice, Choice::Surveying(survey) if survey.memory() > memory) {
-                    return Ok(());
+                    let reason = format!(
+                        "the source of {} has too many keys to find the rows that have left the view; query the source, \
+                         or give a topic the query",
+                        leaders.topic.name
+                    );
+                    let error = ControlError::Admin { kind: millrace_api::ErrorKind::InvalidRequest, reason };
+                    return leaders.topic.view_of.map_or(Ok(()), |_| Err(error));
                 }
                 first.read(partition, (0, Box::new(|_, _| Ok(()))), false).await?;
             }
