@@ -3,9 +3,9 @@
 //! | key | value |
 //! |---|---|
 //! | `s SIDE` | the first partition that a record of this side has come from, and then `+` if another one has followed |
-//! | `v SIDE HASH` | after that, the [`Versions`] of a key. The value of its current row is left out, because the join has that |
+//! | `v SIDE HASH` | after that or after a deletion, the [`Versions`] of a key. The value of its current row is left out, because the join has that |
 //!
-//! A row without such an entry is from the first partition. So a table that is divided like the join needs none.
+//! A row without such an entry is from the first partition. So a table that is divided like the join needs them only for deletions.
 
 use crate::Update;
 use millrace::State;
@@ -15,6 +15,9 @@ use toolkit::joins::{FOREIGN, Side, check_size, split_time};
 
 /// The milliseconds for which a deletion hides older records that are late.
 const DELETION_KEPT: i64 = 24 * 3_600_000;
+
+/// In place of the first partition. The next record of a key then replaces its row, from whichever partition it is.
+const UNKNOWN: [u8; 4] = [0xff; 4];
 
 /// What a record means for the current row of its key.
 pub(crate) enum Decision {
@@ -35,16 +38,18 @@ pub(crate) fn decide(
     stored: &dyn Fn(&State) -> Option<Vec<u8>>,
     state: &mut State,
 ) -> Result<Decision, String> {
-    let Some(first) = first_of_several(side, partition, state)? else { return Ok(Decision::Record) };
+    let (first, has_several) = first_partition(side, partition, state)?;
+    // A deletion must also hide the first older row that another partition brings.
+    if !has_several && update.value.is_some() {
+        return Ok(Decision::Record);
+    }
     // The hash lets a deleted key be erased before the entry expires.
     let name = [&[b'v', side as u8], &Sha256::digest(update.key)[..16]].concat();
     let (entry, row) = (state.get(&name), stored(state));
     let row = row.as_deref().map(split_time).transpose()?;
     let mut versions = Versions::read(entry.as_deref().unwrap_or_default()).ok_or(FOREIGN)?;
-    let before = match entry {
-        Some(_) => versions.rows().find(|it| it.value.is_empty()).map(|it| (it.partition, it.place)),
-        None => row.map(|(time, _)| (first, Place::at(time))),
-    };
+    let noted = versions.rows().find(|it| it.value.is_empty()).map(|it| (it.partition, it.place));
+    let before = noted.or(row.map(|(time, _)| (first, Place::at(time))));
     if let Some((partition, place)) = before {
         versions.add(partition, place, Some(row.map_or(b"null", |(_, value)| value)));
     }
@@ -71,17 +76,24 @@ pub(crate) fn decide(
     Ok(decision)
 }
 
-/// Returns the first partition of a side, once its records have come from several.
-fn first_of_several(side: Side, partition: i32, state: &mut State) -> Result<Option<i32>, &'static str> {
+/// Returns the partition of the rows without an entry, and whether the records of the side have come from several.
+fn first_partition(side: Side, partition: i32, state: &mut State) -> Result<(i32, bool), &'static str> {
     let name = [b's', side as u8];
-    let Some(entry) = state.get(name) else {
+    let entry = state.get(name);
+    if entry.is_none() && state.first_key(b"s", b"t").is_none() && state.first_key(&[], b"s").is_some() {
+        // An earlier version has not noted from where its rows are.
+        for side in [Side::Left, Side::Right] {
+            state.put([b's', side as u8], [&UNKNOWN[..], b"+"].concat());
+        }
+    }
+    let Some(entry) = entry.or_else(|| state.get(name)) else {
         state.put(name, partition.to_be_bytes());
-        return Ok(None);
+        return Ok((partition, false));
     };
     let (first, mark) = entry.split_first_chunk().ok_or(FOREIGN)?;
     let is_other = *first != partition.to_be_bytes();
     if is_other && mark.is_empty() {
         state.put(name, [first, &b"+"[..]].concat());
     }
-    Ok((is_other || !mark.is_empty()).then_some(i32::from_be_bytes(*first)))
+    Ok((if *first == UNKNOWN { partition } else { i32::from_be_bytes(*first) }, is_other || !mark.is_empty()))
 }

@@ -97,7 +97,11 @@ fn each_record_emits_the_difference_between_the_joins_of_the_whole_tables() {
         for (side, table) in tables.iter().enumerate() {
             table.keys().for_each(|key| drop(add(side, key, None, 0, &config)));
         }
-        assert_eq!(testing::state().scan(b"", None).filter(|(key, _)| key[0] != b's').count(), 0, "seed {seed}");
+        assert_eq!(
+            testing::state().scan(b"", None).filter(|(key, _)| !b"sv".contains(&key[0])).count(),
+            0,
+            "seed {seed}"
+        );
     }
 }
 
@@ -119,12 +123,10 @@ fn the_latest_record_of_a_key_wins_in_whatever_order_its_partitions_arrive() {
             tables[side].extend(value.clone().map(|value| (key.to_owned(), (value, time))));
             logs[3 * side + below(3) as usize].push((key, value, time));
         }
-        // Deletions are remembered once a table has shown a second partition.
-        logs.iter_mut().for_each(|log| log.insert(0, ("0", None, 0)));
-        let mut order = Vec::from_iter((0..6).flat_map(|at| vec![at; logs[at].len() - 1]));
+        let mut order = Vec::from_iter((0..6).flat_map(|at| vec![at; logs[at].len()]));
         (1..order.len()).for_each(|at| order.swap(at, below(at as u64 + 1) as usize));
         let mut results = BTreeMap::new();
-        for at in (0..6).chain(order) {
+        for at in order {
             let (key, value, time) = logs[at].remove(0);
             let record = TestRecord::new().origin(TOPICS[at / 3], at as i32 % 3, 0).key(key).timestamp(time);
             for result in run(value.iter().map(Value::to_string).fold(record, TestRecord::value), &config).unwrap() {

@@ -38,10 +38,10 @@ pub fn is_meant(value: &[u8], headers: &mut dyn Iterator<Item = &str>) -> bool {
         is_marked |= name == HEADER || name.starts_with("__debezium.");
     }
     let Ok(value) = Json::parse(value) else { return is_marked };
-    let value = value.field("payload").unwrap_or(value);
-    // Debezium's transform that unwraps events can add these two fields.
-    let code = value.field("op").filter(|_| value.field("after").is_some()).or_else(|| value.field("__op"));
-    code.map_or_else(|| is_marked || value.field("__deleted").is_some(), |code| code.content() != "r")
+    // Debezium's transform that unwraps events can add `__op` and `__deleted`. A table can have a column `payload`.
+    let places = || [value].into_iter().chain(value.field("payload"));
+    let code = places().find_map(|it| it.field("op").filter(|_| it.field("after").is_some()).or(it.field("__op")));
+    code.map_or_else(|| is_marked || places().any(|it| it.field("__deleted").is_some()), |code| code.content() != "r")
 }
 
 /// Returns true if a JSON text begins with a placeholder. It reads only up to the first byte that differs.

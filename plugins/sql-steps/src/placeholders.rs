@@ -135,7 +135,8 @@ fn is_at_json(json: &Json, path: &[Selector], is_used: bool) -> bool {
     }
 }
 
-fn is_within(value: &Value) -> bool {
+/// Returns true if a value or a part of it looks like a placeholder.
+pub fn is_within(value: &Value) -> bool {
     let number = |value: &Value| match value {
         Value::Integer(number) => Some(*number),
         Value::Numeric(number) => number.to_i64(),

@@ -5,7 +5,8 @@ use crate::mini_batch::MiniBatch;
 use crate::operators::Operators;
 use crate::output::{Inherited, Writer, Written};
 use crate::tombstones::Tombstones;
-use crate::{Outcome, nested, split, versions};
+use crate::{Outcome, nested, placeholders, split, versions};
+use json_scan::unavailable::{self, is_meant};
 use millrace::{Batch, Changes, NewRecord, Record};
 use sql_plan::{Input, Member, Operator, Output, ResultPart, Results, StepConfig};
 
@@ -78,7 +79,12 @@ impl StatelessStep {
             (RowSource::Record(_), None) if record.value().is_none() => Ok(()),
             (RowSource::Record(scan), None) => scan.with_row(record, &mut |row| {
                 operators.run(row, &mut |row, timestamp| {
-                    writer.insertion(row, timestamp, Inherited::All(record)).map(|written| out.push(written))
+                    let mut written = writer.insertion(row, timestamp, Inherited::All(record))?;
+                    if matches!(writer, Writer::Results(_)) && row.iter().any(placeholders::is_within) {
+                        mark_placeholder(record, &mut written);
+                    }
+                    out.push(written);
+                    Ok(())
                 })
             }),
             (RowSource::Rows, _) if split::is_part(record) => split::process(record, operators, writer, out),
@@ -135,6 +141,21 @@ impl StatelessStep {
                 .filter(|time| Some(*time) == last || *time > answers.latest && time - time % period > answers.latest);
             answers.push(outcome, time, &mut results[own]);
         }
+    }
+}
+
+/// Lets later steps recognise a placeholder that a query has copied out of its change event.
+#[cold]
+fn mark_placeholder(record: &Record, written: &mut Written) {
+    let means =
+        |value: Option<&[u8]>, names: &mut dyn Iterator<Item = &str>| is_meant(value.unwrap_or_default(), names);
+    let (Some(value), true) = (&written.value, means(record.value(), &mut record.headers().map(|it| it.name))) else {
+        return;
+    };
+    let mut headers = written.headers.clone().unwrap_or_else(|| Inherited::All(record).list());
+    if !means(value.as_deref(), &mut headers.iter().map(|(name, _)| name.as_str())) {
+        headers.push((unavailable::HEADER.to_owned(), Some(b"true".to_vec())));
+        written.headers = Some(headers);
     }
 }
 

@@ -86,3 +86,29 @@ fn events_are_rows_with_a_warning_unless_a_query_applies_them() {
     assert_eq!(rows, [json!({"n": 2})]);
     has(&said, &["APPLY_CHANGES(events)"]);
 }
+
+#[test]
+fn a_placeholder_that_one_query_copies_is_no_value_for_the_next() {
+    let Some(broker) = start() else { return };
+    let (copy, count) = ("query = 'SELECT after.doc FROM events'", "query = 'SELECT length(doc) AS n FROM docs'");
+    apply(&broker, &[("events", ""), ("docs", copy), ("lengths", count)]);
+    produce(&broker, "events", &[json!({"op": "u", "after": {"doc": "__debezium_unavailable_value"}})]);
+    await_cause(&broker, "is the placeholder for an unchanged large column");
+}
+
+#[test]
+fn a_copy_that_no_tombstone_reaches_has_no_time_of_erasure() {
+    let Some(broker) = start() else { return };
+    let table = "config = { 'cleanup.policy' = 'compact', 'max.compaction.lag.ms' = 3600000 }\n";
+    let enrich = format!(
+        "{table}[[plugin]]\nuse = 'enrich'\nstage = 'follow'\noutputs = ['enriched']\ntable.topic = 'people'\n\
+         config = {{ field = 'id', into = 'person' }}"
+    );
+    apply(&broker, &[("people", table), ("orders", &enrich), ("enriched", table)]);
+    let has_time = |topic| {
+        let all: Value = serde_json::from_str(&done(&broker, &["topic", "copies", topic, "--json"], "")).unwrap();
+        let copy = all["copies"].as_array().unwrap().iter().find(|it| it["name"] == "enriched").unwrap().clone();
+        copy["erased_within_ms"].is_u64()
+    };
+    assert_eq!(["orders", "people"].map(has_time), [true, false]);
+}

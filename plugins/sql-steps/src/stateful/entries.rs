@@ -8,7 +8,8 @@
 //! | `t KEY` | with an expiry, the time of the key's last row |
 //! | `x TIME KEY` | nothing. The key had a row at this time, so it is checked one expiry later |
 //! | `e HASH` | the time of the last row of a key that has expired, for one further expiry |
-//! | `l HASH` | for a day, the latest time of a key's rows, by which a late row is found to be in order |
+//! | `b` | the stream time from which it has `l`. The state of an earlier release lacks those before |
+//! | `l HASH` | for a day or an expiry, the latest time of a key's rows, by which a late row is found to be in order |
 //! | `n` | the last number that was given to a waiting row |
 //! | `c` | the time of the last entry that has ended its wait |
 //!
@@ -27,6 +28,7 @@ const LAST_ROW: u8 = b't';
 const EXPIRING: u8 = b'x';
 const EXPIRED: u8 = b'e';
 const LATEST: u8 = b'l';
+const LATEST_SINCE: &[u8] = b"b";
 const SEQUENCE: &[u8] = b"n";
 pub const CLOSED: &[u8] = b"c";
 
@@ -129,10 +131,24 @@ impl Context<'_> {
     /// Notes that a key has a row of this time.
     pub(super) fn note_latest(&mut self, key: &[Value], time: i64) -> Outcome {
         let name = hashed(LATEST, &rows::key_bytes(&[GROUP], key));
-        if self.latest(&name)?.is_none_or(|latest| latest < time) {
-            self.state.keep_until(name, number_bytes(time), time.saturating_add(DAY + self.step.grace));
+        let latest = self.latest(&name)?;
+        if latest.is_none() && self.state.get(LATEST_SINCE).is_none() {
+            self.state.put(LATEST_SINCE, number_bytes(self.latest_since()?));
+        }
+        if latest.is_none_or(|latest| latest < time) {
+            self.state.keep_until(name, number_bytes(time), time.saturating_add(self.memory() + self.step.grace));
         }
         Ok(())
+    }
+
+    /// Returns the time for which it notes the latest row of a key.
+    fn memory(&self) -> i64 {
+        self.step.expiry.map_or(DAY, |expiry| expiry.min(DAY))
+    }
+
+    fn latest_since(&self) -> Outcome<i64> {
+        let has_groups = || self.state.first_key(&[GROUP], &[GROUP + 1]).is_some();
+        Ok(self.number(LATEST_SINCE)?.unwrap_or_else(|| if has_groups() { self.state.time() } else { i64::MIN }))
     }
 
     fn latest(&self, name: &[u8]) -> Outcome<Option<i64>> {
@@ -142,7 +158,8 @@ impl Context<'_> {
     /// Returns true if a key has had no [row](Self::note_latest) after a time, and `None` if that is no longer known.
     pub(super) fn is_latest(&self, key: &[Value], time: i64) -> Outcome<Option<bool>> {
         let latest = self.latest(&hashed(LATEST, &rows::key_bytes(&[GROUP], key)))?;
-        Ok(latest.map(|latest| latest <= time).or((time > self.watermark() - DAY).then_some(true)))
+        let is_known = time > self.latest_since()?.max(self.watermark().saturating_sub(self.memory()));
+        Ok(latest.map(|latest| latest <= time).or(is_known.then_some(true)))
     }
 
     /// Returns the key of the head of a group without a window, which gets a row at a time. An expired group is empty again.

@@ -81,11 +81,13 @@ impl StatefulOperator for TemporalJoiner {
             since = time_of_update(since, &changes, context)?;
         }
         for RowChange { mut row, is_insertion } in changes {
+            // A row that is behind the others must not wait for the versions that arrive after it.
+            let mut order = 0;
             let micros = if port == 0 {
                 // For a row that is behind the others, the present version is right unless its key has had a later one.
                 let time = rows::millis(&row[self.join.time])?;
-                let is_timely =
-                    context.is_open(time + 1) || context.is_latest(&row[..self.join.keys], time)? == Some(true);
+                order = context.is_open(time + 1).into();
+                let is_timely = order == 1 || context.is_latest(&row[..self.join.keys], time)? == Some(true);
                 if !context.note_row(is_timely) {
                     continue;
                 }
@@ -99,7 +101,7 @@ impl StatefulOperator for TemporalJoiner {
             };
             let mut value = vec![FORMAT, port];
             rows::write_change(&row, is_insertion, &mut value);
-            context.hold(micros, &[1 - port], &value)?;
+            context.hold(micros, &[order], &value)?;
         }
         Ok(())
     }

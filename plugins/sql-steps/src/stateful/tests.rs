@@ -83,7 +83,7 @@ impl Run {
 }
 
 fn entries() -> usize {
-    testing::state().scan(b"", None).filter(|(name, _)| name != b"n" && name != b"c").count()
+    testing::state().scan(b"", None).filter(|(name, _)| !matches!(name[..], [b'b' | b'c' | b'n'])).count()
 }
 
 fn join(kind: JoinKind, interval: Option<Interval>) -> Stateful {
@@ -249,6 +249,17 @@ fn a_version_does_not_begin_before_the_one_that_it_replaces() {
     assert_eq!(run.rows(200), [[1, 7, 1, 0], [1, 10, 1, 5]]);
     // The row, and the time of its key's latest version.
     assert_eq!(entries(), 2);
+}
+
+#[test]
+fn a_row_that_is_behind_gets_no_version_from_after_its_time() {
+    let join = TemporalJoin { keys: 1, time: 1, width: 2, kind: JoinKind::Inner, condition: None, retracts: false };
+    let mut run = Run::new(Stateful::TemporalJoin(join), None);
+    run.send(1, [1, 100], true);
+    run.rows(200);
+    run.send(0, [1, 150], true);
+    run.send(1, [1, 180], true);
+    assert_eq!(run.rows(300), [[1, 150, 1, 100]]);
 }
 
 #[test]

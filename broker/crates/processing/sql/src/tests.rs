@@ -24,9 +24,10 @@ fn catalog() -> Catalog {
         ("auction", false, "id BIGINT, category BIGINT, dateTime TIMESTAMP, expires TIMESTAMP"),
     ] {
         let columns = (!columns.is_empty()).then(|| parse_columns(columns).unwrap());
-        catalog
-            .sources
-            .insert(name.to_owned(), Source { columns, key: None, is_table, loses_versions: name == "rates" });
+        catalog.sources.insert(
+            name.to_owned(),
+            Source { columns, key: None, is_table, loses_versions: name == "rates", ..Source::default() },
+        );
     }
     let people = catalog.sources.get_mut("people").unwrap().columns.as_mut().unwrap();
     people[0].tags.insert(vec![], ["pii".to_owned()].into());

@@ -150,6 +150,7 @@ impl SqlService {
             let has_partitions = image.topic(name).is_some_and(|it| image.source(it).partitions.len() > 1);
             columns.source.has_partitions = has_partitions || parsed.request.follow;
             parsed.sources.insert(name.clone(), columns);
+            parsed.views.extend(image.topic(name).and_then(|it| it.view_of).map(|_| name.clone()));
         }
         if parsed.sources.len() < parsed.topics.len() {
             let readable =

@@ -228,7 +228,7 @@ fn steps_on<'a>(plan: &'a Plan, topic: &'a str) -> impl Iterator<Item = &'a Step
         .flat_map(configs)
 }
 
-fn needs_versions(plan: &Plan) -> bool {
+pub(crate) fn needs_versions(plan: &Plan) -> bool {
     plan.tasks.iter().flat_map(configs).any(|step| matches!(step.stateful, Some(Stateful::TemporalJoin(_))))
 }
 

@@ -74,7 +74,7 @@ fn step_input(plan: &Plan, step: &Step) -> StepInput {
     match (step.rows.clone(), operator(step)) {
         (Some(StepRows { columns, layout, retracts }), _) => StepInput::Rows { columns, layout, retracts },
         (None, Some(Stateful::Latest)) => StepInput::Table { has_versions: has_temporal_join() },
-        (None, Some(Stateful::Current { .. })) => StepInput::Table { has_versions: false },
+        (None, Some(Stateful::Current { has_events })) => StepInput::Table { has_versions: *has_events },
         (None, None) if let Some(scan) = config.filter(|it| it.output == Output::Versions) => {
             StepInput::Table { has_versions: scan.has_events || has_temporal_join() }
         }
