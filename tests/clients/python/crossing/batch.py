@@ -13,7 +13,7 @@ from harness.waiting import PATIENCE
 from harness.web import Refused
 from iceberg.readers import literal, session
 
-from .cases import COMPARED, Case, Rows
+from .cases import COMPARED, Case, Configs, Rows, Topic
 from .sources import ROUNDS
 
 SHOWN = 5
@@ -25,7 +25,7 @@ class Batch:
     def __init__(self, cluster: Cluster, cases: list[Case], lake: Path, patience: float) -> None:
         self.cluster, self.cases, self.lake, self.patience = cluster, cases, lake, patience
         self.schema_ids: dict[str, list[int]] = {}
-        self.compacted: set[str] = set()
+        self.configs: Configs = {}
         self.files: dict[int, dict[str, str]] = {}
         self.lags: dict[str, int | None] = {}
         # The reasons by seed.
@@ -38,7 +38,7 @@ class Batch:
         """Sets `failures`."""
         rng = random.Random(self.cases[0].seed)
         live, backlog = ([case for case in self.cases if case.is_live == it] for it in (True, False))
-        self.cluster.apply({name: it for case in self.cases for name, it in case.files(set(), 0, None).items()})
+        self.cluster.apply({name: it for case in self.cases for name, it in case.files({}, 0, None).items()})
         for source in (source for case in self.cases for source in case.sources):
             path = f"/subjects/{source.name}-value/versions"
             answers = (self.cluster.request("POST", path, {"schema": json.dumps(it)}) for it in source.avro_versions())
@@ -71,20 +71,29 @@ class Batch:
             raise RuntimeError(f"records are not acknowledged: {errors[:1]}\n{self.cluster.problems()}")
 
     def deploy(self, cases: list[Case]) -> None:
-        """Applies the chains topic by topic, because the planner decides which results are compacted."""
+        """Applies the chains topic by topic, because the planner decides which results are compacted and typed."""
         for count in range(1, 1 + max((len(case.topics) for case in cases), default=0)):
             growing = [case for case in cases if len(case.topics) >= count and case.seed not in self.failures]
             self.apply({case.seed: self.next_files(case, count) for case in growing})
             topics = self.cluster.request("GET", "/v1/topics")
-            self.compacted = {it["name"] for it in topics if it["config"].get("cleanup.policy") == "compact"}
+            self.configs = {it["name"]: it["config"] for it in topics}
+            for topic in (case.topics[count - 1] for case in growing):
+                self.copy_schemas(topic)
         for case in cases:
-            self.files[case.seed] = case.files(self.compacted, len(case.topics), str(self.lake))
+            self.files[case.seed] = case.files(self.configs, len(case.topics), str(self.lake))
         self.apply({it.seed: self.files[it.seed] for it in cases if it.seed not in self.failures})
+
+    def copy_schemas(self, topic: Topic) -> None:
+        """Gives the output of a plugin the schemas of its input, so that a query after it knows its columns."""
+        for part in ("key", "value"):
+            if self.configs.get(topic.writer or "", {}).get(f"millrace.{part}.format") == "registry":
+                latest = self.cluster.request("GET", f"/subjects/{topic.writer}-{part}/versions/latest")
+                self.cluster.request("POST", f"/subjects/{topic.name}-{part}/versions", {"schema": latest["schema"]})
 
     def next_files(self, case: Case, count: int) -> dict[str, str]:
         """Returns the file of a topic without its plugin, whose output does not exist yet."""
         topic = case.topics[count - 1]
-        text = topic.file(self.compacted)
+        text = topic.file(self.configs)
         return {f"{topic.name}.toml": text if topic.view_of else text.partition("[[plugin]]")[0]}
 
     def apply(self, files: dict[int, dict[str, str]]) -> None:

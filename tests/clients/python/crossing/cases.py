@@ -29,6 +29,9 @@ PLUGINS = [
     ("project-fields", '{ remove = ["g"] }', "SELECT * REPLACE (NULL::BIGINT AS g) FROM {}"),
     ("add-headers", '{ texts = { via = "plugin" } }', "SELECT * FROM {}"),
 ]
+INHERITED = {"cleanup.policy", "millrace.key.format", "millrace.value.format"}
+# The configs of each topic.
+Configs = dict[str, dict[str, str]]
 Rows = collections.Counter[tuple[Any, ...]]
 
 
@@ -45,16 +48,18 @@ class Topic:
     partitions: int = 1
     keys: str = ""
     tables: str = ""
-    # The topic whose plugin writes it. It is compacted if that is.
+    # The topic whose plugin writes it. It has the policy and the formats of that.
     writer: str | None = None
     view_of: str | None = None
 
-    def file(self, compacted: set[str]) -> str:
+    def file(self, configs: Configs) -> str:
         if self.view_of:
             return f'[topic]\nname = "{self.name}"\nkind = "view"\nof = "{self.view_of}"\n{self.tables}'
-        policy = ', "cleanup.policy" = "compact"' if self.writer in compacted else ""
-        config = f'config = {{ "retention.ms" = -1{policy} }}\n'
-        tables = self.tables.replace("RETRACT", "retract = true\n" if self.name in compacted else "")
+        inherited = (it for it in configs.get(self.writer or "", {}).items() if it[0] in INHERITED)
+        config = "".join(f', "{key}" = "{value}"' for key, value in inherited)
+        config = f'config = {{ "retention.ms" = -1{config} }}\n'
+        is_compacted = configs.get(self.name, {}).get("cleanup.policy") == "compact"
+        tables = self.tables.replace("RETRACT", "retract = true\n" if is_compacted else "")
         return f'[topic]\nname = "{self.name}"\npartitions = {self.partitions}\n{config}{self.keys}{tables}'
 
 
@@ -217,11 +222,9 @@ class Case:
         if self.rng.random() < 0.2:
             self.add_view()
 
-    def files(self, compacted: set[str], count: int, lake: str | None) -> dict[str, str]:
+    def files(self, configs: Configs, count: int, lake: str | None) -> dict[str, str]:
         """Returns the files of the sources and of some further topics. With `lake`, the last one has a table."""
-        files = {it.name: it.file() for it in self.sources} | {
-            it.name: it.file(compacted) for it in self.topics[:count]
-        }
+        files = {it.name: it.file() for it in self.sources} | {it.name: it.file(configs) for it in self.topics[:count]}
         if lake:
             files[self.last] += f"[iceberg]\nwarehouse = {json.dumps(lake)}\ncommit.interval = '500ms'\n"
             files[self.last] += self.table_settings
