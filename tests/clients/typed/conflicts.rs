@@ -58,8 +58,7 @@ fn plan_compares_conditions_with_the_schema() {
     assert!(code == 0 && !printed.contains("warning"), "{printed}");
     let rename = plugin("rename-fields", "follow", "repartition = 1\nconfig = { fields = { total = 'sum' } }");
     let (code, printed) = plan(rename + &filter("follow", "sum > 100", "outputs = ['out']\n"));
-    assert_eq!(code, 1, "{printed}");
-    has(&printed, "it is plain JSON after rename-fields and `repartition`");
+    assert!(code == 0 && !printed.contains("never true"), "{printed}");
 }
 
 #[test]

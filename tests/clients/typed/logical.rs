@@ -151,15 +151,23 @@ fn types_pass_through_a_join_and_through_steps_whose_values_have_lost_their_sche
         step("join", "join", join) + &filter("joined", "left.total > 50 and left.day > '2022-01-05'"),
         step("rename-fields", "rename", "config.fields = { total = 'sum', day = 'on' }")
             + &filter("renamed", "sum > 50 and on > '2022-01-05'"),
+        step("rename-fields", "move", "config.fields = { total = 'sum' }\nrepartition = 1")
+            + &filter("moved", "sum > 50"),
     ];
     apply(
         &broker,
-        &[("proto", &(TYPED.to_owned() + &chains.concat())), ("paid", ""), ("joined", JSON), ("renamed", JSON)],
+        &[
+            ("proto", &(TYPED.to_owned() + &chains.concat())),
+            ("paid", ""),
+            ("joined", JSON),
+            ("renamed", JSON),
+            ("moved", JSON),
+        ],
     );
     for key in ["5.00", "250.00"] {
         done(&broker, &["produce", "paid", "{}", "--key", key], "");
     }
-    for topic in ["joined", "renamed"] {
+    for topic in ["joined", "renamed", "moved"] {
         let records = read(&broker, topic, &[], 1);
         assert_eq!(
             Vec::from_iter(records.iter().map(|it| (&it["key"], &it["headers"]))),

@@ -50,8 +50,6 @@ struct Values<'a> {
     keeps_key_schema: bool,
     /// The plugins that have had them, in their order.
     earlier: Vec<Configured<'a>>,
-    /// For keys and for values, one of them whose results have gone through the topic of `repartition` as JSON, without their types.
-    untyped_by: [Option<&'a str>; 2],
     /// The topic that gets them and the schema that they must fit, unless they stay JSON.
     written: Option<(&'a str, Writer)>,
     /// True if that is the schema of the source.
@@ -71,18 +69,9 @@ impl Values<'_> {
 
     /// Returns why a plugin gets the field at a path without its logical type, if it does.
     fn lost_type(&self, plugin: &Configured<'_>, part: Part, path: &[String]) -> Option<String> {
-        let (fields, [of_keys, of_values]) =
-            (Root::with_field(self.versions(part).last()?, path)?.fields().named(path), self.untyped_by);
-        let reason = match part.of(of_keys, of_values) {
-            Some(by) => format!(
-                "the field has lost its type, because it is plain JSON after {by} and `repartition`; put {} before \
-                 {by}, or let {by} write to a topic with a schema through `outputs` instead of `repartition`",
-                plugin.name
-            ),
-            None if plugin.is_current => return None,
-            None => format!("this component of {} is from another release, and does not know that type", plugin.name),
-        };
-        fields.iter().any(|field| field.of.is_logical()).then_some(reason)
+        let fields = Root::with_field(self.versions(part).last()?, path)?.fields().named(path);
+        (!plugin.is_current && fields.iter().any(|field| field.of.is_logical()))
+            .then(|| format!("this component of {} is from another release, and does not know that type", plugin.name))
     }
 
     /// Returns the schema that a changed key or value must fit, if it is known.
@@ -180,8 +169,6 @@ impl SchemaChecks {
             source,
             read: self.schema_versions(image, first, Part::Value, VERSIONS).await,
             keys: self.schema_versions(image, first, Part::Key, VERSIONS).await,
-            untyped_by: [earlier.first(), earlier.iter().find(|it| RESHAPING.contains(&it.name))]
-                .map(|it| it.map(|it| it.name)),
             keeps_key_schema: false,
             earlier,
             written: None,
@@ -197,9 +184,6 @@ impl SchemaChecks {
         values
             .earlier
             .extend(earlier.iter().enumerate().filter(is_earlier).map(|(_, it)| Configured::new(it, self.builtins)));
-        let reshaping = values.earlier.iter().find(|it| RESHAPING.contains(&it.name) && attachment.follow.is_some());
-        let [_, of_values] = &mut values.untyped_by;
-        *of_values = of_values.or(reshaping.map(|it| it.name));
         values.keeps_key_schema = attachment.follow.is_none()
             && TopicSchemas::of(&topic.name, &topic.config).key.format != RecordFormat::Json;
         let is_aggregate = PipelineTraits::of(std::slice::from_ref(attachment)).is_aggregate;
