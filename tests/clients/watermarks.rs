@@ -256,7 +256,7 @@ fn a_roll_up_waits_for_the_open_window_of_a_quiet_partition() {
     until(held, |held| held.contains("count in partition 1 of in has open windows"));
     assert_eq!(read(&broker.bootstrap(), "days"), []);
     send(&[(1, 73)]);
-    expect_values(&broker, "days", &days(first, &[(0, 4), (1, 1)]));
+    expect_values(&broker, "days", &days(first, &[(0, 4), (1, 1), (2, 1)]));
 }
 
 #[test]

@@ -156,7 +156,7 @@ fn nothing_else_writes_to_the_results_and_keys_with_state_stay_in_their_partitio
     apply(&broker, &[("other", &copies("copy")), ("copy", "")]);
     has(&refused(&broker, &[("copy", &query(SUM, ""))]), &["of other writes to copy"]);
 
-    fails(&broker, "topic add-partitions prices -p 2", &["the query of sum", "copy the table"]);
+    fails(&broker, "topic add-partitions prices -p 2", &["the query of sum", "repartition = true"]);
     fails(&broker, "topic add-partitions orders -p 2", &["the query of counts", "repartition = true"]);
     apply(&broker, &[("counts", &counts("repartition = true")), ("sum", TABLE)]);
     done(&broker, &["topic", "add-partitions", "orders", "-p", "2"], "");

@@ -79,7 +79,8 @@ fn send(broker: &Broker, topic: &str, records: &[(i32, &str, i64, Value)]) {
 /// Runs an ad hoc query. Returns its rows, and its warnings or its error.
 fn ask(broker: &Broker, query: &str, flags: &[&str]) -> (Vec<Value>, String) {
     let (_, out, err) = run(broker, &[&["sql", query, "--json"], flags].concat(), "");
-    (out.lines().map(|line| serde_json::from_str(line).unwrap()).collect(), err)
+    let (errors, rows): (Vec<_>, Vec<_>) = out.lines().partition(|line| line.starts_with(r#"{"error":"#));
+    (rows.iter().map(|line| serde_json::from_str(line).unwrap()).collect(), err + &errors.concat())
 }
 
 /// Waits until a topic has as many values, and compares them.

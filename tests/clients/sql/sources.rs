@@ -31,7 +31,7 @@ fn the_placeholder_of_an_unchanged_column_is_copied_but_never_computed_with() {
     apply(&broker, &[("changes", ""), ("copies", &copies), ("docs", TABLE), ("ids", &ids), ("texts", &texts)]);
     let row = json!({"id": 1, "doc": PLACEHOLDER});
     for topic in ["changes", "docs"] {
-        done(&broker, &["produce", topic, "--key", "1"], &json!({"after": row}).to_string());
+        done(&broker, &["produce", topic, "--key", "1"], &json!({"op": "u", "after": row}).to_string());
     }
     expect(&broker, "copies", &[row]);
     expect(&broker, "ids", &[json!({"id": 1})]);

@@ -152,15 +152,15 @@ fn a_table_that_merges_its_partitions_stops_at_deleted_records() {
 
 #[needs(python)]
 #[test]
-fn a_plan_warns_of_a_view_that_hides_changes_and_its_query_deletes_the_rows() {
+fn a_table_deletes_the_rows_that_leave_its_view_unless_that_changes_keys() {
     let lake = start();
     lake.run("topic create users -p 1 -c cleanup.policy=compact");
     let table = "[iceberg]\nwarehouse = 'lake'\ncolumns = 'id BIGINT, consent BOOLEAN'\ncommit.interval = '100ms'";
     for (name, plugin, warns) in [
-        ("a", "query = 'SELECT * WHERE consent'", true),
-        ("b", "use = 'filter-fields'\nconfig.where = 'consent == true'", true),
-        ("c", "use = 'mask-fields'\nconfig = { fields = ['email'], tombstones = 'drop' }", true),
-        ("d", "use = 'mask-fields'\nconfig.fields = ['email']", false),
+        ("a", "query = 'SELECT * WHERE consent'", false),
+        ("b", "use = 'filter-fields'\nconfig.where = 'consent == true'", false),
+        ("c", "use = 'mask-fields'\nconfig = { fields = ['email'], tombstones = 'drop' }", false),
+        ("d", "query = \"SELECT *, _key || '!' AS _key WHERE consent\"", true),
     ] {
         let lines = format!("kind = 'view'\nof = 'users'\n[[plugin]]\nstage = 'fetch'\n{plugin}\n{table}");
         let printed = apply(&lake, name, &lines);
@@ -172,7 +172,9 @@ fn a_plan_warns_of_a_view_that_hides_changes_and_its_query_deletes_the_rows() {
     lake.write("users", 0, &json!([{"id": 1, "consent": false}]));
     lake.run(r#"produce users --key {"id":2} --tombstone"#);
     lake.expect("agreed", &[3]);
-    lake.expect("a", &[1, 3]);
+    lake.expect("a", &[3]);
+    lake.expect("b", &[3]);
+    lake.expect("c", &[1, 3]);
 }
 
 #[needs(python)]

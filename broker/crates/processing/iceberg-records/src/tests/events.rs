@@ -55,7 +55,9 @@ fn events_give_the_same_changes_in_every_format() {
         let put = |op, row| record(key, value(&event(op, null, row)));
         let (deletion, tombstone) = (record(key, value(&event("d", &row, null))), record(key, Content::Null));
         let (truncation, mut mapper) = (Record { key: Content::Null, ..put("t", null) }, Mapper::new(options.clone()));
-        assert_eq!([tombstone, deletion, truncation].map(|it| mapper.shown(it)), [""; 3]);
+        assert_eq!([tombstone, deletion].map(|it| mapper.shown(it)), [""; 2]);
+        // Only a schema describes the empty table.
+        assert_eq!(mapper.shown(truncation), format.map_or("", |_| "truncate"));
         assert_eq!(mapper.shown(put("r", &row)), "upsert [1000000,7,'{}',['1.50']]", "{format:?}");
         assert_eq!(mapper.columns(), "at timestamptz,the id! int,doc string,sums<element string>");
         let mut mapper = mapper.restarted(options);
