@@ -219,3 +219,18 @@ fn a_late_record_is_left_out_also_after_a_restart_and_among_many_rows() {
     lake.while_stopped("lake", || send(&[row(1, 1, 5), row(1, -2, 5)]));
     table.wait_for(rows, &json!([[-2, 5], [-1, 5], [0, 10], [1, 10]]));
 }
+
+#[needs(python)]
+#[test]
+fn a_late_record_of_a_compacted_topic_does_not_undo_a_tombstone_after_a_restart() {
+    let (lake, time) = (Lake::start(), a_minute_ago());
+    lake.run("topic create people -p 2 -c cleanup.policy=compact");
+    let row = |partition, id, n: i64| record(partition, Some(id), Some(json!({"id": id})), time + n);
+    let send = |records: &[Record]| produce(&lake.broker.bootstrap(), "people", records);
+    send(&[row(0, 1, 10), row(0, 2, 10), record(0, Some(1), None, time + 20)]);
+    lake.deploy(&json!({"topics": "people"}));
+    lake.expect("people", &[2]);
+
+    lake.while_stopped("lake", || send(&[row(1, 1, 15), row(1, 3, 16)]));
+    lake.expect("people", &[2, 3]);
+}

@@ -1,5 +1,6 @@
 //! Finds out whether a table has got a newer change of a row from another partition, for records that are very late.
 
+use super::mapping::Purpose;
 use super::merge::KeyChange;
 use super::table::OpenTable;
 use crate::error::TaskError;
@@ -39,7 +40,7 @@ impl OpenTable {
                 key.and_then(|row| rivals.get_mut(&row)).map(|places| places.insert(queue, place));
             };
             if start >= Offset::ZERO {
-                self.read_from(source, start, &mut note).await?;
+                self.read_from(source, start, Purpose::Search, &mut note).await?;
             }
         }
         self.merge.note_rivals(&rivals, since);

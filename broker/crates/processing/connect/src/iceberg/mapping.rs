@@ -51,6 +51,8 @@ enum Interruption {
 pub(super) enum Purpose {
     /// The merge needs their keys and places, up to the record at which the table will halt. An upsert can count as a deletion.
     Order,
+    /// The merge compares a late record with them, so their keys must have the hashes that [`Self::Order`] gives.
+    Search,
     /// A redriven record must not replace what they write.
     Redrive,
     /// The writer confirms the rows with their keys.
@@ -184,7 +186,7 @@ impl Mapping {
 
     /// Like [`Self::run`], but keeps only the keys of the changes.
     fn preview(&mut self, purpose: Purpose, all: &mut Vec<KeyChange>) -> Option<Interruption> {
-        if purpose == Purpose::Order && self.mapper.is_keyed_by_bytes() {
+        if matches!(purpose, Purpose::Order | Purpose::Search) && self.mapper.is_keyed_by_bytes() {
             return self.preview_key_bytes(&self.rows.clone(), all);
         }
         self.preview = Some(Preview { only_keys: purpose != Purpose::Redrive, places: Vec::new() });

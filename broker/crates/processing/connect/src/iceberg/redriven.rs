@@ -148,13 +148,14 @@ impl OpenTable {
         let io = Arc::clone(&self.context.io);
         let Some(first) = later.unseen.first().copied() else { return Ok(()) };
         let start = retried(|| boundary(&io, source.0, OffsetSpec::LogStart)).await?;
-        self.read_from(source, start.max(first), &mut |change| later.add(change)).await?;
+        self.read_from(source, start.max(first), Purpose::Redrive, &mut |change| later.add(change)).await?;
         let Some(time) = later.places.values().map(|it| it.time_ms).min() else { return Ok(()) };
         for (at, other) in &feed.partitions {
             if *at != source.0 && self.ways_on.partitions.contains_key(at) {
                 let start = retried(|| boundary(&io, *at, OffsetSpec::Time(time, Isolation::ReadCommitted))).await?;
                 if start >= Offset::ZERO {
-                    self.read_from((*at, other), start, &mut |change| later.add_elsewhere(change)).await?;
+                    self.read_from((*at, other), start, Purpose::Redrive, &mut |change| later.add_elsewhere(change))
+                        .await?;
                 }
             }
         }
@@ -166,17 +167,14 @@ impl OpenTable {
         &mut self,
         source: Source<'_>,
         mut next: Offset,
+        purpose: Purpose,
         visit: &mut (dyn FnMut(KeyChange) + Send),
     ) -> Result<(), Failure> {
         while next < source.1.next {
             let chunk = read_chunk(&self.context, source, next..source.1.next).await?;
             next = chunk.next;
             let records = Rows::new(chunk.records, (0..chunk.offsets.len()).collect());
-            self.key_changes(source, records, &chunk.offsets, Purpose::Redrive)
-                .await?
-                .0
-                .into_iter()
-                .for_each(&mut *visit);
+            self.key_changes(source, records, &chunk.offsets, purpose).await?.0.into_iter().for_each(&mut *visit);
         }
         Ok(())
     }
