@@ -162,6 +162,8 @@ class Case:
         columns = "".join(f'{topic} = "{columns}"\n' for topic, columns in self.declared.items())
         self.add(keys=f"query = '''\n{text}\n'''\n", tables=f"[columns]\n{columns}" if columns else "")
         self.kinds += ["query", *(it for it in query.kinds if it != "rows")]
+        # The results of a window look up the present row of a table, and only a backlog determines which that is.
+        self.is_live &= not {"window", "regular join"} <= set(query.kinds)
         self.declared, self.table_settings = {}, ""
 
     def earlier_results(self, query: Query) -> Relation:
