@@ -113,3 +113,20 @@ fn a_mask_hides_its_field_under_the_names_of_earlier_versions() {
         assert_eq!(values(&broker, &format!("{topic}-moved"), 3), [hidden.as_str(); 3]);
     }
 }
+
+#[test]
+fn a_filter_and_a_key_see_an_earlier_version_with_the_aliases_and_the_defaults_of_a_later_one() {
+    let Some(broker) = start() else { return };
+    let later = ORDER.replace(
+        r#"{"name":"region","type":"string"}"#,
+        r#"{"name":"area","aliases":["region"],"type":"string"},{"name":"currency","type":"string","default":"EUR"}"#,
+    );
+    assert_eq!(register(broker.http(), "orders-value", "AVRO", &later), 2);
+    let filter = plugin("filter-fields", "fetch", r#"config.where = "area == 'eu' and currency == 'EUR'""#);
+    let mask = plugin("mask-fields", "fetch", "config.fields = ['email']");
+    let key = plugin("set-key", "fetch", "config.field = 'currency'");
+    apply(&broker, &[("orders", TYPED), ("euros", &format!("kind = 'view'\nof = 'orders'\n{filter}{mask}{key}"))]);
+    store(&broker, "orders", &[record(&order(1, "a@b", "us")), record(&order(2, "a@b", "eu"))]);
+    assert_eq!(stored(&broker, "euros", 1), [order(2, "***", "eu")]);
+    assert_eq!(read(&broker, "euros", &[], 1)[0]["key"], "EUR");
+}

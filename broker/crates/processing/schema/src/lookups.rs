@@ -217,12 +217,15 @@ pub struct Lookups {
     wanted: BTreeSet<Query>,
     /// The frames of the last key and value.
     recent: [Option<(SchemaId, Arc<Writer>)>; 2],
+    /// Whether a subject counts as empty if the registry refuses to tell its latest version.
+    pub is_latest_optional: bool,
 }
 
 impl Lookups {
     /// Creates the lookups for records whose ids belong to a context, such as `.`.
     pub fn new(catalog: Arc<dyn Catalog>, context: Arc<str>) -> Self {
-        Self { catalog, context, answers: BTreeMap::new(), wanted: BTreeSet::new(), recent: [None, None] }
+        let (answers, wanted, recent) = Default::default();
+        Self { catalog, context, answers, wanted, recent, is_latest_optional: false }
     }
 
     /// Returns the answer. If it is `None`, the registry was asked after these lookups were created.
@@ -270,7 +273,7 @@ impl Lookups {
         while let Some(query) = self.wanted.pop_first() {
             let is_absent =
                 absent > 0 && self.catalog.is_complete() && matches!(self.catalog.cached(&query), Cached::Absent);
-            let answer = if is_absent { None } else { self.catalog.fetch(&query).await? };
+            let answer = if is_absent { None } else { self.fetch_one(&query).await? };
             absent += usize::from(answer.is_none() && !is_absent);
             if absent > MOST_ABSENT {
                 return Err(CatalogError::Unavailable(format!(
@@ -280,6 +283,15 @@ impl Lookups {
             self.answers.insert(query, answer);
         }
         Ok(())
+    }
+
+    async fn fetch_one(&self, query: &Query) -> Result<Option<Arc<Registered>>, CatalogError> {
+        match self.catalog.fetch(query).await {
+            Err(CatalogError::Refused(_)) if self.is_latest_optional && matches!(query, Query::Latest { .. }) => {
+                Ok(None)
+            }
+            answer => answer,
+        }
     }
 
     /// Returns the relatives of a schema in a subject, and whether that is all of them. Of an outside registry only the latest version is known.

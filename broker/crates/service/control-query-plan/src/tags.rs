@@ -27,7 +27,7 @@ impl SubjectTags {
         // An earlier version is searched for the fields that the latest one lacks, which a file can declare.
         for (age, writer) in writers.iter().rev().filter(|it| !kin.deleted.contains(&it.registered.id)).enumerate() {
             for tag in &tags {
-                let selection = Selection { tags: std::slice::from_ref(tag), paths: &[], configs: "" };
+                let selection = Selection { tags: std::slice::from_ref(tag), ..Selection::default() };
                 let kin = if age == 0 { kin } else { &alone };
                 all.push((
                     tag.clone(),

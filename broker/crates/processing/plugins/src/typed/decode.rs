@@ -10,7 +10,8 @@ use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::record::{RecordError, RecordView, Records};
 use millrace_partition::RecordRejection;
 use millrace_schema::{
-    Datum, FieldEnd, Format, Lookups, Part, ReadError, Selection, TagHeaders, TaggedFields, Unseen, Writer, wire,
+    Datum, FieldEnd, Format, Lookups, Part, ReadError, Selection, TagHeaders, TaggedFields, Unseen, ValueError, Writer,
+    wire,
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -125,9 +126,12 @@ impl Decoder<'_> {
         let hiding = self.hiding.filter(|_| format == Format::Protobuf);
         let unseen =
             hiding.and_then(|it| if self.typing.later.have_allow_list { Some(Unseen::Everywhere) } else { it.unseen });
-        let has_paths = format != Format::Json && self.hiding.is_some_and(|it| !it.paths.is_empty());
+        let names_fields = format != Format::Json
+            && self.hiding.is_some_and(|it| {
+                !it.paths.is_empty() || !it.configs.is_empty() || !self.typing.later.configs.is_empty()
+            });
         let hides =
-            has_paths || unseen.is_some() || hiding.is_some_and(|it| it.has_undeclared) || self.typing.uses_tags();
+            names_fields || unseen.is_some() || hiding.is_some_and(|it| it.has_undeclared) || self.typing.uses_tags();
         if hides && self.last.as_ref().is_none_or(|last| !Arc::ptr_eq(&last.named, &datum.writer)) {
             self.last = Some(self.hidden_in(&datum.writer)?);
         }
@@ -153,9 +157,10 @@ impl Decoder<'_> {
             (Some(fields), _) => fields,
             (None, None) => return Err(ReadError::NoFrame),
             (None, Some(lookups)) => {
-                let Typing { origin, traits, tagged, .. } = self.typing;
-                let (paths, configs) = self.hiding.map_or((&[][..], ""), |it| (&it.paths, &it.configs));
-                let selection = Selection { tags: &traits.tags, paths, configs };
+                let (Typing { origin, traits, tagged, later, .. }, none) = (self.typing, Hiding::default());
+                let Hiding { paths, configs, opaque_configs, .. } = self.hiding.unwrap_or(&none);
+                let configs = &format!("{configs}{}", later.configs);
+                let selection = Selection { tags: &traits.tags, paths, configs, opaque_configs };
                 let (fields, is_complete) = tagged.get((origin, named), selection, lookups)?;
                 let is_untagged = !traits.tags.is_empty() && fields.is_empty() && !is_complete;
                 *self.untagged = self.untagged.or(is_untagged.then_some(named.registered.id));
@@ -163,6 +168,9 @@ impl Decoder<'_> {
                 fields
             }
         };
+        if let Some(reason) = fields.conflict() {
+            return Err(ReadError::Mismatch { id: named.registered.id, error: ValueError::new(reason.to_owned()) });
+        }
         let writer = fields.writer(named).map_or_else(|| Arc::clone(named), Arc::new);
         Ok(LastSchema { named: Arc::clone(named), fields, writer })
     }

@@ -29,6 +29,11 @@ pub(super) fn lists_kept_fields(config: &Value) -> bool {
         || config.get("type").is_some() && ["include", "whitelist"].iter().any(|key| config.get(key).is_some())
 }
 
+/// Returns the config of a plugin, unless it can name no field, or is the plan of a query, which resolves the versions itself.
+pub(super) fn naming_fields(attachment: &Attachment) -> &str {
+    if attachment.query_mark().is_some() || attachment.config == "{}" { "" } else { &attachment.config }
+}
+
 /// What the plugins of a pipeline hide.
 #[derive(Debug, Default)]
 pub(crate) struct Hiding {
@@ -38,6 +43,8 @@ pub(crate) struct Hiding {
     pub paths: Vec<Vec<String>>,
     /// See [`Selection::configs`].
     pub configs: String,
+    /// See [`Selection::opaque_configs`].
+    pub opaque_configs: String,
     /// True if a plugin has not declared its effects. A result that lacks a field then counts as that of an allow-list.
     pub has_undeclared: bool,
     /// The config and the effects of each plugin.
@@ -47,7 +54,14 @@ pub(crate) struct Hiding {
 impl Hiding {
     pub fn of<'a>(stage: Stage, plugins: impl Iterator<Item = (&'a Attachment, &'a Attached)>) -> Self {
         let config = |attachment: &Attachment| serde_json::from_str::<Value>(&attachment.config).unwrap_or_default();
-        let all = Vec::from_iter(plugins.map(|(attachment, attached)| (config(attachment), effects_of(attached))));
+        let (mut all, mut configs, mut opaque_configs) = (Vec::new(), String::new(), String::new());
+        for (attachment, attached) in plugins {
+            let (text, effects) = (naming_fields(attachment), effects_of(attached));
+            configs += text;
+            // The results of an aggregate are new records.
+            opaque_configs += if effects.is_none() && attached.kind() != Kind::Aggregate { text } else { "" };
+            all.push((config(attachment), effects));
+        }
         let declared = || all.iter().filter_map(|(_, effects)| effects.as_ref());
         let has_undeclared = declared().count() < all.len();
         // The components of earlier releases declare nothing, and may leave all fields that they see.
@@ -61,11 +75,7 @@ impl Hiding {
             false => hides.then_some(Unseen::InSelected),
         };
         let paths = declared().flat_map(|it| it.hides.iter().flatten()).cloned().collect();
-        let last_hider = all.iter().rposition(|(_, effects)| effects.as_ref().is_some_and(|it| it.hides.is_some()));
-        let moves = |effects: &Option<Effects>| effects.as_ref().is_none_or(|it| !it.in_place || !it.copies.is_empty());
-        let moves_first = all.iter().take(last_hider.unwrap_or(0)).any(|(_, effects)| moves(effects));
-        let configs = all.iter().filter(|_| moves_first).map(|(config, _)| config.to_string()).collect();
-        Self { unseen, paths, configs, has_undeclared, plugins: all }
+        Self { unseen, paths, configs, opaque_configs, has_undeclared, plugins: all }
     }
 
     /// Returns the checks of the plugins that precede one which selects by tags, with their positions. `later` are the configs of further steps.
@@ -90,7 +100,8 @@ impl KnownFields {
         lookups: &mut Lookups,
     ) -> Result<(Arc<TaggedFields>, bool), ReadError> {
         let Writer { registered, root, .. } = writer;
-        let (relatives, is_complete) = match selection.tags.is_empty() && selection.paths.is_empty() {
+        lookups.is_latest_optional = selection.tags.is_empty() && selection.paths.is_empty();
+        let (relatives, is_complete) = match lookups.is_latest_optional && selection.configs.is_empty() {
             true => (Relatives::default(), true),
             false => topic.relatives((Part::Value, writer), registered.id, lookups)?,
         };

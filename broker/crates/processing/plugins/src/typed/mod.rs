@@ -326,6 +326,8 @@ impl Typing {
 /// What happens to the results of a pipeline in the later steps of its file.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct LaterSteps {
+    /// The configs of all steps. A value that has lost its schema can no longer be resolved for them.
+    configs: String,
     /// The configs of the steps that select fields by tags.
     with_tags: Vec<serde_json::Value>,
     /// True if they get the tags of a value that has lost its schema. Those would lack the tags of a typed table's fields.
@@ -354,6 +356,7 @@ impl LaterSteps {
         let with_tags: Vec<_> = configs.filter(|config| !PipelineTraits::tags_in(config).is_empty()).collect();
         let mut tables = attachments.iter().flat_map(|it| &it.follow).flat_map(|it| &it.table);
         Self {
+            configs: steps.iter().map(|step| hiding::naming_fields(step)).collect(),
             get_tags: !with_tags.is_empty()
                 && !tables.any(|it| TypedTopic::in_image(image, &it.topic).is_typed(Part::Value)),
             with_tags,

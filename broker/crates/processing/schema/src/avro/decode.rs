@@ -226,13 +226,22 @@ impl<'a, 'r, const WRITES: bool> Reader<'a, 'r, WRITES> {
         self.put(b"{");
         for field in &record.fields {
             self.put(&field.key);
-            self.value(field.of, depth).and_then(|()| self.check_size()).map_err(|it| it.in_field(&field.name))?;
+            let read = match field.absent_value() {
+                None => self.value(field.of, depth),
+                Some(default) => self.default(field.of, default),
+            };
+            read.and_then(|()| self.check_size()).map_err(|it| it.in_field(&field.name))?;
             if let Some(ends) = &mut ends {
                 ends.push(FieldEnd { json: self.json.len() - self.start, payload: before - self.input.0.len() });
             }
         }
         self.put(b"}");
         if self.input.0.len() == before { self.count_empty() } else { Ok(()) }
+    }
+
+    #[cold]
+    fn default(&mut self, id: TypeId, mut bytes: Input<'_>) -> Result<(), ValueError> {
+        if WRITES { append_json(self.model, id, &mut bytes, self.json) } else { Ok(()) }
     }
 
     #[inline(never)]

@@ -7,6 +7,7 @@
 //! A registry must accept, compare and return schemas as Confluent's does, so these modules follow Java's Avro 1.12. The crate `apache-avro` cannot
 //! do that: it sorts properties, and accepts other names, unions and references. The tests use it as a second implementation of the binary encoding.
 
+mod absent;
 mod binary;
 mod compatibility;
 mod decimal;
@@ -24,6 +25,7 @@ mod tagged;
 mod tests;
 mod tree;
 
+pub(crate) use absent::AddedField;
 pub use binary::{Blocks, Input, write_length, write_long};
 pub use decimal::{Stored, Written};
 pub use decode::{Keys, append_json, skip, too_large, too_many_empty};

@@ -119,6 +119,8 @@ pub struct Field {
     pub key: Box<[u8]>,
     /// The bytes that are written if the JSON lacks the field.
     pub fallback: Option<Box<[u8]>>,
+    /// True if only a later version has it. Payloads then lack it, and its value is the fallback.
+    pub(super) is_absent: bool,
     pub(super) default: Option<Tree>,
     /// Its description.
     pub doc: Option<String>,

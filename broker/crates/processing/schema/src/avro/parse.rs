@@ -162,7 +162,18 @@ impl Parser {
         };
         let key = Field::key(name, is_first);
         let (name, aliases, properties) = (name.to_owned(), aliases(tree)?, properties(tree, &OF_FIELDS));
-        Ok(Field { name, of, key, fallback: None, default, doc: doc(tree), order, aliases, properties })
+        Ok(Field {
+            name,
+            of,
+            key,
+            fallback: None,
+            is_absent: false,
+            default,
+            doc: doc(tree),
+            order,
+            aliases,
+            properties,
+        })
     }
 
     fn union(&mut self, trees: &[Tree], namespace: Option<&str>) -> Result<TypeId, SchemaError> {

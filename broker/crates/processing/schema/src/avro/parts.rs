@@ -33,7 +33,8 @@ impl<'a> Value<'a> {
         match shape {
             Shape::Record(record) => {
                 for field in &record.fields {
-                    parts.push((field.name.as_bytes(), Self::read(model, field.of, &mut input)?));
+                    let value = Self::read(model, field.of, field.absent_value().as_mut().unwrap_or(&mut input))?;
+                    parts.push((field.name.as_bytes(), value));
                 }
             }
             Shape::Array(of) | Shape::Map(of) => {

@@ -80,6 +80,11 @@ impl Schema {
         String::from_utf8(json).ok()
     }
 
+    /// Returns what identifies a field in all versions of a Protobuf schema: the short name of its message, and its number.
+    pub fn number_of(&self, record: TypeId, name: &str) -> Option<(&str, u32)> {
+        if let Parsed::Protobuf(schema) = &self.0 { schema.number_of(record, name) } else { None }
+    }
+
     /// Returns the fields that have another name in another version: that name, by the record and the name that they have here.
     pub fn renamed_fields(&self, other: &Self) -> BTreeMap<(TypeId, String), String> {
         let (own, theirs, mut renamed) = (outline(self), outline(other), BTreeMap::new());

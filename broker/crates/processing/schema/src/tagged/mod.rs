@@ -28,15 +28,17 @@ use millrace_model::{IntoOrdered as _, SharedSort as _};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What the plugins of a pipeline hide.
+/// What the plugins of a pipeline hide, and which other fields they know.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Selection<'a> {
     /// The tags.
     pub tags: &'a [String],
     /// The paths of further fields.
     pub paths: &'a [Vec<String>],
-    /// The configs of the plugins, if some move fields before others hide them. Any field that they name can be hidden.
+    /// The configs of the plugins. A field that they name is resolved by the rules of its format.
     pub configs: &'a str,
+    /// Those of the plugins that do not declare what they do to fields.
+    pub opaque_configs: &'a str,
 }
 
 /// The schemas that can describe the fields of a record, as [`crate::Relatives`] lists them.
@@ -64,7 +66,7 @@ pub enum Unseen {
 pub struct TaggedFields {
     /// The schema for which it was made.
     named: Arc<Registered>,
-    /// The same, with the [`present`] names of its hidden fields.
+    /// The same, with its fields as the plugins [know them](present).
     registered: Arc<Registered>,
     root: TypeId,
     tags: Vec<String>,
@@ -75,6 +77,7 @@ pub struct TaggedFields {
     /// The header, if all values have the same.
     common: Option<Vec<u8>>,
     search: Search,
+    conflict: Option<String>,
 }
 
 /// What finds the tagged fields of a value.
@@ -92,7 +95,7 @@ impl TaggedFields {
     /// its subject. So a new tag covers stored records, and a producer that leaves one out changes nothing.
     pub fn new(registered: Arc<Registered>, root: TypeId, tags: &[String], versions: &[Arc<Registered>]) -> Self {
         let kin = Kin { versions: versions.to_vec(), ..Kin::default() };
-        Self::selected(registered, root, Selection { tags, paths: &[], configs: "" }, &kin)
+        Self::selected(registered, root, Selection { tags, ..Selection::default() }, &kin)
     }
 
     /// Like [`Self::new`], for all that plugins hide.
@@ -103,7 +106,9 @@ impl TaggedFields {
         all.retain(|it| format != Format::Json || is_live(it));
         foreign.retain(is_live);
         let own = all.iter().position(|it| it.id == named.id).unwrap_or(all.len());
-        let registered = present::with_later_names(&all, own, root, selection).unwrap_or_else(|| Arc::clone(&named));
+        let from_own = Vec::from_iter(all.iter().skip(own).map(|it| &***it));
+        let present::Resolved { registered, conflict } = present::resolve(&from_own, root, selection);
+        let registered = registered.unwrap_or_else(|| Arc::clone(&named));
         all.splice(own..all.len().min(own + 1), [&registered]);
         let family = Family { own, all };
         let (search, mut listed, is_complete) = family.search(kin, root, selection);
@@ -118,7 +123,7 @@ impl TaggedFields {
             [&mut certain, &mut listed].into_iter().for_each(|paths| merge(paths, &other));
         }
         let common = is_complete.then(|| cursor::header(selection.tags, &certain));
-        Self { named, registered, root, tags: selection.tags.to_vec(), certain, listed, common, search }
+        Self { named, registered, root, tags: selection.tags.to_vec(), certain, listed, common, search, conflict }
     }
 
     /// Returns true if it was made for this schema and type.
@@ -129,6 +134,11 @@ impl TaggedFields {
     /// Returns true if it was made for the schema of a writer, which can also be that of [`Self::writer`].
     pub fn describes(&self, writer: &Writer) -> bool {
         self.registered.id == writer.registered.id && self.root == writer.root
+    }
+
+    /// Returns the reason why a hidden field of this schema would not be found.
+    pub fn conflict(&self) -> Option<&str> {
+        self.conflict.as_deref()
     }
 
     /// Returns true if all values have the same tagged paths.

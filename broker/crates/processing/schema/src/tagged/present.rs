@@ -1,9 +1,11 @@
-//! Gives the hidden fields of an earlier version the names under which a config knows them.
+//! Shows the fields of an earlier version as the configs of plugins know them: under their later names, and with the defaults
+//! of those that it lacks.
 //!
 //! Neither Avro nor Protobuf has the names of fields in its bytes. So a schema with other names reads and writes the same values.
 
 use super::identity::{self, Outline};
-use super::{Selection, outline};
+use super::{Selection, marks, outline};
+use crate::avro::AddedField;
 use crate::schema::Parsed;
 use crate::{Registered, Schema, Type, TypeId, Types};
 use millrace_model::IntoOrdered as _;
@@ -13,42 +15,57 @@ use std::sync::Arc;
 /// By a record and the position of its field, a name for that.
 pub(crate) type NewNames = BTreeMap<(TypeId, usize), String>;
 
-/// Returns the version at the position `own` with the names that later ones have given to the fields on these paths, unless the
-/// paths reach all of them as they are.
-pub(super) fn with_later_names(
-    versions: &[&Arc<Registered>],
-    own: usize,
-    root: TypeId,
-    Selection { paths, configs, .. }: Selection<'_>,
-) -> Option<Arc<Registered>> {
-    let (version, later) = versions.get(own..)?.split_first()?;
-    if later.is_empty() || paths.is_empty() {
-        return None;
+/// What a selection makes of an earlier version.
+#[derive(Default)]
+pub(super) struct Resolved {
+    /// It is `None` if the version needs no change.
+    pub registered: Option<Arc<Registered>>,
+    /// The reason why its hidden fields cannot all be shown under the names that hide them.
+    pub conflict: Option<String>,
+}
+
+/// Resolves the first of some versions against the later ones.
+pub(super) fn resolve(versions: &[&Registered], root: TypeId, selection: Selection<'_>) -> Resolved {
+    let Selection { paths, configs, .. } = selection;
+    let [version, _, ..] = versions else { return Resolved::default() };
+    if paths.is_empty() && configs.is_empty() || matches!(version.schema.0, Parsed::Json(_)) {
+        return Resolved::default();
     }
-    let outlines = Vec::from_iter([version].into_iter().chain(later).map(|it| outline(&it.schema)));
+    let outlines = Vec::from_iter(versions.iter().map(|it| outline(&it.schema)));
+    let Some(own) = outlines.first() else { return Resolved::default() };
+    let known = known_names(&outlines, selection);
+    let (found, conflict) = Default::default();
+    let mut search = Search { outline: own, types: version.schema.types(), known, paths, found, conflict };
+    let roots = if own.is_numbered { vec![root] } else { own.roots.clone() };
+    paths.iter().for_each(|path| search.follow(&roots, path, &Trail::default()));
+    search.rename_mentioned(configs);
+    let names = Some(&search.found).filter(|names| !names.is_empty());
+    let schema = match &version.schema.0 {
+        Parsed::Avro(schema) => {
+            let renamed = names.map(|names| schema.with_names(names));
+            let added = search.added_fields(versions, &outlines, selection);
+            renamed.as_ref().unwrap_or(schema).with_absent(&added).or(renamed).map(|it| Parsed::Avro(it.into()))
+        }
+        Parsed::Protobuf(schema) => names.map(|names| Parsed::Protobuf(schema.with_names(names).into())),
+        Parsed::Json(_) => None,
+    };
+    let Registered { id, guid, tags, .. } = version;
+    let register = |schema| Registered { id: *id, guid: *guid, schema: Arc::new(Schema(schema)), tags: tags.clone() };
+    Resolved { registered: schema.map(register).map(Arc::new), conflict: search.conflict }
+}
+
+/// Returns [`Search::known`] for the first outline, with the names that a selection has.
+fn known_names<'a>(outlines: &'a [Outline], selection: Selection<'a>) -> BTreeSet<(TypeId, usize, &'a str)> {
     let fields = outlines.iter().flat_map(|it| it.records.values()).flat_map(|record| &record.fields);
-    let mentioned = fields.map(|field| &field.name).filter(|name| mentions(configs, name));
-    let names = Vec::from_iter(paths.iter().flatten().chain(mentioned).into_set());
+    let mentioned = fields.map(|field| &field.name).filter(|name| mentions(selection.configs, name));
+    let names = Vec::from_iter(selection.paths.iter().flatten().chain(mentioned).into_set());
     // A name passes between versions like a tag.
     let marks = outlines.iter().map(|outline| {
         let fields = outline.records.iter().flat_map(|(id, it)| it.fields.iter().enumerate().map(move |it| (*id, it)));
         fields.filter_map(|(id, (at, field))| Some((id, at, names.binary_search(&&field.name).ok()?))).into_set()
     });
-    let marks = identity::spread(&outlines, 0, marks.collect());
-    let known = marks.into_iter().filter_map(|(id, at, name)| Some((id, at, names.get(name)?.as_str()))).collect();
-    let mut search =
-        Search { outline: outlines.first()?, types: version.schema.types(), known, paths, found: NewNames::new() };
-    let roots = if search.outline.is_numbered { vec![root] } else { search.outline.roots.clone() };
-    paths.iter().for_each(|path| search.follow(&roots, path, &Trail::default()));
-    search.rename_mentioned(configs);
-    let schema = match &version.schema.0 {
-        _ if search.found.is_empty() => return None,
-        Parsed::Avro(schema) => Parsed::Avro(schema.with_names(&search.found).into()),
-        Parsed::Protobuf(schema) => Parsed::Protobuf(schema.with_names(&search.found).into()),
-        Parsed::Json(_) => return None,
-    };
-    let Registered { id, guid, tags, .. } = &***version;
-    Some(Arc::new(Registered { id: *id, guid: *guid, schema: Arc::new(Schema(schema)), tags: tags.clone() }))
+    let marks = identity::spread(outlines, 0, marks.collect());
+    marks.into_iter().filter_map(|(id, at, name)| Some((id, at, names.get(name).copied()?.as_str()))).collect()
 }
 
 /// Returns true if a text has a name, also as a part of a path or of a flattened name.
@@ -68,6 +85,7 @@ struct Search<'a> {
     known: BTreeSet<(TypeId, usize, &'a str)>,
     paths: &'a [Vec<String>],
     found: NewNames,
+    conflict: Option<String>,
 }
 
 /// The part of a path that has been followed.
@@ -89,8 +107,12 @@ impl Search<'_> {
         let outline = self.outline;
         for (id, record) in records.iter().filter_map(|id| Some((*id, outline.records.get(id)?))) {
             let same = record.fields.iter().position(|field| field.name == *name);
-            let earlier = || (0..record.fields.len()).find(|at| self.known.contains(&(id, *at, name.as_str())));
-            let Some((at, field)) = same.or_else(earlier).and_then(|at| Some((at, record.fields.get(at)?))) else {
+            let is_renamed = |at: &usize| Some(*at) != same && self.known.contains(&(id, *at, name.as_str()));
+            let earlier = (0..record.fields.len()).find(is_renamed);
+            if let Some(field) = same.and(earlier).and_then(|at| record.fields.get(at)) {
+                self.note_conflict(trail, &field.name, path);
+            }
+            let Some((at, field)) = same.or(earlier).and_then(|at| Some((at, record.fields.get(at)?))) else {
                 continue;
             };
             let mut trail = trail.clone();
@@ -100,6 +122,47 @@ impl Search<'_> {
             trail.own_names.extend_from_slice(keys);
             self.follow(&field.records, rest, &trail);
         }
+    }
+
+    /// Notes a field that cannot get the first name of a path, because another one has that, unless it is hidden anyway.
+    fn note_conflict(&mut self, trail: &Trail, own_name: &str, path: &[String]) {
+        let Some((name, rest)) = path.split_first() else { return };
+        let own_path = [&trail.own_names[..], &[own_name.to_owned()], rest].concat();
+        if !self.paths.iter().any(|path| own_path.starts_with(path)) {
+            self.conflict = Some(format!(
+                "the field that later versions name {name:.100} is {own_name:.100} here, where {name:.100} is another \
+                 one; hide {:.300} as well",
+                own_path.join(".")
+            ));
+        }
+    }
+
+    /// Returns the fields that configs name and that only later versions have, each as the latest of those defines it.
+    fn added_fields<'v>(
+        &self,
+        versions: &[&'v Registered],
+        outlines: &'v [Outline],
+        Selection { tags, paths, configs, opaque_configs }: Selection<'_>,
+    ) -> Vec<AddedField<'v>> {
+        let mut taken = self.known.iter().map(|(record, _, name)| (*record, *name)).into_set();
+        // A plugin that changed the default would give the record a field that its schema lacks.
+        let may_change = |name: &str| mentions(opaque_configs, name) || paths.iter().flatten().any(|it| it == name);
+        let mut added = Vec::new();
+        for (at, (version, outline)) in versions.iter().zip(outlines).enumerate().skip(1).rev() {
+            let Parsed::Avro(later) = &version.schema.0 else { continue };
+            let tagged = (!tags.is_empty()).then(|| marks::field_tags(versions, outlines, at, tags));
+            for (record, same) in self.outline.pairs(outline) {
+                for (later_record, theirs) in same.into_iter().filter_map(|id| Some((id, outline.records.get(&id)?))) {
+                    let tagged = tagged.as_ref().and_then(|all| all.get(&later_record));
+                    let is_tagged = |name: &str| tagged.is_some_and(|fields| fields.contains_key(name));
+                    let names = theirs.fields.iter().map(|field| field.name.as_str());
+                    let read = names.filter(|name| mentions(configs, name) && !may_change(name) && !is_tagged(name));
+                    let new = read.filter(|name| taken.insert((record, *name)));
+                    added.extend(new.map(|name| AddedField { record, later, later_record, name }));
+                }
+            }
+        }
+        added
     }
 
     /// Renames each field, at any depth, that configs know only under a later name.

@@ -29,7 +29,7 @@ impl Seen {
     fn new(versions: &[Arc<Registered>], at: usize, payload: Vec<u8>, paths: &[&str]) -> Self {
         let own = Writer::new(versions[at].clone(), None).unwrap();
         let paths = Vec::from_iter(paths.iter().map(|it| it.split('.').map(str::to_owned).collect()));
-        let selection = Selection { tags: &["PII".to_owned()], paths: &paths, configs: "" };
+        let selection = Selection { tags: &["PII".to_owned()], paths: &paths, ..Selection::default() };
         let fields = TaggedFields::selected(
             versions[at].clone(),
             own.root,
@@ -177,7 +177,7 @@ fn a_later_version_of_a_referenced_subject_tags_its_type() {
     let fields = TaggedFields::selected(
         order,
         root,
-        Selection { tags: &tags, paths: &[], configs: "" },
+        Selection { tags: &tags, ..Selection::default() },
         &Kin { others, ..Kin::default() },
     );
     assert_eq!(fields.common_paths(), [["to", "street"]]);
@@ -190,7 +190,7 @@ fn a_deleted_version_has_no_tags_but_links_the_names_of_a_field() {
     let versions = subject(Format::Avro, &[&first, &renamed, &last]);
     let (own, kin) = (versions[0].clone(), Kin { versions, deleted: [2].into(), ..Kin::default() });
     let (root, selection) =
-        (own.schema.root(&[]).unwrap(), Selection { tags: &["PII".to_owned()], paths: &[], configs: "" });
+        (own.schema.root(&[]).unwrap(), Selection { tags: &["PII".to_owned()], ..Selection::default() });
     assert_eq!(TaggedFields::selected(own, root, selection, &kin).common_paths(), [["email"]]);
 }
 
@@ -330,4 +330,60 @@ fn what_the_json_does_not_show_is_removed_in_hidden_fields_or_everywhere() {
     assert_eq!(strip(&message([&[], &[]], &[]), Unseen::Everywhere), None);
     let replaced = [field(1, &field(1, b"first")), field(1, &clean)].concat();
     assert_eq!(strip(&replaced, Unseen::Everywhere), Some(field(1, &clean)));
+}
+
+/// Returns a value of the first version as plugins with these configs see it.
+fn seen_by(versions: &[Arc<Registered>], json: &str, selection: Selection<'_>) -> Seen {
+    let own = Writer::new(versions[0].clone(), None).unwrap();
+    let kin = Kin { versions: versions.to_vec(), ..Kin::default() };
+    let fields = TaggedFields::selected(versions[0].clone(), own.root, selection, &kin);
+    Seen { writer: fields.writer(&own).unwrap_or(own).into(), fields, payload: payload(&versions[0], json) }
+}
+
+#[test]
+fn a_field_that_a_config_names_has_its_later_name_or_its_default_and_is_stored_as_it_was() {
+    let version = |top: &str, inner: &str| {
+        let item = format!(r#"{{"type":"record","name":"I","fields":[{{"name":"sku","type":"string"}}{inner}]}}"#);
+        let items = format!(r#"{{"name":"items","type":{{"type":"array","items":{item}}}}}"#);
+        format!(r#"{{"type":"record","name":"R","fields":[{top},{items}]}}"#)
+    };
+    let price = r#"{"type":"bytes","logicalType":"decimal","precision":4,"scale":2}"#;
+    let later = r#"{"name":"v","aliases":["n"],"type":"long"},{"name":"other","type":"int","default":1},
+        {"name":"currency","type":["string","null"],"default":"EUR"},{"name":"ssn","type":"string","default":"",!}"#;
+    let versions = subject(
+        Format::Avro,
+        &[
+            &version(r#"{"name":"n","type":"long"}"#, ""),
+            &version(later, &format!(r#",{{"name":"price","type":{price},"default":"\u0005"}}"#)),
+        ],
+    );
+    let (stored, configs) = (r#"{"n":3,"items":[{"sku":"a"},{"sku":"b"}]}"#, "v > 1 && currency && items.price && ssn");
+    let tags = ["PII".to_owned()];
+    let seen = seen_by(&versions, stored, Selection { configs, tags: &tags, ..Selection::default() });
+    let json = r#"{"v":3,"items":[{"sku":"a","price":"0.05"},{"sku":"b","price":"0.05"}],"currency":"EUR"}"#;
+    assert_eq!(seen.json(), json);
+    let encode = |json: &str| {
+        let (mut given, mut ends, mut out) = (Vec::new(), Vec::new(), Vec::new());
+        seen.datum().decode_fields(&mut given, &mut ends).unwrap();
+        seen.datum().encode_changed(json.as_bytes(), (&given, &ends), &mut out).map(|()| out)
+    };
+    let changed = payload(&versions[0], &stored.replace(r#""b""#, r#""c""#));
+    assert_eq!(encode(&json.replace(r#""b""#, r#""c""#)).unwrap(), changed);
+    let reordered = r#"{"currency":"EUR","items":[{"price":"0.05","sku":"a"},{"sku":"c"}],"v":3}"#;
+    assert_eq!(encode(reordered).unwrap(), changed);
+    let error = encode(&json.replace("EUR", "USD")).unwrap_err().to_string();
+    assert!(error.contains("currency: only a later version"), "{error}");
+    let opaque = seen_by(&versions, stored, Selection { configs, opaque_configs: configs, ..Selection::default() });
+    assert_eq!(opaque.json(), stored.replace(r#""n""#, r#""v""#));
+}
+
+#[test]
+fn a_hidden_field_whose_present_name_another_one_had_is_a_conflict_unless_both_are_hidden() {
+    let versions = proto(&[
+        "message E { ?string contact = 1; ?string email = 2; }",
+        "message E { ?string email = 1; ?string old_email = 2; }",
+    ]);
+    let conflict = |paths: &[&str]| Seen::new(&versions, 0, Vec::new(), paths).fields.conflict().map(str::to_owned);
+    assert!(conflict(&["email"]).unwrap().ends_with("hide contact as well"));
+    assert_eq!([conflict(&["email", "contact"]), conflict(&["contact"])], [None, None]);
 }

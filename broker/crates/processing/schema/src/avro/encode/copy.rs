@@ -209,8 +209,9 @@ impl<'a> Copier<'a> {
         let (old, members) = (self.parts(value)?, result.map(json::members).transpose()?);
         let members = members.as_ref().map(|all| BTreeMap::from_iter(all.iter().map(|(name, json)| (&**name, *json))));
         let positions = fields_for(to, from);
+        let is_default = |at: usize| members.is_none() && from.fields.get(at).is_some_and(|field| field.is_absent);
         let is_lost = |name: &&[u8]| match from.positions.get(*name) {
-            Some(at) => !is_version && !positions.contains(&Some(*at)),
+            Some(at) => !is_version && !positions.contains(&Some(*at)) && !is_default(*at),
             None => !to.positions.contains_key(*name),
         };
         let lost = match &members {
@@ -229,11 +230,12 @@ impl<'a> Copier<'a> {
                     members.get(field.name.as_bytes()).filter(|_| !from.positions.contains_key(field.name.as_bytes()));
                 own.or_else(|| members.get(name?.name.as_bytes())).map(|json| Wanted::Json(*json, old))
             });
+            let start = self.out.len();
             let written = match wanted {
                 Some(wanted) => self.value(field.of, wanted, depth),
                 None => self.with_encoder(None, |encoder| encoder.missing(field)),
             };
-            written.map_err(|error| error.in_field(&field.name))?;
+            written.and_then(|()| field.unwrite(self.out, start)).map_err(|error| error.in_field(&field.name))?;
         }
         Ok(())
     }

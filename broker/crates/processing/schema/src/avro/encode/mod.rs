@@ -126,7 +126,8 @@ impl<'a> Encoder<'a> {
     }
 
     fn value(&mut self, id: TypeId, scanner: &mut Scanner<'_>, depth: usize) -> Result<(), ValueError> {
-        let node = &self.model[id];
+        let model = self.model;
+        let node = &model[id];
         match &node.shape {
             Shape::Union(union) => self.union(id, union, scanner, depth),
             Shape::Record(record) => self.record(record, enter(scanner, Kind::Object, "an object")?, deeper(depth)?),
@@ -142,11 +143,11 @@ impl<'a> Encoder<'a> {
     }
 
     #[inline(never)]
-    fn record(&mut self, record: &Record, scanner: &mut Scanner<'_>, depth: usize) -> Result<(), ValueError> {
+    fn record(&mut self, record: &'a Record, scanner: &mut Scanner<'_>, depth: usize) -> Result<(), ValueError> {
         for (done, field) in record.fields.iter().enumerate() {
             match scanner.next_field()? {
                 Some(name) if is_same(&name.plain, field.name.as_bytes()) => {
-                    self.value(field.of, scanner, depth).map_err(|error| error.in_field(&field.name))?;
+                    self.field(field, scanner, depth).map_err(|error| error.in_field(&field.name))?;
                 }
                 other => return self.unordered(record, done, other, scanner, depth),
             }
@@ -158,7 +159,7 @@ impl<'a> Encoder<'a> {
     #[inline(never)]
     fn unordered<'j>(
         &mut self,
-        record: &Record,
+        record: &'a Record,
         done: usize,
         mut next: Option<Name<'j>>,
         scanner: &mut Scanner<'j>,
@@ -170,7 +171,9 @@ impl<'a> Encoder<'a> {
         let mut places: Vec<(_, _, Option<Range<usize>>)> = Vec::with_capacity(fields.len());
         for field in fields {
             places.push((field, self.original, None));
-            self.skip(field.of);
+            if !field.is_absent {
+                self.skip(field.of);
+            }
         }
         let (after, start) = (self.original, self.out.len());
         while let Some(name) = next {
@@ -178,7 +181,7 @@ impl<'a> Encoder<'a> {
             let Some((field, original, bytes @ None)) = place else { return Err(unexpected(record, &name)) };
             let from = self.out.len() - start;
             self.original = *original;
-            self.value(field.of, scanner, depth).map_err(|error| error.in_field(&field.name))?;
+            self.field(field, scanner, depth).map_err(|error| error.in_field(&field.name))?;
             *bytes = Some(from..self.out.len() - start);
             next = scanner.next_field()?;
         }
@@ -187,10 +190,20 @@ impl<'a> Encoder<'a> {
         for (field, _, bytes) in places {
             match bytes.and_then(|range| written.get(range)) {
                 Some(bytes) => self.out.extend_from_slice(bytes),
+                None if field.is_absent => {}
                 None => self.missing(field).map_err(|error| error.in_field(&field.name))?,
             }
         }
         Ok(())
+    }
+
+    #[inline(always)]
+    fn field(&mut self, field: &'a Field, scanner: &mut Scanner<'_>, depth: usize) -> Result<(), ValueError> {
+        let Some(default) = field.absent_value() else { return self.value(field.of, scanner, depth) };
+        let (original, start) = (self.original.replace(default), self.out.len());
+        let written = self.value(field.of, scanner, depth);
+        self.original = original;
+        written.and_then(|()| field.unwrite(self.out, start))
     }
 
     fn missing(&mut self, field: &Field) -> Result<(), ValueError> {

@@ -30,8 +30,8 @@ pub(in crate::avro) fn splice(
             rest = after;
         } else {
             changed += 1;
-            rest =
-                rest.strip_prefix(&*field.key).filter(|_| changed <= MOST_CHANGED && !ambiguous.contains(&field.of))?;
+            let is_simple = !ambiguous.contains(&field.of) && !field.is_absent;
+            rest = rest.strip_prefix(&*field.key).filter(|_| changed <= MOST_CHANGED && is_simple)?;
             out.extend_from_slice(earlier.payload.get(copied..begin.payload)?);
             let value = Scanner::new(rest).and_then(|mut scanner| Ok((scanner.value()?.text, scanner.offset())));
             let ((text, length), original) = (value.ok()?, earlier.payload.get(begin.payload..end.payload)?);
