@@ -16,6 +16,7 @@ pub mod effects;
 pub mod hiding;
 pub mod in_key;
 pub mod iso;
+pub mod key;
 mod names;
 pub mod number;
 pub mod path;

@@ -3,7 +3,7 @@
 //! A sink keeps the old value of such a column. So a plugin must pass the placeholder on as it is, and must not decide by it. All forms are
 //! constants, so a value that passes a mask as a placeholder contains no data.
 
-use super::Json;
+use super::{Json, Kind, Scanner};
 
 /// The end of the reason for a record that needs the value.
 pub const REASON: &str = "is the placeholder for an unchanged large column; give the table REPLICA IDENTITY FULL";
@@ -26,8 +26,11 @@ pub const HEADER: &str = "__millrace.unavailable";
 /// The header with which postgres-cdc marks an event that has no placeholder, although a value looks like one.
 const LITERAL: &str = "__millrace.literal";
 
+/// The header with which postgres-cdc marks an event whose row may be missing. A later event brings or deletes it.
+pub const PROVISIONAL: &str = "__millrace.provisional";
+
 /// Returns true if what looks like a placeholder in a record can be one. Otherwise it is a user's text, because the record
-/// is a row of a snapshot, or shows no trace of a change event.
+/// has all values, or shows no trace of a change event.
 #[cold]
 pub fn is_meant(value: &[u8], headers: &mut dyn Iterator<Item = &str>) -> bool {
     let mut is_marked = false;
@@ -35,13 +38,53 @@ pub fn is_meant(value: &[u8], headers: &mut dyn Iterator<Item = &str>) -> bool {
         if name == LITERAL {
             return false;
         }
-        is_marked |= name == HEADER || name.starts_with("__debezium.");
+        is_marked |= name == HEADER || name == PROVISIONAL || name.starts_with("__debezium.");
     }
     let Ok(value) = Json::parse(value) else { return is_marked };
     // Debezium's transform that unwraps events can add `__op` and `__deleted`. A table can have a column `payload`.
     let places = || [value].into_iter().chain(value.field("payload"));
-    let code = places().find_map(|it| it.field("op").filter(|_| it.field("after").is_some()).or(it.field("__op")));
+    if let Some((event, code)) = places().find_map(|it| Some((it, it.field("after").and(it.field("op"))?))) {
+        return can_lack_values(event, &code.content(), is_marked);
+    }
+    let code = places().find_map(|it| it.field("__op"));
     code.map_or_else(|| is_marked || places().any(|it| it.field("__deleted").is_some()), |code| code.content() != "r")
+}
+
+/// Returns true if the database of a connector, as `source.connector` names it, logs all values of a new row.
+pub fn logs_whole_rows(connector: &str) -> bool {
+    matches!(connector, "mysql" | "mariadb" | "mongodb")
+}
+
+/// Returns true for the `source` of an event of Debezium. That of postgres-cdc has no number as its version.
+pub fn is_of_debezium(source: Json<'_>) -> bool {
+    source.field("version").is_some_and(|version| version.content_bytes().first().is_some_and(u8::is_ascii_digit))
+}
+
+fn can_lack_values(event: Json<'_>, code: &str, is_marked: bool) -> bool {
+    let source = event.field("source");
+    let connector = source.and_then(|it| it.field("connector"));
+    match code {
+        _ if connector.is_some_and(|name| logs_whole_rows(&name.content())) => false,
+        "r" => false,
+        // An update that changes the key becomes a creation. postgres-cdc marks that, and Debezium not always.
+        "c" => is_marked || connector.is_none() || source.is_some_and(is_of_debezium),
+        _ => !has_earlier_value(event).unwrap_or(false),
+    }
+}
+
+/// Returns true if `before` has a value of a column that looks like a placeholder. The source would have taken that.
+fn has_earlier_value(event: Json<'_>) -> Option<bool> {
+    let (before, mut after) = (event.field("before")?, Scanner::new(event.field("after")?.text).ok()?);
+    after.kind().ok().filter(|kind| *kind == Kind::Object)?;
+    after.enter().ok()?;
+    while let Some(name) = after.next_field().ok()? {
+        let earlier = after.value().ok()?.is_unavailable().then(|| before.field(str::from_utf8(&name.plain).ok()?));
+        // Without the whole earlier row, a column is null or empty there.
+        if earlier.flatten().is_some_and(|it| it.kind == Kind::String && it.text != b"\"\"" && !it.is_unavailable()) {
+            return Some(true);
+        }
+    }
+    Some(false)
 }
 
 /// Returns true if a JSON text begins with a placeholder. It reads only up to the first byte that differs.
@@ -159,5 +202,21 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn an_event_that_has_all_its_values_has_no_placeholder() {
+        let means = |op: &str, before: Value, source: Value, headers: &[&str]| {
+            let event = json!({"op": op, "before": before, "after": {"id": 1, "doc": TEXT}, "source": source});
+            is_meant(event.to_string().as_bytes(), &mut headers.iter().copied())
+        };
+        let (ours, debezium) =
+            (json!({"connector": "postgresql"}), json!({"connector": "postgresql", "version": "3.1"}));
+        assert!(means("u", json!({"id": 1, "doc": ""}), debezium.clone(), &[]));
+        assert!(!means("u", json!({"id": 1, "doc": "old"}), debezium.clone(), &[]));
+        assert!(means("c", Value::Null, debezium, &[]));
+        assert!(!means("u", Value::Null, json!({"connector": "mysql", "version": "3.1"}), &[]));
+        assert!(means("c", Value::Null, ours.clone(), &[PROVISIONAL]));
+        assert!(!means("c", Value::Null, ours, &[]));
     }
 }

@@ -14,6 +14,7 @@
 
 mod changes;
 mod data;
+mod default;
 mod error;
 mod key;
 mod literal;
@@ -32,6 +33,7 @@ pub use changes::{Changes, Lookup, Operation};
 pub use data::deletes::{PositionDeleteWriter, position_delete, position_delete_schema};
 pub use data::reader::{Footer, ParquetFile, RowGroup, RowGroupReader};
 pub use data::writer::ParquetWriter;
+pub use default::{DefaultValue, NOTE_SEPARATOR};
 pub use error::FormatError;
 pub use key::KeyColumns;
 pub use literal::{Literal, decimal_from_bytes};

@@ -19,6 +19,12 @@ pub(crate) fn fields(columns: &mut Vec<Field>, members: &[Member], declared: &Sh
     for (member, position) in members.iter().zip(&positions).filter(|(it, _)| it.shape != Shape::Unknown) {
         let located = |error: ValueError| error.in_field(&member.name);
         if position.is_none() {
+            if member.number.is_some() && columns.iter().any(|it| it.name == member.name) {
+                return Err(located(ValueError::new(
+                    "the column of this name belongs to a field with another number; set allow.removed.fields to find \
+                     columns by name alone, or write to a new table",
+                )));
+            }
             if !folded.insert(member.name.to_lowercase()) {
                 return Err(located(ValueError::new(
                     "its name differs from another one only in case, which query engines cannot tell apart; rename \

@@ -68,6 +68,26 @@ pub(crate) fn of_table(options: &Options, record: &OpenedRecord<'_>, table: &Sch
     })
 }
 
+/// Returns the id of the schema that the key of a change event names, if its topic does not say that keys have schemas.
+#[inline]
+pub(crate) fn undecoded_schema(record: &OpenedRecord<'_>) -> Option<u32> {
+    let Body::Plain(bytes) = record.key.filter(|_| record.event.is_change())?.body else { return None };
+    json_scan::key::schema_id(bytes)
+}
+
+/// Fails if the bytes of keys identify the rows, and now begin with the id of another schema.
+pub(crate) fn check_undecoded_schema(table: &mut Schema, record: &OpenedRecord<'_>) -> Result<(), String> {
+    let is_key = |it: &&mut Field| it.name == RecordColumn::Key.name() && table.identifier_field_ids.contains(&it.id);
+    let Some((id, column)) = undecoded_schema(record).zip(table.fields.iter_mut().find(is_key)) else { return Ok(()) };
+    match names::note_key_schema(column, id) {
+        first if first == id => Ok(()),
+        first => Err(format!(
+            "its key has the schema {id}, so its bytes do not find a row with the schema {first}; set millrace.key.format \
+             of the topic to registry, and write to a new table"
+        )),
+    }
+}
+
 /// Makes these columns the key of a new table whose fields have their ids.
 pub(crate) fn set(table: &mut Schema, names: &[String]) -> Result<(), String> {
     for name in names {

@@ -16,6 +16,7 @@
 //!
 //! This crate does no I/O, and knows no registry, catalog or file.
 
+mod defaults;
 mod event;
 mod evolve;
 mod key;

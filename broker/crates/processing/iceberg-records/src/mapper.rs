@@ -4,13 +4,12 @@ use crate::event::{Action, Event, UNFINISHED};
 use crate::mapping::{Mapping, OpenedRecord, TableSchema};
 use crate::read::{Buffers, Reader};
 use crate::source::{Body, MOST_SCHEMAS, Sources};
-use crate::{Content, Mode, Options, Outcome, Place, Record, RecordColumn, RecordError, key, migration, toast};
+use crate::{Content, Mode, Options, Outcome, Place, Record, RecordColumn, RecordError, key, migration, place, toast};
 use json_scan::Json;
 use millrace_iceberg_format::{Cell, Changes, FieldId, Lookup, Operation, Schema, Span};
 use millrace_schema::{Part, ValueError};
 
-/// The header with which postgres-cdc marks an event whose row may be missing. A later event brings or deletes it.
-const PROVISIONAL: &[u8] = b"__millrace.provisional";
+const PROVISIONAL: &[u8] = json_scan::unavailable::PROVISIONAL.as_bytes();
 /// The header with which postgres-cdc marks an update that has no placeholder, although a value looks like one.
 const LITERAL: &[u8] = b"__millrace.literal";
 
@@ -18,6 +17,7 @@ const LITERAL: &[u8] = b"__millrace.literal";
 #[derive(Debug, PartialEq, Eq)]
 struct MappingId {
     key: Option<u64>,
+    key_schema: Option<u32>,
     value: Option<u64>,
     sent_columns: u64,
     is_change: bool,
@@ -216,10 +216,11 @@ impl Mapper {
 
 impl MappingId {
     #[inline]
-    fn of(OpenedRecord { record, key, value, event }: &OpenedRecord<'_>) -> Self {
+    fn of(opened @ OpenedRecord { record, key, value, event }: &OpenedRecord<'_>) -> Self {
+        let key_schema = key::undecoded_schema(opened);
         let (key, value) = (key.map(|it| it.source.serial), value.map(|it| it.source.serial));
         let sent_columns = migration::hash_of_sent_columns(record.value, event);
-        Self { key, value, sent_columns, is_change: event.is_change(), is_compacted: record.is_compacted }
+        Self { key, key_schema, value, sent_columns, is_change: event.is_change(), is_compacted: record.is_compacted }
     }
 }
 
@@ -328,7 +329,9 @@ fn read_row(
 #[cold]
 fn has_all_values(mapping: &Mapping, record: &OpenedRecord<'_>, reader: &mut Reader<'_>, kept: &[usize]) -> bool {
     let event = &record.event;
-    if record.has_header(LITERAL) {
+    let [source, ..] = event.origin;
+    let connector = source.and_then(|it| place::text(place::field_of(it, "connector")?));
+    if record.has_header(LITERAL) || connector.is_some_and(|name| json_scan::unavailable::logs_whole_rows(&name)) {
         return true;
     }
     if event.action == Action::Create {

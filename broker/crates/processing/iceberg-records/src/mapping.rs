@@ -10,7 +10,7 @@ use crate::record_columns::RecordColumnPlan;
 use crate::shape::{Member, Shape};
 use crate::source::{Body, Opened};
 use crate::toast::LargeColumns;
-use crate::{Content, Infinity, Options, Record, RecordColumn, RemovedFields, evolve, names, removals};
+use crate::{Content, Infinity, Options, Record, RecordColumn, RemovedFields, defaults, evolve, names, removals};
 use millrace_iceberg_format::{Field, FieldId, Schema, Span};
 use millrace_schema::Format;
 
@@ -119,6 +119,9 @@ impl Mapping {
         };
         let before = table.map_or(&[][..], |it| &it.schema.fields);
         let mut migrated = table.cloned();
+        // Kafka Connect numbers the fields of a table anew when it loses a column.
+        let has_numbers = !record.event.is_change() && options.removed_fields != RemovedFields::Keep;
+        migrated.iter_mut().filter(|_| !has_numbers).for_each(|it| names::forget_numbers(&mut it.schema.fields));
         let migration = match &mut migrated {
             Some(table) => migration::follow(table, members, record, options)?,
             None => Migration::NotFollowed,
@@ -131,10 +134,20 @@ impl Mapping {
             valid_until = checked.map_err(|it| it.to_string())?;
         }
         migration::note(&mut evolved.schema.fields, before, record, options);
+        key::check_undecoded_schema(&mut evolved.schema, record)?;
+        if has_numbers {
+            names::note_numbers(&mut evolved.schema.fields, members);
+        }
+        let version = defaults::version_of(record);
+        if let Some(version) = version {
+            let last_id = table.map_or(FieldId(0), |it| it.last_id);
+            defaults::note(&mut evolved.schema.fields, members, (version, last_id), options);
+        }
         let columns = &evolved.schema.fields;
         let record_columns = Vec::from_iter(wanted.iter().filter_map(|it| it.plan(columns, record, declared)));
-        let row =
+        let mut row =
             StructPlan::new(columns, members, declared, &Vec::from_iter(record_columns.iter().map(|it| it.position)));
+        version.into_iter().for_each(|version| defaults::apply(&mut row, columns, version));
         if row.fields.is_empty() && *shape == Shape::Unknown {
             if record.value.is_some() && !wanted.contains(&RecordColumn::Value) {
                 return Err(

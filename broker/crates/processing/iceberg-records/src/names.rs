@@ -1,18 +1,19 @@
 //! Finds the columns of a record's fields.
 //!
 //! After a restart, only the table's schema tells which fields other versions had. So the description of a column
-//! has a note `Also named: NAME` for each alias of Avro, and `From schema: ID RECORD` or `From time: MILLISECONDS RECORD`.
+//! has a note `Also named: NAME` for each alias of Avro, `Protobuf field: MESSAGE NUMBER`, and
+//! `From schema: ID RECORD` or `From time: MILLISECONDS RECORD`.
 //! Tables store these and the other notes, so they must not change.
 
 use crate::shape::{Member, Shape};
-use millrace_iceberg_format::{Field, Schema};
+use millrace_iceberg_format::{DefaultValue, Field, NOTE_SEPARATOR as SEPARATOR, Schema, Type};
 use millrace_model::IntoOrdered as _;
 use millrace_schema::Writer;
 use std::collections::BTreeSet;
 
-/// Query engines show a description as a comment of one line.
-const SEPARATOR: &str = " | ";
 const ALIAS: &str = "Also named: ";
+const NUMBER: &str = "Protobuf field: ";
+const KEY_SCHEMA: &str = "Keys of schema: ";
 const SCHEMA: &str = "From schema: ";
 const TIME: &str = "From time: ";
 const LARGE: &str = "Has had large values";
@@ -24,13 +25,13 @@ const SINCE: &str = " since ";
 const CLAMPED: &str = "The table has infinity as the year 9999";
 /// The notes that concern the whole table. Any of its columns can have them.
 const OF_TABLE: [&str; 3] = [RECORDS, ORIGINAL, CLAMPED];
-const OF_COLUMN: [&str; 4] = [ALIAS, SCHEMA, TIME, LARGE];
+const OF_COLUMN: [&str; 7] = [ALIAS, NUMBER, KEY_SCHEMA, SCHEMA, TIME, LARGE, DefaultValue::LABEL];
 
 fn notes<'a>(column: &'a Field, label: &'a str) -> impl Iterator<Item = &'a str> {
     column.doc.iter().flat_map(|doc| doc.split(SEPARATOR)).filter_map(move |note| note.strip_prefix(label))
 }
 
-fn add_note(column: &mut Field, label: &str, text: &str) {
+pub(crate) fn add_note(column: &mut Field, label: &str, text: &str) {
     if !text.contains(['\r', '\n', '|']) && notes(column, label).all(|known| known != text) {
         let earlier = column.doc.take().map(|doc| doc + SEPARATOR).unwrap_or_default();
         column.doc = Some(format!("{earlier}{label}{text}"));
@@ -155,6 +156,13 @@ pub(crate) fn note_kind(columns: &mut [Field], is_event: bool) {
     }
 }
 
+/// Returns the id of the schema with which the bytes in a column begin. The first one that is noted counts.
+pub(crate) fn note_key_schema(column: &mut Field, id: u32) -> u32 {
+    let first = notes(column, KEY_SCHEMA).find_map(|text| text.parse().ok()).unwrap_or(id);
+    add_note(column, KEY_SCHEMA, &first.to_string());
+    first
+}
+
 pub(crate) fn is_large(column: &Field) -> bool {
     notes(column, LARGE).any(str::is_empty)
 }
@@ -195,6 +203,11 @@ impl<'a> Version<'a> {
         noted.find(|(_, record)| *record == self.record.trim())?.0.parse().ok()
     }
 
+    /// Returns true if records of another name have filled a column.
+    pub fn shares_table(self, column: &Field) -> bool {
+        notes(column, self.label()).any(|note| note.split_once(' ').map_or("", |it| it.1) != self.record.trim())
+    }
+
     pub fn note(self, column: &mut Field) {
         if self.noted_in(column).is_none() {
             add_note(column, self.label(), format!("{} {}", self.number, self.record.trim()).trim_end());
@@ -202,19 +215,52 @@ impl<'a> Version<'a> {
     }
 }
 
-/// Returns the position of each member's column: that with its name, in any case, or else with one of its other names.
-/// No two members get the same column.
+/// Calls a function for each member that has a column, at any depth.
+pub(crate) fn visit(columns: &mut [Field], members: &[Member], call: &mut dyn FnMut(&mut Field, &Member)) {
+    fn visit_parts(column: &mut Type, shape: &Shape, call: &mut dyn FnMut(&mut Field, &Member)) {
+        match (column.fields_mut(), shape) {
+            (columns, Shape::Struct(members) | Shape::Union(members)) => visit(columns, members, call),
+            ([.., last], Shape::List(items) | Shape::Map(items)) => visit_parts(&mut last.of, items, call),
+            _ => {}
+        }
+    }
+    for (position, member) in positions(columns, members).into_iter().zip(members) {
+        let Some(column) = position.and_then(|at| columns.get_mut(at)) else { continue };
+        call(column, member);
+        visit_parts(&mut column.of, &member.shape, call);
+    }
+}
+
+/// Notes the numbers of Protobuf's fields, so that they find their columns under any name.
+pub(crate) fn note_numbers(columns: &mut [Field], members: &[Member]) {
+    visit(columns, members, &mut |column, member| member.number.iter().for_each(|it| add_note(column, NUMBER, it)));
+}
+
+/// Makes Protobuf's fields find their columns by name.
+pub(crate) fn forget_numbers(columns: &mut [Field]) {
+    for column in columns {
+        if notes(column, NUMBER).next().is_some() {
+            remove_notes(column, |note| note.starts_with(NUMBER));
+        }
+        forget_numbers(column.of.fields_mut());
+    }
+}
+
+/// Returns the position of each member's column: that with its number, with its name in any case, or else with one of its
+/// other names. No two members get the same column.
 pub(crate) fn positions(columns: &[Field], members: &[Member]) -> Vec<Option<usize>> {
     let all = || columns.iter().enumerate();
     let exact = all().map(|(at, it)| (it.name.as_str(), at)).into_map();
     let folded = all().map(|(at, it)| (it.name.to_lowercase(), at)).into_map();
     let noted = all().flat_map(|(at, it)| notes(it, ALIAS).map(move |name| (name, at))).into_map();
+    let numbered = all().flat_map(|(at, it)| notes(it, NUMBER).map(move |number| (number, at))).into_map();
     let (mut found, mut taken) = (vec![None; members.len()], BTreeSet::new());
     let mut pass = |candidates: &dyn Fn(&Member) -> Vec<usize>| {
         for (position, member) in found.iter_mut().zip(members).filter(|(position, _)| position.is_none()) {
             *position = candidates(member).into_iter().find(|at| taken.insert(*at));
         }
     };
+    pass(&|member| Vec::from_iter(member.number.as_deref().and_then(|number| numbered.get(number)).copied()));
     pass(&|member| Vec::from_iter(exact.get(member.name.as_str()).copied()));
     pass(&|member| Vec::from_iter(folded.get(&member.name.to_lowercase()).copied()));
     pass(&|member| {

@@ -2,7 +2,7 @@
 
 use crate::names;
 use crate::shape::{Form, Member, Shape};
-use millrace_iceberg_format::{Field, Type};
+use millrace_iceberg_format::{DefaultValue, Field, Type};
 use millrace_model::IntoOrdered as _;
 use millrace_schema::connect::ConnectSchema;
 use std::collections::BTreeMap;
@@ -47,6 +47,8 @@ pub(crate) struct StructPlan {
     pub by_name: BTreeMap<Box<[u8]>, usize>,
     /// The positions and the names of the columns that cannot be null.
     pub required: Vec<(usize, String)>,
+    /// The positions and the values of the columns that only later versions have.
+    pub defaults: Vec<(usize, DefaultValue)>,
 }
 
 #[derive(Debug)]
@@ -116,6 +118,7 @@ impl StructPlan {
             described: members.len(),
             by_name: fields.iter().enumerate().map(|(index, it)| (it.name.as_bytes().into(), index)).into_map(),
             required: required.map(|(at, it)| (at, it.name.clone())).collect(),
+            defaults: Vec::new(),
             fields,
         }
     }

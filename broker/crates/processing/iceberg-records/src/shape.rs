@@ -62,6 +62,10 @@ pub(crate) struct Member {
     pub is_inferred: bool,
     /// Its earlier names in Avro.
     pub aliases: Vec<String>,
+    /// The JSON of its default in Avro.
+    pub default: Option<String>,
+    /// Its message and its number in Protobuf.
+    pub number: Option<String>,
     /// The schema that converts its JSON, if Avro holds it in another notation than connectors do.
     pub converter: Option<Box<ConnectSchema>>,
 }
@@ -227,8 +231,11 @@ fn fields(record: &ConnectSchema, origin: Option<Origin<'_>>, depth: usize) -> V
         _ => BTreeMap::new(),
     };
     let field = |field: &ConnectSchema| {
+        let number = origin.and_then(|it| it.schema.number_of(it.id, field.label()));
+        let number = number.map(|(message, number)| format!("{message} {number}"));
+        let default = origin.filter(|it| it.avro().is_some()).and_then(|it| it.schema.default_of(it.id, field.label()));
         let origin = origin.zip(types.get(field.label())).map(|(outer, &id)| Origin { id, ..outer });
-        member(&field.field, field, origin, depth)
+        Member { default, number, ..member(&field.field, field, origin, depth) }
     };
     let mut members = Vec::from_iter(record.fields.iter().map(field));
     if let Some(avro::Shape::Record(written)) = origin.and_then(Origin::avro) {

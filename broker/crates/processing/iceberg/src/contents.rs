@@ -8,7 +8,9 @@ use crate::positions::{Address, Deletes, FileId, Positions};
 use crate::scan::Scan;
 use crate::storage::{Storage, overlapped};
 use futures::StreamExt;
-use millrace_iceberg_format::{Content, DataFile, Partition, SnapshotId, TableMetadata, position_delete_schema};
+use millrace_iceberg_format::{
+    Content, DataFile, FieldId, Partition, SnapshotId, TableMetadata, position_delete_schema,
+};
 use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,6 +34,8 @@ pub struct LiveFile {
     pub rows: u64,
     pub sequence: i64,
     pub is_plain_parquet: bool,
+    /// The highest id among its columns, if its manifest lists them.
+    pub last_column: Option<FieldId>,
     /// When this writer first saw it.
     pub seen: Moment,
     /// The deleted rows of a data file, and a time that is not after the first deletion.
@@ -51,6 +55,7 @@ impl LiveFile {
             rows: file.record_count,
             sequence,
             is_plain_parquet: file.is_plain_parquet(),
+            last_column: file.metrics.column_sizes.iter().map(|(id, _)| *id).max(),
             seen,
             deleted: None,
             targets: Arc::default(),
@@ -59,6 +64,11 @@ impl LiveFile {
 
     pub fn is_data(&self) -> bool {
         self.content == Content::Data
+    }
+
+    /// Returns true if it was written before the table had a column.
+    pub fn precedes(&self, column: Option<FieldId>) -> bool {
+        self.last_column.is_some_and(|last| Some(last) < column)
     }
 
     pub fn is_deleted(&self, position: u32) -> bool {

@@ -116,6 +116,7 @@ struct Mapping {
     frames: [Option<FrameReader>; 2],
     converters: [Converter; 2],
     is_compacted: bool,
+    is_view: bool,
     has_append_times: bool,
     preview: Option<Preview>,
     is_ordered: bool,
@@ -167,7 +168,7 @@ impl Mapping {
             self.changes.roll_back(mark);
             match interruption {
                 // A key that the table cannot have needs no deletion.
-                Interruption::Refused(_) if is_hidden(&record) => {}
+                Interruption::Refused(_) if self.is_view && is_hidden(&record) => {}
                 Interruption::Refused(reason) if self.tolerates => {
                     self.refused.insert(source);
                     self.receipt.unconfirmed.push(Unconfirmed {
@@ -424,6 +425,7 @@ impl OpenTable {
             frames: if is_raw { context.converters.frame_readers(topic)? } else { [None, None] },
             converters: if is_raw { context.common.converters } else { [Converter::Bytes; 2] },
             is_compacted: stored.as_ref().is_some_and(|it| it.compact),
+            is_view: image.topic(topic).is_some_and(|it| it.view_of.is_some()),
             has_append_times: stored.is_some_and(|it| it.timestamp_type == TimestampType::LogAppendTime),
             preview: None,
             is_ordered: false,

@@ -72,6 +72,8 @@ struct Change {
     truncates: bool,
     /// Whether it is a tombstone among change events, whose own time says little.
     is_trailing: bool,
+    /// That time.
+    own_time_ms: i64,
     columns: Option<u64>,
     is_inside: bool,
     is_unfinished: bool,
@@ -165,6 +167,7 @@ impl Queue {
                 place,
                 truncates: change.operation == Operation::Truncate,
                 is_trailing,
+                own_time_ms: change.place.time_ms,
                 columns,
                 is_inside,
                 is_unfinished,
@@ -519,6 +522,12 @@ impl Merge {
             return Turn::AfterSearch;
         }
         let rival = last.map(|it| (it.queue, it.place)).or(search.and_then(|it| it.rival));
+        // Compaction can leave a tombstone without its event. Only the timestamps of records compare with its own.
+        if change.is_trailing
+            && rival.is_some_and(|(other, place)| other != queue && place.timestamp_ms > change.own_time_ms)
+        {
+            return Turn::Overtaken;
+        }
         match rival.filter(|(other, place)| *other != queue && *place >= change.place && !change.is_trailing) {
             // An event can lack columns or change its key, so only a whole row can be left out.
             Some((_, place)) if place > change.place && !change.is_event => Turn::Overtaken,

@@ -238,7 +238,7 @@ impl OpenTable {
             ways_on.steps(&topic.map(|topic| ((Arc::clone(topic), at.partition), Some(offset))).into_map())
         };
         format!(
-            "the record at offset {offset} of {} is out of order: {conflict} from {}, but its time is not later. To write \
+            "the record at offset {offset} of {} is out of order: {conflict} from {}, but its time is the same or earlier. To write \
              it and the next records all the same, {}. To leave it out, {}. If it only arrived late, a table that is \
              filled anew gets the right order. To prevent this, produce such records to one partition",
             ways_on.name_of(at),

@@ -3,7 +3,7 @@
 use super::cursor::{ColumnCursor, Conversion};
 use super::damaged;
 use crate::error::{FormatError, Result};
-use crate::{Cell, Field, Rows, Schema, Span, Type};
+use crate::{Cell, DefaultValue, Field, Rows, Schema, Span, Type};
 use parquet::basic::Repetition;
 use parquet::schema::types::{SchemaDescriptor, Type as ParquetType};
 use std::ops::Range;
@@ -15,6 +15,8 @@ const MAX_ROW_BYTES: usize = 256 << 20;
 struct Group {
     /// A field that the file does not have is `None`.
     fields: Vec<Option<Assembler>>,
+    /// The values of those that have a default, with their positions.
+    defaults: Vec<(usize, DefaultValue)>,
     repetition: i16,
     /// If the file has none of the fields, the cursor of another column, whose levels tell where the group is null.
     witness: Option<usize>,
@@ -73,6 +75,8 @@ impl Matcher<'_> {
             first_column += column_count(child);
         }
         let first = self.columns.len();
+        let lacking = fields.iter().enumerate().filter(|(_, field)| !by_id.contains_key(&field.id.0));
+        let defaults = lacking.filter_map(|(at, field)| Some((at, DefaultValue::of(field)?.1))).collect();
         let fields = fields.iter().map(|field| match by_id.get(&field.id.0) {
             Some((child, place)) if column_count(child) > 0 => self.field(field, child, *place).map(Some),
             _ if field.required => Err(damaged(format!("it lacks the required column `{}`", field.name))),
@@ -81,7 +85,7 @@ impl Matcher<'_> {
         let fields = fields.collect::<Result<_>>()?;
         let witness = (self.columns.len() == first).then_some(first);
         self.columns.extend(witness.map(|_| (place.first_column, Conversion::Unchanged)));
-        Ok(Group { fields, repetition: place.repetition, witness })
+        Ok(Group { fields, defaults, repetition: place.repetition, witness })
     }
 
     fn field(&mut self, field: &Field, stored: &ParquetType, mut place: Place) -> Result<Assembler> {
@@ -140,6 +144,10 @@ impl RowBuilder<'_> {
     fn groups<'a>(&mut self, group: &'a Group, count: usize) -> std::result::Result<Span, &'a str> {
         let (span, mut position) = (self.rows.reserve(count * group.fields.len()), 0);
         for _ in 0..count {
+            for (at, default) in &group.defaults {
+                let cell = default.add_to(self.rows);
+                self.rows.set(span, position + at, cell);
+            }
             for field in &group.fields {
                 if let Some(field) = field {
                     let cell = self.value(field)?;

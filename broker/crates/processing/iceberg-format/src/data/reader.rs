@@ -84,7 +84,8 @@ impl ParquetFile {
     }
 
     /// Reads the footer from the last bytes of a file, or from all of them. Rows will have the columns and the types
-    /// of `projection`: the schema of the table, or a [`Schema::select`] of it. Columns that the file lacks are null.
+    /// of `projection`: the schema of the table, or a [`Schema::select`] of it. Columns that the file lacks are null,
+    /// or have their [`DefaultValue`](crate::DefaultValue).
     ///
     /// # Errors
     /// Fails if the file is damaged. Fails with [`FormatError::Unsupported`] if it has no field ids or other types.

@@ -64,7 +64,7 @@ impl Reader<'_> {
     ) -> Result<Span> {
         match &model[id].shape {
             Shape::Record(record) if record.fields.len() == plan.described => {
-                let cells = self.rows.reserve(plan.width);
+                let cells = self.begin_struct(plan);
                 for (written, field) in record.fields.iter().zip(&plan.fields) {
                     match &mut kept {
                         Some(kept) if self.skip_placeholder(model, written.of, input, field) => {

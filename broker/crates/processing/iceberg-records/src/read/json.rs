@@ -59,7 +59,7 @@ impl Reader<'_> {
             Kind::Object => scanner.enter()?,
             found => return Err(mismatch("an object", found)),
         }
-        let (cells, mut index) = (self.rows.reserve(plan.width), 0);
+        let (cells, mut index) = (self.begin_struct(plan), 0);
         while let Some(name) = scanner.next_field()? {
             let (position, plan) =
                 plan.field(index, &name.plain).map_or((0, &Plan::Absent), |it| (it.position, &it.plan));

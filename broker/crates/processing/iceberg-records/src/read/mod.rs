@@ -97,6 +97,16 @@ impl<'a> Reader<'a> {
     }
 
     #[inline]
+    fn begin_struct(&mut self, plan: &StructPlan) -> Span {
+        let cells = self.rows.reserve(plan.width);
+        for (position, default) in &plan.defaults {
+            let cell = default.add_to(self.rows);
+            self.rows.set(cells, *position, cell);
+        }
+        cells
+    }
+
+    #[inline]
     fn end_struct(&self, cells: Span, plan: &StructPlan) -> Result<Cell> {
         self.check_required(cells, plan, &[]).map(|()| Cell::Nested(cells))
     }

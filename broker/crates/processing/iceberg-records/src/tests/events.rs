@@ -210,3 +210,12 @@ fn a_small_array_beside_a_large_text_in_a_wide_table_is_not_large() {
     mapper.shown(record(plain("1"), bare(&json!({"op": "c", "after": after, "source": {"version": "3", "lsn": 8}}))));
     assert_eq!([0, 1].map(|at| crate::names::is_large(&mapper.schema().unwrap().fields[at])), [true, false]);
 }
+
+#[test]
+fn an_undecoded_key_with_another_schema_stops_the_table() {
+    let value = bare(&event("c", &Value::Null, &json!({"id": 1})));
+    let mut mapper = Mapper::new(declaring("id INT"));
+    assert_begins(mapper.shown(record(Content::Plain(b"\0\0\0\0\x01\x02"), value)), "upsert");
+    let widened = record(Content::Plain(b"\0\0\0\0\x03\x02"), value);
+    assert_begins(mapper.restarted(declaring("id INT")).shown(widened), "stop: its key has the schema 3");
+}

@@ -27,7 +27,7 @@ fn versions_give_the_same_rows_in_any_order_and_after_a_restart() {
             assert_begins(mapper.value(value), "[");
             mapper = mapper.restarted(Options::default());
         }
-        assert_eq!(mapper.value(old), "[1,5e-1,[[0.5,null]]]");
+        assert_eq!(mapper.value(old), "[1,5e-1,[[0.5,5]]]");
         assert_eq!([mapper.value(new), mapper.value(newest)], ["[4294967296,123456e-1,[[0.1,2]]]"; 2]);
         assert_eq!(mapper.columns(), format!("n long,{name} decimal(9,1),items<element<f double,g int>>"));
     }
@@ -107,4 +107,41 @@ fn behind_a_plugin_a_field_is_removed_only_if_the_registered_schema_lacks_it() {
     assert_eq!(result(1, &fields[..1], r#"{"a":1}"#), "[1,null,null]");
     assert_eq!(result(3, &fields, r#"{"a":1}"#), "[1,null,null]");
     assert_begins(result(4, &fields[..1], r#"{"a":1}"#), "stop: field b: it was removed or renamed after the schema 2");
+}
+
+#[test]
+fn an_earlier_version_gets_the_defaults_of_a_later_one_and_no_other_record_does() {
+    let added = [
+        ("a", "int"),
+        ("text", r#""string","default":"x | \"y\"""#),
+        ("price", &(decimal(4, 1) + r#","default":"\u0005""#)),
+        ("all", r#"{"type":"array","items":"double"},"default":[0.5]"#),
+        ("raw", r#""bytes","default":"\u00ff""#),
+        ("none", r#"["null","int"],"default":null"#),
+    ];
+    let mut mapper = Mapper::default();
+    assert_begins(mapper.value(typed(&avro(2, &added), r#"{"a":2,"text":"z"}"#)), "[2,'z',");
+    let mut mapper = mapper.restarted(Options::default());
+    assert_eq!(mapper.value(typed(&avro(1, &added[..1]), r#"{"a":1}"#)), r#"[1,'x | "y"',5e-1,[0.5],xff,null]"#);
+    let other = writer(1, Format::Avro, &avro_record("Other", &added[..1]));
+    let mut keeping = mapper.restarted(Options { removed_fields: crate::RemovedFields::Keep, ..Options::default() });
+    for writer in [other, avro(3, &added[..1])] {
+        assert_eq!(keeping.value(typed(&writer, r#"{"a":1}"#)), "[1,null,null,null,null,null]");
+    }
+}
+
+#[test]
+fn a_field_of_protobuf_finds_its_column_by_its_number() {
+    let version = |id, fields: &str, json| {
+        typed(&writer(id, Format::Protobuf, &format!("syntax = \"proto3\"; message M {{ {fields} }}")), json)
+    };
+    let mut mapper = Mapper::default();
+    assert_eq!(mapper.value(version(1, "int32 a = 1; int32 b = 2;", r#"{"a":1,"b":2}"#)), "[1,2]");
+    let mut mapper = mapper.restarted(Options::default());
+    assert_eq!(mapper.value(version(2, "int32 c = 1; int32 b = 2;", r#"{"c":1,"b":2}"#)), "[1,2]");
+    assert_eq!(mapper.value(version(3, "int32 b = 1; int32 a = 2;", r#"{"b":1,"a":2}"#)), "[1,2]");
+    let shifted = version(4, "int32 a = 1; int32 x = 2; int32 b = 3;", r#"{"a":1,"x":9,"b":2}"#);
+    assert_begins(mapper.value(shifted), "stop: schema 4: field b: the column of this name belongs to a field with");
+    let keeping = Options { removed_fields: crate::RemovedFields::Keep, ..Options::default() };
+    assert_eq!(mapper.restarted(keeping).value(shifted), "[1,2,9]");
 }

@@ -170,7 +170,8 @@ impl Writer {
         state
             .unreadable
             .retain(|id, it| contents.files.contains_key(id) && now.since(it.1) < self.options.sweep_interval());
-        let plan = Plan::new(contents, &state.unreadable.keys().copied().into_set(), &self.options, now);
+        let excluded = state.unreadable.keys().copied().into_set();
+        let plan = Plan::new((contents, self.table.metadata.schema()), &excluded, &self.options, now);
         state.planned = plan.is_empty().then_some((contents.snapshot, now));
         if !plan.is_empty() {
             let (storage, schema) = (Arc::clone(&self.storage), self.table.metadata.schema().clone());

@@ -4,6 +4,7 @@ use crate::TableOptions;
 use crate::contents::{Contents, LiveFile};
 use crate::environment::Moment;
 use crate::positions::FileId;
+use millrace_iceberg_format::{DefaultValue, FieldId, Schema};
 use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,10 +35,18 @@ impl Plan {
     }
 
     /// Returns the most urgent work, which writes about two full files.
-    pub fn new(contents: &Contents, excluded: &BTreeSet<FileId>, options: &TableOptions, now: Moment) -> Self {
+    pub fn new(
+        (contents, schema): (&Contents, &Schema),
+        excluded: &BTreeSet<FileId>,
+        options: &TableOptions,
+        now: Moment,
+    ) -> Self {
+        let with_defaults = schema.all_fields().into_iter().filter(|(_, column)| DefaultValue::of(column).is_some());
+        let last_default = with_defaults.map(|(_, column)| column.id).max();
         let mut partitions = BTreeMap::<_, PartitionFiles<'_>>::new();
         for file in contents.files.values().filter(|it| !excluded.contains(&it.id) || it.live_rows() == 0) {
             let partition = partitions.entry(&file.partition).or_default();
+            partition.last_default = last_default;
             partition.is_busy |= now.since(file.seen) < QUIET;
             if file.is_data() { partition.data.push(file) } else { partition.deletes.push(file) }
         }
@@ -92,6 +101,8 @@ struct PartitionFiles<'a> {
     data: Vec<&'a LiveFile>,
     deletes: Vec<&'a LiveFile>,
     is_busy: bool,
+    /// The newest column with a default. Readers see that only in the files that have the column.
+    last_default: Option<FieldId>,
 }
 
 impl<'a> PartitionFiles<'a> {
@@ -110,6 +121,7 @@ impl<'a> PartitionFiles<'a> {
                 choose(&mut chosen, file);
             }
         }
+        self.data.iter().filter(|it| it.precedes(self.last_default)).for_each(|file| choose(&mut chosen, file));
         let (mut groups, mut weight) = (Vec::<Vec<_>>::new(), 0);
         for file in chosen.into_values() {
             weight += file.live_weight();
@@ -121,7 +133,8 @@ impl<'a> PartitionFiles<'a> {
                 }
             }
         }
-        groups.retain(|group| group.len() > 1 || group.iter().any(|it| it.deleted.is_some()));
+        let is_outdated = |file: &&LiveFile| file.deleted.is_some() || file.precedes(self.last_default);
+        groups.retain(|group| group.len() > 1 || group.iter().any(is_outdated));
         groups
     }
 
