@@ -44,6 +44,9 @@ pub struct StepConfig {
     /// must be [`Output::Versions`], without operators before it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_events: bool,
+    /// Whether those are in a compacted topic. Their timestamps order them then, because a tombstone has no other time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_compacted_events: bool,
 }
 
 /// How a record becomes rows.

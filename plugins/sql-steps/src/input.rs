@@ -1,10 +1,11 @@
 //! Turns records into rows.
 
+use crate::events::EventColumns;
 use crate::operators::Operators;
 use crate::placeholders::Placeholders;
 use crate::rows::{self, Row, RowChange};
 use crate::undeclared::UndeclaredNames;
-use crate::versions::Lacking;
+use crate::versions::{Lack, Lacking};
 use crate::{Outcome, results};
 use json_scan::unavailable::is_meant;
 use millrace::{Caller, Reads, Record};
@@ -117,6 +118,8 @@ pub fn returned(record: &Record, shape: &Shape) -> Outcome<Vec<RowChange>> {
 /// Reads the records of a user's topic.
 pub struct Scan {
     pub has_events: bool,
+    pub has_compacted_events: bool,
+    pub event_columns: RefCell<EventColumns>,
     fields: Option<Reader>,
     /// The column of each field.
     names: Vec<(usize, String)>,
@@ -141,15 +144,33 @@ impl Scan {
         let names = fields.iter().map(|(column, field)| (*column, field.name.clone())).collect();
         let fields = (!fields.is_empty()).then(|| Reader::new(fields));
         let placeholders = Placeholders::new(config);
-        let (has_events, width) = (config.has_events, parts.len());
-        Self { has_events, fields, names, others, undeclared, placeholders, width, row: RefCell::default() }
+        let (StepConfig { has_events, has_compacted_events, .. }, width) = (config, parts.len());
+        let (event_columns, row) = Default::default();
+        Self {
+            has_events: *has_events,
+            has_compacted_events: *has_compacted_events,
+            event_columns,
+            fields,
+            names,
+            others,
+            undeclared,
+            placeholders,
+            width,
+            row,
+        }
     }
 
-    /// Returns the columns that have a field.
-    pub fn columns_with(&self, field: &str) -> impl Iterator<Item = Lacking> {
-        let own = self.names.iter().filter(move |(_, name)| name == field).map(|(column, _)| (*column, false));
-        let whole = self.others.iter().filter(|(_, part)| matches!(part, RecordPart::Value(_)));
-        own.chain(whole.map(|(column, _)| (*column, true))).map(|(column, is_whole)| Lacking { column, is_whole })
+    pub fn field_names(&self) -> impl Iterator<Item = &str> {
+        self.names.iter().map(|(_, name)| name.as_str())
+    }
+
+    /// Returns the columns that lack a value if a field does.
+    pub fn columns_with(&self, field: &str, kind: Lack) -> impl Iterator<Item = Lacking> {
+        let own = self.names.iter().filter(move |(_, name)| name == field);
+        let whole =
+            self.others.iter().filter(move |(_, part)| kind != Lack::Null && matches!(part, RecordPart::Value(_)));
+        let whole = whole.map(|(column, _)| Lacking { column: *column, kind: Lack::InFields });
+        own.map(move |(column, _)| Lacking { column: *column, kind }).chain(whole)
     }
 
     pub fn has(&self, is_wanted: fn(&RecordPart) -> bool) -> bool {

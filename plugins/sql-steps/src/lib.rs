@@ -8,6 +8,7 @@
 
 #[cfg(any(target_arch = "wasm32", test))]
 mod allocator;
+mod events;
 mod input;
 mod mini_batch;
 mod nested;

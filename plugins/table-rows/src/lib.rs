@@ -37,6 +37,11 @@ impl Place {
     pub const fn at(timestamp: i64) -> Self {
         Self { time: timestamp, position: 0 }
     }
+
+    /// Returns the place of a tombstone whose change event is gone. It has no order with the events of its millisecond.
+    pub const fn among_events(timestamp: i64) -> Self {
+        Self { time: timestamp, position: -1 }
+    }
 }
 
 /// The last record of a key in a partition, which is no deletion.
@@ -129,7 +134,7 @@ impl<'a> Versions<'a> {
         let disputes = |other: &&Version<'_>| match other.row {
             _ if other.partition == latest.partition => false,
             Some((place, value)) if place == latest.place => !are_same(value, latest.value),
-            _ => other.deletion == Some(latest.place),
+            _ => [latest.place, Place::among_events(latest.place.time)].map(Some).contains(&other.deletion),
         };
         let Some(other) = self.0.iter().find(disputes) else { return Ok(Some(latest)) };
         let partitions = [other.partition.min(latest.partition), other.partition.max(latest.partition)];

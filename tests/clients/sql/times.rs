@@ -18,6 +18,12 @@ fn the_newest_row_of_a_temporal_join_arrives_without_another_record() {
     // The time has moved on meanwhile, but the key has had no later version.
     send(&broker, "orders", &[(0, "eur", 2, json!({"n": 2}))]);
     expect(&broker, "priced", &[json!({"n": 1, "rate": 2}), json!({"n": 2, "rate": 2})]);
+
+    // The pause has made the second order final before its rate came.
+    send(&broker, "rates", &[(0, "eur", 2, json!({"rate": 3}))]);
+    until(|| crate::problems::list(broker.http(), ""), |all| all.iter().any(|it| it["code"] == "records-late"));
+    send(&broker, "orders", &[(0, "eur", 3, json!({"n": 3}))]);
+    expect(&broker, "priced", &[(1, 2), (2, 2), (3, 3)].map(|(n, rate)| json!({"n": n, "rate": rate})));
 }
 
 #[test]

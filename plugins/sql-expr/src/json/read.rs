@@ -119,7 +119,7 @@ pub fn read(text: &[u8], shape: &Shape) -> Result<Value, Error> {
 ///
 /// # Errors
 /// Fails if the text is not a JSON object. The function may have been called by then.
-pub fn members(object: &[u8], visit: &mut dyn FnMut(&str, &[u8])) -> Result<(), Error> {
+pub fn members<'a>(object: &'a [u8], visit: &mut dyn FnMut(&str, &'a [u8])) -> Result<(), Error> {
     let mut scanner = scanner(object)?;
     enter_object(&mut scanner)?;
     while let Some(name) = scanner.next_field()? {

@@ -6,27 +6,35 @@
 //! | `d HASH` | for a key without a row, a number, and its [`Versions`]. The key itself must not outlast its row |
 //! | `q NUMBER` | the time of the deletion with this number, and its `HASH` |
 //! | `u` | as [`Versions`], the last truncation of each partition. Its value is its number |
+//! | `k` | the [`Version::key_layout`] since the last truncation, and the time of its first event |
+//! | `m POSITION` | between the two events for a changed key: the deleted row, or nothing if the creation came first |
 //! | `v` | while a truncation has not reached all keys, the next one |
 
 use super::entries::{self, GROUP};
 use super::tables::check_size;
 use super::{Context, StatefulOperator};
 use crate::Outcome;
+use crate::events::with_earlier_values;
 use crate::input::Delta;
 use crate::rows::{self, FOREIGN, RowChange, number_bytes, read_number};
-use crate::versions::{Action, Lacking, Version, with_earlier_values};
+use crate::versions::{Action, Lack, Lacking, Mark, Version};
 use json_scan::unavailable::REASON;
 use millrace::Record;
-use sql_expr::Value;
+use sql_expr::{Json, Value};
 use table_rows::{Row, Versions};
 
 const DELETED: u8 = b'd';
 const QUEUED: u8 = b'q';
+const MOVING: u8 = b'm';
+const KEY_LAYOUT: &[u8] = b"k";
 const TRUNCATIONS: &[u8] = b"u";
 const CURSOR: &[u8] = b"v";
 
 /// A deletion hides the older rows of other partitions while it is among so many last ones, and for [`entries::DAY`].
 const KEPT_DELETIONS: i64 = 100_000;
+
+/// PostgreSQL leaves an unchanged value of about this many bytes out of its log.
+const LARGE_VALUE: usize = 1500;
 
 /// See [`sql_plan::Stateful::Current`].
 pub struct Current {
@@ -96,6 +104,7 @@ impl Current {
         all.add(partition, version.place, Some(&number));
         context.state.put(TRUNCATIONS, all.to_bytes());
         context.state.put(CURSOR, [GROUP]);
+        context.state.delete(KEY_LAYOUT);
         context.state.wake_at(context.state.time());
         Ok(())
     }
@@ -107,17 +116,24 @@ impl StatefulOperator for Current {
         if version.action == Action::Truncate {
             return self.truncate(partition, &version, context);
         }
+        check_key_layout(&version, context)?;
         let head = entries::retagged(GROUP, record.key().ok_or(FOREIGN)?);
         let stored = context.state.get(&head).or_else(|| recall(&head, context));
         let mut key = Key::read(&head, stored.as_deref(), &self.truncations(context))?;
+        let moved = if version.mark == Mark::KeyChange { pass_row(&version, key.current()?, context) } else { None };
+        let mut is_skipped = false;
         if !version.lacking.is_empty() {
-            fill(&mut changes, &version.lacking, key.current()?)?;
+            match moved.as_deref().or(key.current()?.map(|row| row.value)) {
+                Some(earlier) => fill(&mut changes, &version.lacking, earlier)?,
+                None => is_skipped = needs_earlier_row(&version, &key)?,
+            }
         }
         let mut value = Vec::new();
         rows::write_changes(&changes, &mut value);
         let is_deleted =
             key.versions.last_deletion().is_some() && key.versions.rows().all(|it| it.partition != partition);
-        if !(version.action == Action::ConfirmDeletion && is_deleted) {
+        is_skipped |= version.action == Action::ConfirmDeletion && is_deleted;
+        if !is_skipped {
             key.versions.add(partition, version.place, (version.action == Action::Replace).then_some(&value));
         }
         if !key.update(context)? {
@@ -144,21 +160,84 @@ impl StatefulOperator for Current {
     }
 }
 
+/// Fails if the keys of the events have other fields than before, so that they would not find their rows.
+fn check_key_layout(version: &Version, context: &mut Context) -> Outcome {
+    if version.key_layout == 0 {
+        return Ok(());
+    }
+    let Some(stored) = context.state.get(KEY_LAYOUT) else {
+        context.state.put(KEY_LAYOUT, [version.key_layout, version.place.time].map(number_bytes).concat());
+        return Ok(());
+    };
+    let mut stored = &stored[..];
+    let (layout, since) = (read_number(&mut stored)?, read_number(&mut stored)?);
+    // A slow partition can still have events that a truncation has deleted.
+    let is_truncated = || version.place.time < since && context.state.get(TRUNCATIONS).is_some();
+    if layout == version.key_layout || is_truncated() {
+        return Ok(());
+    }
+    Err("the key of the event has other fields or another schema than the earlier ones, so it would not find its row. If \
+         keys name a schema, set millrace.key.format of the topic to registry. If the table has a new primary key, take a \
+         snapshot into a new topic"
+        .to_owned())
+}
+
+/// Hands the row of a changed key from its deletion to its creation. Returns it for the creation.
+fn pass_row(version: &Version, current: Option<Row<'_>>, context: &mut Context) -> Option<Vec<u8>> {
+    let name = [&[MOVING], &number_bytes(version.place.position)[..]].concat();
+    let Some(stored) = context.state.get(&name) else {
+        let row = current.filter(|_| version.action == Action::Delete);
+        // A filter can have dropped the other event.
+        let end = context.timestamp.max(context.state.time()).saturating_add(entries::DAY);
+        context.state.keep_until(name, row.map(|it| it.value).unwrap_or_default(), end);
+        return None;
+    };
+    context.state.delete(name);
+    Some(stored).filter(|row| !row.is_empty())
+}
+
+/// Returns true if an event for a key without a row cannot be applied, and need not be. Fails if it would have to be.
+fn needs_earlier_row(version: &Version, key: &Key<'_>) -> Outcome<bool> {
+    if version.lacking.iter().all(|it| it.kind == Lack::Null) {
+        return Ok(false);
+    }
+    // After a restart, Debezium repeats events whose rows are deleted by then.
+    let position = version.place.position;
+    let is_repeated = position > 0 && key.versions.last_deletion().is_some_and(|it| position < it.position);
+    match is_repeated || version.mark == Mark::Provisional {
+        true => Ok(true),
+        false => Err(format!("the key has no earlier row, and a value of the event {REASON}")),
+    }
+}
+
 /// Gives the columns with placeholders the values of the earlier row.
-fn fill(changes: &mut [RowChange], lacking: &[Lacking], earlier: Option<Row<'_>>) -> Outcome {
-    let missing = || format!("the key has no earlier row, and a value of the event {REASON}");
-    let earlier = rows::read_change(&mut earlier.ok_or_else(missing)?.value)?.row;
+fn fill(changes: &mut [RowChange], lacking: &[Lacking], mut earlier: &[u8]) -> Outcome {
+    let earlier = rows::read_change(&mut earlier)?.row;
     let row = &mut changes.first_mut().ok_or(FOREIGN)?.row;
-    for &Lacking { column, is_whole } in lacking {
-        row[column] = match (&row[column], &earlier[column]) {
-            (Value::Bytes(new), Value::Bytes(old)) if is_whole => Value::bytes(&with_earlier_values(new, old)?),
-            (Value::Text(new), Value::Text(old)) if is_whole => {
+    for &Lacking { column, kind } in lacking {
+        row[column] = match (kind, &row[column], &earlier[column]) {
+            (Lack::Null, _, old) if may_be_unchanged(old) => {
+                return Err(
+                    "a large array or geometry becomes null, which is also how Debezium sends one that is unchanged; \
+                            give the table REPLICA IDENTITY FULL"
+                        .to_owned(),
+                );
+            }
+            (Lack::Null, ..) => continue,
+            (Lack::InFields, Value::Bytes(new), Value::Bytes(old)) => Value::bytes(&with_earlier_values(new, old)?),
+            (Lack::InFields, Value::Text(new), Value::Text(old)) => {
                 Value::text(&String::from_utf8_lossy(&with_earlier_values(new.as_bytes(), old.as_bytes())?))
             }
-            (_, old) => old.clone(),
+            (_, _, old) => old.clone(),
         };
     }
     Ok(())
+}
+
+/// Returns true if a value is large, and of a type for which Debezium may have no placeholder.
+fn may_be_unchanged(value: &Value) -> bool {
+    let is_nested = matches!(value, Value::Array(_) | Value::Row(_) | Value::Json(Json::Array(_)));
+    is_nested && rows::row_bytes(std::slice::from_ref(value)).len() > LARGE_VALUE
 }
 
 /// Takes what is known of a key without a row from the state.

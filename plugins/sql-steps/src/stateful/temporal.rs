@@ -3,8 +3,11 @@
 //! The rows of both sides wait until they can be taken in the order of their times, the right ones first. So the head of a key needs
 //! only the present right rows. If each replaces the last one, it has its timestamp as a further column. Otherwise the entry
 //! `v ROW` has the time of a right row that waits, and an update of that row does not take effect before this time.
+//!
+//! `z` has the latest time of all rows. A left row that is joined within the grace period of that is *early*, because only a
+//! pause has ended its wait. `j HASH` then has its time, so that a version which it has missed counts as late.
 
-use super::entries::Waiting;
+use super::entries::{self, GROUP, Waiting};
 use super::{Context, StatefulOperator};
 use crate::Outcome;
 use crate::input::Delta;
@@ -15,6 +18,12 @@ use sql_expr::Value;
 use sql_plan::{JoinKind, TemporalJoin};
 
 const VERSION: u8 = b'v';
+const NEWEST: &[u8] = b"z";
+const JOINED_EARLY: u8 = b'j';
+
+fn early_row(key: &[Value]) -> Vec<u8> {
+    entries::hashed(JOINED_EARLY, &rows::key_bytes(&[GROUP], key))
+}
 
 /// Returns the time from which an update of the right side holds, and notes it for the new rows.
 fn time_of_update(mut time: i64, changes: &[RowChange], context: &mut Context) -> Outcome<i64> {
@@ -59,6 +68,11 @@ impl TemporalJoiner {
     fn look_up(&self, mut row: Row, time: i64, context: &mut Context) -> Outcome {
         let TemporalJoin { keys, width, kind, .. } = self.join;
         let (own_time, head) = (rows::millis(&row[self.join.time])?, context.group(&row[..keys], time)?);
+        if context.number(NEWEST)?.is_some_and(|newest| newest <= own_time.saturating_add(context.step.grace)) {
+            let name = early_row(&row[..keys]);
+            let latest = own_time.max(context.number(&name)?.unwrap_or(own_time));
+            context.state.keep_until(name, rows::number_bytes(latest), latest.saturating_add(entries::DAY));
+        }
         for partner in context.list(&head)?.iter().filter(|partner| partner.is_insertion) {
             let joined = [&row, &partner.row[..width]].concat();
             if self.condition.holds(&joined)? {
@@ -80,6 +94,9 @@ impl StatefulOperator for TemporalJoiner {
         if port == 1 && self.join.retracts {
             since = time_of_update(since, &changes, context)?;
         }
+        if context.number(NEWEST)?.is_none_or(|newest| newest < record.timestamp()) {
+            context.state.put(NEWEST, rows::number_bytes(record.timestamp()));
+        }
         for RowChange { mut row, is_insertion } in changes {
             // A row that is behind the others must not wait for the versions that arrive after it.
             let mut order = 0;
@@ -96,6 +113,10 @@ impl StatefulOperator for TemporalJoiner {
                 continue;
             } else {
                 context.note_latest(&row[..self.join.keys], record.timestamp())?;
+                if record.timestamp() <= context.watermark() {
+                    let early = context.number(&early_row(&row[..self.join.keys]))?;
+                    context.note_row(early.is_none_or(|time| time < record.timestamp()));
+                }
                 row.extend((!self.join.retracts).then(|| Value::TimestampTz(record.timestamp().saturating_mul(1000))));
                 since.saturating_mul(1000)
             };

@@ -36,6 +36,7 @@ impl Run {
             expiry,
             any_order: false,
             has_events: false,
+            has_compacted_events: false,
         };
         Self { step: StatefulStep::new(config).unwrap(), changes: Vec::new(), faults: Vec::new(), largest_call: 0 }
     }

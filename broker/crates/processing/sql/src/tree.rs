@@ -54,6 +54,7 @@ pub(crate) struct Scan {
     pub is_table: bool,
     /// Whether the records are change events, and the columns those of their rows. It is a table then.
     pub has_events: bool,
+    pub is_compacted: bool,
     /// Whether a key can be in several partitions.
     pub has_partitions: bool,
     pub key_bytes: Id,

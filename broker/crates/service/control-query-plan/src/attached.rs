@@ -25,7 +25,7 @@ pub const FILTERS: [&str; 8] =
 /// Those that only hide fields where they are. A field that no longer has its type is a fault for a query, not another value.
 const MASKS: [&str; 5] = ["encrypt-fields", "encrypt-per-person", "hash-fields", "mask-fields", "project-fields"];
 
-const OUTDATED_ROWS: &str = "its source is compacted, and readers keep the old row of a key whose new record the query \
+const OUTDATED_ROWS: &str = "its source is compacted, and consumers keep the old row of a key whose new record the query \
     drops; to have such rows deleted, define a topic by this query";
 
 /// The plugins of a file that get each other's results, each with its position.

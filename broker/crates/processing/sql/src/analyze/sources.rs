@@ -83,10 +83,10 @@ impl<'a> Planner<'a> {
             }
             (_, Some(source)) if name.quote_style == Some(EVENTS_QUOTE) => {
                 let rows = self.rows_of_events(name, source)?;
-                return Ok(self.scan(name, &rows));
+                return Ok(self.scan(name, &rows, source.is_table));
             }
-            (_, Some(source)) => return Ok(self.scan(name, source)),
-            (Place::Attached { .. }, None) => return Ok(self.scan(name, &Source::default())),
+            (_, Some(source)) => return Ok(self.scan(name, source, source.is_table)),
+            (Place::Attached { .. }, None) => return Ok(self.scan(name, &Source::default(), false)),
             (_, None) => {
                 let defined = self.definitions.iter().map(|(it, _)| &it.alias.name.value);
                 let known = catalog.sources.keys().chain(&catalog.other_topics).chain(defined).map(String::as_str);
@@ -129,7 +129,7 @@ impl<'a> Planner<'a> {
         Ok(Source { columns, is_table: true, ..events.clone() })
     }
 
-    fn scan(&mut self, topic: &Ident, source: &Source) -> Relation {
+    fn scan(&mut self, topic: &Ident, source: &Source, is_compacted: bool) -> Relation {
         self.scans += 1;
         let number = self.scans;
         let value_tags = derived_tags(source.columns.iter().flatten().map(|column| &column.tags));
@@ -179,6 +179,7 @@ impl<'a> Planner<'a> {
             topic,
             is_table,
             has_events,
+            is_compacted,
             has_partitions,
             key_bytes,
             value_bytes,

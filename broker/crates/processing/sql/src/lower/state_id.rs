@@ -43,6 +43,7 @@ fn essence(config: StepConfig, is_last: bool) -> serde_json::Value {
         expiry: _,
         any_order: _,
         has_events: _,
+        has_compacted_events: _,
     } = config;
     before.iter_mut().chain(&mut after).for_each(super::cast_names::remove);
     if let Input::Record(parts) = &mut input {

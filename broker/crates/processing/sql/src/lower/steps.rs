@@ -114,8 +114,19 @@ impl Lowering<'_> {
         place(&row, output_columns(&mut output))?;
         let (input, after, any_order) = (Input::Rows, Vec::new(), !is_timed);
         let has_events = matches!(head, Head::Scan(Scan { has_events: true, .. }));
-        let mut config =
-            StepConfig { input, before, stateful: None, after, output, grace: 0, expiry: None, any_order, has_events };
+        let has_compacted_events = has_events && matches!(head, Head::Scan(Scan { is_compacted: true, .. }));
+        let mut config = StepConfig {
+            input,
+            before,
+            stateful: None,
+            after,
+            output,
+            grace: 0,
+            expiry: None,
+            any_order,
+            has_events,
+            has_compacted_events,
+        };
         let (name, mut summary, state) = self.begin(head, &first_row, &mut config)?;
         summary.extend(self.describe(ops));
         if summary.is_empty() {

@@ -11,6 +11,7 @@ use super::leaders::Leaders;
 use super::reader::FETCH_PARTITIONS;
 use super::stream::{PATIENCE, pause};
 use crate::RecordService;
+use current::Survey;
 use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_api::SqlProgress;
@@ -113,7 +114,7 @@ impl SequentialReader {
                 first.topic = (source.name.clone(), source.id);
                 first.caller = Caller::Node(required(&self.service.io)?.cluster.node_id());
             }
-            first.backlog.choice = Choice::Surveying(Box::default());
+            first.backlog.choice = Choice::Surveying(Survey::new(leaders.topic.view_of.is_some()).into());
             loop {
                 let Some(partition) = first.unread().next() else { break };
                 if matches!(&first.backlog.choice, Choice::Surveying(survey) if survey.memory() > memory) {

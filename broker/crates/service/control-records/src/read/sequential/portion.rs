@@ -3,14 +3,14 @@
 use super::super::decode::Decoder;
 use super::super::scan::{DECOMPRESSED_BYTES, nearest, timestamp_of};
 use super::super::selection::NAMED_SKIPS;
-use super::current::Survey;
+use super::current::{Chosen, Survey};
 use millrace_model::builder::BuildError;
 use millrace_model::record::{NewRecord, RecordView};
 use millrace_model::{Batch, Offset, PartitionId, Timestamp, rewrite};
 use millrace_plugin_host::CancelToken;
 use millrace_plugins::{RecordOrigin, TracedRecords};
 use millrace_schema::{Part, Writer};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub(super) enum Choice {
     All,
     /// None. It only notes their keys.
     Surveying(Box<Survey>),
-    Only(Arc<BTreeSet<(PartitionId, Offset)>>),
+    Only(Arc<Chosen>),
 }
 
 impl Backlog {
@@ -150,11 +150,17 @@ impl Portion {
             next = offset.next();
             let is_chosen = match choice {
                 Choice::All => true,
-                Choice::Only(chosen) => chosen.contains(&(partition, offset)),
+                Choice::Only(chosen) => match chosen.get(&(partition, offset)) {
+                    Some(Some(tie)) => {
+                        self.fault(partition, offset..next, &tie.to_string());
+                        false
+                    }
+                    found => found.is_some(),
+                },
                 Choice::Surveying(survey) => {
                     let decoded = (!are_plain).then(|| decoder.decode(record, false));
                     let key = decoded.as_ref().and_then(|[key, _]| key.bytes.as_deref()).or(record.key());
-                    survey.add((partition, offset), timestamp, key, record.value().is_some());
+                    survey.add((partition, offset), timestamp, key, record.value());
                     false
                 }
             };

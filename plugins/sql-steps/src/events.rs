@@ -1,0 +1,172 @@
+//! Reads the change events of Debezium and postgres-cdc for `APPLY_CHANGES`.
+
+use crate::input::Scan;
+use crate::versions::{Action, Lack, Mark, Version};
+use crate::{Outcome, rows};
+use json_scan::hiding::SeenPaths;
+use json_scan::path::Path;
+use json_scan::unavailable::{PROVISIONAL, is_meant, is_of_debezium};
+use json_scan::{Json, Kind, key};
+use millrace::{Level, Record};
+use sql_expr::json;
+use std::collections::{BTreeMap, BTreeSet};
+use table_rows::Place;
+
+const NO_EVENT: &str = "the value is no change event, because its `op` is not c, r, u, d, t or m; \
+                        APPLY_CHANGES needs the whole events, without a transform that unwraps them";
+
+/// The key of an event, however it is spelled.
+pub struct Key {
+    pub bytes: Vec<u8>,
+    /// The names of its fields, or the id of its schema if it is not decoded. Keys with another one match no row.
+    layout: Vec<u8>,
+}
+
+impl Key {
+    pub fn of(stored: &[u8]) -> Self {
+        Self::of_object(stored).unwrap_or_else(|| Self {
+            bytes: stored.to_vec(),
+            layout: key::schema_id(stored).map(|id| id.to_be_bytes().into()).unwrap_or_default(),
+        })
+    }
+
+    fn of_object(stored: &[u8]) -> Option<Self> {
+        let mut fields = fields_of(stored)?;
+        // Connect's JsonConverter puts the key beside its schema, which changes when a column is widened.
+        if fields.keys().eq(["payload", "schema"]) {
+            fields = fields_of(fields["payload"]).unwrap_or(fields);
+        }
+        let mut key = Self { bytes: Vec::new(), layout: Vec::new() };
+        for (name, value) in fields {
+            key.bytes.extend(key::without_spaces(value).into_iter().chain([b',']));
+            key.layout.extend(name.bytes().chain([b',']));
+        }
+        Some(key)
+    }
+}
+
+fn fields_of(object: &[u8]) -> Option<BTreeMap<String, &[u8]>> {
+    let mut fields = BTreeMap::new();
+    json::members(object, &mut |name, text| _ = fields.insert(name.to_owned(), text)).ok()?;
+    Some(fields)
+}
+
+/// Returns what a change event does, and the JSON of its new row. A message of a database does nothing.
+pub fn read<'a>(
+    record: &Record,
+    value: &'a [u8],
+    key: Option<&Key>,
+    scan: &Scan,
+) -> Outcome<Option<(Version, Option<&'a [u8]>)>> {
+    let value = Json::parse(value).map_err(|error| error.to_string())?;
+    // Connect's JsonConverter puts the event beside its schema, unless `schemas.enable` is false.
+    let event = value.field("payload").unwrap_or(value);
+    let (code, source) = (event.field("op").map(Json::content).ok_or(NO_EVENT)?, event.field("source"));
+    let action = match &*code {
+        "c" | "r" | "u" => Action::Replace,
+        "d" => Action::Delete,
+        "t" => Action::Truncate,
+        "m" => return Ok(None),
+        _ => return Err(NO_EVENT.to_owned()),
+    };
+    let lsn = integer(source.and_then(|it| it.field("lsn")));
+    let place = Place {
+        time: integer(event.field("ts_ms")).filter(|_| !scan.has_compacted_events).unwrap_or(record.timestamp()),
+        // The rows of a snapshot follow the truncation that begins it.
+        position: lsn
+            .or(integer(event.field("ts_us")))
+            .unwrap_or(0)
+            .saturating_mul(2)
+            .saturating_add((code == "r").into()),
+    };
+    let (mut version, is_debezium) = (Version::new(action, place), source.is_some_and(is_of_debezium));
+    version.mark = mark_of(record, is_debezium && lsn.is_some());
+    // postgres-cdc truncates a table whose key changes, and sends its rows again.
+    if let Some(key) = key.filter(|key| is_debezium && !key.layout.is_empty()) {
+        version.key_layout = rows::hash(&key.layout) as i64 + 1;
+    }
+    if action != Action::Replace {
+        return Ok(Some((version, None)));
+    }
+    let row = event.field("after").filter(|it| it.kind == Kind::Object).ok_or("`after` of the event is no object")?;
+    // With `before`, Debezium takes the unchanged values from there.
+    let may_lack_values = is_debezium
+        && lsn.is_some()
+        && (code == "u" || version.mark == Mark::KeyChange)
+        && event.field("before").is_none_or(|before| before.kind == Kind::Null);
+    let mut names = 0_usize;
+    json::members(row.text, &mut |name, text| {
+        names = names.wrapping_add(rows::hash(name.as_bytes()));
+        if is_placeholder(text) {
+            version.lacking.extend(scan.columns_with(name, Lack::Placeholder));
+        } else if may_lack_values && text == b"null" {
+            version.lacking.extend(scan.columns_with(name, Lack::Null));
+        }
+    })?;
+    let has_placeholder = version.lacking.iter().any(|it| it.kind != Lack::Null);
+    if has_placeholder && !is_meant(value.text, &mut record.headers().map(|header| header.name)) {
+        version.lacking.retain(|it| it.kind == Lack::Null);
+    }
+    scan.event_columns.borrow_mut().note(place, names, row, scan);
+    Ok(Some((version, Some(row.text))))
+}
+
+fn integer(json: Option<Json<'_>>) -> Option<i64> {
+    json?.content().parse().ok()
+}
+
+fn mark_of(record: &Record, pairs_by_position: bool) -> Mark {
+    let mark = record.headers().find_map(|header| match header.name {
+        PROVISIONAL => Some(Mark::Provisional),
+        "__debezium.newkey" | "__debezium.oldkey" if pairs_by_position => Some(Mark::KeyChange),
+        _ => None,
+    });
+    mark.unwrap_or(Mark::None)
+}
+
+fn is_placeholder(text: &[u8]) -> bool {
+    Json { kind: Kind::Object, text }.is_unavailable()
+}
+
+/// Returns the JSON of a row with the values of the earlier one in place of its placeholders.
+pub fn with_earlier_values(row: &[u8], earlier: &[u8]) -> Outcome<Vec<u8>> {
+    let (earlier, mut filled) = (Json::parse(earlier).map_err(|error| error.to_string())?, Vec::new());
+    json::members(row, &mut |name, text| {
+        filled.push(if filled.is_empty() { b'{' } else { b',' });
+        filled.extend(serde_json::Value::from(name).to_string().bytes().chain([b':']));
+        filled.extend(if is_placeholder(text) { earlier.field(name).map_or(&b"null"[..], |it| it.text) } else { text });
+    })?;
+    filled.push(b'}');
+    Ok(filled)
+}
+
+/// Tells the broker which columns of a query the table has lost, by a renaming or a drop.
+#[derive(Default)]
+pub struct EventColumns {
+    /// The place of the latest event, and a hash of the names in its row.
+    latest: Option<(Place, usize)>,
+    /// The columns of the query that it has, and those that only earlier events had.
+    present: BTreeSet<String>,
+    lost: BTreeMap<String, SeenPaths>,
+}
+
+impl EventColumns {
+    fn note(&mut self, place: Place, names: usize, row: Json<'_>, scan: &Scan) {
+        if self.latest.is_some_and(|(latest, _)| place < latest) {
+            return;
+        }
+        if self.latest.replace((place, names)).is_some_and(|(_, known)| known == names) {
+            return;
+        }
+        let report = |paths: &SeenPaths| paths.report(|line| millrace::log(Level::Trace, line));
+        for name in scan.field_names() {
+            if row.field(name).is_some() {
+                self.present.insert(name.to_owned());
+                self.lost.remove(name).inspect(|paths| paths.note(0)).inspect(report);
+            } else if self.present.remove(name) {
+                let path = Path { text: format!("{name} (after a change of its table)"), names: vec![name.to_owned()] };
+                report(self.lost.entry(name.to_owned()).or_insert(SeenPaths::new(&[path])));
+            }
+        }
+    }
+}
