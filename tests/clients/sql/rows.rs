@@ -112,3 +112,107 @@ fn a_copy_that_no_tombstone_reaches_has_no_time_of_erasure() {
     };
     assert_eq!(["orders", "people"].map(has_time), [true, false]);
 }
+
+const UNCHANGED: &str = "__debezium_unavailable_value";
+
+/// Produces events of Debezium to a new topic. Each has its key, `op`, LSN, `after` and the name of a header.
+fn debezium(broker: &Broker, topic: &str, events: &[(&str, &str, i64, Value, &str)]) {
+    apply(broker, &[(topic, "partitions = 1\nconfig = { 'retention.ms' = -1 }")]);
+    for (key, op, lsn, after, header) in events {
+        let source = json!({"version": "3.1.0", "connector": "postgresql", "lsn": lsn});
+        let event = json!({"op": op, "before": null, "after": after, "source": source});
+        let header = format!("{}=1", if header.is_empty() { "other" } else { header });
+        done(broker, &["produce", topic, "--key", key, "--header", &header], &format!("{event}\n"));
+    }
+}
+
+#[test]
+fn applied_events_find_their_rows_through_new_spellings_new_keys_and_repetitions() {
+    let Some(broker) = start() else { return };
+    let row = |id: i64, doc: &str| json!({"id": id, "doc": doc});
+    let widened = r#"{"schema": {"type": "struct"}, "payload": {"id": 1}}"#;
+    let events = [
+        (r#"{"id":1}"#, "c", 1, row(1, "first"), ""),
+        (widened, "u", 2, row(1, "large"), ""),
+        (r#"{"id": 1}"#, "d", 3, Value::Null, "__debezium.newkey"),
+        (r#"{"id":2}"#, "c", 3, row(2, UNCHANGED), "__debezium.oldkey"),
+        (r#"{"id":1}"#, "u", 2, row(1, UNCHANGED), ""),
+        (r#"{"id":9}"#, "u", 4, row(9, UNCHANGED), "__millrace.provisional"),
+    ];
+    debezium(&broker, "events", &events);
+    assert_eq!(ask(&broker, "SELECT id, doc FROM APPLY_CHANGES(events)", &[]), (vec![row(2, "large")], String::new()));
+}
+
+#[test]
+fn applied_events_report_a_new_primary_key_a_doubtful_null_and_a_lost_column() {
+    let Some(broker) = start() else { return };
+    let first = (r#"{"id":1}"#, "c", 1, json!({"a": Vec::from_iter(0..2000)}), "");
+    debezium(&broker, "rekeyed", &[first.clone(), (r#"{"id":1,"n":1}"#, "u", 2, json!({"a": []}), "")]);
+    has(&ask(&broker, "SELECT a FROM APPLY_CHANGES(rekeyed)", &[]).1, &["has other fields"]);
+    debezium(&broker, "nulled", &[first.clone(), (first.0, "u", 2, json!({"a": null}), "")]);
+    has(&ask(&broker, "SELECT a FROM APPLY_CHANGES(nulled)", &[]).1, &["REPLICA IDENTITY FULL"]);
+    debezium(&broker, "renamed", &[first.clone(), (first.0, "u", 2, json!({"z": []}), "")]);
+    apply(&broker, &[("copy", "query = 'SELECT a FROM APPLY_CHANGES(renamed)'")]);
+    await_cause(&broker, "a (after a change of its table)");
+}
+
+#[test]
+fn a_plugin_without_state_reports_that_it_has_copied_an_older_row_last() {
+    let Some(broker) = start() else { return };
+    let copy =
+        format!("{TABLE}[[plugin]]\nuse = 'add-headers'\nstage = 'follow'\noutputs = ['copy']\nconfig.texts.a = 'b'");
+    apply(&broker, &[("people", &copy), ("copy", TABLE)]);
+    send(&broker, "people", &[(0, "1", 5, json!({"name": "new"}))]);
+    expect(&broker, "copy", &[json!({"name": "new"})]);
+    send(&broker, "people", &[(1, "1", 2, json!({"name": "old"}))]);
+    await_cause(&broker, "has copied its older record last");
+}
+
+#[test]
+fn a_row_whose_tombstone_is_in_another_partition_is_listed_until_the_broker_may_repeat_that() {
+    let Some(broker) = start() else { return };
+    let table = |scope| {
+        format!(
+            "partitions = 2\n[topic.config]\n'cleanup.policy' = 'compact'\n'max.compaction.lag.ms' = 1000\n\
+             'millrace.delete.scope' = '{scope}'"
+        )
+    };
+    apply(&broker, &[("people", &table("partition")), ("names", "query = 'SELECT name FROM people'")]);
+    send(&broker, "people", &[(0, "1", 1, json!({"name": "erased"})), (1, "1", 2, Value::Null)]);
+    until(|| run(&broker, &["status"], "").1, |status| status.contains("rows-not-erased"));
+    apply(&broker, &[("people", &table("topic"))]);
+    until(|| run(&broker, &["status"], "").1, |status| !status.contains("rows-not-erased"));
+
+    // Compaction can remove this tombstone before any check has seen it.
+    send(
+        &broker,
+        "people",
+        &[(0, "2", 1, json!({"name": "erased"})), (1, "2", 2, Value::Null), (1, "2", 3, json!({}))],
+    );
+    until(|| done(&broker, &["consume", "people", "--json"], ""), |all| !all.contains("erased"));
+}
+
+#[test]
+fn a_view_that_shows_one_record_of_a_tie_does_not_decide_it() {
+    let Some(broker) = start() else { return };
+    let view =
+        "kind = 'view'\nof = 'people'\n[[plugin]]\nuse = 'filter-fields'\nstage = 'fetch'\nconfig.where = 'n < 2'";
+    apply(&broker, &[("people", TABLE), ("small", view)]);
+    let records = [(0, "same", 5, json!({"n": 0})), (1, "same", 5, json!({"n": 0}))];
+    send(&broker, "people", &records);
+    assert_eq!(ask(&broker, "SELECT n FROM small", &[]).0, [json!({"n": 0})]);
+    send(&broker, "people", &[(0, "1", 5, json!({"n": 1})), (1, "1", 5, json!({"n": 2}))]);
+    has(&ask(&broker, "SELECT n FROM small", &[]).1, &["so its current row is not known"]);
+}
+
+#[test]
+fn a_tombstone_that_has_outlasted_its_event_is_compared_with_the_timestamps_of_others() {
+    let Some(broker) = start() else { return };
+    apply(&broker, &[("events", TABLE)]);
+    let creation = |id: i64| json!({"op": "c", "after": {"id": id}, "ts_ms": 1, "source": {"lsn": 9}});
+    send(&broker, "events", &[(0, "1", 5, Value::Null), (1, "1", 6, creation(1))]);
+    send(&broker, "events", &[(0, "2", 5, Value::Null), (1, "2", 4, creation(2))]);
+    assert_eq!(ask(&broker, "SELECT id FROM APPLY_CHANGES(events)", &[]).0, [json!({"id": 1})]);
+    send(&broker, "events", &[(0, "3", 5, Value::Null), (1, "3", 5, creation(3))]);
+    has(&ask(&broker, "SELECT id FROM APPLY_CHANGES(events)", &[]).1, &["so its current row is not known"]);
+}

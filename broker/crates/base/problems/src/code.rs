@@ -125,6 +125,8 @@ codes! {
     FieldNotFound = "field-not-found",
     /// Compaction cannot erase deleted rows, because their tombstones are in other partitions.
     RowsNotErased = "rows-not-erased",
+    /// A plugin without state has copied the records of a key from several partitions in the wrong order.
+    RowsOutdated = "rows-outdated",
     /// A plugin that reads JSON gets values that name a schema, and their topic does not say so.
     FormatNotSet = "format-not-set",
     /// A connector of an earlier release has keys that its plugin ignores.

@@ -1,6 +1,7 @@
 //! The steps that one task runs, and what the tasks of all partitions share.
 
 use crate::FollowError;
+use crate::moved_keys::MovedKeys;
 use crate::table_writers::TableWriters;
 use crate::timekeeper::SharedTime;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, Grants, StartAt, StepInput, is_merged};
@@ -77,6 +78,7 @@ pub(crate) struct Chain {
     pub turns: Semaphore,
     pub reported: LogLimiter,
     pub time: SharedTime,
+    pub moved_keys: MovedKeys,
     /// Held by the task that creates the changelog.
     pub creating: tokio::sync::Mutex<()>,
     /// The outputs, as they are in the metadata with this index.
@@ -99,6 +101,7 @@ impl Chain {
             turns: Semaphore::new(AT_ONCE),
             reported: LogLimiter::default(),
             time: SharedTime::default(),
+            moved_keys: MovedKeys::default(),
             creating: tokio::sync::Mutex::default(),
             outputs: Mutex::default(),
             fitting: AtomicUsize::new(if can_wait { 1 } else { RECORDS_OF_AGGREGATE }),

@@ -83,6 +83,7 @@ mod index;
 mod lag;
 mod lineage;
 mod merge;
+mod moved_keys;
 mod portion;
 mod progress;
 mod query;

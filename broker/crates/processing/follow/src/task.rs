@@ -361,6 +361,7 @@ impl Task {
                 };
                 let handled = processed.deferred.unwrap_or(passage.offsets.len());
                 next = passage.offsets.get(handled).copied().unwrap_or(next);
+                self.chain.moved_keys.note(self, &passage.records, handled)?;
                 self.pass_on((0, passage, processed), work).await?;
                 self.chain.measure(handled, called.elapsed());
             }

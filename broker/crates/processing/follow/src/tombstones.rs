@@ -8,6 +8,9 @@
 //!
 //! With `millrace.delete.scope = topic`, the leader of the hidden row's partition also writes a tombstone for it. That needs
 //! the consent of the topic's owner, because the partitions of a topic may be independent for its other readers.
+//! It does the same for a row that a later one has replaced, because compaction may have removed a tombstone between them.
+
+mod strays;
 
 use crate::FollowError;
 use futures::future::BoxFuture;
@@ -23,9 +26,10 @@ use millrace_problems::{Code, Slot};
 use millrace_schema::{Part, wire};
 use millrace_storage::clean::KeptTombstones;
 use millrace_topic_io::{TopicError, TopicIo, chunk};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use strays::{Census, Home};
 use table_rows::{Place, Row, Versions};
 use tokio::time::{Instant, sleep};
 
@@ -54,11 +58,27 @@ struct LastRecord {
     frame: Option<Vec<u8>>,
 }
 
-/// Deleted keys without the ids of their schemas. Each has its last records by partition and by the key as it is stored.
-type DeletedKeys = BTreeMap<Vec<u8>, BTreeMap<(PartitionId, Vec<u8>), LastRecord>>;
+/// Keys that are deleted or away from their [`Home`], without the ids of their schemas. Each has its last records by partition and by the key as it is stored.
+type DoubtfulKeys = BTreeMap<Vec<u8>, BTreeMap<(PartitionId, Vec<u8>), LastRecord>>;
 
 /// The rows of one partition that tombstones of other partitions hide.
 type HiddenRows = BTreeMap<Vec<u8>, LastRecord>;
+
+/// The rows that compaction cannot erase by itself.
+#[derive(Default)]
+struct Leftovers {
+    hidden: BTreeMap<PartitionId, HiddenRows>,
+    /// The partition of each row that a later one of that partition has replaced under another schema. A tombstone for it
+    /// would delete the later one, too.
+    stuck: Vec<PartitionId>,
+}
+
+/// The numbers of [`Leftovers`] in the partitions that this node leads.
+#[derive(Default)]
+struct Counts {
+    hidden: usize,
+    stuck: usize,
+}
 
 /// What a node remembers of a table.
 struct CheckedTable {
@@ -112,12 +132,16 @@ impl CheckedTable {
         self.failures = if outcome.is_ok() { 0 } else { self.failures.saturating_add(1) };
         self.rests_until = Instant::now() + REST * began.elapsed();
         match outcome {
-            Ok(rows) if rows > 0 && deadline.is_some() && !repeats_tombstones(topic) => self.hidden_rows.report(
+            Ok(Counts { hidden: rows @ 1.., .. }) if deadline.is_some() && !repeats_tombstones(topic) => self.hidden_rows.report(
                 format!(
                     "compaction cannot erase {rows} deleted rows, because their tombstones are in other partitions. \
                      Plugins, queries and look-ups no longer find these rows, but consumers do"
                 ),
                 format!("set {DELETE_SCOPE}=topic for {}, and the broker deletes them where they are", topic.name),
+            ),
+            Ok(Counts { stuck: rows @ 1.., .. }) if deadline.is_some() => self.hidden_rows.report(
+                format!("compaction cannot erase {rows} earlier rows, because their keys have returned with another schema"),
+                "produce a tombstone for each such key with its earlier schema, and then its current row again",
             ),
             Ok(_) => self.hidden_rows.clear(),
             // A single failure can be a change of a leader.
@@ -129,39 +153,55 @@ impl CheckedTable {
         }
     }
 
-    /// Returns the number of the hidden rows in the partitions that this node leads.
-    async fn check(&mut self, io: &TopicIo, topic: &Topic, replicas: &[PartitionHandle]) -> Result<usize, FollowError> {
+    async fn check(
+        &mut self,
+        io: &TopicIo,
+        topic: &Topic,
+        replicas: &[PartitionHandle],
+    ) -> Result<Counts, FollowError> {
         let ends = io.offsets(topic, OffsetSpec::LastStable).await?;
         let mut kept = BTreeMap::from_iter(ends.iter().map(|(at, end)| (*at, KeptTombstones::from_offset(*end))));
-        let (mut after, mut total) = (None, 0);
+        let (mut after, mut counts, mut is_clean) = (None, Counts::default(), true);
         let leads = |at: &PartitionId| topic.partition(*at).is_some_and(|it| it.leader == io.cluster.node_id());
-        while self.clean_ends.as_ref() != Some(&ends) {
-            let (keys, is_complete) = deleted_keys(io, topic, &ends, after.take()).await?;
+        let has_changed = self.clean_ends.as_ref() != Some(&ends);
+        let home = match has_changed && repeats_tombstones(topic) {
+            true => Some(fold(io, topic, &ends, Census::new(ends.len()), Census::note).await?.home()),
+            false => None,
+        };
+        let mut is_complete = !has_changed;
+        while !is_complete {
+            let keys;
+            (keys, is_complete) = doubtful_keys(io, topic, &ends, (after.take(), home.clone())).await?;
             after = keys.last_key_value().map(|(key, _)| key.clone());
-            let mut hidden = find_hidden(with_last_records(io, topic, &ends, keys).await?, &mut kept);
+            let keys = with_last_records(io, topic, &ends, keys).await?;
+            let Leftovers { mut hidden, stuck } = find_leftovers(keys, home.is_some(), &mut kept);
+            is_clean &= hidden.is_empty() && stuck.is_empty();
             hidden.retain(|at, _| leads(at));
-            total += hidden.values().map(BTreeMap::len).sum::<usize>();
+            counts.hidden += hidden.values().map(BTreeMap::len).sum::<usize>();
+            counts.stuck += stuck.into_iter().filter(leads).count();
             for replica in replicas.iter().filter(|_| repeats_tombstones(topic)) {
                 let Some((rows, end)) = hidden.remove(&replica.index()).zip(ends.get(&replica.index())) else {
                     continue;
                 };
-                delete(io, replica, rows, *end).await?;
-            }
-            if is_complete {
-                break;
+                delete(io, replica, (rows, has_typed_keys(topic)), *end).await?;
             }
         }
-        self.clean_ends = kept.values().all(|it| it.earlier.is_empty()).then_some(ends);
+        self.clean_ends = (is_clean && kept.values().all(|it| it.earlier.is_empty())).then_some(ends);
         for replica in replicas {
             replica.set_kept_tombstones(kept.remove(&replica.index()).unwrap_or_default());
         }
-        Ok(total)
+        Ok(counts)
     }
 }
 
 fn repeats_tombstones(topic: &Topic) -> bool {
     // A mirror topic has the offsets of its original.
     topic.config.get(DELETE_SCOPE).is_some_and(|scope| scope.trim() == "topic") && !topic.is_mirror()
+}
+
+/// Returns a key without the id of its schema.
+fn without_frame(key: &[u8], is_framed: bool) -> &[u8] {
+    wire::read_id(key).filter(|_| is_framed).map_or(key, |(_, payload)| payload)
 }
 
 /// Passes all committed records with a key before some ends to a function, on another thread. Returns its state.
@@ -183,8 +223,7 @@ async fn fold<T: Send + 'static>(
                 let mut offsets = chunk.offsets.iter();
                 let outcome = chunk.for_each(|record| {
                     let Some((offset, key)) = offsets.next().zip(record.key()) else { return };
-                    let is_framed = is_typed && record.headers().last(Part::Key.header()).is_none();
-                    let key = wire::read_id(key).filter(|_| is_framed).map_or(key, |(_, payload)| payload);
+                    let key = without_frame(key, is_typed && record.headers().last(Part::Key.header()).is_none());
                     visit(&mut state, (partition, *offset, base.plus_ms(record.timestamp_delta())), key, &record);
                 });
                 outcome.map(|()| state)
@@ -195,31 +234,37 @@ async fn fold<T: Send + 'static>(
     Ok(state)
 }
 
-/// Returns the least keys after one that have tombstones, and whether there are no greater ones.
-async fn deleted_keys(
+/// Returns the least keys after one that have tombstones or are away from a home, and whether there are no greater ones.
+async fn doubtful_keys(
     io: &TopicIo,
     topic: &Topic,
     ends: &BTreeMap<PartitionId, Offset>,
-    after: Option<Vec<u8>>,
-) -> Result<(DeletedKeys, bool), TopicError> {
+    (after, home): (Option<Vec<u8>>, Option<Home>),
+) -> Result<(DoubtfulKeys, bool), TopicError> {
     #[derive(Default)]
     struct Search {
+        home: Option<Home>,
         after: Option<Vec<u8>>,
         /// The least key for which there was no room.
         before: Option<Vec<u8>>,
-        keys: DeletedKeys,
+        keys: DoubtfulKeys,
         bytes: usize,
     }
-    let found = fold(io, topic, ends, Search { after, ..Search::default() }, |search, _, key, record| {
-        let is_within = search.after.as_deref() < Some(key) && search.before.as_deref().is_none_or(|it| key < it);
-        if record.value().is_none() && is_within && search.keys.insert(key.to_vec(), BTreeMap::new()).is_none() {
-            search.bytes += key.len() + KEY_OVERHEAD;
-        }
-        while search.bytes > KEY_BYTES && search.keys.len() > 1 {
-            search.before = search.keys.pop_last().map(|(key, _)| key);
-            search.bytes -= search.before.as_ref().map_or(0, |key| key.len() + KEY_OVERHEAD);
-        }
-    });
+    let found =
+        fold(io, topic, ends, Search { home, after, ..Search::default() }, |search, (partition, ..), key, record| {
+            let is_within = search.after.as_deref() < Some(key) && search.before.as_deref().is_none_or(|it| key < it);
+            let is_stray = || search.home.as_ref().is_some_and(|home| !home.has(partition, key, record));
+            if is_within
+                && (record.value().is_none() || is_stray())
+                && search.keys.insert(key.to_vec(), BTreeMap::new()).is_none()
+            {
+                search.bytes += key.len() + KEY_OVERHEAD;
+            }
+            while search.bytes > KEY_BYTES && search.keys.len() > 1 {
+                search.before = search.keys.pop_last().map(|(key, _)| key);
+                search.bytes -= search.before.as_ref().map_or(0, |key| key.len() + KEY_OVERHEAD);
+            }
+        });
     found.await.map(|search| (search.keys, search.before.is_none()))
 }
 
@@ -227,8 +272,8 @@ async fn with_last_records(
     io: &TopicIo,
     topic: &Topic,
     ends: &BTreeMap<PartitionId, Offset>,
-    keys: DeletedKeys,
-) -> Result<DeletedKeys, TopicError> {
+    keys: DoubtfulKeys,
+) -> Result<DoubtfulKeys, TopicError> {
     if keys.is_empty() {
         return Ok(keys);
     }
@@ -244,47 +289,59 @@ async fn with_last_records(
     found.await
 }
 
-/// Returns the rows that tombstones hide, and adds these tombstones to those that are kept.
-fn find_hidden(
-    keys: DeletedKeys,
+/// Returns the rows that tombstones hide, and adds these tombstones to those that are kept. `with_replaced` also returns those
+/// that later rows hide.
+fn find_leftovers(
+    keys: DoubtfulKeys,
+    with_replaced: bool,
     kept: &mut BTreeMap<PartitionId, KeptTombstones>,
-) -> BTreeMap<PartitionId, HiddenRows> {
-    let mut hidden = BTreeMap::<PartitionId, HiddenRows>::new();
+) -> Leftovers {
+    let mut found = Leftovers::default();
     for records in keys.into_values().filter(|records| records.len() > 1) {
         let (mut records, mut versions) = (Vec::from_iter(records), Versions::default());
         records.shared_sort_by_key(|(_, last)| last.offset);
-        let mut deleted_at = BTreeMap::new();
+        let (mut deleted_at, mut ends_deleted) = (BTreeMap::new(), BTreeMap::new());
         for ((partition, _), last) in &records {
             versions.add(partition.get(), Place::at(last.timestamp.get()), (!last.is_tombstone).then_some(&[]));
             deleted_at.extend(last.is_tombstone.then_some((*partition, last.offset)));
+            ends_deleted.insert(*partition, last.is_tombstone);
         }
-        let is_hidden = |partition: PartitionId, last: &LastRecord| {
+        let current = versions.current();
+        let is_outdated = |partition: PartitionId, last: &LastRecord| {
             let row = Row { partition: partition.get(), place: Place::at(last.timestamp.get()), value: &[] };
-            !last.is_tombstone && (versions.is_deleted(&row) || deleted_at.get(&partition) > Some(&last.offset))
+            let is_deleted = versions.is_deleted(&row) || deleted_at.get(&partition) > Some(&last.offset);
+            let is_replaced = with_replaced && current.is_ok_and(|it| it.is_some_and(|it| it.place > row.place));
+            !last.is_tombstone && (is_deleted || is_replaced)
         };
         // Without its tombstone, a tie would end in favour of the row.
-        let are_needed = records.iter().any(|((at, _), last)| is_hidden(*at, last)) || versions.current().is_err();
+        let are_needed = records.iter().any(|((at, _), last)| is_outdated(*at, last)) || current.is_err();
+        let has_current_row = |partition: PartitionId| match current {
+            Ok(row) => row.is_some_and(|it| it.partition == partition.get()),
+            Err(_) => ends_deleted.get(&partition) == Some(&false),
+        };
         for ((partition, key), last) in records {
-            if is_hidden(partition, &last) {
-                hidden.entry(partition).or_default().insert(key, last);
+            if is_outdated(partition, &last) && has_current_row(partition) {
+                found.stuck.push(partition);
+            } else if is_outdated(partition, &last) {
+                found.hidden.entry(partition).or_default().insert(key, last);
             } else if last.is_tombstone && are_needed {
                 kept.entry(partition).or_default().earlier.insert(last.offset);
             }
         }
     }
-    hidden
+    found
 }
 
 /// Appends tombstones for the rows of a log, unless their keys have got records from an offset on.
 async fn delete(
     io: &TopicIo,
     log: &PartitionHandle,
-    mut rows: HiddenRows,
+    (mut rows, is_typed): (HiddenRows, bool),
     mut next: Offset,
 ) -> Result<(), FollowError> {
     let (epoch, mut failures) = (log.leader_epoch(), 0);
     while failures < ATTEMPTS {
-        next = forget_rewritten(io, log, &mut rows, next).await?;
+        next = forget_rewritten(io, log, (&mut rows, is_typed), next).await?;
         let mut batch = BatchBuilder::new();
         for (key, LastRecord { timestamp, frame, .. }) in &rows {
             if batch.len() >= BATCH_BYTES {
@@ -313,7 +370,7 @@ async fn delete(
 async fn forget_rewritten(
     io: &TopicIo,
     log: &PartitionHandle,
-    rows: &mut HiddenRows,
+    (rows, is_typed): (&mut HiddenRows, bool),
     mut next: Offset,
 ) -> Result<Offset, TopicError> {
     let end = log.log_end();
@@ -331,7 +388,18 @@ async fn forget_rewritten(
                 offset: next,
             });
         }
-        chunk.for_each(|record| drop(record.key().and_then(|key| rows.remove(key))))?;
+        let mut of_any_schema = BTreeSet::new();
+        chunk.for_each(|record| {
+            let Some(key) = record.key() else { return };
+            rows.remove(key);
+            // For readers, a tombstone would also delete a new row that names another schema.
+            let is_framed = is_typed && record.headers().last(Part::Key.header()).is_none();
+            of_any_schema
+                .extend((is_typed && record.value().is_some()).then(|| without_frame(key, is_framed).to_vec()));
+        })?;
+        if !of_any_schema.is_empty() {
+            rows.retain(|key, last| !of_any_schema.contains(without_frame(key, last.frame.is_none())));
+        }
         next = chunk.next;
     }
     Ok(next)
@@ -353,9 +421,19 @@ mod tests {
             [record(0, "back", 4, false), record(1, "back", 3, true)],
             [record(1, "1typed", 5, false), record(1, "2typed", 6, true)],
         ];
+        let leftovers = |keys: &[[_; 2]], with_replaced, kept: &mut _| {
+            let keys = keys.iter().zip(0..).map(|(it, at)| (vec![at], it.clone().into())).collect();
+            let Leftovers { hidden, stuck } = find_leftovers(keys, with_replaced, kept);
+            (Vec::from_iter(hidden.into_values().flat_map(BTreeMap::into_keys)), stuck.len())
+        };
         let mut kept = BTreeMap::new();
-        let hidden = find_hidden(keys.into_iter().zip(0..).map(|(it, at)| (vec![at], it.into())).collect(), &mut kept);
-        let hidden = Vec::from_iter(hidden.into_values().flat_map(BTreeMap::into_keys));
+        let returned = [
+            [record(0, "reborn", 1, false), record(1, "reborn", 3, false)],
+            [record(1, "1typed", 5, false), record(1, "2typed", 7, false)],
+        ];
+        assert_eq!(leftovers(&returned, false, &mut kept), (vec![], 0));
+        assert_eq!(leftovers(&returned, true, &mut kept), (vec![b"reborn".to_vec()], 1));
+        let (hidden, _) = leftovers(&keys, true, &mut kept);
         assert_eq!(hidden, [&b"moved"[..], b"1typed"]);
         assert_eq!(Vec::from_iter(kept.into_values().flat_map(|it| it.earlier)), [2, 6].map(Offset::new));
     }

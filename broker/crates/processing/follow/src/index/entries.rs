@@ -13,6 +13,7 @@
 use super::IndexError;
 use crate::FollowError;
 use crate::changelog::expiry_of;
+use json_scan::key::without_spaces;
 use millrace_model::record::{RecordView, Records};
 use millrace_model::{Offset, PartitionId, SharedSort as _, Timestamp};
 use millrace_plugins::{KeyedStore, StoredValue};
@@ -156,19 +157,7 @@ fn prefix_of(of_state: Option<PartitionId>) -> Vec<u8> {
     [ENTRY].into_iter().chain(of_state.into_iter().flat_map(|it| it.get().to_be_bytes())).collect()
 }
 
-/// Returns a JSON object or array, or its beginning, without the white space between its tokens. Other keys stay as they are.
-pub(super) fn without_spaces(key: &[u8]) -> Vec<u8> {
-    let is_json = matches!(key.trim_ascii_start(), [b'{' | b'[', ..]);
-    let (mut in_string, mut is_escaped) = (false, false);
-    let keeps = |byte: &u8| {
-        in_string ^= *byte == b'"' && !is_escaped;
-        is_escaped = *byte == b'\\' && !is_escaped;
-        !is_json || in_string || !byte.is_ascii_whitespace()
-    };
-    key.iter().copied().filter(keeps).collect()
-}
-
-/// Returns the same for a key that is valid JSON.
+/// Returns a key that is valid JSON without its white space.
 fn compact_json(key: &[u8]) -> Option<Vec<u8>> {
     serde_json::from_slice::<serde::de::IgnoredAny>(key).ok().map(|_| without_spaces(key))
 }

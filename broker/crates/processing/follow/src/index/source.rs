@@ -1,8 +1,9 @@
 //! What an index reads, and how records become its entries.
 
-use super::entries::{EntryChange, stored_value, without_spaces};
+use super::entries::{EntryChange, stored_value};
 use super::{IndexContext, IndexError};
 use crate::changelog::{ENTRY_PREFIX, checkpoint_of};
+use json_scan::key::without_spaces;
 use millrace_access::Caller;
 use millrace_client::Client;
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas, TopicSettings};
