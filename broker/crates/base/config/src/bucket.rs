@@ -30,6 +30,8 @@ pub struct BucketOptions {
     pub part_bytes: u64,
     /// The time after which records become a part, even if it is small.
     pub part_age: Duration,
+    /// The time for which the store keeps a deleted object, as a version or under a lock, if the operator has stated it.
+    pub versions_kept: Option<Duration>,
 }
 
 impl BucketOptions {
@@ -43,6 +45,7 @@ impl BucketOptions {
             cache_bytes: 1 << 30,
             part_bytes: 32 << 20,
             part_age: Duration::from_hours(1),
+            versions_kept: None,
         }
     }
 

@@ -75,6 +75,7 @@ pub struct Bucket {
     counts: Arc<dyn Counts>,
     failures: Arc<Mutex<BTreeMap<Operation, Failure>>>,
     is_lost: Arc<AtomicBool>,
+    has_versions: Arc<AtomicBool>,
     /// How long a request is repeated while the store is unavailable.
     patience: Duration,
 }
@@ -94,6 +95,7 @@ impl Bucket {
             counts,
             failures: Arc::default(),
             is_lost: Arc::default(),
+            has_versions: Arc::default(),
             patience: Duration::ZERO,
         }
     }
@@ -124,6 +126,17 @@ impl Bucket {
     /// Notes for all clones what a look for the head has shown. Returns the former state.
     pub fn set_lost(&self, is_lost: bool) -> bool {
         self.is_lost.swap(is_lost, Ordering::Relaxed)
+    }
+
+    /// Returns true if the store has numbered the version of an object, so that it may keep deleted ones.
+    pub fn has_versions(&self) -> bool {
+        self.has_versions.load(Ordering::Relaxed)
+    }
+
+    fn note_version(&self, version: &Version) {
+        // S3 answers so in a bucket whose versioning is suspended.
+        let is_numbered = version.generation.as_deref().is_some_and(|number| number != "null");
+        self.has_versions.fetch_or(is_numbered, Ordering::Relaxed);
     }
 
     /// Returns the error for an object that is not what was written.
@@ -161,7 +174,8 @@ impl Bucket {
     ) -> BoxFuture<'a, Result<Version, BucketError>> {
         Box::pin(async move {
             let size = pieces.iter().map(|piece| piece.len() as u64).sum();
-            self.request(Operation::Put, key, || self.store.put(key, pieces.clone(), condition.clone()), |_| size).await
+            let put = || self.store.put(key, pieces.clone(), condition.clone());
+            self.request(Operation::Put, key, put, |_| size).await.inspect(|version| self.note_version(version))
         })
     }
 
@@ -171,7 +185,8 @@ impl Bucket {
     /// Fails if it is missing, or if the store fails.
     pub fn get<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Object, BucketError>> {
         Box::pin(async move {
-            self.request(Operation::Get, key, || self.store.get(key, None), |object| object.bytes.len() as u64).await
+            let object = self.request(Operation::Get, key, || self.store.get(key, None), |it| it.bytes.len() as u64);
+            object.await.inspect(|object| self.note_version(&object.version))
         })
     }
 

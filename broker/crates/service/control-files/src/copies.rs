@@ -5,7 +5,9 @@
 use super::FileService;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{CopyKind, DataCopy, TopicCopies};
-use millrace_config::kafka_keys::{BrokerKeys, TableRules, TopicSettings, copies_of, declared_topics, table_rules};
+use millrace_config::kafka_keys::{
+    BrokerKeys, DELETE_SCOPE, TableRules, TopicSettings, copies_of, declared_topics, has_typed_keys, table_rules,
+};
 use millrace_connect::Connectors;
 use millrace_control::requests::existing;
 use millrace_control::{ControlError, required};
@@ -22,6 +24,9 @@ use std::time::Duration;
 const MARGIN: Duration = Duration::from_secs(15 * 60);
 
 const UNREACHED: &str = "a look-up or a plugin writes it, and a tombstone of the source may not delete its copy";
+
+const IN_ONE_PLACE: &str = "max.compaction.lag.ms, if the tombstone has the partition and the key's schema of its row; \
+                            millrace.delete.scope = topic lifts that";
 
 struct Search<'a> {
     service: &'a FileService,
@@ -59,8 +64,8 @@ impl FileService {
             search.add_log(topic, kind);
             search.follow(topic, required(&self.connectors)?);
         }
-        if let Some(delay) = self.bucket_delay {
-            search.add_bucket(delay);
+        if let Some(delay) = &self.bucket_delay {
+            search.add_bucket(delay.time());
         }
         let erased_within_ms = longest(search.copies.iter().map(|it| it.erased_within_ms));
         Ok(TopicCopies { copies: search.copies, erased_within_ms })
@@ -159,13 +164,16 @@ impl Search<'_> {
         self.add(CopyKind::IcebergTable, is_seen.then(|| table.name.to_string()).as_deref(), time);
     }
 
-    fn add_bucket(&mut self, delay: Duration) {
-        if !self.backed_up.is_empty() {
-            let time = longest(self.backed_up.iter().copied()).map(|it| it + delay + MARGIN);
-            let reason =
-                "the time of the logs, part-age and keep; add that for which the store keeps versions or locks";
-            self.add(CopyKind::Bucket, None, (time, reason));
+    fn add_bucket(&mut self, delay: Option<Duration>) {
+        if self.backed_up.is_empty() {
+            return;
         }
+        let of_logs = longest(self.backed_up.iter().copied());
+        let reason = match delay {
+            Some(_) => "the time of the logs, and part-age, keep and versions-kept",
+            None => "the store can keep deleted objects; state for how long with versions-kept in [bucket]",
+        };
+        self.add(CopyKind::Bucket, None, (of_logs.zip(delay).map(|(logs, delay)| logs + delay + MARGIN), reason));
     }
 }
 
@@ -195,6 +203,12 @@ fn unreached(image: &Image, source: &Topic) -> BTreeSet<String> {
     seen.into_iter().filter(|(name, is_unreached)| *is_unreached && *name != source.name).map(|it| it.0).collect()
 }
 
+/// Returns true if compaction can miss a deleted row, because its tombstone is elsewhere.
+fn can_hide_rows(topic: &Topic) -> bool {
+    let has_scope = topic.config.get(DELETE_SCOPE).is_some_and(|scope| scope.trim() == "topic");
+    !has_scope && (topic.partitions.len() > 1 || has_typed_keys(topic))
+}
+
 /// Returns the time after which a log has no deleted row, and the reason for it.
 fn time_of_log(topic: &Topic, settings: &TopicSettings, rules: TableRules) -> (Option<Duration>, &'static str) {
     let deadline = rules.deadline(settings);
@@ -205,10 +219,13 @@ fn time_of_log(topic: &Topic, settings: &TopicSettings, rules: TableRules) -> (O
     let (time, reason) = match (by_deadline, by_retention) {
         (Some(time), _) if by_retention.is_none_or(|it| time <= it) => match deadline == rules.inherited_deadline {
             true => (time, "max.compaction.lag.ms of its source"),
+            false if can_hide_rows(topic) => (time, IN_ONE_PLACE),
             false => (time, "max.compaction.lag.ms"),
         },
         (_, Some(time)) => (time, "retention.ms and segment.ms"),
-        _ if InternalTopic::of(&topic.name).is_some() => return (None, "give its source max.compaction.lag.ms"),
+        _ if InternalTopic::of(&topic.name).is_some() => {
+            return (None, "compact the topic that it copies, with max.compaction.lag.ms");
+        }
         _ if settings.compact => return (None, "give it max.compaction.lag.ms"),
         _ => return (None, "give it retention.ms"),
     };

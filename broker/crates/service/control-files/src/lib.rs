@@ -55,7 +55,7 @@ pub struct FileService {
     stats: Option<Arc<ClusterStats>>,
     connectors: Option<Connectors>,
     queues: Option<Queues>,
-    bucket_delay: Option<std::time::Duration>,
+    bucket_delay: Option<millrace_control::BucketDelay>,
     change_lock: ChangeLock,
     /// Topics that do not exist, each with the topic file that describes it and was not applied.
     expected: Mutex<BTreeMap<String, String>>,
@@ -88,7 +88,7 @@ impl FileService {
             stats,
             connectors: node.map(|node| node.connectors.clone()),
             queues: node.map(|node| node.queues.clone()),
-            bucket_delay: node.and_then(|node| node.bucket_delay),
+            bucket_delay: node.and_then(|node| node.bucket_delay.clone()),
             change_lock,
             expected: Mutex::default(),
         }

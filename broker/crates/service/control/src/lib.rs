@@ -105,8 +105,8 @@ pub struct NodeHandles {
         Arc<dyn millrace_cluster::Reporter<millrace_api::reports::ReportRequest, millrace_api::reports::Report>>,
     /// The restore points in the bucket, if the node has one.
     pub backup: Option<millrace_backup::Backup>,
-    /// How much longer than a log the bucket has a record: `part-age` and `keep`.
-    pub bucket_delay: Option<std::time::Duration>,
+    /// How much longer than a log the bucket has a record.
+    pub bucket_delay: Option<BucketDelay>,
     /// The clock of the clients, if the node is a sandbox, whose own can be moved.
     pub clients_clock: Option<Arc<dyn millrace_model::Clock>>,
 }
@@ -114,4 +114,23 @@ pub struct NodeHandles {
 /// Returns a handle that only a running node has.
 pub fn required<T>(handle: &Option<T>) -> Result<&T, ControlError> {
     handle.as_ref().ok_or(ControlError::NoServices)
+}
+
+/// What decides how much longer than a log the bucket has a record.
+#[derive(Clone, Debug)]
+pub struct BucketDelay {
+    /// The bucket.
+    pub backup: millrace_backup::Backup,
+    /// `part-age` and `keep`.
+    pub until_deleted: std::time::Duration,
+    /// `versions-kept`.
+    pub versions_kept: Option<std::time::Duration>,
+}
+
+impl BucketDelay {
+    /// Returns the time, unless the store keeps deleted objects and nobody has said for how long.
+    pub fn time(&self) -> Option<std::time::Duration> {
+        let by_default = (!self.backup.bucket().has_versions()).then(Default::default);
+        Some(self.until_deleted + self.versions_kept.or(by_default)?)
+    }
 }

@@ -160,6 +160,7 @@ impl Table<'_, '_, '_> {
         let (interval, keep) = (time("interval", ["100ms", "1d"]), time("keep", ["1s", "3650d"]));
         let (cache_bytes, part_bytes) = (size("cache", ["16MiB", "65536GiB"]), size("part-size", ["1KiB", "256MiB"]));
         let part_age = time("part-age", ["100ms", "7d"]);
+        let versions_kept = time("versions-kept", ["0s", "36500d"]);
         let defaults = BucketOptions::new(store?, key?);
         Some(BucketOptions {
             interval: interval.unwrap_or(defaults.interval),
@@ -167,6 +168,7 @@ impl Table<'_, '_, '_> {
             cache_bytes: cache_bytes.unwrap_or(defaults.cache_bytes),
             part_bytes: part_bytes.unwrap_or(defaults.part_bytes),
             part_age: part_age.unwrap_or(defaults.part_age),
+            versions_kept,
             ..defaults
         })
     }

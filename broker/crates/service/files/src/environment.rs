@@ -45,7 +45,11 @@ const KEYS: [(&str, Syntax, &[&str]); 23] = [
     ("console", Syntax::List, &["origins", "scopes"]),
     ("bucket", Syntax::Text, &["url", "key", "endpoint", "region", "account", "kms-key", "authority", "proxy"]),
     ("bucket", Syntax::Text, &["access-key-id", "secret-access-key", "session-token", "account-key", "sas-token"]),
-    ("bucket", Syntax::Text, &["service-account", "interval", "keep", "cache", "part-size", "part-age"]),
+    (
+        "bucket",
+        Syntax::Text,
+        &["service-account", "interval", "keep", "cache", "part-size", "part-age", "versions-kept"],
+    ),
     ("bucket", Syntax::Literal, &["workload-identity", "allow-plaintext", "virtual-host"]),
     ("plugins", Syntax::Text, &["memory", "state-memory", "state-budget"]),
     ("plugins", Syntax::Literal, &["threads", "clock", "random"]),

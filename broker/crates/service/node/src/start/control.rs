@@ -55,7 +55,13 @@ pub(super) fn assemble(
         reporter: Arc::clone(&reports.reporter),
         schemas: processing.schemas.clone(),
         backup: upkeep.bucket.as_ref().map(|it| it.backup()),
-        bucket_delay: options.bucket.as_ref().map(|it| it.part_age + it.keep),
+        bucket_delay: upkeep.bucket.as_ref().zip(options.bucket.as_ref()).map(|(bucket, options)| {
+            millrace_control::BucketDelay {
+                backup: bucket.backup(),
+                until_deleted: options.part_age + options.keep,
+                versions_kept: options.versions_kept,
+            }
+        }),
         clients_clock: seams.sandbox.as_ref().map(|_| Arc::<millrace_model::SystemClock>::default() as _),
     };
     Arc::new(Control::new(&control_options, Some(&handles)))
