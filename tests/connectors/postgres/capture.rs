@@ -277,3 +277,16 @@ fn a_domain_is_written_as_its_base_type_even_if_it_has_been_dropped_since() {
         "c6": "2026-01-02", "c7": "{8}"});
     assert_eq!(based[2], (json!({"id": 3}), last));
 }
+
+#[needs(postgres)]
+#[test]
+fn a_table_without_rows_can_be_announced_by_a_truncation() {
+    let server = Postgres::start();
+    let broker = Broker::start();
+    server.sql("a", "CREATE TABLE empty (id int PRIMARY KEY); CREATE TABLE filled AS SELECT 1 AS id");
+    deploy(broker.http(), "source", source_config(&server, &json!({"snapshot.truncate.empty": "true"})));
+    for (table, expected) in [("empty", "t"), ("filled", "r")] {
+        let found = until(|| events(&broker.bootstrap(), &format!("a.public.{table}")), |events| !events.is_empty());
+        assert_eq!(operations(&found), expected);
+    }
+}

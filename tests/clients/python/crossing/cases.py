@@ -20,12 +20,13 @@ MOST_ROWS = 500
 GRACE = "INTERVAL 1 SECOND"
 RESULTS = "k, g, v, CAST(d AS DECIMAL(38, 2)) AS d, t"
 RESULT_COLUMNS = "k TEXT, g BIGINT, v BIGINT, d DECIMAL(38, 2), t TIMESTAMPTZ"
-# What is compared of a table, and of DuckDB's result.
-COMPARED = "k, g, v, d::DECIMAL(38, 2), epoch_ms(t)"
+# What is compared of a table, and of DuckDB's result. A column keeps the name that its field had in the table's first record.
+COMPARED = "k, g, COLUMNS('^[nv]$'), d::DECIMAL(38, 2), epoch_ms(t)"
 # Plugins with their configs, and what they do to a relation.
 PLUGINS = [
     ("filter-fields", '{ where = "v > 0" }', "SELECT * FROM {} WHERE v > 0"),
     ("filter-fields", "{ where = \"k != 'a'\" }", "SELECT * FROM {} WHERE k IS DISTINCT FROM 'a'"),
+    ("filter-fields", '{ where = "g > 1" }', "SELECT * FROM {} WHERE g > 1"),
     ("project-fields", '{ remove = ["g"] }', "SELECT * REPLACE (NULL::BIGINT AS g) FROM {}"),
     ("add-headers", '{ texts = { via = "plugin" } }', "SELECT * FROM {}"),
 ]
@@ -182,7 +183,7 @@ class Case:
         self.table_settings = f'columns = "{RESULT_COLUMNS}"\n'
 
     def add_view(self) -> None:
-        plugin, config, text = self.rng.choice(PLUGINS[:2])
+        plugin, config, text = self.rng.choice(PLUGINS[:3])
         self.compute(f"after{len(self.topics)}", text.format(self.result))
         self.add(view_of=self.last, tables=f'[[plugin]]\nuse = "{plugin}"\nstage = "fetch"\nconfig = {config}\n')
         self.kinds.append("view")
@@ -205,13 +206,18 @@ class Case:
         sources.delay_partitions(self.rng, source.changes)
         self.compute("copy", sources.CURRENT_ROWS.format(self.load(source)))
         self.last, self.table_settings = source.name, "" if source.is_avro else f'columns = "{sources.COLUMNS}"\n'
-        if source.is_avro:
+        if source.is_avro and source.kind == "events":
             # The copy of a database drops a column that a later event lacks, so its versions do not go back.
             self.kinds.remove("versions")
             for change in source.changes:
                 change.version = 2
-        if source.kind == "table" and not source.is_avro and self.rng.random() < 0.5:
+        if source.kind == "table" and self.rng.random() < 0.5:
             self.add_view()
+        if source.is_avro:
+            self.table_settings = ""
+            # Only a row of a later version gives the table the column `g`.
+            self.compute("later_rows", f"SELECT * FROM {(result := self.result)} WHERE version > 0")
+            self.result = result
 
     def draw_chain(self) -> None:
         kind = self.rng.choice(["table", "stream"])
@@ -242,7 +248,7 @@ def generate(seed: int) -> Case:
     while True:
         case = Case(seed, rng)
         try:
-            case.draw_copy() if rng.random() < 0.15 else case.draw_chain()
+            case.draw_copy() if rng.random() < 0.2 else case.draw_chain()
         except UnfitError:
             continue
         case.expected.update(database().execute(f"SELECT {COMPARED} FROM {case.result}").fetchall())

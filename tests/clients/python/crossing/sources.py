@@ -25,7 +25,7 @@ LOAD = """
     CREATE OR REPLACE TABLE {} AS
     SELECT (it ->> 'id')::BIGINT AS id, it ->> 'k' AS k, (it ->> 'g')::BIGINT AS g, (it ->> 'v')::BIGINT AS v,
         (it ->> 'd')::DECIMAL(18, 2) AS d, epoch_ms((it ->> 'time')::BIGINT) AS t, (it ->> 'part')::INT AS part,
-        (it ->> 'is_row')::BOOLEAN AS is_row, (it ->> 'seq')::INT AS seq
+        (it ->> 'is_row')::BOOLEAN AS is_row, (it ->> 'seq')::INT AS seq, (it ->> 'version')::INT AS version
     FROM (SELECT unnest(?::JSON::JSON[]) AS it)"""
 # Within a partition the last record of a key counts. Of those, the latest one that no other partition has deleted since.
 CURRENT_ROWS = """
@@ -102,7 +102,7 @@ class Source:
     def records(self) -> str:
         """Returns the parameter of `LOAD`."""
         extras = (
-            {"time": it.time, "part": it.partition, "is_row": it.is_row, "seq": seq}
+            {"time": it.time, "part": it.partition, "is_row": it.is_row, "seq": seq, "version": it.version}
             for seq, it in enumerate(self.changes)
         )
         return json.dumps([it.row | extra for it, extra in zip(self.changes, extras, strict=True)])

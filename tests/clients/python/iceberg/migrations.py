@@ -1,9 +1,14 @@
-"""Migrates tables of PostgreSQL between their transactions. Each snapshot of a copy must be a state of its original."""
+"""Migrates tables of PostgreSQL while other sessions write to them. Each snapshot of a copy must be a state of its original."""
 
+import itertools
 import json
 import random
+import threading
 import time
 from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any
@@ -20,6 +25,8 @@ CONVERTERS = ["AvroConverter", "ProtobufConverter", "JsonSchemaConverter"]
 CASES_IN_DATABASE = 10
 STEPS = 14
 NAMES = "abcdefg"
+# The sessions that write beside the migrations.
+WRITERS = 3
 # The value of each type for a row's id and a number.
 VALUES = {
     "int": "id + {}",
@@ -46,6 +53,8 @@ class Case:
     counts: Counter[str]
     columns: dict[str, str] = field(default_factory=lambda: {"a": "int", "b": "text"})
     next_id: int = 0
+    # Whether its key is committed.
+    can_delete: bool = False
     states: set[State] = field(default_factory=lambda: {state_of([])})
     last: State = frozenset()
     history: list[str] = field(default_factory=list)
@@ -54,13 +63,26 @@ class Case:
         self.dice, self.name = random.Random(self.seed), f"t{self.seed}"
         self.has_key = self.dice.random() < 0.75
         key = "PRIMARY KEY" if self.has_key else ""
-        self.commit([f"CREATE TABLE {self.name} (id int {key}, a int, b text)", self.insertion()])
+        self.database.sql(f"CREATE TABLE {self.name} (id int {key}, a int, b text)")
+        self.commit([self.insertion()])
+
+    def transaction(self, statements: str) -> State:
+        """The lock makes the rows that a transaction reads those of its commit."""
+        lock, read = f"LOCK {self.name} IN EXCLUSIVE MODE", f"SELECT coalesce(json_agg(t), '[]') FROM {self.name} t"
+        state = state_of(json.loads(self.database.sql(f"{lock}; {statements}; {read}"), parse_float=Decimal))
+        self.states.add(state)
+        return state
 
     def commit(self, statements: list[str]) -> None:
         self.history.append("; ".join(statements))
-        rows = self.database.sql(f"{self.history[-1]}; SELECT coalesce(json_agg(t), '[]') FROM {self.name} t")
-        self.last = state_of(json.loads(rows, parse_float=Decimal))
-        self.states.add(self.last)
+        self.last = self.transaction(self.history[-1])
+        self.can_delete = self.has_key
+
+    def write_beside(self, number: int) -> None:
+        """Changes rows with negative ids. It stays open for a moment, so that transactions interleave in the log."""
+        statements = [f"INSERT INTO {self.name} (id) VALUES (-{number})", "DO 'BEGIN PERFORM pg_sleep(0.05); END'"]
+        statements += [f"DELETE FROM {self.name} WHERE id < 0 AND id % 3 = -{number % 3}"] * self.can_delete
+        self.transaction("; ".join(statements))
 
     def value(self, of: str) -> str:
         if of == "text" and self.dice.random() < 0.1:
@@ -151,7 +173,7 @@ class Case:
         table = Table(str(folder)).load()
         for snapshot in table.snapshots():
             state = state_of(table.scan(snapshot_id=snapshot.snapshot_id).to_arrow().to_pylist())
-            nearest = min((state ^ other for other in self.states), key=len)
+            nearest = None if state in self.states else min((state ^ other for other in self.states), key=len)
             assert not nearest, f"snapshot {snapshot.sequence_number} differs by {list(nearest)[:4]} in {story}"
             self.counts["snapshots"] += 1
 
@@ -169,6 +191,26 @@ def deploy(run: Run, cluster: Cluster, database: Postgres, dice: random.Random) 
     cluster.request("PUT", "/connectors/sink/config", common | sink)
 
 
+@contextmanager
+def load(cases: list[Case], counts: Counter[str]) -> Iterator[None]:
+    ended, numbers = threading.Event(), itertools.count(1)
+
+    def write(seed: int) -> None:
+        dice = random.Random(seed)
+        while not ended.is_set():
+            dice.choice(cases).write_beside(next(numbers))
+
+    with ThreadPoolExecutor(WRITERS) as pool:
+        writers = [pool.submit(write, cases[0].seed + it) for it in range(WRITERS)]
+        try:
+            yield
+        finally:
+            ended.set()
+    for writer in writers:
+        writer.result()
+    counts["concurrent transactions"] += next(numbers) - 1
+
+
 def migrate(run: Run, seeds: range, counts: Counter[str]) -> None:
     dice = random.Random(seeds.start)
     with postgres(run.processes) as database, run.cluster(1) as cluster:
@@ -176,15 +218,16 @@ def migrate(run: Run, seeds: range, counts: Counter[str]) -> None:
         cluster.start()
         deploy(run, cluster, database, dice)
         cases[-1].check(run, cluster)
-        for _ in range(STEPS):
-            for case in cases:
-                case.step()
-            # This waits for nothing. It lets the connectors meet some migrations at once, and others in a backlog.
-            time.sleep(dice.choice([0, 0.3, 1.5]))
-            if dice.random() < 0.12:
-                cluster.nodes[0].kill()
-                cluster.start()
-                counts["kills"] += 1
+        with load(cases, counts):
+            for _ in range(STEPS):
+                for case in cases:
+                    case.step()
+                # This waits for nothing. It lets the connectors meet some migrations at once, and others in a backlog.
+                time.sleep(dice.choice([0, 0.3, 1.5]))
+                if dice.random() < 0.12:
+                    cluster.nodes[0].kill()
+                    cluster.start()
+                    counts["kills"] += 1
         for case in cases:
             case.finish()
         for case in cases:
