@@ -8,9 +8,11 @@
 //!
 //! With `millrace.delete.scope = topic`, the leader of the hidden row's partition also writes a tombstone for it. That needs
 //! the consent of the topic's owner, because the partitions of a topic may be independent for its other readers.
-//! It does the same for a row that a later one has replaced, because compaction may have removed a tombstone between them.
+//!
+//! Compaction can also remove a tombstone between two rows of a key, so the earlier one must go, too. A tombstone for it would
+//! delete the later one for consumers that apply records as they arrive. So each replica lets its own cleaner drop it.
 
-mod strays;
+mod scattered;
 
 use crate::FollowError;
 use futures::future::BoxFuture;
@@ -26,10 +28,10 @@ use millrace_problems::{Code, Slot};
 use millrace_schema::{Part, wire};
 use millrace_storage::clean::KeptTombstones;
 use millrace_topic_io::{TopicError, TopicIo, chunk};
+use scattered::ScatteredKeys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use strays::{Census, Home};
 use table_rows::{Place, Row, Versions};
 use tokio::time::{Instant, sleep};
 
@@ -58,26 +60,20 @@ struct LastRecord {
     frame: Option<Vec<u8>>,
 }
 
-/// Keys that are deleted or away from their [`Home`], without the ids of their schemas. Each has its last records by partition and by the key as it is stored.
+/// Keys that are deleted or in several places, without the ids of their schemas. Each has its last records by partition and by the key as it is stored.
 type DoubtfulKeys = BTreeMap<Vec<u8>, BTreeMap<(PartitionId, Vec<u8>), LastRecord>>;
 
 /// The rows of one partition that tombstones of other partitions hide.
 type HiddenRows = BTreeMap<Vec<u8>, LastRecord>;
 
-/// The rows that compaction cannot erase by itself.
-#[derive(Default)]
-struct Leftovers {
-    hidden: BTreeMap<PartitionId, HiddenRows>,
-    /// The partition of each row that a later one of that partition has replaced under another schema. A tombstone for it
-    /// would delete the later one, too.
-    stuck: Vec<PartitionId>,
-}
-
-/// The numbers of [`Leftovers`] in the partitions that this node leads.
-#[derive(Default)]
-struct Counts {
-    hidden: usize,
-    stuck: usize,
+/// The records of a topic before some ends.
+#[derive(Clone, Copy)]
+struct Extent<'a> {
+    io: &'a TopicIo,
+    topic: &'a Topic,
+    /// Those of this node. They can still have rows that their leaders have dropped.
+    replicas: &'a [PartitionHandle],
+    ends: &'a BTreeMap<PartitionId, Offset>,
 }
 
 /// What a node remembers of a table.
@@ -132,16 +128,12 @@ impl CheckedTable {
         self.failures = if outcome.is_ok() { 0 } else { self.failures.saturating_add(1) };
         self.rests_until = Instant::now() + REST * began.elapsed();
         match outcome {
-            Ok(Counts { hidden: rows @ 1.., .. }) if deadline.is_some() && !repeats_tombstones(topic) => self.hidden_rows.report(
+            Ok(rows) if rows > 0 && deadline.is_some() && !repeats_tombstones(topic) => self.hidden_rows.report(
                 format!(
                     "compaction cannot erase {rows} deleted rows, because their tombstones are in other partitions. \
                      Plugins, queries and look-ups no longer find these rows, but consumers do"
                 ),
                 format!("set {DELETE_SCOPE}=topic for {}, and the broker deletes them where they are", topic.name),
-            ),
-            Ok(Counts { stuck: rows @ 1.., .. }) if deadline.is_some() => self.hidden_rows.report(
-                format!("compaction cannot erase {rows} earlier rows, because their keys have returned with another schema"),
-                "produce a tombstone for each such key with its earlier schema, and then its current row again",
             ),
             Ok(_) => self.hidden_rows.clear(),
             // A single failure can be a change of a leader.
@@ -153,44 +145,38 @@ impl CheckedTable {
         }
     }
 
-    async fn check(
-        &mut self,
-        io: &TopicIo,
-        topic: &Topic,
-        replicas: &[PartitionHandle],
-    ) -> Result<Counts, FollowError> {
+    /// Returns the number of the hidden rows in the partitions that this node leads.
+    async fn check(&mut self, io: &TopicIo, topic: &Topic, replicas: &[PartitionHandle]) -> Result<usize, FollowError> {
         let ends = io.offsets(topic, OffsetSpec::LastStable).await?;
         let mut kept = BTreeMap::from_iter(ends.iter().map(|(at, end)| (*at, KeptTombstones::from_offset(*end))));
-        let (mut after, mut counts, mut is_clean) = (None, Counts::default(), true);
+        let (extent, erases) = (Extent { io, topic, replicas, ends: &ends }, repeats_tombstones(topic));
+        let (mut after, mut total, mut is_complete) = (None, 0, self.clean_ends.as_ref() == Some(&ends));
         let leads = |at: &PartitionId| topic.partition(*at).is_some_and(|it| it.leader == io.cluster.node_id());
-        let has_changed = self.clean_ends.as_ref() != Some(&ends);
-        let home = match has_changed && repeats_tombstones(topic) {
-            true => Some(fold(io, topic, &ends, Census::new(ends.len()), Census::note).await?.home()),
-            false => None,
-        };
-        let mut is_complete = !has_changed;
+        let mut scattered = if erases && !is_complete { ScatteredKeys::search() } else { ScatteredKeys::default() };
+        while scattered.needs_reading() {
+            let read = fold(extent, scattered, ScatteredKeys::note).await?;
+            scattered = io.compute(move || read.end_reading()).await?;
+        }
+        let scattered = Arc::new(scattered);
         while !is_complete {
             let keys;
-            (keys, is_complete) = doubtful_keys(io, topic, &ends, (after.take(), home.clone())).await?;
+            (keys, is_complete) = doubtful_keys(extent, Arc::clone(&scattered), after.take()).await?;
             after = keys.last_key_value().map(|(key, _)| key.clone());
-            let keys = with_last_records(io, topic, &ends, keys).await?;
-            let Leftovers { mut hidden, stuck } = find_leftovers(keys, home.is_some(), &mut kept);
-            is_clean &= hidden.is_empty() && stuck.is_empty();
+            let mut hidden = find_hidden(with_last_records(extent, keys).await?, erases, &mut kept);
             hidden.retain(|at, _| leads(at));
-            counts.hidden += hidden.values().map(BTreeMap::len).sum::<usize>();
-            counts.stuck += stuck.into_iter().filter(leads).count();
-            for replica in replicas.iter().filter(|_| repeats_tombstones(topic)) {
+            total += hidden.values().map(BTreeMap::len).sum::<usize>();
+            for replica in replicas.iter().filter(|_| erases) {
                 let Some((rows, end)) = hidden.remove(&replica.index()).zip(ends.get(&replica.index())) else {
                     continue;
                 };
                 delete(io, replica, (rows, has_typed_keys(topic)), *end).await?;
             }
         }
-        self.clean_ends = (is_clean && kept.values().all(|it| it.earlier.is_empty())).then_some(ends);
+        self.clean_ends = kept.values().all(|it| it.earlier.is_empty() && it.outdated_rows.is_empty()).then_some(ends);
         for replica in replicas {
             replica.set_kept_tombstones(kept.remove(&replica.index()).unwrap_or_default());
         }
-        Ok(counts)
+        Ok(total)
     }
 }
 
@@ -204,11 +190,9 @@ fn without_frame(key: &[u8], is_framed: bool) -> &[u8] {
     wire::read_id(key).filter(|_| is_framed).map_or(key, |(_, payload)| payload)
 }
 
-/// Passes all committed records with a key before some ends to a function, on another thread. Returns its state.
+/// Passes all committed records with a key to a function, on another thread. Returns its state.
 async fn fold<T: Send + 'static>(
-    io: &TopicIo,
-    topic: &Topic,
-    ends: &BTreeMap<PartitionId, Offset>,
+    Extent { io, topic, replicas, ends }: Extent<'_>,
     mut state: T,
     visit: fn(&mut T, (PartitionId, Offset, Timestamp), &[u8], &RecordView<'_>),
 ) -> Result<T, TopicError> {
@@ -216,7 +200,15 @@ async fn fold<T: Send + 'static>(
     for (partition, mut next) in io.offsets(topic, OffsetSpec::LogStart).await? {
         let end = ends.get(&partition).copied().unwrap_or(next);
         while next < end {
-            let chunk = io.read(topic, partition, next..end).await?;
+            let has_next = |it: &&PartitionHandle| (it.log_start()..it.last_stable_offset()).contains(&next);
+            let own = match replicas.iter().find(|it| it.index() == partition).filter(has_next) {
+                Some(replica) => Some(chunk::read(io, replica, next..end, usize::MAX).await?),
+                None => None,
+            };
+            let chunk = match own.filter(|chunk| chunk.next > next && chunk.unreadable.is_none()) {
+                Some(chunk) => chunk,
+                None => io.read(topic, partition, next..end).await?,
+            };
             next = chunk.next;
             let job = move || {
                 let base = chunk.records.as_ref().map_or(Timestamp::NONE, |batch| batch.header().base_timestamp);
@@ -234,50 +226,40 @@ async fn fold<T: Send + 'static>(
     Ok(state)
 }
 
-/// Returns the least keys after one that have tombstones or are away from a home, and whether there are no greater ones.
+/// Returns the least keys after one that have tombstones or are scattered, and whether there are no greater ones.
 async fn doubtful_keys(
-    io: &TopicIo,
-    topic: &Topic,
-    ends: &BTreeMap<PartitionId, Offset>,
-    (after, home): (Option<Vec<u8>>, Option<Home>),
+    extent: Extent<'_>,
+    scattered: Arc<ScatteredKeys>,
+    after: Option<Vec<u8>>,
 ) -> Result<(DoubtfulKeys, bool), TopicError> {
     #[derive(Default)]
     struct Search {
-        home: Option<Home>,
+        scattered: Arc<ScatteredKeys>,
         after: Option<Vec<u8>>,
         /// The least key for which there was no room.
         before: Option<Vec<u8>>,
         keys: DoubtfulKeys,
         bytes: usize,
     }
-    let found =
-        fold(io, topic, ends, Search { home, after, ..Search::default() }, |search, (partition, ..), key, record| {
-            let is_within = search.after.as_deref() < Some(key) && search.before.as_deref().is_none_or(|it| key < it);
-            let is_stray = || search.home.as_ref().is_some_and(|home| !home.has(partition, key, record));
-            if is_within
-                && (record.value().is_none() || is_stray())
-                && search.keys.insert(key.to_vec(), BTreeMap::new()).is_none()
-            {
-                search.bytes += key.len() + KEY_OVERHEAD;
-            }
-            while search.bytes > KEY_BYTES && search.keys.len() > 1 {
-                search.before = search.keys.pop_last().map(|(key, _)| key);
-                search.bytes -= search.before.as_ref().map_or(0, |key| key.len() + KEY_OVERHEAD);
-            }
-        });
+    let found = fold(extent, Search { scattered, after, ..Search::default() }, |search, _, key, record| {
+        let is_within = search.after.as_deref() < Some(key) && search.before.as_deref().is_none_or(|it| key < it);
+        let is_wanted = is_within && (record.value().is_none() || search.scattered.has(key));
+        if is_wanted && search.keys.insert(key.to_vec(), BTreeMap::new()).is_none() {
+            search.bytes += key.len() + KEY_OVERHEAD;
+        }
+        while search.bytes > KEY_BYTES && search.keys.len() > 1 {
+            search.before = search.keys.pop_last().map(|(key, _)| key);
+            search.bytes -= search.before.as_ref().map_or(0, |key| key.len() + KEY_OVERHEAD);
+        }
+    });
     found.await.map(|search| (search.keys, search.before.is_none()))
 }
 
-async fn with_last_records(
-    io: &TopicIo,
-    topic: &Topic,
-    ends: &BTreeMap<PartitionId, Offset>,
-    keys: DoubtfulKeys,
-) -> Result<DoubtfulKeys, TopicError> {
+async fn with_last_records(extent: Extent<'_>, keys: DoubtfulKeys) -> Result<DoubtfulKeys, TopicError> {
     if keys.is_empty() {
         return Ok(keys);
     }
-    let found = fold(io, topic, ends, keys, |keys, (partition, offset, timestamp), key, record| {
+    let found = fold(extent, keys, |keys, (partition, offset, timestamp), key, record| {
         let Some(last) = keys.get_mut(key) else { return };
         let frame = record.headers().last(Part::Key.header()).and_then(|header| header.value).map(<[u8]>::to_vec);
         let stored = record.key().unwrap_or_default().to_vec();
@@ -289,47 +271,47 @@ async fn with_last_records(
     found.await
 }
 
-/// Returns the rows that tombstones hide, and adds these tombstones to those that are kept. `with_replaced` also returns those
-/// that later rows hide.
-fn find_leftovers(
+/// Returns the rows that tombstones hide, and adds these tombstones to those that are kept. If it `erases`, it leaves all
+/// outdated rows to the cleaner, and returns only those whose keys have no row now.
+fn find_hidden(
     keys: DoubtfulKeys,
-    with_replaced: bool,
+    erases: bool,
     kept: &mut BTreeMap<PartitionId, KeptTombstones>,
-) -> Leftovers {
-    let mut found = Leftovers::default();
+) -> BTreeMap<PartitionId, HiddenRows> {
+    let mut hidden = BTreeMap::<PartitionId, HiddenRows>::new();
     for records in keys.into_values().filter(|records| records.len() > 1) {
         let (mut records, mut versions) = (Vec::from_iter(records), Versions::default());
         records.shared_sort_by_key(|(_, last)| last.offset);
-        let (mut deleted_at, mut ends_deleted) = (BTreeMap::new(), BTreeMap::new());
+        let (mut deleted_at, mut written_at) = (BTreeMap::new(), BTreeMap::new());
         for ((partition, _), last) in &records {
             versions.add(partition.get(), Place::at(last.timestamp.get()), (!last.is_tombstone).then_some(&[]));
             deleted_at.extend(last.is_tombstone.then_some((*partition, last.offset)));
-            ends_deleted.insert(*partition, last.is_tombstone);
+            written_at.insert(*partition, last.offset);
         }
         let current = versions.current();
-        let is_outdated = |partition: PartitionId, last: &LastRecord| {
+        let is_hidden = |partition: PartitionId, last: &LastRecord| {
             let row = Row { partition: partition.get(), place: Place::at(last.timestamp.get()), value: &[] };
-            let is_deleted = versions.is_deleted(&row) || deleted_at.get(&partition) > Some(&last.offset);
-            let is_replaced = with_replaced && current.is_ok_and(|it| it.is_some_and(|it| it.place > row.place));
-            !last.is_tombstone && (is_deleted || is_replaced)
+            !last.is_tombstone && (versions.is_deleted(&row) || deleted_at.get(&partition) > Some(&last.offset))
+        };
+        let is_replaced = |partition: PartitionId, last: &LastRecord| {
+            let is_older = current.is_ok_and(|row| row.is_some_and(|it| it.place.time > last.timestamp.get()));
+            let is_last = written_at.get(&partition) == Some(&last.offset);
+            !last.is_tombstone && (!is_last || is_older)
         };
         // Without its tombstone, a tie would end in favour of the row.
-        let are_needed = records.iter().any(|((at, _), last)| is_outdated(*at, last)) || current.is_err();
-        let has_current_row = |partition: PartitionId| match current {
-            Ok(row) => row.is_some_and(|it| it.partition == partition.get()),
-            Err(_) => ends_deleted.get(&partition) == Some(&false),
-        };
+        let are_needed = records.iter().any(|((at, _), last)| is_hidden(*at, last)) || current.is_err();
         for ((partition, key), last) in records {
-            if is_outdated(partition, &last) && has_current_row(partition) {
-                found.stuck.push(partition);
-            } else if is_outdated(partition, &last) {
-                found.hidden.entry(partition).or_default().insert(key, last);
+            if erases && (is_hidden(partition, &last) || is_replaced(partition, &last)) {
+                kept.entry(partition).or_default().outdated_rows.insert(last.offset, last.timestamp);
+            }
+            if is_hidden(partition, &last) && (!erases || current == Ok(None)) {
+                hidden.entry(partition).or_default().insert(key, last);
             } else if last.is_tombstone && are_needed {
                 kept.entry(partition).or_default().earlier.insert(last.offset);
             }
         }
     }
-    found
+    hidden
 }
 
 /// Appends tombstones for the rows of a log, unless their keys have got records from an offset on.
@@ -421,19 +403,21 @@ mod tests {
             [record(0, "back", 4, false), record(1, "back", 3, true)],
             [record(1, "1typed", 5, false), record(1, "2typed", 6, true)],
         ];
-        let leftovers = |keys: &[[_; 2]], with_replaced, kept: &mut _| {
+        let find = |keys: &[[((PartitionId, Vec<u8>), LastRecord); 2]], erases, kept: &mut _| {
             let keys = keys.iter().zip(0..).map(|(it, at)| (vec![at], it.clone().into())).collect();
-            let Leftovers { hidden, stuck } = find_leftovers(keys, with_replaced, kept);
-            (Vec::from_iter(hidden.into_values().flat_map(BTreeMap::into_keys)), stuck.len())
+            Vec::from_iter(find_hidden(keys, erases, kept).into_values().flat_map(BTreeMap::into_keys))
         };
-        let mut kept = BTreeMap::new();
         let returned = [
             [record(0, "reborn", 1, false), record(1, "reborn", 3, false)],
             [record(1, "1typed", 5, false), record(1, "2typed", 7, false)],
         ];
-        assert_eq!(leftovers(&returned, false, &mut kept), (vec![], 0));
-        assert_eq!(leftovers(&returned, true, &mut kept), (vec![b"reborn".to_vec()], 1));
-        let (hidden, _) = leftovers(&keys, true, &mut kept);
+        for (erases, dropped) in [(false, &[][..]), (true, &[1, 5].map(Offset::new))] {
+            let mut kept = BTreeMap::new();
+            assert!(find(&returned, erases, &mut kept).is_empty());
+            assert_eq!(Vec::from_iter(kept.into_values().flat_map(|it| it.outdated_rows.into_keys())), dropped);
+        }
+        let mut kept = BTreeMap::new();
+        let hidden = find(&keys, true, &mut kept);
         assert_eq!(hidden, [&b"moved"[..], b"1typed"]);
         assert_eq!(Vec::from_iter(kept.into_values().flat_map(|it| it.earlier)), [2, 6].map(Offset::new));
     }

@@ -128,12 +128,19 @@ impl Filter<'_> {
         Ok((kept, entry))
     }
 
-    fn stays(&self, header: &BatchHeader, record: &RecordView<'_>, is_over: bool) -> bool {
+    fn stays(&mut self, header: &BatchHeader, record: &RecordView<'_>, is_over: bool) -> bool {
         let offset = header.base_offset.plus(record.offset_delta().into());
         if offset > self.map.latest() {
             return true;
         }
         let Some(key) = record.key() else { return false };
+        let outdated = self.kept_tombstones.and_then(|kept| kept.outdated_rows.get(&offset));
+        let times = [header.base_timestamp.plus_ms(record.timestamp_delta()), header.max_timestamp];
+        if outdated.is_some_and(|time| times.contains(time)) {
+            // A replica that is away would miss that it goes, and then the tombstone for it.
+            self.next_expiry = self.retains_expired.then_some(self.now).or(self.next_expiry);
+            return self.retains_expired && !self.map.supersedes(key, offset);
+        }
         let is_kept = |kept: &KeptTombstones| offset >= kept.from || kept.earlier.contains(&offset);
         let readable = record.value().is_some() || !is_over || self.kept_tombstones.is_some_and(is_kept);
         readable && !self.map.supersedes(key, offset)

@@ -39,7 +39,7 @@ use crate::segment::{Access, Segment};
 use crate::{LogConfig, StorageError};
 use millrace_model::{Offset, Timestamp};
 use plan::Part;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The options of a round.
@@ -76,6 +76,8 @@ pub struct KeptTombstones {
     pub from: Offset,
     /// Those at these offsets.
     pub earlier: BTreeSet<Offset>,
+    /// The rows that go although their keys have no later record in this log. A timestamp confirms each offset.
+    pub outdated_rows: BTreeMap<Offset, Timestamp>,
 }
 
 impl Default for KeptTombstones {
@@ -87,7 +89,7 @@ impl Default for KeptTombstones {
 impl KeptTombstones {
     /// Returns those from an offset on.
     pub const fn from_offset(from: Offset) -> Self {
-        Self { from, earlier: BTreeSet::new() }
+        Self { from, earlier: BTreeSet::new(), outdated_rows: BTreeMap::new() }
     }
 }
 
