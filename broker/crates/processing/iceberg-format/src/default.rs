@@ -4,7 +4,7 @@
 //! `Default before VERSION: VALUE`, which only this writer applies. The value is JSON in the terms of [`Cell`]: a float is a
 //! string, bytes are hexadecimal unless they are text, and a nested value is an array.
 
-use crate::{Cell, Field, Rows, Type};
+use crate::{Cell, Field, FieldId, Rows, Schema, Type};
 use serde_json::Value;
 use std::fmt::Write as _;
 
@@ -71,6 +71,13 @@ impl DefaultValue {
                 Cell::Nested(rows.add_cells(&cells))
             }
         }
+    }
+}
+
+impl Schema {
+    /// Returns the newest of the fields that have a [`DefaultValue`].
+    pub fn last_default(&self) -> Option<FieldId> {
+        self.all_fields().into_iter().filter(|(_, field)| DefaultValue::of(field).is_some()).map(|(_, it)| it.id).max()
     }
 }
 

@@ -27,8 +27,9 @@ pub(crate) fn note(
     (version, last_id): (Version<'_>, FieldId),
     options: &Options,
 ) {
-    // A file does not tell which of its rows are records of this name.
-    if columns.iter().any(|column| version.shares_table(column)) {
+    names::visit(columns, members, &mut |column, _| version.note(column));
+    // A file does not tell which of its rows are from earlier versions of this record.
+    if !version.is_latest_in(columns) {
         return;
     }
     let mut rows = Rows::default();

@@ -18,13 +18,13 @@ pub(crate) fn fields(columns: &mut Vec<Field>, members: &[Member], declared: &Sh
     let mut folded = columns.iter().map(|it| it.name.to_lowercase()).into_set();
     for (member, position) in members.iter().zip(&positions).filter(|(it, _)| it.shape != Shape::Unknown) {
         let located = |error: ValueError| error.in_field(&member.name);
+        if member.number.is_some() && columns.iter().any(|column| names::has_other_number(column, member)) {
+            return Err(located(ValueError::new(
+                "the column of this name belongs to a field with another number; set allow.removed.fields to find \
+                 columns by name alone, or write to a new table",
+            )));
+        }
         if position.is_none() {
-            if member.number.is_some() && columns.iter().any(|it| it.name == member.name) {
-                return Err(located(ValueError::new(
-                    "the column of this name belongs to a field with another number; set allow.removed.fields to find \
-                     columns by name alone, or write to a new table",
-                )));
-            }
             if !folded.insert(member.name.to_lowercase()) {
                 return Err(located(ValueError::new(
                     "its name differs from another one only in case, which query engines cannot tell apart; rename \

@@ -67,6 +67,7 @@ impl TableSchema {
     pub fn extends(&self, earlier: &Schema) -> bool {
         let mut columns = self.schema.fields.iter();
         self.schema.identifier_field_ids == earlier.identifier_field_ids
+            && self.schema.last_default() <= earlier.last_default()
             && earlier.fields.iter().all(|it| columns.next().is_some_and(|column| column.id == it.id))
     }
 }

@@ -203,9 +203,13 @@ impl<'a> Version<'a> {
         noted.find(|(_, record)| *record == self.record.trim())?.0.parse().ok()
     }
 
-    /// Returns true if records of another name have filled a column.
-    pub fn shares_table(self, column: &Field) -> bool {
-        notes(column, self.label()).any(|note| note.split_once(' ').map_or("", |it| it.1) != self.record.trim())
+    /// Returns true unless records of another name or of a later version have filled a column, at any depth.
+    pub fn is_latest_in(self, columns: &[Field]) -> bool {
+        columns.iter().all(|column| {
+            notes(column, self.label()).count() <= usize::from(self.noted_in(column).is_some())
+                && self.noted_in(column) <= Some(self.number)
+                && self.is_latest_in(column.of.fields())
+        })
     }
 
     pub fn note(self, column: &mut Field) {
@@ -234,6 +238,13 @@ pub(crate) fn visit(columns: &mut [Field], members: &[Member], call: &mut dyn Fn
 /// Notes the numbers of Protobuf's fields, so that they find their columns under any name.
 pub(crate) fn note_numbers(columns: &mut [Field], members: &[Member]) {
     visit(columns, members, &mut |column, member| member.number.iter().for_each(|it| add_note(column, NUMBER, it)));
+}
+
+/// Returns true if a column has the name of a field of Protobuf, but belongs to another number of its message.
+pub(crate) fn has_other_number(column: &Field, member: &Member) -> bool {
+    let Some((message, number)) = member.number.as_ref().and_then(|it| it.rsplit_once(' ')) else { return false };
+    let mut numbers = notes(column, NUMBER).filter_map(|note| note.rsplit_once(' '));
+    column.name == member.name && numbers.any(|noted| noted.0 == message && noted.1 != number)
 }
 
 /// Makes Protobuf's fields find their columns by name.

@@ -77,7 +77,7 @@ pub enum RecordError {
     UnorderedTruncation,
     /// The earlier changes would not fit the schema that it needs. The caller must write them, and begin new ones.
     #[error(
-        "it drops columns or sets the key, and must be the first result of its record; remove the transforms that split it"
+        "it drops columns, adds a default or sets the key, and must be the first result of its record; remove the transforms that split it"
     )]
     MustBeFirst,
 }

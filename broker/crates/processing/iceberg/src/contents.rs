@@ -66,9 +66,9 @@ impl LiveFile {
         self.content == Content::Data
     }
 
-    /// Returns true if it was written before the table had a column.
+    /// Returns true unless it is known to have been written since the table has had a column.
     pub fn precedes(&self, column: Option<FieldId>) -> bool {
-        self.last_column.is_some_and(|last| Some(last) < column)
+        self.last_column < column
     }
 
     pub fn is_deleted(&self, position: u32) -> bool {

@@ -49,12 +49,14 @@ pub fn removal_ban(table: &TableMetadata) -> Option<Warning> {
 pub struct HiddenMetrics {
     bounds: BTreeSet<FieldId>,
     counts: BTreeSet<FieldId>,
+    has_defaults: bool,
 }
 
 impl HiddenMetrics {
     pub fn of(table: &TableMetadata) -> Self {
         let mode_of = |key: &str| table.properties.get(&format!("write.metadata.metrics.{key}"));
-        let (mut hidden, default) = (Self::default(), mode_of("default"));
+        let mut hidden = Self { has_defaults: table.schema().last_default().is_some(), ..Self::default() };
+        let default = mode_of("default");
         for (name, field) in table.schema().all_fields() {
             let Some(mode) = mode_of(&format!("column.{name}")).or(default) else { continue };
             let mode = mode.to_ascii_lowercase();
@@ -72,7 +74,10 @@ impl HiddenMetrics {
         for bounds in [lower_bounds, upper_bounds] {
             bounds.retain(|it| !self.bounds.contains(&it.0));
         }
-        for counts in [column_sizes, value_counts, null_value_counts, nan_value_counts] {
+        // The size of the newest column tells the maintenance that the file needs no default.
+        let newest = column_sizes.iter().map(|it| it.0).max().filter(|_| self.has_defaults);
+        column_sizes.retain(|it| !self.counts.contains(&it.0) || Some(it.0) == newest);
+        for counts in [value_counts, null_value_counts, nan_value_counts] {
             counts.retain(|it| !self.counts.contains(&it.0));
         }
     }

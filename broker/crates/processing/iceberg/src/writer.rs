@@ -136,6 +136,10 @@ impl Writer {
             self.flush_batch().await?;
             self.moving.clear();
         }
+        if schema.last_default() > self.staged.schema.last_default() {
+            // Only the rows of files without the new column get its default.
+            self.flush_batch().await?;
+        }
         if schema.identifier_field_ids.iter().into_set() != self.staged.schema.identifier_field_ids.iter().into_set() {
             if !self.is_empty() {
                 return Err(TableError::Invalid("the identifier fields of a table with rows cannot change".to_owned()));

@@ -139,9 +139,22 @@ fn a_field_of_protobuf_finds_its_column_by_its_number() {
     assert_eq!(mapper.value(version(1, "int32 a = 1; int32 b = 2;", r#"{"a":1,"b":2}"#)), "[1,2]");
     let mut mapper = mapper.restarted(Options::default());
     assert_eq!(mapper.value(version(2, "int32 c = 1; int32 b = 2;", r#"{"c":1,"b":2}"#)), "[1,2]");
-    assert_eq!(mapper.value(version(3, "int32 b = 1; int32 a = 2;", r#"{"b":1,"a":2}"#)), "[1,2]");
+    assert_begins(mapper.value(version(3, "int32 b = 1; int32 d = 2;", r#"{"b":1,"d":2}"#)), "stop: schema 3: field b");
     let shifted = version(4, "int32 a = 1; int32 x = 2; int32 b = 3;", r#"{"a":1,"x":9,"b":2}"#);
     assert_begins(mapper.value(shifted), "stop: schema 4: field b: the column of this name belongs to a field with");
     let keeping = Options { removed_fields: crate::RemovedFields::Keep, ..Options::default() };
     assert_eq!(mapper.restarted(keeping).value(shifted), "[1,2,9]");
+}
+
+#[test]
+fn a_column_with_a_default_begins_a_new_run_unless_an_earlier_version_brings_it() {
+    let version = |id, added: &[_]| typed(&avro(id, &[&[("a", "int")], added].concat()), r#"{"a":1}"#);
+    let (mut mapper, mut changes) = (Mapper::default(), Changes::default());
+    let mut push = |value| mapper.push(&record(Content::Null, value), &mut changes).map(drop);
+    assert_eq!(push(version(2, &[])), Ok(()));
+    assert_eq!(push(version(1, &[("old", r#""int","default":5"#)])), Ok(()));
+    assert_eq!(
+        push(version(3, &[("old", r#""int","default":5"#), ("new", r#""int","default":6"#)])),
+        Err(RecordError::MustBeFirst)
+    );
 }

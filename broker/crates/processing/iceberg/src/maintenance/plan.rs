@@ -4,7 +4,7 @@ use crate::TableOptions;
 use crate::contents::{Contents, LiveFile};
 use crate::environment::Moment;
 use crate::positions::FileId;
-use millrace_iceberg_format::{DefaultValue, FieldId, Schema};
+use millrace_iceberg_format::{FieldId, Schema};
 use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -41,8 +41,7 @@ impl Plan {
         options: &TableOptions,
         now: Moment,
     ) -> Self {
-        let with_defaults = schema.all_fields().into_iter().filter(|(_, column)| DefaultValue::of(column).is_some());
-        let last_default = with_defaults.map(|(_, column)| column.id).max();
+        let last_default = schema.last_default();
         let mut partitions = BTreeMap::<_, PartitionFiles<'_>>::new();
         for file in contents.files.values().filter(|it| !excluded.contains(&it.id) || it.live_rows() == 0) {
             let partition = partitions.entry(&file.partition).or_default();

@@ -105,11 +105,11 @@ impl ProtobufSchema {
         outline(self.whole())
     }
 
-    /// Returns the name of a message without its package, and the number of one of its fields.
+    /// Returns the name of a message, and the number of one of its fields.
     pub fn number_of(&self, id: TypeId, field: &str) -> Option<(&str, u32)> {
         let message = self.whole().messages.get(id.0)?;
         let field = message.fields.get(*message.by_name.get(field.as_bytes())?)?;
-        Some((message.name.rsplit('.').next()?, field.number))
+        Some((&message.name, field.number))
     }
 
     /// Returns the same schema with other names for some fields.

@@ -80,7 +80,7 @@ impl Schema {
         String::from_utf8(json).ok()
     }
 
-    /// Returns what identifies a field in all versions of a Protobuf schema: the short name of its message, and its number.
+    /// Returns what identifies a field in all versions of a Protobuf schema: the name of its message, and its number.
     pub fn number_of(&self, record: TypeId, name: &str) -> Option<(&str, u32)> {
         if let Parsed::Protobuf(schema) = &self.0 { schema.number_of(record, name) } else { None }
     }
