@@ -248,8 +248,8 @@ fn a_version_does_not_begin_before_the_one_that_it_replaces() {
     run.send(0, [1, 7], true);
     run.send(0, [1, 10], true);
     assert_eq!(run.rows(200), [[1, 7, 1, 0], [1, 10, 1, 5]]);
-    // The row, and the time of its key's latest version.
-    assert_eq!(entries(), 2);
+    // The row, the times of its key's latest version and of its early row, and the latest time of all.
+    assert_eq!(entries(), 4);
 }
 
 #[test]

@@ -106,7 +106,10 @@ impl TaggedFields {
         all.retain(|it| format != Format::Json || is_live(it));
         foreign.retain(is_live);
         let own = all.iter().position(|it| it.id == named.id).unwrap_or(all.len());
-        let from_own = Vec::from_iter(all.iter().skip(own).map(|it| &***it));
+        // Of an outside registry, only the latest version is known.
+        let later =
+            all.iter().enumerate().filter(|(at, it)| if own < all.len() { *at > own } else { it.id > named.id });
+        let from_own = Vec::from_iter([&*named].into_iter().chain(later.map(|(_, it)| &***it)));
         let present::Resolved { registered, conflict } = present::resolve(&from_own, root, selection);
         let registered = registered.unwrap_or_else(|| Arc::clone(&named));
         all.splice(own..all.len().min(own + 1), [&registered]);

@@ -169,7 +169,8 @@ impl Search<'_> {
     fn rename_mentioned(&mut self, configs: &str) {
         for &(id, at, name) in &self.known {
             let fields = self.outline.records.get(&id).map_or(&[][..], |record| &record.fields);
-            let is_unknown = fields.get(at).is_some_and(|field| !mentions(configs, &field.name));
+            let is_hidden = |name: &String| self.paths.iter().flatten().any(|it| it == name);
+            let is_unknown = fields.get(at).is_some_and(|it| !mentions(configs, &it.name) && !is_hidden(&it.name));
             let is_taken = fields.iter().any(|field| field.name == name)
                 || self.found.iter().any(|((record, _), new)| *record == id && new == name);
             if is_unknown && !is_taken && mentions(configs, name) {

@@ -373,6 +373,13 @@ fn a_field_that_a_config_names_has_its_later_name_or_its_default_and_is_stored_a
     assert_eq!(encode(reordered).unwrap(), changed);
     let error = encode(&json.replace("EUR", "USD")).unwrap_err().to_string();
     assert!(error.contains("currency: only a later version"), "{error}");
+    let outside = Kin { versions: versions[1..].to_vec(), ..Kin::default() };
+    let selection = Selection { configs: "v", ..Selection::default() };
+    assert!(
+        TaggedFields::selected(versions[0].clone(), seen.writer.root, selection, &outside)
+            .writer(&seen.writer)
+            .is_some()
+    );
     let opaque = seen_by(&versions, stored, Selection { configs, opaque_configs: configs, ..Selection::default() });
     assert_eq!(opaque.json(), stored.replace(r#""n""#, r#""v""#));
 }
