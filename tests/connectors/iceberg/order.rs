@@ -234,3 +234,22 @@ fn a_late_record_of_a_compacted_topic_does_not_undo_a_tombstone_after_a_restart(
     lake.while_stopped("lake", || send(&[row(1, 1, 15), row(1, 3, 16)]));
     lake.expect("people", &[2, 3]);
 }
+
+#[needs(python)]
+#[test]
+fn a_late_record_does_not_bring_back_a_row_that_has_left_its_view_before_a_restart() {
+    let (lake, time) = (Lake::start(), a_minute_ago());
+    lake.run("topic create people -p 2 -c cleanup.policy=compact");
+    let (file, filter) = (lake.dir.path().join("view.toml"), "use = 'filter-fields'\nconfig.where = 'id > 0'");
+    let view = format!("[topic]\nname = 'shown'\nkind = 'view'\nof = 'people'\n[[plugin]]\nstage = 'fetch'\n{filter}");
+    std::fs::write(&file, view).unwrap();
+    lake.run(&format!("apply {}", file.display()));
+    let row = |partition, key, id: i64, n: i64| record(partition, Some(key), Some(json!({"id": id})), time + n);
+    let send = |records: &[Record]| produce(&lake.broker.bootstrap(), "people", records);
+    send(&[row(0, 1, 1, 10), row(0, 1, 0, 20), row(0, 2, 2, 21)]);
+    lake.deploy(&json!({"topics": "shown"}));
+    lake.expect("shown", &[2]);
+
+    lake.while_stopped("lake", || send(&[row(1, 1, 1, 15), row(1, 3, 3, 16)]));
+    lake.expect("shown", &[2, 3]);
+}

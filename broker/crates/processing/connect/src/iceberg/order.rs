@@ -59,7 +59,9 @@ impl OpenTable {
             return Ok(None);
         }
         self.check_tombstones(&fetched).await?;
-        self.add_deletions(&mut fetched).await?;
+        if fetched.missing.is_none() {
+            fetched.chunk = self.with_deletions(at, fetched.from, fetched.chunk).await?;
+        }
         self.note_transactions(feed, &mut fetched)?;
         let Some(queue) = self.merge.queue(at) else { return Ok(Some(fetched)) };
         // The task stops at a fault only when the table has the records before it.
@@ -111,16 +113,14 @@ impl OpenTable {
     }
 
     /// Gives the records of a view a tombstone for each one that it hides. Transforms would show their keys.
-    async fn add_deletions(&self, fetched: &mut Fetched) -> Result<(), Failure> {
+    pub async fn with_deletions(&self, at: TopicPartition, from: Offset, shown: Chunk) -> Result<Chunk, Failure> {
         let (io, image) = (&self.context.io, self.context.io.cluster.image());
-        let is_wanted = fetched.missing.is_none() && self.context.transforms.is_none() && self.may_have_key();
-        let view =
-            image.topic_by_id(fetched.at.topic).filter(|it| is_wanted && hidden::deletes_hidden_rows(&image, it));
-        let Some(view) = view else { return Ok(()) };
-        let shown = std::mem::replace(&mut fetched.chunk, Chunk::empty(fetched.from));
-        let source = (image.source(view), fetched.at.partition);
-        fetched.chunk = hidden::with_deletions(io, source, fetched.from, shown).await.map_err(TaskError::from)?;
-        Ok(())
+        let is_wanted = self.context.transforms.is_none() && self.may_have_key();
+        let view = image.topic_by_id(at.topic).filter(|it| is_wanted && hidden::deletes_hidden_rows(&image, it));
+        let Some(view) = view else { return Ok(shown) };
+        Ok(hidden::with_deletions(io, (image.source(view), at.partition), from, shown)
+            .await
+            .map_err(TaskError::from)?)
     }
 
     fn may_have_key(&self) -> bool {

@@ -171,7 +171,8 @@ impl OpenTable {
         visit: &mut (dyn FnMut(KeyChange) + Send),
     ) -> Result<(), Failure> {
         while next < source.1.next {
-            let chunk = read_chunk(&self.context, source, next..source.1.next).await?;
+            let shown = read_chunk(&self.context, source, next..source.1.next).await?;
+            let chunk = self.with_deletions(source.0, next, shown).await?;
             next = chunk.next;
             let records = Rows::new(chunk.records, (0..chunk.offsets.len()).collect());
             self.key_changes(source, records, &chunk.offsets, purpose).await?.0.into_iter().for_each(&mut *visit);
