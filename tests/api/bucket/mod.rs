@@ -162,6 +162,8 @@ fn tier(node: &Node, records: &[Record]) {
 
 fn wait_until_tiered(node: &Node) {
     until(|| partition(node), |it| it["end_offset"].as_i64() > Some(0) && it["first_local_offset"] == it["end_offset"]);
+    // The log's start moves first, and its segments are deleted after that.
+    until(|| partition(node), |it| it["local_bytes"] == 0);
 }
 
 /// Reads a topic from an offset on, and compares its committed records.
