@@ -6,6 +6,7 @@
 //!   they may be UTF-8, or no text at all. Well-known binary formats are refused by their names.
 //! - LF and CRLF end a line. A CR alone does so only if it ends the first line, because logs use it within their lines.
 
+pub mod csv;
 pub mod spreadsheet;
 #[cfg(test)]
 mod tests;
