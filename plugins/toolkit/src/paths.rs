@@ -169,7 +169,7 @@ impl Paths {
     }
 
     /// Calls `found` with the position of the path, the value and the offset of its end, for each value at a path.
-    fn visit(
+    pub fn visit(
         &self,
         scanner: &mut Scanner,
         node: &Node,
