@@ -15,8 +15,7 @@ use crate::cancel::CancelToken;
 use crate::error::{CompileLimit, LoadError};
 use crate::layout::Layout;
 use crate::limits::{
-    COMPILER_CODE, COMPILER_CPU_SECONDS, COMPILER_MEMORY, COMPILER_TIME, MOST_CORE_INSTANCES, MOST_MEMORIES,
-    MOST_TABLES,
+    COMPILER_CODE, COMPILER_CPU_SECONDS, COMPILER_MEMORY, MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES,
 };
 use millrace_model::lock;
 use rustix::process::{Resource, Rlimit, getrlimit, setpriority_process, setrlimit};
@@ -48,7 +47,7 @@ const ARGUMENT: &str = "compile-component";
 /// The exit code if the component does not compile.
 const REFUSED: u8 = 3;
 
-/// The `nice` value of a child. Requests are served first, but a large component must still compile in time on a busy machine.
+/// The `nice` value of a child. Requests are served first, but a large component must still get its share of a busy machine.
 const PRIORITY: i32 = 5;
 /// The most children at the same time.
 const CHILDREN: usize = 2;
@@ -176,9 +175,6 @@ impl RunningChild {
             }
             if cancel.is_cancelled() {
                 return Err(cancelled());
-            }
-            if began.elapsed() >= COMPILER_TIME {
-                return Err(CompileLimit::Time.into());
             }
             // The last pause adds at most two percent to the time of a deployment.
             thread::sleep((began.elapsed() / 50).clamp(Duration::from_millis(1), Duration::from_millis(20)));

@@ -1,9 +1,10 @@
 //! Builds calls, and computes those that are constant.
 
 use super::{Typed, derived_tags};
+use rustix::time::{ClockId, clock_gettime};
 use sql_expr::{Expr, Operation, Type, Value, codec};
 use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Maximum [`weight`] of an expression. `BETWEEN` and others repeat an operand, so the length of the text does not bound it.
 const MAX_WEIGHT: usize = 30_000;
@@ -16,7 +17,7 @@ const MAX_GROWTH: usize = 1024;
 /// Maximum number of bytes in the arguments of a function that the planner calls. Nothing can interrupt such a call.
 const MAX_ARGUMENTS: usize = 1024;
 
-/// Maximum time for all constants and patterns of a query
+/// Maximum CPU time for all constants and patterns of a query. A busy machine does not use it up.
 const MAX_TIME: Duration = Duration::from_secs(2);
 
 thread_local! {
@@ -29,10 +30,10 @@ pub(super) fn within_time_limit<T>(work: impl FnOnce() -> T) -> Result<T, String
     if TIME_SPENT.get() > MAX_TIME {
         return Err("the constants and patterns of this query take too long to compute; use fewer".to_owned());
     }
-    let start = Instant::now();
+    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    let start = cpu_time();
     let result = work();
-    // One pause of the whole process must not refuse a query.
-    TIME_SPENT.set(TIME_SPENT.get() + start.elapsed().min(MAX_TIME / 2));
+    TIME_SPENT.set(TIME_SPENT.get() + cpu_time().saturating_sub(start));
     Ok(result)
 }
 
