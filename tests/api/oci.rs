@@ -152,6 +152,7 @@ fn a_pushed_plugin_is_pinned_at_apply_and_a_moved_tag_is_a_change() {
     author.docker_config(&json!({"auths": {&host: {"auth": AUTH}}}));
     let first = author.json(&push("1.wasm"));
     assert_eq!(author.json(&push("1.wasm")), first);
+    assert_eq!(author.json(&format!("plugin inspect {tagged}"))["hash"], first["hash"]);
     author.topic_files(&tagged);
     let said = author.done("apply in.toml out.toml");
     assert!(said.contains(first["digest"].as_str().unwrap()), "{said}");
@@ -258,7 +259,7 @@ fn tokens_come_from_dockers_credentials_and_do_not_follow_a_redirect() {
     assert_eq!(manifest["config"]["mediaType"], "application/vnd.wasm.config.v0+json");
     assert_eq!(
         manifest["layers"],
-        json!([{"mediaType": "application/wasm", "digest": layer, "size": build(b'1').len()}])
+        json!([{"annotations": {"org.opencontainers.image.title": "plugin.wasm"}, "mediaType": "application/wasm", "digest": layer, "size": build(b'1').len()}])
     );
     assert_eq!(
         json!([config["architecture"], config["os"], config["layerDigests"]]),

@@ -4,6 +4,7 @@ use crate::local::load;
 use clap::Args;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::Output;
+use millrace_cli_deploy::oci;
 use millrace_config::builtin::Builtin;
 use millrace_config::units::show_bytes;
 use millrace_files::component::read_component;
@@ -13,23 +14,25 @@ use serde::Serialize;
 use std::path::PathBuf;
 
 /// The imports for which a topic file needs a grant, and the grant.
-const GRANTS: [(&str, &str); 6] = [
+const GRANTS: [(&str, &str); 5] = [
     ("millrace:plugin/clock@", "clock = true"),
     ("millrace:plugin/random@", "random = true"),
     ("millrace:plugin/state@", "stage = \"follow\" and state = \"SIZE\""),
     ("millrace:plugin/table@", "stage = \"follow\" and table.topic = \"TOPIC\""),
     ("millrace:plugin/http@", "stage = \"follow\" and network = [\"HOST:PORT\"]"),
-    ("wasi:http/", "stage = \"follow\" and network = [\"HOST:PORT\"]"),
 ];
 
 /// The imports of WASI that need a grant only if they are called. Standard libraries import them anyway.
-const GRANTS_IF_CALLED: [(&str, &str); 2] =
-    [("wasi:clocks/", "clock = true"), ("wasi:random/random@", "random = true")];
+const GRANTS_IF_CALLED: [(&str, &str); 3] = [
+    ("wasi:clocks/", "clock = true"),
+    ("wasi:random/random@", "random = true"),
+    ("wasi:http/", "stage = \"follow\" and network = [\"HOST:PORT\"]"),
+];
 
 /// `millrace plugin inspect`
 #[derive(Clone, Debug, Args)]
 pub struct InspectPluginOptions {
-    /// The component
+    /// The component: a file, or oci://HOST/REPOSITORY:TAG
     pub file: PathBuf,
 }
 
@@ -48,7 +51,10 @@ struct Report {
 
 /// `millrace plugin inspect FILE`
 pub fn inspect(options: &InspectPluginOptions, builtins: &[Builtin], output: &mut Output) -> Result<(), CliError> {
-    let bytes = read_component(&options.file).map_err(CliError::new)?;
+    let bytes = match options.file.to_str().filter(|text| text.starts_with("oci://")) {
+        Some(reference) => oci::download(&reference.parse().map_err(CliError::new)?)?,
+        None => read_component(&options.file).map_err(CliError::new)?,
+    };
     let (_, plugin) = load(&bytes, builtins)?;
     let world = plugin.as_ref().ok().map(|plugin| match plugin.kind() {
         Some(Kind::Filter) => "filter-plugin",

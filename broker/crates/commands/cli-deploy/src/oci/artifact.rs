@@ -15,6 +15,9 @@ const LAYER: &str = "application/wasm";
 /// Readers such as wkg require a time of creation. With a fixed one, the digest depends only on the component.
 const CREATED: &str = "1970-01-01T00:00:00Z";
 
+/// The name of the file that `oras pull` writes. Without one, it writes none.
+const TITLE: &str = "plugin.wasm";
+
 /// What a registry stores beside a component.
 pub(super) struct Artifact {
     pub config: Vec<u8>,
@@ -50,9 +53,13 @@ impl Artifact {
             "os": "wasip2",
         });
         let config = config.to_string().into_bytes();
+        let mut layer = descriptor(LAYER, component);
+        if let Some(layer) = layer.as_object_mut() {
+            layer.insert("annotations".to_owned(), json!({"org.opencontainers.image.title": TITLE}));
+        }
         let manifest = json!({
             "config": descriptor(CONFIG, &config),
-            "layers": [descriptor(LAYER, component)],
+            "layers": [layer],
             "mediaType": MANIFEST,
             "schemaVersion": 2,
         });

@@ -55,6 +55,13 @@ pub fn read_bundle(paths: &[PathBuf], output: &mut Output) -> Result<(Bundle, Ve
     Ok((bundle, pulled))
 }
 
+/// Returns the component that a reference names.
+pub fn download(reference: &OciReference) -> Result<Vec<u8>, CliError> {
+    let (_, component) =
+        pull(reference).map_err(|reason| CliError::new(printable(&format!("{reference}: {reason}"))))?;
+    Ok(component)
+}
+
 fn pull(reference: &OciReference) -> Result<(Pulled, Vec<u8>), String> {
     let mut registry = Registry::open(reference, Access::Pull)?;
     let manifest = registry.manifest()?;
