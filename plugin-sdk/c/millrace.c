@@ -7,7 +7,7 @@
 #include <string.h>
 #include <wasm_simd128.h>
 
-#define EXPORT(interface, function) __attribute__((export_name("millrace:plugin/" interface "@0.1.0#" function)))
+#define EXPORT(interface, function) __attribute__((export_name("millrace:plugin/" interface "@0.1.1#" function)))
 
 // The numbers of types.wit and transform.wit.
 enum { KEY = 0, VALUE = 2, HEADERS = 4, TIMESTAMP = 6, WORDS = 8 };
@@ -61,7 +61,7 @@ uint64_t millrace_calls;
 // The number of records of this call that the state has begun.
 static uint32_t begun;
 
-__attribute__((import_module("millrace:plugin/logging@0.1.0"), import_name("log"))) void millrace_log(int, const char *, size_t);
+__attribute__((import_module("millrace:plugin/logging@0.1.1"), import_name("log"))) void millrace_log(int, const char *, size_t);
 
 static _Noreturn void fail(const char *reason) {
     enum { LEVEL_ERROR = 4 };
@@ -132,7 +132,7 @@ EXPORT("lifecycle", "configure") void *millrace_configure(char *config, size_t l
     }
     const char *reason = plugin_configure(checked(strndup(config, length)));
     if (!reason && caller.is_wanted && !gets_caller) {
-        reason = "the caller needs `export millrace:plugin/caller@0.1.0;` in wit/world.wit, and a broker that knows this interface";
+        reason = "the caller needs `export millrace:plugin/caller@0.1.1;` in wit/world.wit, and a broker that knows this interface";
     }
     configured.is_error = reason;
     configured.reason = (millrace_bytes){reason, reason ? strlen(reason) : 0};
@@ -324,7 +324,7 @@ typedef struct {
     list bytes;
 } optional_bytes;
 
-#define STATE(function) __attribute__((import_module("millrace:plugin/state@0.1.0"), import_name(function)))
+#define STATE(function) __attribute__((import_module("millrace:plugin/state@0.1.1"), import_name(function)))
 STATE("begin-record") int64_t millrace_host_begin(int64_t);
 STATE("undo-record") void millrace_host_undo(void);
 STATE("get") void millrace_host_get(const char *, size_t, optional_bytes *);

@@ -59,7 +59,7 @@ typedef struct {
     size_t group_count;
 } millrace_identity;
 
-// For plugin_configure of a filter or a transform that uses millrace_caller. wit/world.wit needs `export millrace:plugin/caller@0.1.0;`.
+// For plugin_configure of a filter or a transform that uses millrace_caller. wit/world.wit needs `export millrace:plugin/caller@0.1.1;`.
 // Each caller then gets instances of its own, and its own results of a view.
 void millrace_use_caller(void);
 // Returns who calls, or NULL if no user calls, as for the outputs of plugins, source connectors and redrives. Anybody may have written those

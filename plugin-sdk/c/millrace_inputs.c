@@ -26,7 +26,7 @@ typedef struct {
     int64_t offset;
 } host_origin;
 
-#define IMPORT(interface, function) __attribute__((import_module("millrace:plugin/" interface "@0.1.0"), import_name(function)))
+#define IMPORT(interface, function) __attribute__((import_module("millrace:plugin/" interface "@0.1.1"), import_name(function)))
 IMPORT("inputs", "get") void millrace_host_origins(host_origins *);
 IMPORT("outputs", "choose") void millrace_host_choose(const uint32_t *, size_t);
 IMPORT("ordering", "declare-any-order") void millrace_host_declare_any_order(void);

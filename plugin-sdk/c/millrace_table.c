@@ -20,7 +20,7 @@ typedef struct {
     };
 } host_result;
 
-#define IMPORT(interface, function) __attribute__((import_module("millrace:plugin/" interface "@0.1.0"), import_name(function)))
+#define IMPORT(interface, function) __attribute__((import_module("millrace:plugin/" interface "@0.1.1"), import_name(function)))
 IMPORT("table", "get") void millrace_host_look_up(const char *, size_t, host_row *);
 IMPORT("table-history", "get-at") void millrace_host_look_up_at(const char *, size_t, int64_t, host_result *);
 

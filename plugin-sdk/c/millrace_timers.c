@@ -25,7 +25,7 @@ typedef struct {
     millrace_bytes reason;
 } host_result;
 
-#define TIMERS(function) __attribute__((import_module("millrace:plugin/timers@0.1.0"), import_name(function)))
+#define TIMERS(function) __attribute__((import_module("millrace:plugin/timers@0.1.1"), import_name(function)))
 TIMERS("declare") void millrace_host_declare_timers(void);
 TIMERS("set") void millrace_host_set_timer(const char *, size_t, int64_t, const char *, size_t, host_result *);
 TIMERS("cancel") void millrace_host_cancel_timer(const char *, size_t);

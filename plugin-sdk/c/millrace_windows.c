@@ -25,7 +25,7 @@ typedef struct {
     size_t count;
 } host_merge;
 
-#define WINDOWS(function) __attribute__((import_module("millrace:plugin/windows@0.1.0"), import_name(function)))
+#define WINDOWS(function) __attribute__((import_module("millrace:plugin/windows@0.1.1"), import_name(function)))
 WINDOWS("declare") void millrace_host_declare(const char *, size_t, host_result *);
 WINDOWS("begin-add") void millrace_host_begin_add(const char *, size_t, int64_t, uint32_t, host_result *);
 WINDOWS("finish-add") void millrace_host_finish_add(const millrace_bytes *, size_t);

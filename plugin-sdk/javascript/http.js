@@ -1,6 +1,6 @@
 // Requests to HTTP services. http.d.ts documents them.
 
-import host from "millrace:plugin/http@0.1.0";
+import host from "millrace:plugin/http@0.1.1";
 import { Decimal, parse, stringify } from "./json.js";
 import { plugin as exportsOf, internal, Reject } from "./millrace.js";
 

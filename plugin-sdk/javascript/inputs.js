@@ -1,6 +1,6 @@
 // Where the records of a plugin come from. inputs.d.ts documents it.
 
-import host from "millrace:plugin/inputs@0.1.0";
+import host from "millrace:plugin/inputs@0.1.1";
 import { internal } from "./millrace.js";
 
 /** The bytes of a record in the index of inputs.wit. */

@@ -78,7 +78,7 @@ export interface Functions<Config> {
   configure?(config: { [key: string]: any }): Config;
   /**
    * True if a filter or a transform uses `record.caller`. The plugin must also export `caller`, and wit/world.wit needs
-   * `export millrace:plugin/caller@0.1.0;`. Each caller then gets instances of its own, and its own results of a view.
+   * `export millrace:plugin/caller@0.1.1;`. Each caller then gets instances of its own, and its own results of a view.
    */
   usesCaller?: boolean;
   /** Returns true if the record is kept. */

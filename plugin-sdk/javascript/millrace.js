@@ -2,9 +2,9 @@
 //
 // A call or a new object takes QuickJS 50 to 300 ns, so the code for each record avoids both.
 
-import logging from "millrace:plugin/logging@0.1.0";
-import packed from "millrace:plugin/packed@0.1.0";
-import random from "millrace:plugin/random@0.1.0";
+import logging from "millrace:plugin/logging@0.1.1";
+import packed from "millrace:plugin/packed@0.1.1";
+import random from "millrace:plugin/random@0.1.1";
 import { parse } from "./json.js";
 
 // The numbers of types.wit, transform.wit and route.wit.
@@ -103,7 +103,7 @@ export function plugin({ configure = (config) => config, usesCaller = false, fil
         }
         if (config instanceof Promise) throw "configure must not be async";
         if (usesCaller && !context.has("caller")) {
-          throw "the caller needs `export millrace:plugin/caller@0.1.0;` in wit/world.wit, and a broker that knows this interface";
+          throw "the caller needs `export millrace:plugin/caller@0.1.1;` in wit/world.wit, and a broker that knows this interface";
         }
       },
     },

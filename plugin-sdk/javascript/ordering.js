@@ -1,6 +1,6 @@
 // What the results of an aggregate have to do with the order of its records. ordering.d.ts documents it.
 
-import host from "millrace:plugin/ordering@0.1.0";
+import host from "millrace:plugin/ordering@0.1.1";
 
 /** @type {() => void} */
 export const declareAnyOrder = () => void host.declareAnyOrder();

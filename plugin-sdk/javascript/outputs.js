@@ -1,6 +1,6 @@
 // The choice among the outputs of an aggregate. outputs.d.ts documents it.
 
-import host from "millrace:plugin/outputs@0.1.0";
+import host from "millrace:plugin/outputs@0.1.1";
 import { internal, Reject } from "./millrace.js";
 // With this module, the build refuses other kinds of plugins, which would ignore the choice.
 import "./state.js";

@@ -1,6 +1,6 @@
 // The state of an aggregate. state.d.ts documents it.
 
-import host from "millrace:plugin/state@0.1.0";
+import host from "millrace:plugin/state@0.1.1";
 import { Reject, internal } from "./millrace.js";
 
 function bytes(content) {

@@ -1,6 +1,6 @@
 // The earlier rows of a plugin's table. table-history.d.ts documents them.
 
-import host from "millrace:plugin/table-history@0.1.0";
+import host from "millrace:plugin/table-history@0.1.1";
 import { internal, Reject } from "./millrace.js";
 
 /** @type {typeof import("./table-history.js").history} */

@@ -1,6 +1,6 @@
 // The table of a plugin. table.d.ts documents it.
 
-import host from "millrace:plugin/table@0.1.0";
+import host from "millrace:plugin/table@0.1.1";
 import { internal } from "./millrace.js";
 
 /** @type {typeof import("./table.js").table} */

@@ -1,6 +1,6 @@
 // Timers by record time, for aggregates. timers.d.ts documents them.
 
-import host from "millrace:plugin/timers@0.1.0";
+import host from "millrace:plugin/timers@0.1.1";
 import { internal, Reject } from "./millrace.js";
 import { state } from "./state.js";
 

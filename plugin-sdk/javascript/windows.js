@@ -1,6 +1,6 @@
 // Windows by record time, for aggregates. windows.d.ts documents them.
 
-import host from "millrace:plugin/windows@0.1.0";
+import host from "millrace:plugin/windows@0.1.1";
 import { internal, Reject } from "./millrace.js";
 // That module begins and undoes the changes of each record.
 import "./state.js";

@@ -502,7 +502,7 @@ def aggregate_plugin(
 def caller_export() -> type:
     """Makes the export `Caller` of a filter or a transform that uses `Record.caller`.
 
-    wit/world.wit needs `export millrace:plugin/caller@0.1.0;`. Each caller then gets instances of its own, and its own results of a view.
+    wit/world.wit needs `export millrace:plugin/caller@0.1.1;`. Each caller then gets instances of its own, and its own results of a view.
     """
     global _uses_caller
     _uses_caller = True
@@ -525,7 +525,7 @@ def _lifecycle(configure: Configure) -> type:
             packed.declare()
             _context.update(setup.context)
             if _uses_caller and "caller" not in dict(setup.context):
-                raise Err("the caller needs `export millrace:plugin/caller@0.1.0;` in wit/world.wit, and a broker that knows this interface")
+                raise Err("the caller needs `export millrace:plugin/caller@0.1.1;` in wit/world.wit, and a broker that knows this interface")
             _topics = dict(setup.context).get("outputs", "").replace(",", " ").split()
             _shows_exceptions = "exceptions" in dict(setup.context)
             try:

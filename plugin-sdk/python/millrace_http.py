@@ -18,7 +18,7 @@ import millrace
 try:
     from wit_world.imports import http as _host
 except ImportError:
-    raise RuntimeError("requests need `import millrace:plugin/http@0.1.0;` in wit/world.wit") from None
+    raise RuntimeError("requests need `import millrace:plugin/http@0.1.1;` in wit/world.wit") from None
 
 #: The records that are stored for one record: what an `async` generator yields.
 Results = AsyncIterator[millrace.Record | millrace.Copy]

@@ -8,7 +8,7 @@ import millrace
 try:
     from wit_world.imports import inputs as _host
 except ImportError:
-    raise RuntimeError("inputs need `import millrace:plugin/inputs@0.1.0;` in wit/world.wit") from None
+    raise RuntimeError("inputs need `import millrace:plugin/inputs@0.1.1;` in wit/world.wit") from None
 
 _ENTRY = Struct("<IIQ")
 

@@ -3,7 +3,7 @@
 try:
     from wit_world.imports import ordering as _host
 except ImportError:
-    raise RuntimeError("this needs `import millrace:plugin/ordering@0.1.0;` in wit/world.wit") from None
+    raise RuntimeError("this needs `import millrace:plugin/ordering@0.1.1;` in wit/world.wit") from None
 
 
 def declare_any_order() -> None:

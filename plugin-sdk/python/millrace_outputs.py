@@ -7,7 +7,7 @@ import millrace
 try:
     from wit_world.imports import outputs as _host
 except ImportError:
-    raise RuntimeError("outputs need `import millrace:plugin/outputs@0.1.0;` in wit/world.wit") from None
+    raise RuntimeError("outputs need `import millrace:plugin/outputs@0.1.1;` in wit/world.wit") from None
 
 if importlib.util.find_spec("wit_world.imports.state") is None:
     raise RuntimeError("only an aggregate can choose the outputs of its results; a router returns an Output")

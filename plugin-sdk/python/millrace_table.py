@@ -5,7 +5,7 @@ import millrace
 try:
     from wit_world.imports import table as _host
 except ImportError:
-    raise RuntimeError("a table needs `import millrace:plugin/table@0.1.0;` in wit/world.wit") from None
+    raise RuntimeError("a table needs `import millrace:plugin/table@0.1.1;` in wit/world.wit") from None
 
 
 def look_up(key: bytes | None) -> bytes | None:

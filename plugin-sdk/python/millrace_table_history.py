@@ -6,7 +6,7 @@ from componentize_py_types import Err
 try:
     from wit_world.imports import table_history as _host
 except ImportError:
-    raise RuntimeError("this needs `import millrace:plugin/table-history@0.1.0;` in wit/world.wit") from None
+    raise RuntimeError("this needs `import millrace:plugin/table-history@0.1.1;` in wit/world.wit") from None
 
 
 def look_up_at(key: bytes | None, time: int) -> bytes | None:

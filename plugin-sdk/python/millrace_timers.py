@@ -13,7 +13,7 @@ from componentize_py_types import Err
 try:
     from wit_world.imports import timers as _host
 except ImportError:
-    raise RuntimeError("timers need `import millrace:plugin/timers@0.1.0;` in wit/world.wit") from None
+    raise RuntimeError("timers need `import millrace:plugin/timers@0.1.1;` in wit/world.wit") from None
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from componentize_py_types import Err
 try:
     from wit_world.imports import windows as _host
 except ImportError:
-    raise RuntimeError("windows need `import millrace:plugin/windows@0.1.0;` in wit/world.wit") from None
+    raise RuntimeError("windows need `import millrace:plugin/windows@0.1.1;` in wit/world.wit") from None
 
 T = TypeVar("T")
 

@@ -34,6 +34,11 @@
 //! A filter or a transform can ask for its [`caller()`]: to check or stamp the tenant of a producer, or to show each consumer of a view its own
 //! records.
 //!
+//! # Descriptions
+//!
+//! A plugin can [`describe`] what it does to records. `millrace plan` then checks its config against schemas, and the broker trusts it
+//! as it trusts the built-in plugins.
+//!
 //! # Aggregates and tables
 //!
 //! [`macro@aggregate`] keeps [`State`] and emits any number of records; [`window`] groups records by time, and a [`timer`] acts later.
@@ -100,6 +105,7 @@ mod answer;
 pub mod bindings;
 mod caller;
 pub mod connector;
+pub mod describe;
 pub mod examples;
 pub mod function;
 mod host;

@@ -7,7 +7,7 @@ use wit_bindgen_core::{Files, WorldGenerator};
 use wit_bindgen_rust::Opts;
 
 /// The worlds that a component can implement.
-const WORLDS: [&str; 9] = [
+const WORLDS: [&str; 10] = [
     "filter-plugin",
     "transform-plugin",
     "router-plugin",
@@ -17,6 +17,7 @@ const WORLDS: [&str; 9] = [
     "caller-aware",
     "file-watching",
     "function-plugin",
+    "self-describing",
 ];
 
 #[test]
@@ -58,9 +59,39 @@ fn export_macro(code: &str) -> &str {
     &code[code.find("/// Generates `#[unsafe(no_mangle)]`").unwrap()..code.find(END).unwrap() + END.len()]
 }
 
+/// Returns the package in `wit/` as the version 0.1.0.
+///
+/// Brokers from before the version 0.1.1 refuse every other one, and must be able to run the first-party plugins of this release during an
+/// upgrade. They ignore the exports that they do not know. All later brokers accept each version 0.1.x.
+fn with_first_version() -> String {
+    let mut files: Vec<_> = fs::read_dir(package().join("../wit")).unwrap().map(|file| file.unwrap().path()).collect();
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "wit"));
+    files.sort();
+    let all: String = files.iter().map(|path| fs::read_to_string(path).unwrap()).collect();
+    let is_versioned = |line: &&str| line.starts_with("package ") || line.trim_start().starts_with("@since");
+    let lines: Vec<_> = all.lines().filter(|line| !is_versioned(line)).collect();
+    format!("package millrace:plugin@0.1.0;\n{}", lines.join("\n"))
+}
+
+#[test]
+fn every_item_of_the_interface_says_since_which_version_it_exists() {
+    let mut resolve = Resolve::default();
+    resolve.push_dir(package().join("../wit")).unwrap();
+    let interfaces = || resolve.interfaces.iter().map(|(_, interface)| interface);
+    let functions = interfaces().flat_map(|interface| interface.functions.values());
+    let named_types = resolve.types.iter().filter_map(|(_, it)| Some((it.name.as_ref()?, &it.stability)));
+    let items = interfaces()
+        .map(|it| (it.name.as_ref().unwrap(), &it.stability))
+        .chain(functions.map(|it| (&it.name, &it.stability)))
+        .chain(named_types)
+        .chain(resolve.worlds.iter().map(|(_, it)| (&it.name, &it.stability)));
+    let without: Vec<_> = items.filter(|(_, stability)| !stability.is_stable()).map(|(name, _)| name).collect();
+    assert!(without.is_empty(), "these lack @since: {without:?}");
+}
+
 fn generate(world: &str) -> String {
     let mut resolve = Resolve::default();
-    let (interface, _) = resolve.push_dir(package().join("../wit")).unwrap();
+    let interface = resolve.push_str("wit", &with_first_version()).unwrap();
     let parts = ["grants", "additions"].iter().chain(&WORLDS);
     let includes: String = parts.map(|part| format!("include millrace:plugin/{part}@0.1.0;")).collect();
     resolve.push_str("all.wit", &format!("package millrace:sdk; world all {{ {includes} }}")).unwrap();

@@ -31,7 +31,7 @@ fn check(language: &str) {
     let dir = tempfile::tempdir().unwrap();
     create(dir.path(), language);
     let project = dir.path().join("asks");
-    edit(&project.join("wit/world.wit"), "}", "    export millrace:plugin/caller@0.1.0;\n}");
+    edit(&project.join("wit/world.wit"), "}", "    export millrace:plugin/caller@0.1.1;\n}");
     tools::stdout(&mut plugin("build", &project));
     let alice = json!({"name": "alice", "groups": ["zürich", "Group:sales"]});
     let input = [

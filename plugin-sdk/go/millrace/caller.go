@@ -16,7 +16,7 @@ var caller struct {
 }
 
 // UseCaller declares that a filter or a transform uses [Caller]. Call it from init, or from the Validate method of the config. wit/world.wit
-// needs the line "export millrace:plugin/caller@0.1.0;". Each caller then gets instances of its own, and its own results of a view.
+// needs the line "export millrace:plugin/caller@0.1.1;". Each caller then gets instances of its own, and its own results of a view.
 func UseCaller() { caller.isWanted = true }
 
 // Caller returns who calls, or nil if no user calls, as for the outputs of plugins, source connectors and redrives. Anybody may have written

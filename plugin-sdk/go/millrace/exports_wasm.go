@@ -46,7 +46,7 @@ var current Record
 // position is that of the current record in its batch.
 var position int
 
-//go:wasmexport millrace:plugin/lifecycle@0.1.0#configure
+//go:wasmexport millrace:plugin/lifecycle@0.1.1#configure
 func configure(config, configLength, context, contextLength uint32) unsafe.Pointer {
 	defer explainPanic(false)
 	defer release(0)
@@ -65,7 +65,7 @@ func configure(config, configLength, context, contextLength uint32) unsafe.Point
 		err = plugin.configure(lift[byte](list{config, configLength}))
 	}
 	if err == nil && caller.isWanted && !getsCaller {
-		err = errors.New("the caller needs `export millrace:plugin/caller@0.1.0;` in wit/world.wit, and a broker that knows this interface")
+		err = errors.New("the caller needs `export millrace:plugin/caller@0.1.1;` in wit/world.wit, and a broker that knows this interface")
 	}
 	if err != nil {
 		configureResult.isError, configureResult.reason = 1, reason(err)
@@ -73,10 +73,10 @@ func configure(config, configLength, context, contextLength uint32) unsafe.Point
 	return unsafe.Pointer(&configureResult)
 }
 
-//go:wasmexport millrace:plugin/caller@0.1.0#wanted
+//go:wasmexport millrace:plugin/caller@0.1.1#wanted
 func wanted() bool { return caller.isWanted }
 
-//go:wasmexport millrace:plugin/caller@0.1.0#introduce
+//go:wasmexport millrace:plugin/caller@0.1.1#introduce
 func introduce(isClient bool, principal, principalLength, name, nameLength, groups, groupCount uint32) {
 	defer release(0)
 	if !isClient {
@@ -91,7 +91,7 @@ func introduce(isClient bool, principal, principalLength, name, nameLength, grou
 	SetCaller(client)
 }
 
-//go:wasmexport millrace:plugin/filter@0.1.0#filter
+//go:wasmexport millrace:plugin/filter@0.1.1#filter
 func filter(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 	defer explainPanic(true)
 	defer release(0)
@@ -108,7 +108,7 @@ func filter(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 	return unsafe.Pointer(&answer.result)
 }
 
-//go:wasmexport millrace:plugin/transform@0.1.0#transform
+//go:wasmexport millrace:plugin/transform@0.1.1#transform
 func transform(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 	defer explainPanic(true)
 	defer release(0)
@@ -143,7 +143,7 @@ func transform(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 	return unsafe.Pointer(&answer.result)
 }
 
-//go:wasmexport millrace:plugin/route@0.1.0#route
+//go:wasmexport millrace:plugin/route@0.1.1#route
 func route(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 	defer explainPanic(true)
 	defer release(0)
@@ -165,7 +165,7 @@ func route(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 	return unsafe.Pointer(&answer.result)
 }
 
-//go:wasmexport millrace:plugin/aggregate@0.1.0#aggregate
+//go:wasmexport millrace:plugin/aggregate@0.1.1#aggregate
 func aggregate(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 	defer explainPanic(true)
 	defer release(0)
@@ -194,7 +194,7 @@ func aggregate(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 	return unsafe.Pointer(&answer.result)
 }
 
-//go:wasmexport millrace:plugin/evaluate@0.1.0#evaluate
+//go:wasmexport millrace:plugin/evaluate@0.1.1#evaluate
 func evaluate(calls, length uint32) unsafe.Pointer {
 	defer explainPanic(true)
 	defer release(0)

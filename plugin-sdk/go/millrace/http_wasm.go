@@ -10,13 +10,13 @@ import (
 	"unsafe"
 )
 
-//go:wasmimport millrace:plugin/http@0.1.0 begin
+//go:wasmimport millrace:plugin/http@0.1.1 begin
 func hostBeginRequests(keys unsafe.Pointer, count uint32)
 
-//go:wasmimport millrace:plugin/http@0.1.0 send
+//go:wasmimport millrace:plugin/http@0.1.1 send
 func hostSend(method, url string, headers unsafe.Pointer, headerCount uint32, body string)
 
-//go:wasmimport millrace:plugin/http@0.1.0 next
+//go:wasmimport millrace:plugin/http@0.1.1 next
 func hostNextTurn(result unsafe.Pointer)
 
 // optionalList is an option<list>.

@@ -7,16 +7,16 @@ import (
 	"unsafe"
 )
 
-//go:wasmimport millrace:plugin/inputs@0.1.0 get
+//go:wasmimport millrace:plugin/inputs@0.1.1 get
 func hostOrigins(result unsafe.Pointer)
 
-//go:wasmimport millrace:plugin/outputs@0.1.0 choose
+//go:wasmimport millrace:plugin/outputs@0.1.1 choose
 func hostChoose(outputs unsafe.Pointer, count uint32)
 
-//go:wasmimport millrace:plugin/ordering@0.1.0 declare-any-order
+//go:wasmimport millrace:plugin/ordering@0.1.1 declare-any-order
 func declareAnyOrder()
 
-//go:wasmimport millrace:plugin/ordering@0.1.0 declare-delay
+//go:wasmimport millrace:plugin/ordering@0.1.1 declare-delay
 func declareDelay(milliseconds int64)
 
 // origins has the places of the records of the current call, once the plugin has asked for one.

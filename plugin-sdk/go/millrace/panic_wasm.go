@@ -13,7 +13,7 @@ const levelTrace, levelError = 0, 4
 // showsExceptions is true on the author's machine, where the text of a panic may be shown.
 var showsExceptions bool
 
-//go:wasmimport millrace:plugin/logging@0.1.0 log
+//go:wasmimport millrace:plugin/logging@0.1.1 log
 func hostLog(level uint32, message string)
 
 // explainPanic logs the place of a panic, and panics again. Go's runtime traps before it prints one, because it cannot sleep in a plugin.

@@ -7,22 +7,22 @@ import (
 	"unsafe"
 )
 
-//go:wasmimport millrace:plugin/state@0.1.0 begin-record
+//go:wasmimport millrace:plugin/state@0.1.1 begin-record
 func hostBegin(timestamp int64) int64
 
-//go:wasmimport millrace:plugin/state@0.1.0 undo-record
+//go:wasmimport millrace:plugin/state@0.1.1 undo-record
 func hostUndo()
 
-//go:wasmimport millrace:plugin/state@0.1.0 get
+//go:wasmimport millrace:plugin/state@0.1.1 get
 func hostGet(key string, result unsafe.Pointer)
 
-//go:wasmimport millrace:plugin/state@0.1.0 put
+//go:wasmimport millrace:plugin/state@0.1.1 put
 func hostPut(key, value string, hasExpiry bool, expires int64)
 
-//go:wasmimport millrace:plugin/state@0.1.0 delete
+//go:wasmimport millrace:plugin/state@0.1.1 delete
 func hostDelete(key string)
 
-//go:wasmimport millrace:plugin/state@0.1.0 scan
+//go:wasmimport millrace:plugin/state@0.1.1 scan
 func hostScan(start string, hasEnd bool, end string, limit uint32, result unsafe.Pointer)
 
 // returned is an option<list>. It is not on a stack, because that may move during a call.

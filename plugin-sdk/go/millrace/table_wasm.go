@@ -7,10 +7,10 @@ import (
 	"unsafe"
 )
 
-//go:wasmimport millrace:plugin/table@0.1.0 get
+//go:wasmimport millrace:plugin/table@0.1.1 get
 func hostLookUp(key string, result unsafe.Pointer)
 
-//go:wasmimport millrace:plugin/table-history@0.1.0 get-at
+//go:wasmimport millrace:plugin/table-history@0.1.1 get-at
 func hostLookUpAt(key string, time int64, result unsafe.Pointer)
 
 // earlierRow is a result<option<list>, string>. Its words are the option, or the string. It is not on a stack, because that may move.

@@ -4,16 +4,16 @@ package millrace
 
 import "unsafe"
 
-//go:wasmimport millrace:plugin/timers@0.1.0 declare
+//go:wasmimport millrace:plugin/timers@0.1.1 declare
 func hostDeclareTimers()
 
-//go:wasmimport millrace:plugin/timers@0.1.0 set
+//go:wasmimport millrace:plugin/timers@0.1.1 set
 func hostSetTimer(key string, time int64, value string, result unsafe.Pointer)
 
-//go:wasmimport millrace:plugin/timers@0.1.0 cancel
+//go:wasmimport millrace:plugin/timers@0.1.1 cancel
 func hostCancelTimer(key string)
 
-//go:wasmimport millrace:plugin/timers@0.1.0 next
+//go:wasmimport millrace:plugin/timers@0.1.1 next
 func hostNextTimer(result unsafe.Pointer)
 
 // nextTimer is an option<timer>. It is not on a stack, because that may move during a call.

@@ -8,16 +8,16 @@ import (
 	"unsafe"
 )
 
-//go:wasmimport millrace:plugin/windows@0.1.0 declare
+//go:wasmimport millrace:plugin/windows@0.1.1 declare
 func hostDeclare(config string, result unsafe.Pointer)
 
-//go:wasmimport millrace:plugin/windows@0.1.0 begin-add
+//go:wasmimport millrace:plugin/windows@0.1.1 begin-add
 func hostBeginAdd(key string, time int64, index uint32, result unsafe.Pointer)
 
-//go:wasmimport millrace:plugin/windows@0.1.0 finish-add
+//go:wasmimport millrace:plugin/windows@0.1.1 finish-add
 func hostFinishAdd(values unsafe.Pointer, count uint32)
 
-//go:wasmimport millrace:plugin/windows@0.1.0 take-closed
+//go:wasmimport millrace:plugin/windows@0.1.1 take-closed
 func hostTakeClosed(result unsafe.Pointer)
 
 // outcome is a result<list, string>. It is not on a stack, because that may move during a call.

@@ -3,6 +3,8 @@
 //!
 //! The function of a filter, a transform or a router may be `async`, to await the requests of `millrace::http`.
 //!
+//! All but `#[millrace::function]` take `describe = EXPRESSION`, which is a `millrace::describe::Description`, and in which `config` is the config.
+//!
 //! The attributes leave the function unchanged, so that unit tests can call it, and add the exports of the component to the crate.
 
 mod function;
@@ -130,7 +132,7 @@ const AGGREGATE: Kind = Kind {
 };
 
 fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
-    let Arguments { whole_batch, reads, wake, timer, caller } = Arguments::parse(kind, arguments)?;
+    let Arguments { whole_batch, reads, wake, timer, caller, describe } = Arguments::parse(kind, arguments)?;
     let has_reads = reads.is_some();
     let declare = reads.map(|reads| {
         quote! {
@@ -166,6 +168,7 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
         }
     });
     let (expect_caller, export_caller) = caller.as_ref().map(caller_parts).unzip();
+    let (describe_in_log, export_describe) = describe.as_ref().map(describe_parts).unzip();
     let (name, world, answer) = (ident(kind.name), ident(kind.world), ident(kind.answer));
     Ok(quote! {
         #function
@@ -184,6 +187,7 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
                     #declare_wake
                     #declare_timers
                     #expect_caller
+                    #describe_in_log
                     ::core::result::Result::Ok(())
                 }
             }
@@ -197,6 +201,7 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
             }
 
             #export_caller
+            #export_describe
 
             // The names of the exports, such as `millrace:plugin/filter@0.1.0#filter`, are no symbols to a native linker.
             #[cfg(target_arch = "wasm32")]
@@ -234,6 +239,28 @@ fn caller_parts(wanted: &Expr) -> (Tokens, Tokens) {
         };
     };
     (check, export)
+}
+
+/// Generates the statement in `configure` for earlier brokers, and the export `describe`.
+fn describe_parts(description: &Expr) -> (Tokens, Tokens) {
+    let in_log = quote! {
+        ::millrace::__private::describe_in_log(&setup.context, <Plugin as ::millrace::bindings::describe::Guest>::describe);
+    };
+    let export = quote! {
+        impl ::millrace::bindings::describe::Guest for Plugin {
+            fn describe() -> ::millrace::describe::Description {
+                #[allow(unused_variables)]
+                let config = CONFIG.get();
+                #description
+            }
+        }
+
+        #[cfg(target_arch = "wasm32")]
+        const _: () = {
+            ::millrace::bindings::self_describing::export!(Plugin);
+        };
+    };
+    (in_log, export)
 }
 
 /// Generates code that fires the timers, if the plugin has a function for them, and then evaluates `rest`.
@@ -298,6 +325,7 @@ struct Arguments {
     wake: Option<syn::Path>,
     timer: Option<syn::Path>,
     caller: Option<Expr>,
+    describe: Option<Expr>,
 }
 
 impl Arguments {
@@ -306,6 +334,8 @@ impl Arguments {
         let parser = syn::meta::parser(|argument| {
             if argument.path.is_ident("reads") {
                 found.reads = Some(argument.value()?.parse()?);
+            } else if argument.path.is_ident("describe") {
+                found.describe = Some(argument.value()?.parse()?);
             } else if argument.path.is_ident("batch") && kind.call_batch.is_some() {
                 found.whole_batch = true;
             } else if argument.path.is_ident("wake") && kind.has_state {
@@ -316,7 +346,7 @@ impl Arguments {
                 let has_value = argument.input.peek(syn::Token![=]);
                 found.caller = Some(if has_value { argument.value()?.parse()? } else { syn::parse_quote!(true) });
             } else {
-                let known = "there is `reads = …`, for filters and transforms `caller`, for aggregates `wake = …` and `timer = …`, and for other plugins `batch`";
+                let known = "there are `reads = …` and `describe = …`, for filters and transforms `caller`, for aggregates `wake = …` and `timer = …`, and for other plugins `batch`";
                 return Err(argument.error(format!("unknown argument: {known}")));
             }
             Ok(())

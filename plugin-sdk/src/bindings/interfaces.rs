@@ -2828,7 +2828,7 @@ pub mod millrace {
         /// One call passes many records: the bytes as the broker holds them, and a flat index of the records. This is many times
         /// cheaper than a list of typed records. The SDK of a language offers typed records on top of it, inside the plugin.
         ///
-        /// Later versions of this package only add to it: a component that was built for 0.1.0 keeps working.
+        /// The versions 0.1.x of this package only add to it, so a component that was built for one of them keeps working.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod types {
             #[used]
@@ -3036,8 +3036,8 @@ pub mod exports {
                     pub config: _rt::String,
                     /// Information about the host and the attachment, as names and values: `host` (name and version of the broker),
                     /// `plugin` (name@version), `topic` and `stage`; at the stage `follow` also `outputs`, the topics to which the
-                    /// attachment writes, separated by commas; and `caller` if the broker will call that interface. Later versions may add
-                    /// names, so a plugin ignores unknown ones.
+                    /// attachment writes, separated by commas; and `caller` and `describe` if the broker will call those interfaces. Later
+                    /// versions may add names, so a plugin ignores unknown ones.
                     ///
                     /// An aggregate also gets the time zone of each table in its config that has the keys `calendar` and `zone`. The name
                     /// is `zone:` followed by the value of `zone`, and the value is a TZif file (RFC 8536) in hexadecimal digits. If the
@@ -6392,6 +6392,1928 @@ pub mod exports {
                 );
                 static mut _RET_AREA: _RetArea = _RetArea(
                     [::core::mem::MaybeUninit::uninit(); 4
+                        * ::core::mem::size_of::<*const u8>()],
+                );
+            }
+            /// What a plugin does to records with its config. `millrace plan` checks that against the schemas and the other plugins of a topic, and the
+            /// broker hides fields and divides records by it.
+            ///
+            /// The export is optional, and so is each part of a description. The broker assumes nothing of a plugin that says nothing: it may read, move
+            /// and copy every field, and change every key. If a broker will call the function, the `context` of `configure` has the name `describe`.
+            #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+            pub mod describe {
+                #[used]
+                #[doc(hidden)]
+                static __FORCE_SECTION_REF: fn() = super::super::super::super::__link_custom_section_describing_imports;
+                use super::super::super::super::_rt;
+                /// The names that lead to a field. Arrays on the way have no name. The empty path stands for the whole key or value.
+                pub type Path = _rt::Vec<_rt::String>;
+                /// A statement that holds for all records.
+                #[repr(u8)]
+                #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+                pub enum Property {
+                    /// It reads values as JSON. The broker lists a problem if it gets typed records as bytes.
+                    ReadsJson,
+                    /// It reads the bytes of typed records itself, so their topic need not declare its format.
+                    ReadsFrames,
+                    /// Each result has the key of its record. An aggregate after it then needs no repartition. The broker checks each result.
+                    KeepsKeys,
+                    /// Its results have new keys, so the type of the old ones says nothing about them.
+                    ReplacesKeys,
+                    /// Each result has the value of its record.
+                    KeepsValues,
+                    /// It changes fields only to hide them, so a query after it keeps the columns of the topic.
+                    KeepsTypes,
+                    /// Its results hardly ever fit the schema of their records.
+                    Reshapes,
+                    /// It can leave out some records of a key and keep others, so a copy of a table can keep an outdated row.
+                    Selects,
+                    /// It decrypts fields with keys from its table. A copy of its results outlasts the deletion of such a key.
+                    Decrypts,
+                    /// An aggregate: its final results are the same for every order of its records.
+                    IgnoresOrder,
+                    /// An aggregate: its inputs are tables. It needs only the latest record of each key, and deletes the results of a deleted row.
+                    JoinsTables,
+                    /// An aggregate: the result of a window has a timestamp inside that window. Later aggregates wait for its open windows.
+                    StampsWindows,
+                }
+                impl ::core::fmt::Debug for Property {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        match self {
+                            Property::ReadsJson => {
+                                f.debug_tuple("Property::ReadsJson").finish()
+                            }
+                            Property::ReadsFrames => {
+                                f.debug_tuple("Property::ReadsFrames").finish()
+                            }
+                            Property::KeepsKeys => {
+                                f.debug_tuple("Property::KeepsKeys").finish()
+                            }
+                            Property::ReplacesKeys => {
+                                f.debug_tuple("Property::ReplacesKeys").finish()
+                            }
+                            Property::KeepsValues => {
+                                f.debug_tuple("Property::KeepsValues").finish()
+                            }
+                            Property::KeepsTypes => {
+                                f.debug_tuple("Property::KeepsTypes").finish()
+                            }
+                            Property::Reshapes => {
+                                f.debug_tuple("Property::Reshapes").finish()
+                            }
+                            Property::Selects => {
+                                f.debug_tuple("Property::Selects").finish()
+                            }
+                            Property::Decrypts => {
+                                f.debug_tuple("Property::Decrypts").finish()
+                            }
+                            Property::IgnoresOrder => {
+                                f.debug_tuple("Property::IgnoresOrder").finish()
+                            }
+                            Property::JoinsTables => {
+                                f.debug_tuple("Property::JoinsTables").finish()
+                            }
+                            Property::StampsWindows => {
+                                f.debug_tuple("Property::StampsWindows").finish()
+                            }
+                        }
+                    }
+                }
+                impl Property {
+                    #[doc(hidden)]
+                    pub unsafe fn _lift(val: u8) -> Property {
+                        if !cfg!(debug_assertions) {
+                            return unsafe { ::core::mem::transmute(val) };
+                        }
+                        match val {
+                            0 => Property::ReadsJson,
+                            1 => Property::ReadsFrames,
+                            2 => Property::KeepsKeys,
+                            3 => Property::ReplacesKeys,
+                            4 => Property::KeepsValues,
+                            5 => Property::KeepsTypes,
+                            6 => Property::Reshapes,
+                            7 => Property::Selects,
+                            8 => Property::Decrypts,
+                            9 => Property::IgnoresOrder,
+                            10 => Property::JoinsTables,
+                            11 => Property::StampsWindows,
+                            _ => panic!("invalid enum discriminant"),
+                        }
+                    }
+                }
+                /// A part of a record.
+                #[repr(u8)]
+                #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+                pub enum Part {
+                    Key,
+                    Value,
+                }
+                impl ::core::fmt::Debug for Part {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        match self {
+                            Part::Key => f.debug_tuple("Part::Key").finish(),
+                            Part::Value => f.debug_tuple("Part::Value").finish(),
+                        }
+                    }
+                }
+                impl Part {
+                    #[doc(hidden)]
+                    pub unsafe fn _lift(val: u8) -> Part {
+                        if !cfg!(debug_assertions) {
+                            return unsafe { ::core::mem::transmute(val) };
+                        }
+                        match val {
+                            0 => Part::Key,
+                            1 => Part::Value,
+                            _ => panic!("invalid enum discriminant"),
+                        }
+                    }
+                }
+                /// The text that takes the place of a hidden field. `plan` refuses a field whose type cannot hold it.
+                #[derive(Clone)]
+                pub struct Replacement {
+                    /// A text like it. There is none if it is as long as the field's own text.
+                    pub sample: ::core::option::Option<_rt::String>,
+                    /// Whether it replaces each element of an array, and not the array.
+                    pub for_each: bool,
+                    /// Whether a field that cannot hold the text gets an empty value of its own type instead.
+                    pub or_zero: bool,
+                    /// What else the operator can do about such a field, as a part of a sentence such as "mask it with { zero = true }".
+                    pub advice: ::core::option::Option<_rt::String>,
+                }
+                impl ::core::fmt::Debug for Replacement {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Replacement")
+                            .field("sample", &self.sample)
+                            .field("for-each", &self.for_each)
+                            .field("or-zero", &self.or_zero)
+                            .field("advice", &self.advice)
+                            .finish()
+                    }
+                }
+                /// What a plugin does with a field.
+                #[derive(Clone)]
+                pub enum Action {
+                    /// It decides something by the field.
+                    Reads,
+                    /// It looks for one of these texts in the field. `plan` warns if the field's type has none of them.
+                    Matches(_rt::Vec<_rt::String>),
+                    /// Something of the field reaches another field, a header or the timestamp.
+                    Copies,
+                    /// Something of the field reaches the key.
+                    CopiesToKey,
+                    /// It gives the field another type or form.
+                    Converts,
+                    /// It adds the field. With the empty path, it may add any field.
+                    Adds,
+                    /// It hides the field behind a text, or else in a way that fits every type.
+                    Hides(::core::option::Option<Replacement>),
+                    /// It removes the field.
+                    Removes,
+                }
+                impl ::core::fmt::Debug for Action {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        match self {
+                            Action::Reads => f.debug_tuple("Action::Reads").finish(),
+                            Action::Matches(e) => {
+                                f.debug_tuple("Action::Matches").field(e).finish()
+                            }
+                            Action::Copies => f.debug_tuple("Action::Copies").finish(),
+                            Action::CopiesToKey => {
+                                f.debug_tuple("Action::CopiesToKey").finish()
+                            }
+                            Action::Converts => {
+                                f.debug_tuple("Action::Converts").finish()
+                            }
+                            Action::Adds => f.debug_tuple("Action::Adds").finish(),
+                            Action::Hides(e) => {
+                                f.debug_tuple("Action::Hides").field(e).finish()
+                            }
+                            Action::Removes => f.debug_tuple("Action::Removes").finish(),
+                        }
+                    }
+                }
+                /// A field that a plugin uses.
+                #[derive(Clone)]
+                pub struct Field {
+                    /// The part that has it.
+                    pub part: Part,
+                    /// Its path, in the records that the plugin gets. That of an added field is the one in the results.
+                    pub path: Path,
+                    /// What happens to it.
+                    pub action: Action,
+                    /// True if the operator has not named it, so that a schema need not have it.
+                    pub implied: bool,
+                }
+                impl ::core::fmt::Debug for Field {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Field")
+                            .field("part", &self.part)
+                            .field("path", &self.path)
+                            .field("action", &self.action)
+                            .field("implied", &self.implied)
+                            .finish()
+                    }
+                }
+                /// A field that gets another path, together with everything in it.
+                #[derive(Clone)]
+                pub struct Relocation {
+                    /// Its path in the record.
+                    pub old: Path,
+                    /// Its path in the result. If several of these lead to a field, the longest counts.
+                    pub new: Path,
+                }
+                impl ::core::fmt::Debug for Relocation {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Relocation")
+                            .field("old", &self.old)
+                            .field("new", &self.new)
+                            .finish()
+                    }
+                }
+                /// Where the fields of a value are in its result.
+                #[derive(Clone)]
+                pub enum Layout {
+                    /// The plugin says nothing about it. Unless it hides or removes a field, it counts as one without a description of its fields.
+                    Unknown,
+                    /// Each field stays at its path, and nothing of it reaches another place unless `fields` says so.
+                    InPlace,
+                    /// These fields move, and all others stay.
+                    Moved(_rt::Vec<Relocation>),
+                    /// The names of nested objects are joined with this delimiter.
+                    Flattened(_rt::String),
+                    /// Fields can move in other ways.
+                    Rearranged,
+                }
+                impl ::core::fmt::Debug for Layout {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        match self {
+                            Layout::Unknown => f.debug_tuple("Layout::Unknown").finish(),
+                            Layout::InPlace => f.debug_tuple("Layout::InPlace").finish(),
+                            Layout::Moved(e) => {
+                                f.debug_tuple("Layout::Moved").field(e).finish()
+                            }
+                            Layout::Flattened(e) => {
+                                f.debug_tuple("Layout::Flattened").field(e).finish()
+                            }
+                            Layout::Rearranged => {
+                                f.debug_tuple("Layout::Rearranged").finish()
+                            }
+                        }
+                    }
+                }
+                /// What happens to the fields that a description does not list.
+                #[repr(u8)]
+                #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+                pub enum OtherFields {
+                    /// The plugin hides none of them.
+                    Kept,
+                    /// It may hide some of them.
+                    SomeRemoved,
+                    /// It keeps only the fields that its config names. The broker then also removes the parts of a typed value that no plugin sees.
+                    Removed,
+                }
+                impl ::core::fmt::Debug for OtherFields {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        match self {
+                            OtherFields::Kept => {
+                                f.debug_tuple("OtherFields::Kept").finish()
+                            }
+                            OtherFields::SomeRemoved => {
+                                f.debug_tuple("OtherFields::SomeRemoved").finish()
+                            }
+                            OtherFields::Removed => {
+                                f.debug_tuple("OtherFields::Removed").finish()
+                            }
+                        }
+                    }
+                }
+                impl OtherFields {
+                    #[doc(hidden)]
+                    pub unsafe fn _lift(val: u8) -> OtherFields {
+                        if !cfg!(debug_assertions) {
+                            return unsafe { ::core::mem::transmute(val) };
+                        }
+                        match val {
+                            0 => OtherFields::Kept,
+                            1 => OtherFields::SomeRemoved,
+                            2 => OtherFields::Removed,
+                            _ => panic!("invalid enum discriminant"),
+                        }
+                    }
+                }
+                /// The types that a plugin needs of a typed record, in the header `millrace.types`.
+                #[derive(Clone)]
+                pub struct WantedTypes {
+                    /// Paths in the key.
+                    pub key: _rt::Vec<Path>,
+                    /// Paths in the value.
+                    pub value: _rt::Vec<Path>,
+                    /// Whether the fields with the tags of its config count, too.
+                    pub tagged: bool,
+                    /// Whether it needs the zero of each field that has no plain one.
+                    pub zeros: bool,
+                    /// The texts that it would write into these fields. The header says which fields refuse them.
+                    pub texts: _rt::Vec<_rt::String>,
+                }
+                impl ::core::fmt::Debug for WantedTypes {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("WantedTypes")
+                            .field("key", &self.key)
+                            .field("value", &self.value)
+                            .field("tagged", &self.tagged)
+                            .field("zeros", &self.zeros)
+                            .field("texts", &self.texts)
+                            .finish()
+                    }
+                }
+                /// The grants that a plugin needs if its topic file does not name them.
+                #[repr(C)]
+                #[derive(Clone, Copy)]
+                pub struct Needs {
+                    /// Whether it reads a clock.
+                    pub clock: bool,
+                    /// Whether it asks for random numbers.
+                    pub random: bool,
+                }
+                impl ::core::fmt::Debug for Needs {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Needs")
+                            .field("clock", &self.clock)
+                            .field("random", &self.random)
+                            .finish()
+                    }
+                }
+                /// A key at the top level of the config.
+                #[derive(Clone)]
+                pub struct Setting {
+                    /// Its name.
+                    pub key: _rt::String,
+                    /// Its default, if that is a text.
+                    pub default: ::core::option::Option<_rt::String>,
+                }
+                impl ::core::fmt::Debug for Setting {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Setting")
+                            .field("key", &self.key)
+                            .field("default", &self.default)
+                            .finish()
+                    }
+                }
+                /// Settings on which the stored state of an aggregate depends. `plan` warns if one of them changes.
+                #[derive(Clone)]
+                pub struct StateRule {
+                    /// The settings. Durations are compared by their lengths.
+                    pub settings: _rt::Vec<Setting>,
+                    /// What goes wrong then. It continues the sentence "the plugin NAME".
+                    pub consequence: _rt::String,
+                }
+                impl ::core::fmt::Debug for StateRule {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("StateRule")
+                            .field("settings", &self.settings)
+                            .field("consequence", &self.consequence)
+                            .finish()
+                    }
+                }
+                /// The description of a plugin with one config. It can have 1 MiB.
+                #[derive(Clone)]
+                pub struct Description {
+                    /// What holds for all records.
+                    pub properties: _rt::Vec<Property>,
+                    /// Where the fields of a value are in its result.
+                    pub layout: Layout,
+                    /// The fields that it uses, apart from those in `condition`.
+                    pub fields: _rt::Vec<Field>,
+                    /// What happens to all other fields.
+                    pub other_fields: OtherFields,
+                    /// What it does with the fields that have one of the `tags` of its config.
+                    pub tagged: ::core::option::Option<Action>,
+                    /// The condition by which it keeps records, in the language of `millrace consume --where`.
+                    pub condition: ::core::option::Option<_rt::String>,
+                    /// The types that it needs.
+                    pub types: ::core::option::Option<WantedTypes>,
+                    /// Its grants. Without this, the broker infers them from the imports, to which libraries add some that they never call.
+                    pub needs: ::core::option::Option<Needs>,
+                    /// The settings on which its state depends.
+                    pub state_rules: _rt::Vec<StateRule>,
+                    /// A warning that `plan` shows if the plugin reads a compacted topic.
+                    pub table_warning: ::core::option::Option<_rt::String>,
+                }
+                impl ::core::fmt::Debug for Description {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Description")
+                            .field("properties", &self.properties)
+                            .field("layout", &self.layout)
+                            .field("fields", &self.fields)
+                            .field("other-fields", &self.other_fields)
+                            .field("tagged", &self.tagged)
+                            .field("condition", &self.condition)
+                            .field("types", &self.types)
+                            .field("needs", &self.needs)
+                            .field("state-rules", &self.state_rules)
+                            .field("table-warning", &self.table_warning)
+                            .finish()
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_describe_cabi<T_: Guest>() -> *mut u8 {
+                    unsafe {
+                        #[cfg(target_arch = "wasm32")] _rt::run_ctors_once();
+                        let result0 = { T_::describe() };
+                        let ptr1 = (&raw mut _RET_AREA.0).cast::<u8>();
+                        let Description {
+                            properties: properties2,
+                            layout: layout2,
+                            fields: fields2,
+                            other_fields: other_fields2,
+                            tagged: tagged2,
+                            condition: condition2,
+                            types: types2,
+                            needs: needs2,
+                            state_rules: state_rules2,
+                            table_warning: table_warning2,
+                        } = result0;
+                        let vec3 = properties2;
+                        let len3 = vec3.len();
+                        let layout3 = _rt::alloc::Layout::from_size_align(
+                                vec3.len() * 1,
+                                1,
+                            )
+                            .unwrap();
+                        let (result3, _cleanup3) = wit_bindgen::rt::Cleanup::new(
+                            layout3,
+                        );
+                        if let Some(cleanup) = _cleanup3 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec3.into_iter().enumerate() {
+                            let base = result3.add(i * 1);
+                            {
+                                *base.add(0).cast::<u8>() = (e.clone() as i32) as u8;
+                            }
+                        }
+                        *ptr1.add(::core::mem::size_of::<*const u8>()).cast::<usize>() = len3;
+                        *ptr1.add(0).cast::<*mut u8>() = result3;
+                        match layout2 {
+                            Layout::Unknown => {
+                                *ptr1
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                            Layout::InPlace => {
+                                *ptr1
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                            }
+                            Layout::Moved(e) => {
+                                *ptr1
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (2i32) as u8;
+                                let vec9 = e;
+                                let len9 = vec9.len();
+                                let layout9 = _rt::alloc::Layout::from_size_align(
+                                        vec9.len() * (4 * ::core::mem::size_of::<*const u8>()),
+                                        ::core::mem::size_of::<*const u8>(),
+                                    )
+                                    .unwrap();
+                                let (result9, _cleanup9) = wit_bindgen::rt::Cleanup::new(
+                                    layout9,
+                                );
+                                if let Some(cleanup) = _cleanup9 {
+                                    cleanup.forget();
+                                }
+                                for (i, e) in vec9.into_iter().enumerate() {
+                                    let base = result9
+                                        .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let Relocation { old: old4, new: new4 } = e;
+                                        let vec6 = old4;
+                                        let len6 = vec6.len();
+                                        let layout6 = _rt::alloc::Layout::from_size_align(
+                                                vec6.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                                ::core::mem::size_of::<*const u8>(),
+                                            )
+                                            .unwrap();
+                                        let (result6, _cleanup6) = wit_bindgen::rt::Cleanup::new(
+                                            layout6,
+                                        );
+                                        if let Some(cleanup) = _cleanup6 {
+                                            cleanup.forget();
+                                        }
+                                        for (i, e) in vec6.into_iter().enumerate() {
+                                            let base = result6
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let vec5 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr5 = vec5.as_ptr().cast::<u8>();
+                                                let len5 = vec5.len();
+                                                ::core::mem::forget(vec5);
+                                                *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len5;
+                                                *base.add(0).cast::<*mut u8>() = ptr5.cast_mut();
+                                            }
+                                        }
+                                        *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len6;
+                                        *base.add(0).cast::<*mut u8>() = result6;
+                                        let vec8 = new4;
+                                        let len8 = vec8.len();
+                                        let layout8 = _rt::alloc::Layout::from_size_align(
+                                                vec8.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                                ::core::mem::size_of::<*const u8>(),
+                                            )
+                                            .unwrap();
+                                        let (result8, _cleanup8) = wit_bindgen::rt::Cleanup::new(
+                                            layout8,
+                                        );
+                                        if let Some(cleanup) = _cleanup8 {
+                                            cleanup.forget();
+                                        }
+                                        for (i, e) in vec8.into_iter().enumerate() {
+                                            let base = result8
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let vec7 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr7 = vec7.as_ptr().cast::<u8>();
+                                                let len7 = vec7.len();
+                                                ::core::mem::forget(vec7);
+                                                *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len7;
+                                                *base.add(0).cast::<*mut u8>() = ptr7.cast_mut();
+                                            }
+                                        }
+                                        *base
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len8;
+                                        *base
+                                            .add(2 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>() = result8;
+                                    }
+                                }
+                                *ptr1
+                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len9;
+                                *ptr1
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = result9;
+                            }
+                            Layout::Flattened(e) => {
+                                *ptr1
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (3i32) as u8;
+                                let vec10 = (e.into_bytes()).into_boxed_slice();
+                                let ptr10 = vec10.as_ptr().cast::<u8>();
+                                let len10 = vec10.len();
+                                ::core::mem::forget(vec10);
+                                *ptr1
+                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len10;
+                                *ptr1
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr10.cast_mut();
+                            }
+                            Layout::Rearranged => {
+                                *ptr1
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (4i32) as u8;
+                            }
+                        }
+                        let vec19 = fields2;
+                        let len19 = vec19.len();
+                        let layout19 = _rt::alloc::Layout::from_size_align(
+                                vec19.len() * (13 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result19, _cleanup19) = wit_bindgen::rt::Cleanup::new(
+                            layout19,
+                        );
+                        if let Some(cleanup) = _cleanup19 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec19.into_iter().enumerate() {
+                            let base = result19
+                                .add(i * (13 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let Field {
+                                    part: part11,
+                                    path: path11,
+                                    action: action11,
+                                    implied: implied11,
+                                } = e;
+                                *base.add(0).cast::<u8>() = (part11.clone() as i32) as u8;
+                                let vec13 = path11;
+                                let len13 = vec13.len();
+                                let layout13 = _rt::alloc::Layout::from_size_align(
+                                        vec13.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                        ::core::mem::size_of::<*const u8>(),
+                                    )
+                                    .unwrap();
+                                let (result13, _cleanup13) = wit_bindgen::rt::Cleanup::new(
+                                    layout13,
+                                );
+                                if let Some(cleanup) = _cleanup13 {
+                                    cleanup.forget();
+                                }
+                                for (i, e) in vec13.into_iter().enumerate() {
+                                    let base = result13
+                                        .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let vec12 = (e.into_bytes()).into_boxed_slice();
+                                        let ptr12 = vec12.as_ptr().cast::<u8>();
+                                        let len12 = vec12.len();
+                                        ::core::mem::forget(vec12);
+                                        *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len12;
+                                        *base.add(0).cast::<*mut u8>() = ptr12.cast_mut();
+                                    }
+                                }
+                                *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len13;
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = result13;
+                                match action11 {
+                                    Action::Reads => {
+                                        *base
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (0i32) as u8;
+                                    }
+                                    Action::Matches(e) => {
+                                        *base
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (1i32) as u8;
+                                        let vec15 = e;
+                                        let len15 = vec15.len();
+                                        let layout15 = _rt::alloc::Layout::from_size_align(
+                                                vec15.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                                ::core::mem::size_of::<*const u8>(),
+                                            )
+                                            .unwrap();
+                                        let (result15, _cleanup15) = wit_bindgen::rt::Cleanup::new(
+                                            layout15,
+                                        );
+                                        if let Some(cleanup) = _cleanup15 {
+                                            cleanup.forget();
+                                        }
+                                        for (i, e) in vec15.into_iter().enumerate() {
+                                            let base = result15
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let vec14 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr14 = vec14.as_ptr().cast::<u8>();
+                                                let len14 = vec14.len();
+                                                ::core::mem::forget(vec14);
+                                                *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len14;
+                                                *base.add(0).cast::<*mut u8>() = ptr14.cast_mut();
+                                            }
+                                        }
+                                        *base
+                                            .add(5 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len15;
+                                        *base
+                                            .add(4 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>() = result15;
+                                    }
+                                    Action::Copies => {
+                                        *base
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (2i32) as u8;
+                                    }
+                                    Action::CopiesToKey => {
+                                        *base
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (3i32) as u8;
+                                    }
+                                    Action::Converts => {
+                                        *base
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (4i32) as u8;
+                                    }
+                                    Action::Adds => {
+                                        *base
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (5i32) as u8;
+                                    }
+                                    Action::Hides(e) => {
+                                        *base
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (6i32) as u8;
+                                        match e {
+                                            Some(e) => {
+                                                *base
+                                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (1i32) as u8;
+                                                let Replacement {
+                                                    sample: sample16,
+                                                    for_each: for_each16,
+                                                    or_zero: or_zero16,
+                                                    advice: advice16,
+                                                } = e;
+                                                match sample16 {
+                                                    Some(e) => {
+                                                        *base
+                                                            .add(5 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<u8>() = (1i32) as u8;
+                                                        let vec17 = (e.into_bytes()).into_boxed_slice();
+                                                        let ptr17 = vec17.as_ptr().cast::<u8>();
+                                                        let len17 = vec17.len();
+                                                        ::core::mem::forget(vec17);
+                                                        *base
+                                                            .add(7 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>() = len17;
+                                                        *base
+                                                            .add(6 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>() = ptr17.cast_mut();
+                                                    }
+                                                    None => {
+                                                        *base
+                                                            .add(5 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<u8>() = (0i32) as u8;
+                                                    }
+                                                };
+                                                *base
+                                                    .add(8 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (match for_each16 {
+                                                    true => 1,
+                                                    false => 0,
+                                                }) as u8;
+                                                *base
+                                                    .add(1 + 8 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (match or_zero16 {
+                                                    true => 1,
+                                                    false => 0,
+                                                }) as u8;
+                                                match advice16 {
+                                                    Some(e) => {
+                                                        *base
+                                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<u8>() = (1i32) as u8;
+                                                        let vec18 = (e.into_bytes()).into_boxed_slice();
+                                                        let ptr18 = vec18.as_ptr().cast::<u8>();
+                                                        let len18 = vec18.len();
+                                                        ::core::mem::forget(vec18);
+                                                        *base
+                                                            .add(11 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>() = len18;
+                                                        *base
+                                                            .add(10 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>() = ptr18.cast_mut();
+                                                    }
+                                                    None => {
+                                                        *base
+                                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<u8>() = (0i32) as u8;
+                                                    }
+                                                };
+                                            }
+                                            None => {
+                                                *base
+                                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (0i32) as u8;
+                                            }
+                                        };
+                                    }
+                                    Action::Removes => {
+                                        *base
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (7i32) as u8;
+                                    }
+                                }
+                                *base
+                                    .add(12 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (match implied11 {
+                                    true => 1,
+                                    false => 0,
+                                }) as u8;
+                            }
+                        }
+                        *ptr1
+                            .add(6 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len19;
+                        *ptr1
+                            .add(5 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = result19;
+                        *ptr1
+                            .add(7 * ::core::mem::size_of::<*const u8>())
+                            .cast::<u8>() = (other_fields2.clone() as i32) as u8;
+                        match tagged2 {
+                            Some(e) => {
+                                *ptr1
+                                    .add(8 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                match e {
+                                    Action::Reads => {
+                                        *ptr1
+                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (0i32) as u8;
+                                    }
+                                    Action::Matches(e) => {
+                                        *ptr1
+                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (1i32) as u8;
+                                        let vec21 = e;
+                                        let len21 = vec21.len();
+                                        let layout21 = _rt::alloc::Layout::from_size_align(
+                                                vec21.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                                ::core::mem::size_of::<*const u8>(),
+                                            )
+                                            .unwrap();
+                                        let (result21, _cleanup21) = wit_bindgen::rt::Cleanup::new(
+                                            layout21,
+                                        );
+                                        if let Some(cleanup) = _cleanup21 {
+                                            cleanup.forget();
+                                        }
+                                        for (i, e) in vec21.into_iter().enumerate() {
+                                            let base = result21
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let vec20 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr20 = vec20.as_ptr().cast::<u8>();
+                                                let len20 = vec20.len();
+                                                ::core::mem::forget(vec20);
+                                                *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len20;
+                                                *base.add(0).cast::<*mut u8>() = ptr20.cast_mut();
+                                            }
+                                        }
+                                        *ptr1
+                                            .add(11 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len21;
+                                        *ptr1
+                                            .add(10 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>() = result21;
+                                    }
+                                    Action::Copies => {
+                                        *ptr1
+                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (2i32) as u8;
+                                    }
+                                    Action::CopiesToKey => {
+                                        *ptr1
+                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (3i32) as u8;
+                                    }
+                                    Action::Converts => {
+                                        *ptr1
+                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (4i32) as u8;
+                                    }
+                                    Action::Adds => {
+                                        *ptr1
+                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (5i32) as u8;
+                                    }
+                                    Action::Hides(e) => {
+                                        *ptr1
+                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (6i32) as u8;
+                                        match e {
+                                            Some(e) => {
+                                                *ptr1
+                                                    .add(10 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (1i32) as u8;
+                                                let Replacement {
+                                                    sample: sample22,
+                                                    for_each: for_each22,
+                                                    or_zero: or_zero22,
+                                                    advice: advice22,
+                                                } = e;
+                                                match sample22 {
+                                                    Some(e) => {
+                                                        *ptr1
+                                                            .add(11 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<u8>() = (1i32) as u8;
+                                                        let vec23 = (e.into_bytes()).into_boxed_slice();
+                                                        let ptr23 = vec23.as_ptr().cast::<u8>();
+                                                        let len23 = vec23.len();
+                                                        ::core::mem::forget(vec23);
+                                                        *ptr1
+                                                            .add(13 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>() = len23;
+                                                        *ptr1
+                                                            .add(12 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>() = ptr23.cast_mut();
+                                                    }
+                                                    None => {
+                                                        *ptr1
+                                                            .add(11 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<u8>() = (0i32) as u8;
+                                                    }
+                                                };
+                                                *ptr1
+                                                    .add(14 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (match for_each22 {
+                                                    true => 1,
+                                                    false => 0,
+                                                }) as u8;
+                                                *ptr1
+                                                    .add(1 + 14 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (match or_zero22 {
+                                                    true => 1,
+                                                    false => 0,
+                                                }) as u8;
+                                                match advice22 {
+                                                    Some(e) => {
+                                                        *ptr1
+                                                            .add(15 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<u8>() = (1i32) as u8;
+                                                        let vec24 = (e.into_bytes()).into_boxed_slice();
+                                                        let ptr24 = vec24.as_ptr().cast::<u8>();
+                                                        let len24 = vec24.len();
+                                                        ::core::mem::forget(vec24);
+                                                        *ptr1
+                                                            .add(17 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>() = len24;
+                                                        *ptr1
+                                                            .add(16 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>() = ptr24.cast_mut();
+                                                    }
+                                                    None => {
+                                                        *ptr1
+                                                            .add(15 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<u8>() = (0i32) as u8;
+                                                    }
+                                                };
+                                            }
+                                            None => {
+                                                *ptr1
+                                                    .add(10 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (0i32) as u8;
+                                            }
+                                        };
+                                    }
+                                    Action::Removes => {
+                                        *ptr1
+                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (7i32) as u8;
+                                    }
+                                }
+                            }
+                            None => {
+                                *ptr1
+                                    .add(8 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        match condition2 {
+                            Some(e) => {
+                                *ptr1
+                                    .add(18 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                let vec25 = (e.into_bytes()).into_boxed_slice();
+                                let ptr25 = vec25.as_ptr().cast::<u8>();
+                                let len25 = vec25.len();
+                                ::core::mem::forget(vec25);
+                                *ptr1
+                                    .add(20 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len25;
+                                *ptr1
+                                    .add(19 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr25.cast_mut();
+                            }
+                            None => {
+                                *ptr1
+                                    .add(18 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        match types2 {
+                            Some(e) => {
+                                *ptr1
+                                    .add(21 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                let WantedTypes {
+                                    key: key26,
+                                    value: value26,
+                                    tagged: tagged26,
+                                    zeros: zeros26,
+                                    texts: texts26,
+                                } = e;
+                                let vec29 = key26;
+                                let len29 = vec29.len();
+                                let layout29 = _rt::alloc::Layout::from_size_align(
+                                        vec29.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                        ::core::mem::size_of::<*const u8>(),
+                                    )
+                                    .unwrap();
+                                let (result29, _cleanup29) = wit_bindgen::rt::Cleanup::new(
+                                    layout29,
+                                );
+                                if let Some(cleanup) = _cleanup29 {
+                                    cleanup.forget();
+                                }
+                                for (i, e) in vec29.into_iter().enumerate() {
+                                    let base = result29
+                                        .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let vec28 = e;
+                                        let len28 = vec28.len();
+                                        let layout28 = _rt::alloc::Layout::from_size_align(
+                                                vec28.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                                ::core::mem::size_of::<*const u8>(),
+                                            )
+                                            .unwrap();
+                                        let (result28, _cleanup28) = wit_bindgen::rt::Cleanup::new(
+                                            layout28,
+                                        );
+                                        if let Some(cleanup) = _cleanup28 {
+                                            cleanup.forget();
+                                        }
+                                        for (i, e) in vec28.into_iter().enumerate() {
+                                            let base = result28
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let vec27 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr27 = vec27.as_ptr().cast::<u8>();
+                                                let len27 = vec27.len();
+                                                ::core::mem::forget(vec27);
+                                                *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len27;
+                                                *base.add(0).cast::<*mut u8>() = ptr27.cast_mut();
+                                            }
+                                        }
+                                        *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len28;
+                                        *base.add(0).cast::<*mut u8>() = result28;
+                                    }
+                                }
+                                *ptr1
+                                    .add(23 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len29;
+                                *ptr1
+                                    .add(22 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = result29;
+                                let vec32 = value26;
+                                let len32 = vec32.len();
+                                let layout32 = _rt::alloc::Layout::from_size_align(
+                                        vec32.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                        ::core::mem::size_of::<*const u8>(),
+                                    )
+                                    .unwrap();
+                                let (result32, _cleanup32) = wit_bindgen::rt::Cleanup::new(
+                                    layout32,
+                                );
+                                if let Some(cleanup) = _cleanup32 {
+                                    cleanup.forget();
+                                }
+                                for (i, e) in vec32.into_iter().enumerate() {
+                                    let base = result32
+                                        .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let vec31 = e;
+                                        let len31 = vec31.len();
+                                        let layout31 = _rt::alloc::Layout::from_size_align(
+                                                vec31.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                                ::core::mem::size_of::<*const u8>(),
+                                            )
+                                            .unwrap();
+                                        let (result31, _cleanup31) = wit_bindgen::rt::Cleanup::new(
+                                            layout31,
+                                        );
+                                        if let Some(cleanup) = _cleanup31 {
+                                            cleanup.forget();
+                                        }
+                                        for (i, e) in vec31.into_iter().enumerate() {
+                                            let base = result31
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let vec30 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr30 = vec30.as_ptr().cast::<u8>();
+                                                let len30 = vec30.len();
+                                                ::core::mem::forget(vec30);
+                                                *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len30;
+                                                *base.add(0).cast::<*mut u8>() = ptr30.cast_mut();
+                                            }
+                                        }
+                                        *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len31;
+                                        *base.add(0).cast::<*mut u8>() = result31;
+                                    }
+                                }
+                                *ptr1
+                                    .add(25 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len32;
+                                *ptr1
+                                    .add(24 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = result32;
+                                *ptr1
+                                    .add(26 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (match tagged26 {
+                                    true => 1,
+                                    false => 0,
+                                }) as u8;
+                                *ptr1
+                                    .add(1 + 26 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (match zeros26 {
+                                    true => 1,
+                                    false => 0,
+                                }) as u8;
+                                let vec34 = texts26;
+                                let len34 = vec34.len();
+                                let layout34 = _rt::alloc::Layout::from_size_align(
+                                        vec34.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                        ::core::mem::size_of::<*const u8>(),
+                                    )
+                                    .unwrap();
+                                let (result34, _cleanup34) = wit_bindgen::rt::Cleanup::new(
+                                    layout34,
+                                );
+                                if let Some(cleanup) = _cleanup34 {
+                                    cleanup.forget();
+                                }
+                                for (i, e) in vec34.into_iter().enumerate() {
+                                    let base = result34
+                                        .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let vec33 = (e.into_bytes()).into_boxed_slice();
+                                        let ptr33 = vec33.as_ptr().cast::<u8>();
+                                        let len33 = vec33.len();
+                                        ::core::mem::forget(vec33);
+                                        *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len33;
+                                        *base.add(0).cast::<*mut u8>() = ptr33.cast_mut();
+                                    }
+                                }
+                                *ptr1
+                                    .add(28 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len34;
+                                *ptr1
+                                    .add(27 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = result34;
+                            }
+                            None => {
+                                *ptr1
+                                    .add(21 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        match needs2 {
+                            Some(e) => {
+                                *ptr1
+                                    .add(29 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                let Needs { clock: clock35, random: random35 } = e;
+                                *ptr1
+                                    .add(1 + 29 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (match clock35 {
+                                    true => 1,
+                                    false => 0,
+                                }) as u8;
+                                *ptr1
+                                    .add(2 + 29 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (match random35 {
+                                    true => 1,
+                                    false => 0,
+                                }) as u8;
+                            }
+                            None => {
+                                *ptr1
+                                    .add(29 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        let vec42 = state_rules2;
+                        let len42 = vec42.len();
+                        let layout42 = _rt::alloc::Layout::from_size_align(
+                                vec42.len() * (4 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result42, _cleanup42) = wit_bindgen::rt::Cleanup::new(
+                            layout42,
+                        );
+                        if let Some(cleanup) = _cleanup42 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec42.into_iter().enumerate() {
+                            let base = result42
+                                .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let StateRule {
+                                    settings: settings36,
+                                    consequence: consequence36,
+                                } = e;
+                                let vec40 = settings36;
+                                let len40 = vec40.len();
+                                let layout40 = _rt::alloc::Layout::from_size_align(
+                                        vec40.len() * (5 * ::core::mem::size_of::<*const u8>()),
+                                        ::core::mem::size_of::<*const u8>(),
+                                    )
+                                    .unwrap();
+                                let (result40, _cleanup40) = wit_bindgen::rt::Cleanup::new(
+                                    layout40,
+                                );
+                                if let Some(cleanup) = _cleanup40 {
+                                    cleanup.forget();
+                                }
+                                for (i, e) in vec40.into_iter().enumerate() {
+                                    let base = result40
+                                        .add(i * (5 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let Setting { key: key37, default: default37 } = e;
+                                        let vec38 = (key37.into_bytes()).into_boxed_slice();
+                                        let ptr38 = vec38.as_ptr().cast::<u8>();
+                                        let len38 = vec38.len();
+                                        ::core::mem::forget(vec38);
+                                        *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len38;
+                                        *base.add(0).cast::<*mut u8>() = ptr38.cast_mut();
+                                        match default37 {
+                                            Some(e) => {
+                                                *base
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (1i32) as u8;
+                                                let vec39 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr39 = vec39.as_ptr().cast::<u8>();
+                                                let len39 = vec39.len();
+                                                ::core::mem::forget(vec39);
+                                                *base
+                                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len39;
+                                                *base
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>() = ptr39.cast_mut();
+                                            }
+                                            None => {
+                                                *base
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (0i32) as u8;
+                                            }
+                                        };
+                                    }
+                                }
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len40;
+                                *base.add(0).cast::<*mut u8>() = result40;
+                                let vec41 = (consequence36.into_bytes()).into_boxed_slice();
+                                let ptr41 = vec41.as_ptr().cast::<u8>();
+                                let len41 = vec41.len();
+                                ::core::mem::forget(vec41);
+                                *base
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len41;
+                                *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr41.cast_mut();
+                            }
+                        }
+                        *ptr1
+                            .add(31 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len42;
+                        *ptr1
+                            .add(30 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = result42;
+                        match table_warning2 {
+                            Some(e) => {
+                                *ptr1
+                                    .add(32 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                let vec43 = (e.into_bytes()).into_boxed_slice();
+                                let ptr43 = vec43.as_ptr().cast::<u8>();
+                                let len43 = vec43.len();
+                                ::core::mem::forget(vec43);
+                                *ptr1
+                                    .add(34 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len43;
+                                *ptr1
+                                    .add(33 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr43.cast_mut();
+                            }
+                            None => {
+                                *ptr1
+                                    .add(32 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        ptr1
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case)]
+                pub unsafe fn __post_return_describe<T_: Guest>(arg0: *mut u8) {
+                    unsafe {
+                        let l0 = *arg0.add(0).cast::<*mut u8>();
+                        let l1 = *arg0
+                            .add(::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base2 = l0;
+                        let len2 = l1;
+                        _rt::cabi_dealloc(base2, len2 * 1, 1);
+                        let l3 = i32::from(
+                            *arg0
+                                .add(2 * ::core::mem::size_of::<*const u8>())
+                                .cast::<u8>(),
+                        );
+                        match l3 {
+                            0 => {}
+                            1 => {}
+                            2 => {
+                                let l4 = *arg0
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l5 = *arg0
+                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let base16 = l4;
+                                let len16 = l5;
+                                for i in 0..len16 {
+                                    let base = base16
+                                        .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let l6 = *base.add(0).cast::<*mut u8>();
+                                        let l7 = *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        let base10 = l6;
+                                        let len10 = l7;
+                                        for i in 0..len10 {
+                                            let base = base10
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let l8 = *base.add(0).cast::<*mut u8>();
+                                                let l9 = *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l8, l9, 1);
+                                            }
+                                        }
+                                        _rt::cabi_dealloc(
+                                            base10,
+                                            len10 * (2 * ::core::mem::size_of::<*const u8>()),
+                                            ::core::mem::size_of::<*const u8>(),
+                                        );
+                                        let l11 = *base
+                                            .add(2 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>();
+                                        let l12 = *base
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        let base15 = l11;
+                                        let len15 = l12;
+                                        for i in 0..len15 {
+                                            let base = base15
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let l13 = *base.add(0).cast::<*mut u8>();
+                                                let l14 = *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l13, l14, 1);
+                                            }
+                                        }
+                                        _rt::cabi_dealloc(
+                                            base15,
+                                            len15 * (2 * ::core::mem::size_of::<*const u8>()),
+                                            ::core::mem::size_of::<*const u8>(),
+                                        );
+                                    }
+                                }
+                                _rt::cabi_dealloc(
+                                    base16,
+                                    len16 * (4 * ::core::mem::size_of::<*const u8>()),
+                                    ::core::mem::size_of::<*const u8>(),
+                                );
+                            }
+                            3 => {
+                                let l17 = *arg0
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l18 = *arg0
+                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l17, l18, 1);
+                            }
+                            _ => {}
+                        }
+                        let l19 = *arg0
+                            .add(5 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>();
+                        let l20 = *arg0
+                            .add(6 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base39 = l19;
+                        let len39 = l20;
+                        for i in 0..len39 {
+                            let base = base39
+                                .add(i * (13 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l21 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l22 = *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let base25 = l21;
+                                let len25 = l22;
+                                for i in 0..len25 {
+                                    let base = base25
+                                        .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let l23 = *base.add(0).cast::<*mut u8>();
+                                        let l24 = *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        _rt::cabi_dealloc(l23, l24, 1);
+                                    }
+                                }
+                                _rt::cabi_dealloc(
+                                    base25,
+                                    len25 * (2 * ::core::mem::size_of::<*const u8>()),
+                                    ::core::mem::size_of::<*const u8>(),
+                                );
+                                let l26 = i32::from(
+                                    *base
+                                        .add(3 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<u8>(),
+                                );
+                                match l26 {
+                                    0 => {}
+                                    1 => {
+                                        let l27 = *base
+                                            .add(4 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>();
+                                        let l28 = *base
+                                            .add(5 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        let base31 = l27;
+                                        let len31 = l28;
+                                        for i in 0..len31 {
+                                            let base = base31
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let l29 = *base.add(0).cast::<*mut u8>();
+                                                let l30 = *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l29, l30, 1);
+                                            }
+                                        }
+                                        _rt::cabi_dealloc(
+                                            base31,
+                                            len31 * (2 * ::core::mem::size_of::<*const u8>()),
+                                            ::core::mem::size_of::<*const u8>(),
+                                        );
+                                    }
+                                    2 => {}
+                                    3 => {}
+                                    4 => {}
+                                    5 => {}
+                                    6 => {
+                                        let l32 = i32::from(
+                                            *base
+                                                .add(4 * ::core::mem::size_of::<*const u8>())
+                                                .cast::<u8>(),
+                                        );
+                                        match l32 {
+                                            0 => {}
+                                            _ => {
+                                                let l33 = i32::from(
+                                                    *base
+                                                        .add(5 * ::core::mem::size_of::<*const u8>())
+                                                        .cast::<u8>(),
+                                                );
+                                                match l33 {
+                                                    0 => {}
+                                                    _ => {
+                                                        let l34 = *base
+                                                            .add(6 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>();
+                                                        let l35 = *base
+                                                            .add(7 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>();
+                                                        _rt::cabi_dealloc(l34, l35, 1);
+                                                    }
+                                                }
+                                                let l36 = i32::from(
+                                                    *base
+                                                        .add(9 * ::core::mem::size_of::<*const u8>())
+                                                        .cast::<u8>(),
+                                                );
+                                                match l36 {
+                                                    0 => {}
+                                                    _ => {
+                                                        let l37 = *base
+                                                            .add(10 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>();
+                                                        let l38 = *base
+                                                            .add(11 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>();
+                                                        _rt::cabi_dealloc(l37, l38, 1);
+                                                    }
+                                                }
+                                            }
+                                        }
+                                    }
+                                    _ => {}
+                                }
+                            }
+                        }
+                        _rt::cabi_dealloc(
+                            base39,
+                            len39 * (13 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        );
+                        let l40 = i32::from(
+                            *arg0
+                                .add(8 * ::core::mem::size_of::<*const u8>())
+                                .cast::<u8>(),
+                        );
+                        match l40 {
+                            0 => {}
+                            _ => {
+                                let l41 = i32::from(
+                                    *arg0
+                                        .add(9 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<u8>(),
+                                );
+                                match l41 {
+                                    0 => {}
+                                    1 => {
+                                        let l42 = *arg0
+                                            .add(10 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>();
+                                        let l43 = *arg0
+                                            .add(11 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        let base46 = l42;
+                                        let len46 = l43;
+                                        for i in 0..len46 {
+                                            let base = base46
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let l44 = *base.add(0).cast::<*mut u8>();
+                                                let l45 = *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l44, l45, 1);
+                                            }
+                                        }
+                                        _rt::cabi_dealloc(
+                                            base46,
+                                            len46 * (2 * ::core::mem::size_of::<*const u8>()),
+                                            ::core::mem::size_of::<*const u8>(),
+                                        );
+                                    }
+                                    2 => {}
+                                    3 => {}
+                                    4 => {}
+                                    5 => {}
+                                    6 => {
+                                        let l47 = i32::from(
+                                            *arg0
+                                                .add(10 * ::core::mem::size_of::<*const u8>())
+                                                .cast::<u8>(),
+                                        );
+                                        match l47 {
+                                            0 => {}
+                                            _ => {
+                                                let l48 = i32::from(
+                                                    *arg0
+                                                        .add(11 * ::core::mem::size_of::<*const u8>())
+                                                        .cast::<u8>(),
+                                                );
+                                                match l48 {
+                                                    0 => {}
+                                                    _ => {
+                                                        let l49 = *arg0
+                                                            .add(12 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>();
+                                                        let l50 = *arg0
+                                                            .add(13 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>();
+                                                        _rt::cabi_dealloc(l49, l50, 1);
+                                                    }
+                                                }
+                                                let l51 = i32::from(
+                                                    *arg0
+                                                        .add(15 * ::core::mem::size_of::<*const u8>())
+                                                        .cast::<u8>(),
+                                                );
+                                                match l51 {
+                                                    0 => {}
+                                                    _ => {
+                                                        let l52 = *arg0
+                                                            .add(16 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>();
+                                                        let l53 = *arg0
+                                                            .add(17 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>();
+                                                        _rt::cabi_dealloc(l52, l53, 1);
+                                                    }
+                                                }
+                                            }
+                                        }
+                                    }
+                                    _ => {}
+                                }
+                            }
+                        }
+                        let l54 = i32::from(
+                            *arg0
+                                .add(18 * ::core::mem::size_of::<*const u8>())
+                                .cast::<u8>(),
+                        );
+                        match l54 {
+                            0 => {}
+                            _ => {
+                                let l55 = *arg0
+                                    .add(19 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l56 = *arg0
+                                    .add(20 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l55, l56, 1);
+                            }
+                        }
+                        let l57 = i32::from(
+                            *arg0
+                                .add(21 * ::core::mem::size_of::<*const u8>())
+                                .cast::<u8>(),
+                        );
+                        match l57 {
+                            0 => {}
+                            _ => {
+                                let l58 = *arg0
+                                    .add(22 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l59 = *arg0
+                                    .add(23 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let base65 = l58;
+                                let len65 = l59;
+                                for i in 0..len65 {
+                                    let base = base65
+                                        .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let l60 = *base.add(0).cast::<*mut u8>();
+                                        let l61 = *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        let base64 = l60;
+                                        let len64 = l61;
+                                        for i in 0..len64 {
+                                            let base = base64
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let l62 = *base.add(0).cast::<*mut u8>();
+                                                let l63 = *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l62, l63, 1);
+                                            }
+                                        }
+                                        _rt::cabi_dealloc(
+                                            base64,
+                                            len64 * (2 * ::core::mem::size_of::<*const u8>()),
+                                            ::core::mem::size_of::<*const u8>(),
+                                        );
+                                    }
+                                }
+                                _rt::cabi_dealloc(
+                                    base65,
+                                    len65 * (2 * ::core::mem::size_of::<*const u8>()),
+                                    ::core::mem::size_of::<*const u8>(),
+                                );
+                                let l66 = *arg0
+                                    .add(24 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l67 = *arg0
+                                    .add(25 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let base73 = l66;
+                                let len73 = l67;
+                                for i in 0..len73 {
+                                    let base = base73
+                                        .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let l68 = *base.add(0).cast::<*mut u8>();
+                                        let l69 = *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        let base72 = l68;
+                                        let len72 = l69;
+                                        for i in 0..len72 {
+                                            let base = base72
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let l70 = *base.add(0).cast::<*mut u8>();
+                                                let l71 = *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l70, l71, 1);
+                                            }
+                                        }
+                                        _rt::cabi_dealloc(
+                                            base72,
+                                            len72 * (2 * ::core::mem::size_of::<*const u8>()),
+                                            ::core::mem::size_of::<*const u8>(),
+                                        );
+                                    }
+                                }
+                                _rt::cabi_dealloc(
+                                    base73,
+                                    len73 * (2 * ::core::mem::size_of::<*const u8>()),
+                                    ::core::mem::size_of::<*const u8>(),
+                                );
+                                let l74 = *arg0
+                                    .add(27 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l75 = *arg0
+                                    .add(28 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let base78 = l74;
+                                let len78 = l75;
+                                for i in 0..len78 {
+                                    let base = base78
+                                        .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let l76 = *base.add(0).cast::<*mut u8>();
+                                        let l77 = *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        _rt::cabi_dealloc(l76, l77, 1);
+                                    }
+                                }
+                                _rt::cabi_dealloc(
+                                    base78,
+                                    len78 * (2 * ::core::mem::size_of::<*const u8>()),
+                                    ::core::mem::size_of::<*const u8>(),
+                                );
+                            }
+                        }
+                        let l79 = *arg0
+                            .add(30 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>();
+                        let l80 = *arg0
+                            .add(31 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base91 = l79;
+                        let len91 = l80;
+                        for i in 0..len91 {
+                            let base = base91
+                                .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l81 = *base.add(0).cast::<*mut u8>();
+                                let l82 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let base88 = l81;
+                                let len88 = l82;
+                                for i in 0..len88 {
+                                    let base = base88
+                                        .add(i * (5 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let l83 = *base.add(0).cast::<*mut u8>();
+                                        let l84 = *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        _rt::cabi_dealloc(l83, l84, 1);
+                                        let l85 = i32::from(
+                                            *base
+                                                .add(2 * ::core::mem::size_of::<*const u8>())
+                                                .cast::<u8>(),
+                                        );
+                                        match l85 {
+                                            0 => {}
+                                            _ => {
+                                                let l86 = *base
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l87 = *base
+                                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l86, l87, 1);
+                                            }
+                                        }
+                                    }
+                                }
+                                _rt::cabi_dealloc(
+                                    base88,
+                                    len88 * (5 * ::core::mem::size_of::<*const u8>()),
+                                    ::core::mem::size_of::<*const u8>(),
+                                );
+                                let l89 = *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l90 = *base
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l89, l90, 1);
+                            }
+                        }
+                        _rt::cabi_dealloc(
+                            base91,
+                            len91 * (4 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        );
+                        let l92 = i32::from(
+                            *arg0
+                                .add(32 * ::core::mem::size_of::<*const u8>())
+                                .cast::<u8>(),
+                        );
+                        match l92 {
+                            0 => {}
+                            _ => {
+                                let l93 = *arg0
+                                    .add(33 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l94 = *arg0
+                                    .add(34 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l93, l94, 1);
+                            }
+                        }
+                    }
+                }
+                pub trait Guest {
+                    /// Describes the plugin. The broker calls it after `configure`, on some instances only. The result must depend only on the config.
+                    #[allow(async_fn_in_trait)]
+                    fn describe() -> Description;
+                }
+                #[doc(hidden)]
+                #[macro_export]
+                macro_rules! __export_millrace_plugin_describe_0_1_0_cabi {
+                    ($ty:ident with_types_in $($path_to_types:tt)*) => {
+                        const _ : () = { #[unsafe (export_name =
+                        "millrace:plugin/describe@0.1.0#describe")] unsafe extern "C" fn
+                        export_describe() -> * mut u8 { unsafe { $($path_to_types)*::
+                        _export_describe_cabi::<$ty > () } } #[unsafe (export_name =
+                        "cabi_post_millrace:plugin/describe@0.1.0#describe")] unsafe
+                        extern "C" fn _post_return_describe(arg0 : * mut u8,) { unsafe {
+                        $($path_to_types)*:: __post_return_describe::<$ty > (arg0) } } };
+                    };
+                }
+                #[doc(hidden)]
+                pub use __export_millrace_plugin_describe_0_1_0_cabi;
+                #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                struct _RetArea(
+                    [::core::mem::MaybeUninit<
+                        u8,
+                    >; 35 * ::core::mem::size_of::<*const u8>()],
+                );
+                static mut _RET_AREA: _RetArea = _RetArea(
+                    [::core::mem::MaybeUninit::uninit(); 35
                         * ::core::mem::size_of::<*const u8>()],
                 );
             }

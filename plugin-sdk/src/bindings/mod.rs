@@ -8,7 +8,9 @@ mod interfaces;
 #[rustfmt::skip]
 mod worlds;
 
-pub use interfaces::exports::millrace::plugin::{aggregate, caller, evaluate, filter, route, sink, source, transform};
+pub use interfaces::exports::millrace::plugin::{
+    aggregate, caller, describe, evaluate, filter, route, sink, source, transform,
+};
 pub use interfaces::millrace::plugin::{
     clock, connector_types, event_time, http, inputs, logging, ordering, outputs, random, reads, state, table,
     table_history, timers, tls, types, waiting,

@@ -21,7 +21,14 @@ pub(crate) fn write_with_imports(sources: &Sources, interfaces: &[&str], to: &Pa
     let files = fs::read_dir(to.join("deps/millrace-plugin")).into_iter().flatten().flatten();
     let package: String = files.filter_map(|file| fs::read_to_string(file.path()).ok()).collect();
     let known = interfaces.iter().copied().filter(|name| package.contains(&format!("\ninterface {name} {{")));
-    fs::write(&world, with_imports(&text, known)).map_err(|error| BuildError::of_path(&world, error))
+    let extended = with_imports(&text, known, version_of(&package));
+    fs::write(&world, extended).map_err(|error| BuildError::of_path(&world, error))
+}
+
+/// Returns the version of a project's copy of `millrace:plugin`.
+fn version_of(package: &str) -> &str {
+    let declared = package.split_once("package millrace:plugin@").and_then(|(_, rest)| rest.split_once(';'));
+    declared.map_or("0.1.0", |(version, _)| version)
 }
 
 /// Returns the optional interfaces whose modules of the SDK are imported by the Python files at the top of a project.
@@ -42,10 +49,10 @@ fn imports_module(code: &str, interface: &str) -> bool {
 }
 
 /// Adds the imports that a world lacks. They share the line of its head, so that errors have the lines of the author's file.
-fn with_imports<'a>(text: &str, interfaces: impl Iterator<Item = &'a str>) -> String {
+fn with_imports<'a>(text: &str, interfaces: impl Iterator<Item = &'a str>, version: &str) -> String {
     let code: String = text.lines().filter_map(|line| line.split("//").next()).collect();
     let missing = interfaces.filter(|name| !code.contains(&format!("millrace:plugin/{name}@")));
-    let imports = Vec::from_iter(missing.map(|name| format!(" import millrace:plugin/{name}@0.1.0;")));
+    let imports: Vec<_> = missing.map(|name| format!(" import millrace:plugin/{name}@{version};")).collect();
     let head = format!("{{{}", imports.concat());
     let extend = |line: &str| match line.trim_start().starts_with("world ") {
         true => line.replacen('{', &head, 1),
@@ -73,7 +80,7 @@ mod tests {
     #[test]
     fn a_world_gets_the_imports_that_it_lacks() {
         let rest = "\n  import millrace:plugin/table@0.1.0;\n  // import millrace:plugin/windows@0.1.0;\n}\n";
-        let found = with_imports(&format!("world plugin {{{rest}"), ["table", "windows"].into_iter());
+        let found = with_imports(&format!("world plugin {{{rest}"), ["table", "windows"].into_iter(), "0.1.0");
         assert_eq!(found, format!("world plugin {{ import millrace:plugin/windows@0.1.0;{rest}"));
     }
 

@@ -1,6 +1,6 @@
 // console, which writes to the plugin's log.
 
-import logging from "millrace:plugin/logging@0.1.0";
+import logging from "millrace:plugin/logging@0.1.1";
 import inspect from "object-inspect";
 import { atStart, isStarted } from "./start.js";
 

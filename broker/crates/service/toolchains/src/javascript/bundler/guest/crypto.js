@@ -1,6 +1,6 @@
 // crypto.getRandomValues and crypto.randomUUID, with the broker's random numbers.
 
-import random from "millrace:plugin/random@0.1.0";
+import random from "millrace:plugin/random@0.1.1";
 import { isStarted } from "./start.js";
 
 /**

@@ -1,11 +1,11 @@
 // What the broker and places.js provide to the files in this folder.
 
-declare module "millrace:plugin/logging@0.1.0" {
+declare module "millrace:plugin/logging@0.1.1" {
 	const logging: { log(level: string, message: string): void };
 	export default logging;
 }
 
-declare module "millrace:plugin/random@0.1.0" {
+declare module "millrace:plugin/random@0.1.1" {
 	const random: { next(): number };
 	export default random;
 }
@@ -13,7 +13,7 @@ declare module "millrace:plugin/random@0.1.0" {
 declare const MILLRACE_PLACES: { files: (string | null)[]; rows: Uint8Array };
 
 // For the optional modules of the SDK, which are checked together with these files.
-declare module "millrace:plugin/windows@0.1.0" {
+declare module "millrace:plugin/windows@0.1.1" {
 	const windows: {
 		declare(config: string): void;
 		beginAdd(key: Uint8Array, time: number, index: number): { bounds: [number, number] | null; stored: Uint8Array[] }[];
@@ -24,7 +24,7 @@ declare module "millrace:plugin/windows@0.1.0" {
 }
 
 // For http.js of the SDK.
-declare module "millrace:plugin/http@0.1.0" {
+declare module "millrace:plugin/http@0.1.1" {
 	type Message = { headers: [string, string][]; body: Uint8Array };
 	const http: {
 		begin(keys: (Uint8Array | null)[]): void;
@@ -34,7 +34,7 @@ declare module "millrace:plugin/http@0.1.0" {
 	export default http;
 }
 
-declare module "millrace:plugin/timers@0.1.0" {
+declare module "millrace:plugin/timers@0.1.1" {
 	const host: {
 		declare(): void;
 		set(key: Uint8Array, time: number, value: Uint8Array): void;
@@ -44,27 +44,27 @@ declare module "millrace:plugin/timers@0.1.0" {
 	export default host;
 }
 
-declare module "millrace:plugin/table@0.1.0" {
+declare module "millrace:plugin/table@0.1.1" {
 	const host: { get(key: Uint8Array): Uint8Array | null };
 	export default host;
 }
 
-declare module "millrace:plugin/table-history@0.1.0" {
+declare module "millrace:plugin/table-history@0.1.1" {
 	const host: { getAt(key: Uint8Array, time: number): Uint8Array | null };
 	export default host;
 }
 
-declare module "millrace:plugin/inputs@0.1.0" {
+declare module "millrace:plugin/inputs@0.1.1" {
 	const host: { get(): { topics: string[]; index: Uint8Array } };
 	export default host;
 }
 
-declare module "millrace:plugin/outputs@0.1.0" {
+declare module "millrace:plugin/outputs@0.1.1" {
 	const host: { choose(outputs: Uint32Array): void };
 	export default host;
 }
 
-declare module "millrace:plugin/ordering@0.1.0" {
+declare module "millrace:plugin/ordering@0.1.1" {
 	const host: { declareAnyOrder(): void; declareDelay(milliseconds: number): void };
 	export default host;
 }
