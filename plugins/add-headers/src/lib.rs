@@ -1,7 +1,7 @@
 //! The plugin `add-headers`: adds and removes headers. `README.md` is its reference.
 
+use millrace::describe::{Action, Description, Field, Property};
 use millrace::{Change, NewRecord, Record};
-use toolkit::effects::{self, Effects};
 use toolkit::{Fallbacks, Json, Kind, Path, Table};
 
 /// What a header says about the caller.
@@ -51,12 +51,16 @@ impl TryFrom<Table> for Config {
         if texts.is_empty() && fields.is_empty() && remove.is_empty() {
             return Err("give at least one of `texts`, `fields`, `caller` and `remove`".to_owned());
         }
-        effects::declare(&Effects::copying(fields.iter().map(|(_, path)| path)));
         Ok(Self { texts, fields, caller, remove, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
-#[millrace::transform(caller = !config.caller.is_empty())]
+fn describe(config: &Config) -> Description {
+    let copied = config.fields.iter().map(|(_, path)| Field::new(&path.names, Action::Copies));
+    Description::in_place(&[Property::KeepsKeys, Property::KeepsValues]).with_fields(copied)
+}
+
+#[millrace::transform(caller = !config.caller.is_empty(), describe = describe(config))]
 fn add_headers(record: &Record, config: &Config) -> Change {
     let change = if config.fields.is_empty() {
         config.fallbacks.with_value(record, &|_| Ok(Change::Keep))

@@ -1,8 +1,8 @@
 //! The plugin `cast-fields`: converts fields of JSON objects to other types. `README.md` is its reference.
 
+use millrace::describe::{Action, Description, Property, WantedTypes};
 use millrace::{Change, Record};
-use toolkit::effects::{self, Effects};
-use toolkit::types::{self, AMBIGUOUS, Type, Wanted};
+use toolkit::types::{self, AMBIGUOUS, Type};
 use toolkit::{Fallbacks, Json, Kind, Paths, Retyping, Table, push_string, time};
 
 /// Appends a value as one of another type.
@@ -31,11 +31,6 @@ impl TryFrom<Table> for Config {
         ];
         let (paths, settings) = table.require("fields")?.by_path()?;
         let casts = settings.iter().map(|setting| setting.one_of(&types)).collect::<Result<_, _>>()?;
-        toolkit::ask_for_types(&Wanted {
-            value: paths.iter().map(|it| it.names.clone()).collect(),
-            ..Wanted::default()
-        });
-        effects::declare(&Effects::in_place());
         Ok(Self {
             fields: Paths::disjoint(paths)?,
             casts,
@@ -45,7 +40,16 @@ impl TryFrom<Table> for Config {
     }
 }
 
-#[millrace::transform]
+fn describe(config: &Config) -> Description {
+    let value = config.fields.list.iter().map(|path| path.names.clone()).collect();
+    Description {
+        fields: config.fields.described(&Action::Converts),
+        types: Some(WantedTypes { value, ..WantedTypes::default() }),
+        ..Description::in_place(&[Property::ReadsJson, Property::KeepsKeys])
+    }
+}
+
+#[millrace::transform(describe = describe(config))]
 fn cast(record: &Record, config: &Config) -> Change {
     let types = toolkit::types_of(record);
     let change = config.fallbacks.with_object(record, &|scanner| {

@@ -3,13 +3,14 @@
 use crate::Format;
 use crate::cast::java_notation;
 use crate::data::{DECIMAL, Data, Object, TIMESTAMP, quoted, schema};
+use crate::describe::top_level;
 use crate::keys::Keys;
 use crate::time;
 use crate::unwrap::{self, UNWRAP_FIRST};
 use json_scan::hiding::SeenPaths;
 use json_scan::in_key::KeyWatch;
 use millrace::Record;
-use toolkit::effects::{self, Effects};
+use millrace::describe::{Action, Description, Layout, OtherFields, Relocation};
 use toolkit::types::{self, Field, Type};
 use toolkit::{Kind, Path};
 
@@ -38,10 +39,6 @@ impl Mask {
 
     pub fn fields(&self) -> Vec<&str> {
         self.fields.iter().map(String::as_str).collect()
-    }
-
-    pub fn effects(&self) -> Effects {
-        Effects::hiding(&paths(&self.fields))
     }
 
     /// Masks a key, or the value of a record with the key `kept_key`.
@@ -126,13 +123,14 @@ impl Replace {
         })
     }
 
-    pub fn effects(&self) -> Effects {
-        let hides = (!self.excluded.is_empty()).then(|| effects::names(&paths(&self.excluded)));
-        Effects {
-            in_place: self.renames.is_empty(),
-            hides,
-            allow_list: !self.included.is_empty(),
-            ..Effects::default()
+    pub fn describe(&self) -> Description {
+        let relocation = |(old, new): &(String, String)| Relocation { old: vec![old.clone()], new: vec![new.clone()] };
+        let moved: Vec<_> = self.renames.iter().map(relocation).collect();
+        Description {
+            layout: if moved.is_empty() { Layout::InPlace } else { Layout::Moved(moved) },
+            fields: top_level(&self.excluded, &Action::Removes),
+            other_fields: if self.included.is_empty() { OtherFields::Kept } else { OtherFields::Removed },
+            ..Description::new(&[])
         }
     }
 
@@ -276,8 +274,8 @@ pub struct ValueToKey {
 }
 
 impl ValueToKey {
-    pub fn effects(&self) -> Effects {
-        Effects { copies_to_key: effects::names(&paths(&self.fields)), ..Effects::in_place() }
+    pub fn copied(&self) -> &[String] {
+        &self.fields
     }
 
     pub fn read(keys: &mut Keys) -> Result<Self, String> {

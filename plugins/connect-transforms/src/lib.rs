@@ -8,6 +8,7 @@
 
 mod cast;
 mod data;
+mod describe;
 mod fields;
 mod keys;
 mod pattern;
@@ -19,8 +20,7 @@ use keys::Keys;
 use millrace::{Change, NewRecord, Record};
 use std::sync::atomic::{AtomicBool, Ordering};
 use toolkit::Table;
-use toolkit::effects::{self, Effects};
-use toolkit::types::{Type, Types, Wanted};
+use toolkit::types::{Type, Types};
 
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
@@ -100,17 +100,6 @@ impl TryFrom<Table> for Config {
             writes_only_rows: flag("rows.only")?,
         };
         keys.finish()?;
-        match &transform {
-            Transform::Key(edit) => edit.ask_for_types(|wanted| &mut wanted.key),
-            Transform::Value(edit) => edit.ask_for_types(|wanted| &mut wanted.value),
-            Transform::ValueToKey(_) | Transform::Unwrap(_) => {}
-        }
-        effects::declare(&match &transform {
-            Transform::Key(_) => Effects::in_place(),
-            Transform::Value(edit) => edit.effects(),
-            Transform::ValueToKey(transform) => transform.effects(),
-            Transform::Unwrap(_) => Effects::default(),
-        });
         Ok(Self { transform, name: name.to_owned(), format, is_checked: false.into() })
     }
 }
@@ -143,17 +132,6 @@ impl Edit {
         }
     }
 
-    /// Returns what it does to the fields of a value.
-    fn effects(&self) -> Effects {
-        match self {
-            Self::Cast(cast) if cast.fields().is_empty() => Effects::default(),
-            Self::Cast(_) | Self::Insert(_) | Self::Time(_) => Effects::in_place(),
-            Self::Extract(_) => Effects { allow_list: true, ..Effects::default() },
-            Self::Mask(mask) => mask.effects(),
-            Self::Replace(replace) => replace.effects(),
-        }
-    }
-
     /// Returns the fields that it changes or selects if a record has them.
     fn fields(&self) -> Vec<&str> {
         match self {
@@ -163,19 +141,6 @@ impl Edit {
             Self::Time(converter) => converter.fields(),
             Self::Extract(_) | Self::Insert(_) => Vec::new(),
         }
-    }
-
-    /// Asks for the types of the fields that it converts. `part` chooses the key or the value.
-    fn ask_for_types(&self, part: fn(&mut Wanted) -> &mut Vec<Vec<String>>) {
-        let mut wanted = match self {
-            Self::Cast(_) => Wanted::default(),
-            Self::Mask(_) => Wanted { zeros: true, texts: vec![String::new()], ..Wanted::default() },
-            Self::Time(_) => Wanted { texts: vec![time::ANY_TEXT.to_owned()], ..Wanted::default() },
-            Self::Extract(_) | Self::Insert(_) | Self::Replace(_) => return,
-        };
-        let paths = Vec::from_iter(self.fields().into_iter().map(|name| vec![name.to_owned()]));
-        *part(&mut wanted) = if paths.is_empty() { vec![Vec::new()] } else { paths };
-        toolkit::ask_for_types(&wanted);
     }
 
     /// Changes a key, or the value of a record with the key `kept_key`.
@@ -198,7 +163,7 @@ impl Edit {
     }
 }
 
-#[millrace::transform]
+#[millrace::transform(describe = config.transform.describe())]
 fn transform(record: &Record, config: &Config) -> Change {
     let types = toolkit::types_of(record);
     let change = config.apply(record, types.as_deref().unwrap_or(&Types::default()));

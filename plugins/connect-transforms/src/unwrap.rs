@@ -100,6 +100,12 @@ impl Unwrap {
         Ok(Self { deletes, keeps_tombstones, fields, headers })
     }
 
+    /// Returns the names of the fields that it adds to rows.
+    pub fn added(&self) -> Vec<&str> {
+        let deleted = (self.deletes == Deletes::Rewrite).then_some("__deleted");
+        self.fields.iter().map(|added| added.name.as_str()).chain(deleted).collect()
+    }
+
     pub fn apply(&self, record: &Record, types: &Types, format: Format) -> Result<Change, String> {
         let Some(value) = Data::read(record.value())?.map(|data| data.typed(&types.value, &[])) else {
             let operations = self.headers.iter().filter(|added| added.field == "op");

@@ -1,5 +1,6 @@
 //! The plugin `count-by-window`: counts the records of each key in windows of time. `README.md` is its reference.
 
+use millrace::describe::{Description, Property};
 use millrace::window::{Window, Windows};
 use millrace::{NewRecord, Record, State};
 use serde::Deserialize;
@@ -13,7 +14,12 @@ struct Config {
     updates: bool,
 }
 
-#[millrace::aggregate(wake = close)]
+fn describe(config: &Config) -> Description {
+    // An update has the timestamp of its record, so nothing has to wait for the end of its window.
+    Description::new(&[Property::IgnoresOrder]).with_property_if(!config.updates, Property::StampsWindows)
+}
+
+#[millrace::aggregate(wake = close, describe = describe(config))]
 fn count(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
     let changed = config.window.add(state, record.key().unwrap_or_default(), record.timestamp(), 1, |a, b| a + b)?;
     let closed = close(state, config)?;

@@ -1,12 +1,12 @@
 //! The plugin `dedupe`: leaves out records whose id has occurred recently. `README.md` is its reference.
 
+use millrace::describe::{Action, Description, Field, Property};
 use millrace::window::Period;
 use millrace::{NewRecord, Record, State};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 use std::time::Duration;
-use toolkit::effects::InPlace;
 use toolkit::{Json, Path};
 
 /// The most bytes of an entry of the state.
@@ -18,8 +18,6 @@ struct Config {
     within: Period,
     #[serde(default)]
     by: Id,
-    #[serde(skip)]
-    _effects: InPlace,
 }
 
 #[derive(Default, Deserialize)]
@@ -32,7 +30,15 @@ enum Id {
     Field(Path),
 }
 
-#[millrace::aggregate]
+fn describe(config: &Config) -> Description {
+    let id = if let Id::Field(path) = &config.by { Some(Field::new(&path.names, Action::Reads)) } else { None };
+    let consequence = "has a state that does not fit its new `by`, so it forgets which records it has seen";
+    Description::in_place(&[Property::KeepsKeys, Property::KeepsValues])
+        .with_fields(id)
+        .with_state_rule(&[("by", Some("key"))], consequence)
+}
+
+#[millrace::aggregate(describe = describe(config))]
 fn dedupe(record: &Record, state: &mut State, config: &Config) -> Result<Option<NewRecord>, String> {
     let Some(value) = record.value() else { return Ok(Some(NewRecord::new())) };
     let id: Cow<[u8]> = match &config.by {

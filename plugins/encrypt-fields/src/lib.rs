@@ -4,9 +4,9 @@
 mod sealed;
 
 use aes_gcm::Aes256Gcm;
+use millrace::describe::{Action, Description, Property, Replacement};
 use millrace::{Change, Level, Record};
 use sealed::PREFIX;
-use toolkit::effects::{self, Effects};
 use toolkit::tags::{self, Tags};
 use toolkit::{Fallbacks, Json, Paths, Table};
 
@@ -50,12 +50,21 @@ impl TryFrom<Table> for Config {
         let fields = if tags.is_some() { table.take("fields") } else { Some(table.require("fields")?) };
         let fields = fields.map_or_else(|| Paths::new(Vec::new()), |fields| fields.paths())?.in_both_rows();
         let fields = if decrypts { fields } else { fields.watched(&mut table)? };
-        effects::declare(&if decrypts { Effects::in_place() } else { Effects::hiding(&fields.list) });
         Ok(Self { fields, tags, keys, decrypts, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
-#[millrace::transform]
+fn describe(config: &Config) -> Description {
+    let shortest = Replacement::like(format!("enc:v1:1:{}", "A".repeat(40)));
+    let action = if config.decrypts { Action::Converts } else { Action::Hides(Some(shortest)) };
+    Description {
+        fields: config.fields.described(&action),
+        tagged: config.tags.is_some().then_some(action),
+        ..Description::in_place(&[Property::ReadsJson, Property::KeepsKeys, Property::KeepsTypes])
+    }
+}
+
+#[millrace::transform(describe = describe(config))]
 fn process(record: &Record, config: &Config) -> Change {
     let Some(tags) = config.tags.as_ref().filter(|_| record.value().is_some()) else {
         return process_fields(record, config, &config.fields);

@@ -8,9 +8,9 @@ mod sealed;
 use aes_gcm::Aes256Gcm;
 use aes_gcm::aead::{Aead, Payload};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use millrace::describe::{Action, Description, Field, Property, Replacement};
 use millrace::{Change, Record};
 use std::cell::LazyCell;
-use toolkit::effects::{self, Effects};
 use toolkit::{Fallbacks, Json, Kind, Path, Paths, Table, push_string};
 
 /// The bytes of the id of a key.
@@ -50,7 +50,6 @@ impl TryFrom<Table> for Config {
             None => erased.extend_from_slice(b"null"),
         }
         let fields = if decrypts { fields } else { fields.watched(&mut table)? };
-        effects::declare(&if decrypts { Effects::in_place() } else { Effects::hiding(&fields.list) });
         Ok(Self { fields, person, decrypts, erased, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
@@ -80,7 +79,16 @@ impl Config {
     }
 }
 
-#[millrace::transform]
+fn describe(config: &Config) -> Description {
+    let shortest = Replacement::like(format!("enc:v1:{}:{}", "A".repeat(12), "A".repeat(40)));
+    let action = if config.decrypts { Action::Converts } else { Action::Hides(Some(shortest)) };
+    Description::in_place(&[Property::ReadsJson, Property::KeepsKeys, Property::KeepsTypes])
+        .with_property_if(config.decrypts, Property::Decrypts)
+        .with_fields(config.fields.described(&action))
+        .with_fields(config.person.iter().map(|path| Field::new(&path.names, Action::Reads)))
+}
+
+#[millrace::transform(describe = describe(config))]
 fn process(record: &Record, config: &Config) -> Change {
     // A record without such fields needs no person.
     let (fields, key) = (&config.fields, LazyCell::new(|| config.key(record)));

@@ -7,7 +7,7 @@ mod row;
 
 use millrace::{Change, Record};
 
-#[millrace::transform]
+#[millrace::transform(describe = row::describe(config))]
 fn enrich(record: &Record, config: &row::Config) -> Change {
     row::add(record, config, |key| millrace::look_up_at(key, record.timestamp()))
 }

@@ -4,7 +4,7 @@ mod row;
 
 use millrace::{Change, Record};
 
-#[millrace::transform]
+#[millrace::transform(describe = row::describe(config))]
 fn enrich(record: &Record, config: &row::Config) -> Change {
     row::add(record, config, |key| Ok(millrace::look_up(key)))
 }

@@ -1,7 +1,7 @@
 //! The config and the work of `enrich` and `enrich-as-of`, which differ only in their look-up.
 
+use millrace::describe::{Action, Description, Field, Property};
 use millrace::{Change, Record};
-use toolkit::effects::{self, Effects};
 use toolkit::{Fallbacks, Json, Kind, Path, Scanner, Table, ValueError, add_fields, object_key};
 
 #[derive(serde::Deserialize)]
@@ -30,8 +30,6 @@ impl TryFrom<Table> for Config {
             Some(name) => Some(name.text()?.to_owned()),
             None => None,
         };
-        // The row of a table mostly has its key, too.
-        effects::declare(&Effects::copying(&field));
         Ok(Self {
             field,
             key_field,
@@ -40,6 +38,15 @@ impl TryFrom<Table> for Config {
             fallbacks: Fallbacks::take(&mut table)?,
         })
     }
+}
+
+/// Returns the description of both plugins.
+pub fn describe(config: &Config) -> Description {
+    // The row of a table mostly has its key, too.
+    let key = config.field.iter().map(|path| Field::new(&path.names, Action::Copies));
+    Description::in_place(&[Property::ReadsJson, Property::KeepsKeys, Property::Reshapes])
+        .with_fields(key)
+        .with_fields([Field::new([&config.into], Action::Adds)])
 }
 
 /// Adds the row that `look_up` finds to a record.

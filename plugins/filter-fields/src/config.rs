@@ -4,8 +4,7 @@ use crate::condition::{Condition, Operand, Test, parse};
 use crate::constant::refuse_constant;
 use crate::scan::action::{self, Action};
 use crate::scan::path::Fields;
-use crate::scan::types::Wanted;
-use millrace::Level;
+use millrace::describe::{Description, Property, WantedTypes};
 use serde::Deserialize;
 
 /// The config as it is in the topic file.
@@ -30,6 +29,8 @@ pub struct Config {
 #[derive(Debug, Deserialize)]
 #[serde(try_from = "Config")]
 pub struct Filter {
+    /// The condition as the operator has written it.
+    pub(crate) text: String,
     pub(crate) condition: Condition,
     pub(crate) tests: Vec<Test>,
     /// The fields that the condition names, each with the numbers of its tests.
@@ -59,21 +60,30 @@ impl TryFrom<Config> for Filter {
         if config.no_caller.is_some() && !filter.uses_caller {
             return Err("`no-caller` has no effect, because `where` does not name `$caller`".to_owned());
         }
-        filter.ask_for_types();
         Ok(Self {
             // A tombstone would show or delete the key of another tenant.
             tombstones: config.tombstones.or(filter.tombstones.filter(|_| !filter.uses_caller)),
             otherwise: config.otherwise.unwrap_or(filter.otherwise),
             no_caller: config.no_caller.unwrap_or(filter.no_caller),
+            text: config.r#where,
             ..filter
         })
     }
 }
 
 impl Filter {
-    /// Asks the broker for the types of the parts that are compared with a number or a time.
-    fn ask_for_types(&self) {
-        let mut wanted = Wanted::default();
+    pub(crate) fn describe(&self) -> Description {
+        let properties = [Property::ReadsJson, Property::KeepsKeys, Property::KeepsValues, Property::Selects];
+        Description {
+            condition: Some(self.text.clone()),
+            types: self.wanted_types(),
+            ..Description::in_place(&properties)
+        }
+    }
+
+    /// Asks for the types of the parts that are compared with a number or a time.
+    fn wanted_types(&self) -> Option<WantedTypes> {
+        let mut wanted = WantedTypes::default();
         for test in self.tests.iter().filter(|test| !test.meanings.is_empty()) {
             match &test.operand {
                 Operand::Field(path) => wanted.value.push(path.clone()),
@@ -82,9 +92,7 @@ impl Filter {
                 _ => {}
             }
         }
-        if wanted != Wanted::default() {
-            millrace::log(Level::Trace, &wanted.line());
-        }
+        Some(wanted).filter(|wanted| !wanted.key.is_empty() || !wanted.value.is_empty())
     }
 
     pub(crate) fn new(condition: Condition, tests: Vec<Test>, invalid: Action, tombstones: Action) -> Self {
@@ -95,6 +103,7 @@ impl Filter {
             }
         }
         Self {
+            text: String::new(),
             uses_caller: tests.iter().any(Test::uses_caller),
             needs_types: tests.iter().any(|test| !test.meanings.is_empty()),
             condition,

@@ -13,7 +13,7 @@ use json_scan as scan;
 use millrace::Record;
 use scan::condition;
 
-#[millrace::filter(caller = config.uses_caller)]
+#[millrace::filter(caller = config.uses_caller, describe = config.describe())]
 fn keep(record: &Record, filter: &Filter) -> Result<bool, String> {
     filter.keeps(record)
 }

@@ -1,7 +1,7 @@
 //! The plugin `flatten`: moves the fields of nested JSON objects to the top level. `README.md` is its reference.
 
+use millrace::describe::{Description, Layout, Property};
 use millrace::{Change, Record};
-use toolkit::effects::{self, Effects};
 use toolkit::types::Field;
 use toolkit::{
     Fallbacks, Kind, Retyping, Scanner, Table, ValueError, check_growth, check_names, push_name, push_string,
@@ -25,7 +25,6 @@ impl TryFrom<Table> for Config {
         let mut quoted = Vec::new();
         let plain_delimiter = table.take("delimiter").as_ref().map_or(Ok("."), |setting| setting.text())?.to_owned();
         push_string(&mut quoted, &plain_delimiter);
-        effects::declare(&Effects::default());
         Ok(Self {
             delimiter: quoted[1..quoted.len() - 1].to_vec(),
             plain_delimiter,
@@ -35,7 +34,12 @@ impl TryFrom<Table> for Config {
     }
 }
 
-#[millrace::transform]
+fn describe(config: &Config) -> Description {
+    let layout = Layout::Flattened(config.plain_delimiter.clone());
+    Description { layout, ..Description::new(&[Property::ReadsJson, Property::KeepsKeys, Property::Reshapes]) }
+}
+
+#[millrace::transform(describe = describe(config))]
 fn flatten(record: &Record, config: &Config) -> Change {
     let change = config.fallbacks.with_object(record, &|scanner| {
         let mut out = Vec::with_capacity(scanner.text().len() + 64);

@@ -1,9 +1,9 @@
 //! The plugin `hash-fields`: replaces fields of JSON objects, and keys, by their hashes. `README.md` is its reference.
 
 use hmac::{Hmac, Mac};
+use millrace::describe::{Action, Description, Field, Part, Property, Replacement};
 use millrace::{Change, NewRecord, Record};
 use sha2::{Digest, Sha256};
-use toolkit::effects::{self, Effects};
 use toolkit::{Fallbacks, Kind, Paths, Scanner, Table, ValueError, push_string};
 
 /// The headers in which a change event has the other key of a row whose key has changed.
@@ -65,12 +65,21 @@ impl TryFrom<Table> for Config {
             (false, Some(secret)) => return Err(secret.error("sha256 has no secret")),
             (false, None) => None,
         };
-        effects::declare(&fields.as_ref().map_or_else(Effects::in_place, |fields| Effects::hiding(&fields.list)));
         Ok(Self { fields, key, mac, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
-#[millrace::transform]
+fn describe(config: &Config) -> Description {
+    let hides = Action::Hides(Some(Replacement::like("0123456789abcdef".repeat(4))));
+    let of_key = if let Key::Fields(fields) = &config.key { fields.described(&hides) } else { Vec::new() };
+    Description::in_place(&[Property::ReadsJson, Property::KeepsTypes])
+        .with_property_if(matches!(config.key, Key::Kept), Property::KeepsKeys)
+        .with_property_if(matches!(config.key, Key::Whole), Property::ReplacesKeys)
+        .with_fields(config.fields.iter().flat_map(|fields| fields.described(&hides)))
+        .with_fields(of_key.into_iter().map(|field| Field { part: Part::Key, ..field }))
+}
+
+#[millrace::transform(describe = describe(config))]
 fn hash(record: &Record, config: &Config) -> Change {
     // A tombstone needs the new key, too, or it would delete nothing.
     let new_key = match record.key().map_or(Ok(None), |key| config.hash_key(key)) {

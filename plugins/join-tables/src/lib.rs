@@ -16,6 +16,7 @@ mod partitions;
 mod tests;
 
 use foreign_key::ForeignKey;
+use millrace::describe::{Description, Property};
 use millrace::{NewRecord, Record, State, inputs};
 use partitions::Decision;
 use serde::Deserialize;
@@ -87,7 +88,14 @@ impl Update<'_> {
     }
 }
 
-#[millrace::aggregate(wake = wake)]
+fn describe() -> Description {
+    let settings = [("kind", Some("inner")), ("foreign-key", None), ("key-field", None)];
+    let consequence = "does not join its stored rows again, so their results stay those of the old `kind`, `foreign-key` and \
+                       `key-field`";
+    Description::new(&[Property::JoinsTables]).with_state_rule(&settings, consequence)
+}
+
+#[millrace::aggregate(wake = wake, describe = describe())]
 fn join(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
     let side = config.sides.of(record)?;
     let Some(key) = record.key() else { return Ok(Vec::new()) };

@@ -17,6 +17,7 @@
 #[cfg(test)]
 mod tests;
 
+use millrace::describe::{Description, Property};
 use millrace::window::Period;
 use millrace::{NewRecord, Record, State, inputs};
 use serde::Deserialize;
@@ -79,7 +80,14 @@ impl Config {
     }
 }
 
-#[millrace::aggregate(wake = write_unmatched)]
+fn describe() -> Description {
+    let settings = [("kind", Some("inner")), ("within", None), ("grace", Some("0s"))];
+    let consequence = "has stored its records for the old `kind`, `within` and `grace`, so it may miss their pairs, or be wrong \
+                       about which of them are unmatched";
+    Description::new(&[Property::IgnoresOrder]).with_state_rule(&settings, consequence)
+}
+
+#[millrace::aggregate(wake = write_unmatched, describe = describe())]
 fn join(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
     let (side, time) = (config.sides.of(record)?, record.timestamp());
     let Some(value) = value_of(record)?.map(|value| value.text) else { return Ok(Vec::new()) };

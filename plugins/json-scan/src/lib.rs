@@ -12,7 +12,6 @@
 pub mod action;
 mod bytes;
 pub mod condition;
-pub mod effects;
 pub mod hiding;
 pub mod in_key;
 pub mod iso;

@@ -1,6 +1,6 @@
 //! The types of a typed record's fields, as far as its JSON does not show them. The broker and the plugins share this module.
 //!
-//! A plugin asks for them once, in `configure`, with a log line of the level `trace`: [`Wanted::line`]. Its records then come with the header
+//! A plugin asks for them in its description (`wit/describe.wit`). Its records then come with the header
 //! [`HEADER`], which is the JSON of [`Types`]. The header is not stored. `broker/docs/schemas/plugins.md` describes both for authors.
 
 use super::number::Decimal;
@@ -18,29 +18,6 @@ pub const AMBIGUOUS: &str = "is in a union of types that have the same JSON, so 
 
 /// The number of headers for which the result is kept. Records of one schema mostly have the same.
 const KEPT: usize = 8;
-
-/// What a plugin wants to know.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Wanted {
-    /// Paths in the key. The empty one stands for the whole key.
-    pub key: Vec<Vec<String>>,
-    /// Paths in the value.
-    pub value: Vec<Vec<String>>,
-    /// Whether the paths of the tags in its config count, too.
-    pub tagged: bool,
-    /// Whether it needs the [`Field::zero`] of each field that has no plain one.
-    pub zeros: bool,
-    /// The texts that it would write into these fields. With any, it gets [`Types::stored_key`] and [`Types::stored_value`].
-    pub texts: Vec<String>,
-}
-
-impl Wanted {
-    /// Returns the log line that asks for it.
-    pub fn line(&self) -> String {
-        ["types wanted: ", &serde_json::to_string(self).unwrap_or_default()].concat()
-    }
-}
 
 /// The content of the header. A path can have several fields: one for each branch of a union, and for an array also those of its elements.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,7 +55,7 @@ pub struct Field {
     /// A value that fits the field and says nothing: zero, the epoch, the first symbol, an empty list.
     #[serde(skip_serializing_if = "Value::is_null")]
     pub zero: Value,
-    /// Those of [`Wanted::texts`] that do not fit the field.
+    /// Those of the wanted texts that do not fit the field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub refuses: Vec<String>,
 }

@@ -7,15 +7,14 @@ mod mask;
 mod readme;
 mod replacement;
 
-use config::{Config, Method};
+use config::{Config, Mask, Method};
 use json_scan as scan;
 use mask::Masker;
+use millrace::describe::{Action, Description, Field, Property, Replacement, WantedTypes};
 use millrace::{Batch, Change, Changes, Level, Record};
 use scan::action::TOMBSTONE;
 use scan::tags::{self, Tags};
-use scan::types::Wanted;
-use toolkit::Lookalikes;
-use toolkit::effects::{self, Effects};
+use toolkit::{Lookalikes, Path};
 
 /// The config of an instance.
 #[derive(serde::Deserialize)]
@@ -35,19 +34,15 @@ impl TryFrom<Config> for Instance {
 
     fn try_from(config: Config) -> Result<Self, String> {
         let named = Masker::try_from(config.clone())?;
-        let wanted = wanted_types(&config, &named);
-        let (lookalikes, needs_types) = (Lookalikes::new(&named.paths), !wanted.texts.is_empty());
-        if needs_types {
-            toolkit::ask_for_types(&wanted);
-        }
-        effects::declare(&Effects::hiding(&named.paths));
+        let lookalikes = Lookalikes::new(&named.paths);
+        let needs_types = !wanted_types(&config, &named).texts.is_empty();
         Ok(Self { lookalikes, needs_types, tags: Tags::new(config.tags.clone()), named, config })
     }
 }
 
 /// Returns what the masks need to know. A text for a path needs nothing.
-fn wanted_types(config: &Config, named: &Masker) -> Wanted {
-    let mut wanted = Wanted::default();
+fn wanted_types(config: &Config, named: &Masker) -> WantedTypes {
+    let mut wanted = WantedTypes::default();
     for (field, path) in config.fields.iter().zip(&named.paths) {
         if matches!(field.with.as_ref().unwrap_or(&config.with).method, Method::Zero) {
             wanted.value.push(path.names.clone());
@@ -62,7 +57,33 @@ fn wanted_types(config: &Config, named: &Masker) -> Wanted {
     wanted
 }
 
-#[millrace::transform(batch)]
+/// Describes what `mask` writes, unless that fits every type. A tagged field that cannot hold the text gets a zero instead.
+fn written_by(mask: &Mask, is_for_tags: bool) -> Option<Replacement> {
+    let sample = match mask.method {
+        Method::Zero => return None,
+        Method::KeepLast(_) => None,
+        Method::Text(_) | Method::Hash(_) => Some(mask.sample().to_owned()),
+    };
+    let advice = Some("mask it with { zero = true }".to_owned());
+    Some(Replacement { sample, for_each: mask.each, or_zero: is_for_tags, advice })
+}
+
+fn describe(Instance { config, named, needs_types, .. }: &Instance) -> Description {
+    // The paths that change events imply follow those of the config.
+    let field = |(at, path): (usize, &Path)| {
+        let written = config.fields.get(at);
+        let mask = written.and_then(|field| field.with.as_ref()).unwrap_or(&config.with);
+        Field { implied: written.is_none(), ..Field::new(&path.names, Action::Hides(written_by(mask, false))) }
+    };
+    Description {
+        fields: named.paths.iter().enumerate().map(field).collect(),
+        tagged: (!config.tags.is_empty()).then(|| Action::Hides(written_by(&config.with, true))),
+        types: needs_types.then(|| wanted_types(config, named)),
+        ..Description::in_place(&[Property::ReadsJson, Property::KeepsKeys, Property::KeepsTypes])
+    }
+}
+
+#[millrace::transform(batch, describe = describe(config))]
 fn mask(batch: &Batch, changes: &mut Changes, instance: &Instance) {
     for record in batch.records() {
         let Some(value) = record.value() else {

@@ -3,7 +3,6 @@
 use crate::decode::Encoding;
 use crate::format::Format;
 use json_scan::action::Action;
-use toolkit::effects::{self, Effects};
 use toolkit::{Fallbacks, Path, Paths, Retyping, Setting, Table};
 
 const DEFAULT_MAX_GROWTH: usize = 1 << 20;
@@ -63,7 +62,6 @@ impl TryFrom<Table> for Config {
         };
         let max_growth = table.take("max-growth").as_ref().map_or(Ok(DEFAULT_MAX_GROWTH), byte_count)?;
 
-        effects::declare(&placement.field().map_or_else(Effects::default, |field| Effects::copying([field])));
         let fallbacks = Fallbacks::take(&mut table)?;
         Ok(Self {
             encodings,

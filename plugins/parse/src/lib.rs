@@ -18,10 +18,28 @@ mod tests;
 mod xml;
 
 use config::{Config, Placement};
+use millrace::describe::{Action, Description, Field, Layout, Property};
 use millrace::{Change, Record};
 use toolkit::Setting;
 
-#[millrace::transform]
+fn describe(Config { placement, .. }: &Config) -> Description {
+    let Some(source) = placement.field() else {
+        return Description {
+            layout: Layout::Rearranged,
+            ..Description::new(&[Property::KeepsKeys, Property::Reshapes])
+        };
+    };
+    let written = match placement {
+        Placement::Target { target, .. } => Field::new([target], Action::Adds),
+        Placement::InPlace { .. } => Field { implied: true, ..Field::new(&source.names, Action::Converts) },
+        // Only a record shows which fields it gets.
+        Placement::Merge { .. } | Placement::Value { .. } => Field::new([""; 0], Action::Adds),
+    };
+    Description::in_place(&[Property::ReadsJson, Property::KeepsKeys, Property::Reshapes])
+        .with_fields([Field::new(&source.names, Action::Copies), written])
+}
+
+#[millrace::transform(describe = describe(config))]
 fn parse(record: &Record, config: &Config) -> Change {
     let fallbacks = config.fallbacks;
     let change = match &config.placement {

@@ -1,7 +1,7 @@
 //! The plugin `project-fields`: keeps or removes fields of JSON objects. `README.md` is its reference.
 
+use millrace::describe::{Action, Description, OtherFields, Property};
 use millrace::{Change, Record};
-use toolkit::effects::{self, Effects};
 use toolkit::{Fallbacks, Kind, Node, Paths, Scanner, Table, ValueError, push_name, separate};
 
 #[derive(serde::Deserialize)]
@@ -23,16 +23,19 @@ impl TryFrom<Table> for Config {
             (None, Some(fields)) => (fields.paths()?.in_both_rows(), false),
             _ => return Err("give either `keep` or `remove`".to_owned()),
         };
-        effects::declare(&if keeps {
-            Effects { allow_list: true, ..Effects::in_place() }
-        } else {
-            Effects::hiding(&fields.list)
-        });
         Ok(Self { fields, keeps, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
-#[millrace::transform]
+fn describe(config: &Config) -> Description {
+    Description {
+        fields: config.fields.described(if config.keeps { &Action::Reads } else { &Action::Removes }),
+        other_fields: if config.keeps { OtherFields::Removed } else { OtherFields::Kept },
+        ..Description::in_place(&[Property::ReadsJson, Property::KeepsKeys, Property::KeepsTypes])
+    }
+}
+
+#[millrace::transform(describe = describe(config))]
 fn project(record: &Record, config: &Config) -> Change {
     config.fallbacks.with_fields(record, &config.fields, &|scanner| {
         let mut out = Vec::with_capacity(scanner.text().len());

@@ -1,5 +1,6 @@
 //! The plugin `rate-limit`: copies at most a number of records for each key and period. `README.md` is its reference.
 
+use millrace::describe::{Description, Property};
 use millrace::window::Period;
 use millrace::{NewRecord, Record, State};
 use serde::Deserialize;
@@ -7,7 +8,6 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::time::Duration;
-use toolkit::effects::InPlace;
 
 /// The most bytes of an entry of the state.
 const LARGEST_ENTRY: usize = 512 << 10;
@@ -25,8 +25,6 @@ struct Config {
     by: Scope,
     #[serde(default)]
     excess: Excess,
-    #[serde(skip)]
-    _effects: InPlace,
 }
 
 #[derive(Default, Deserialize)]
@@ -46,7 +44,15 @@ enum Excess {
     Reject,
 }
 
-#[millrace::aggregate]
+fn describe() -> Description {
+    let of_scope = "has a state that does not fit its new `by`, so it forgets which records it has seen";
+    let of_period = "has a state that does not fit its new `per`, so it may forget the records of the current period";
+    Description::in_place(&[Property::KeepsKeys, Property::KeepsValues])
+        .with_state_rule(&[("by", Some("key"))], of_scope)
+        .with_state_rule(&[("per", None)], of_period)
+}
+
+#[millrace::aggregate(describe = describe())]
 fn limit(record: &Record, state: &mut State, config: &Config) -> Result<Option<NewRecord>, &'static str> {
     if record.value().is_none() {
         return Ok(Some(NewRecord::new()));

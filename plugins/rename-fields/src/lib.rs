@@ -1,7 +1,7 @@
 //! The plugin `rename-fields`: renames fields of JSON objects. `README.md` is its reference.
 
+use millrace::describe::{Action, Description, Layout, Property, Relocation};
 use millrace::{Change, Record};
-use toolkit::effects::{self, Effects};
 use toolkit::{
     Fallbacks, Kind, Node, Paths, Retyping, Scanner, Table, ValueError, check_growth, push_name, push_plain_name,
     separate,
@@ -38,7 +38,6 @@ impl TryFrom<Table> for Config {
             targets.push(target);
             names.push(name.clone());
         }
-        effects::declare(&Effects::default());
         Ok(Self {
             fields: Paths::new(paths)?,
             names,
@@ -48,7 +47,19 @@ impl TryFrom<Table> for Config {
     }
 }
 
-#[millrace::transform]
+fn describe(config: &Config) -> Description {
+    let relocation = |old: &Vec<String>| {
+        let mut new = old.clone();
+        config.rename(&mut new).then(|| Relocation { old: old.clone(), new })
+    };
+    Description {
+        layout: Layout::Moved(config.fields.list.iter().filter_map(|path| relocation(&path.names)).collect()),
+        fields: config.fields.described(&Action::Reads),
+        ..Description::new(&[Property::ReadsJson, Property::KeepsKeys, Property::Reshapes])
+    }
+}
+
+#[millrace::transform(describe = describe(config))]
 fn rename(record: &Record, config: &Config) -> Change {
     let change = config.fallbacks.with_object(record, &|scanner| {
         let mut out = Vec::with_capacity(scanner.text().len() + 64);

@@ -8,9 +8,10 @@ use json_scan::action::{self, Action, TOMBSTONE};
 use json_scan::number::Decimal;
 use json_scan::path::Path;
 use json_scan::time::{self, Moment};
-use json_scan::types::{self, AMBIGUOUS, Type, Types, Wanted};
+use json_scan::types::{self, AMBIGUOUS, Type, Types};
 use json_scan::{Json, Kind, Scanner, ValueError, unavailable};
-use millrace::{Batch, Level, Output, Record, Routes};
+use millrace::describe::{self, Description, Field, Property, WantedTypes};
+use millrace::{Batch, Output, Record, Routes};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
@@ -46,10 +47,6 @@ impl From<Config> for Router {
         let routes = || config.routes.iter();
         let numbers = Vec::from_iter(routes().filter_map(|(text, output)| Some((Decimal::parse(text)?, *output))));
         let moments = Vec::from_iter(routes().filter_map(|(text, output)| Some((Moment::parse(text)?, *output))));
-        if !numbers.is_empty() || !moments.is_empty() {
-            let wanted = Wanted { value: vec![config.field.names.clone()], ..Wanted::default() };
-            millrace::log(Level::Trace, &wanted.line());
-        }
         let mut all = Vec::new();
         for output in config.routes.values().chain(&config.otherwise) {
             if !all.contains(output) {
@@ -60,7 +57,18 @@ impl From<Config> for Router {
     }
 }
 
-#[millrace::route(batch)]
+fn describe(router: &Router) -> Description {
+    let path = &router.config.field.names;
+    let values = router.config.routes.keys().cloned().collect();
+    let needs_types = !router.numbers.is_empty() || !router.moments.is_empty();
+    Description {
+        fields: vec![Field::new(path, describe::Action::Matches(values))],
+        types: needs_types.then(|| WantedTypes { value: vec![path.clone()], ..WantedTypes::default() }),
+        ..Description::in_place(&[Property::ReadsJson, Property::KeepsKeys, Property::KeepsValues, Property::Selects])
+    }
+}
+
+#[millrace::route(batch, describe = describe(config))]
 fn route(batch: &Batch, routes: &mut Routes, router: &Router) {
     for record in batch.records() {
         match record.value() {

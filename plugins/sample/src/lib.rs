@@ -1,5 +1,6 @@
 //! The plugin `sample`: keeps a fraction of the records. `README.md` is its reference.
 
+use millrace::describe::{Action, Description, Field, Property};
 use millrace::{Change, Record};
 use sha2::{Digest, Sha256};
 use toolkit::{Fallbacks, Path, Table, ValueError, is_kept};
@@ -42,7 +43,14 @@ impl TryFrom<Table> for Config {
     }
 }
 
-#[millrace::filter]
+fn describe(config: &Config) -> Description {
+    let field = if let Source::Field(path) = &config.by { Some(Field::new(&path.names, Action::Reads)) } else { None };
+    Description::in_place(&[Property::KeepsKeys, Property::KeepsValues])
+        .with_property_if(!matches!(config.by, Source::Key), Property::Selects)
+        .with_fields(field)
+}
+
+#[millrace::filter(describe = describe(config))]
 fn keep(record: &Record, config: &Config) -> Result<bool, String> {
     is_kept(sample(record, config))
 }

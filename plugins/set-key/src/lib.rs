@@ -1,7 +1,7 @@
 //! The plugin `set-key`: makes the key of a record from fields of its value. `README.md` is its reference.
 
+use millrace::describe::{self, Action, Description, Property};
 use millrace::{Change, NewRecord, Record};
-use toolkit::effects::{self, Effects};
 use toolkit::types::{Field, below, within};
 use toolkit::{Fallbacks, Json, Kind, Path, Retyping, Table, ValueError, push_plain_name, push_string};
 
@@ -9,6 +9,8 @@ use toolkit::{Fallbacks, Json, Kind, Path, Retyping, Table, ValueError, push_pla
 #[serde(try_from = "Table")]
 struct Config {
     key: Key,
+    /// Whether the operator has said what becomes of tombstones.
+    names_tombstones: bool,
     retyping: Retyping,
     fallbacks: Fallbacks,
 }
@@ -30,16 +32,26 @@ impl TryFrom<Table> for Config {
             (None, Some(fields)) => Key::Object(fields.paths()?.list),
             _ => return Err("give either `field` or `fields`".to_owned()),
         };
-        let copied = match &key {
-            Key::Field(path) => std::slice::from_ref(path),
-            Key::Object(paths) => paths,
-        };
-        effects::declare(&Effects { copies_to_key: effects::names(copied), ..Effects::in_place() });
-        Ok(Self { key, retyping: Retyping::default(), fallbacks: Fallbacks::take(&mut table)? })
+        let names_tombstones = table.has("tombstones");
+        Ok(Self { key, names_tombstones, retyping: Retyping::default(), fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
-#[millrace::transform]
+fn describe(config: &Config) -> Description {
+    let copied = match &config.key {
+        Key::Field(path) => std::slice::from_ref(path),
+        Key::Object(paths) => paths,
+    };
+    let warning = "a tombstone has no fields for its new key, so it keeps the old one unless that is an object with these \
+                   fields; set `tombstones` to \"keep\" or \"drop\"";
+    Description {
+        fields: copied.iter().map(|path| describe::Field::new(&path.names, Action::CopiesToKey)).collect(),
+        table_warning: (!config.names_tombstones).then(|| warning.to_owned()),
+        ..Description::in_place(&[Property::ReadsJson, Property::ReplacesKeys, Property::KeepsValues])
+    }
+}
+
+#[millrace::transform(describe = describe(config))]
 fn set_key(record: &Record, config: &Config) -> Change {
     let with_key = |key| Change::Record(NewRecord::new().key(Some(key)));
     let change = config.fallbacks.with_object(record, &|scanner| config.key.of(scanner.value()?, record).map(with_key));

@@ -1,7 +1,7 @@
 //! The plugin `split`: replaces a record by one for each element of a JSON array. `README.md` is its reference.
 
+use millrace::describe::{Action, Description, Field, Layout, Property, Relocation};
 use millrace::{Change, NewRecord, Record};
-use toolkit::effects::{self, Effects};
 use toolkit::{Fallbacks, Json, Kind, Path, Retyping, Scanner, Table, ValueError};
 
 /// The most records that one record becomes. More would not fit the default memory of an instance.
@@ -21,12 +21,20 @@ impl TryFrom<Table> for Config {
     fn try_from(mut table: Table) -> Result<Self, String> {
         table.allow(&["field", "invalid", "tombstones"])?;
         let field = table.take("field").map(|field| field.path()).transpose()?;
-        effects::declare(&Effects::default());
         Ok(Self { field, retyping: Retyping::default(), fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
-#[millrace::transform]
+fn describe(config: &Config) -> Description {
+    let old = config.field.as_ref().map_or_else(Vec::new, |path| path.names.clone());
+    Description {
+        layout: Layout::Moved(vec![Relocation { old, new: Vec::new() }]),
+        fields: config.field.iter().map(|path| Field::new(&path.names, Action::Reads)).collect(),
+        ..Description::new(&[Property::ReadsJson, Property::KeepsKeys, Property::Reshapes])
+    }
+}
+
+#[millrace::transform(describe = describe(config))]
 fn split(record: &Record, config: &Config) -> Change {
     let change = config.fallbacks.with_value(record, &|value| {
         let whole = Json::parse(value)?;

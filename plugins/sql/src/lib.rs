@@ -1,10 +1,10 @@
 //! The plugin `sql`: runs a step of a query that has no state. `README.md` is its reference.
 
+use millrace::describe::{Description, Layout, OtherFields};
 use millrace::{Batch, Changes};
 use serde::Deserialize;
 use sql_steps::{PluginConfig, StatelessStep};
 use std::cell::OnceCell;
-use toolkit::effects::{self, Effects};
 
 thread_local! {
     /// A step reuses its buffers, so it cannot be in the config, which threads could share.
@@ -22,13 +22,25 @@ impl TryFrom<PluginConfig> for Config {
 
     fn try_from(config: PluginConfig) -> Result<Self, String> {
         let step = StatelessStep::new(config.step()?)?;
-        let (in_place, allow_list) = (step.is_filter(), step.lists_fields());
-        effects::declare(&Effects { in_place, allow_list, hides: (!in_place).then(Vec::new), ..Effects::default() });
         Ok(STEP.with(|cell| Self { uses_caller: cell.get_or_init(|| step).uses_caller() }))
     }
 }
 
-#[millrace::transform(batch, caller = config.uses_caller)]
+fn with_step<T>(run: impl FnOnce(&StatelessStep) -> T) -> T {
+    STEP.with(|step| run(step.get().expect("the config was read")))
+}
+
+fn describe(step: &StatelessStep) -> Description {
+    let other_fields = match (step.lists_fields(), step.is_filter()) {
+        (true, _) => OtherFields::Removed,
+        (false, true) => OtherFields::Kept,
+        (false, false) => OtherFields::SomeRemoved,
+    };
+    let layout = if step.is_filter() { Layout::InPlace } else { Layout::Rearranged };
+    Description { layout, other_fields, ..Description::new(&[]) }
+}
+
+#[millrace::transform(batch, caller = config.uses_caller, describe = with_step(describe))]
 fn run(batch: &Batch, changes: &mut Changes, _: &Config) {
-    STEP.with(|step| step.get().expect("the config was read").transform(batch, changes));
+    with_step(|step| step.transform(batch, changes));
 }

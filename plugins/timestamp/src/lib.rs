@@ -3,9 +3,9 @@
 mod format;
 
 use format::{Format, MILLISECOND, SECOND};
+use millrace::describe::{Action, Description, Field, Property, WantedTypes};
 use millrace::{Change, NewRecord, Record};
-use toolkit::effects::{self, Effects};
-use toolkit::types::{self, AMBIGUOUS, Type, Types, Wanted};
+use toolkit::types::{self, AMBIGUOUS, Type, Types};
 use toolkit::{Fallbacks, Json, Path, Paths, Retyping, Setting, Table, add_fields, time};
 
 #[derive(serde::Deserialize)]
@@ -51,7 +51,6 @@ impl TryFrom<Table> for Config {
             ("unix-ns", Some(Format::Unix(1))),
         ];
         let field = table.require("field")?.path()?;
-        let value = vec![field.names.clone()];
         let conversion = match (table.require("from")?.one_of(&formats)?, table.require("to")?.one_of(&formats)?) {
             // From RFC 3339 to itself, the time zone changes.
             (Some(from), Some(to)) if from != to || to == Format::Rfc3339 => {
@@ -67,18 +66,25 @@ impl TryFrom<Table> for Config {
                 .ok_or_else(|| zone.error("expected Z, or an offset such as +01:00"))
         };
         let zone = table.take("zone").map(offset).transpose()?;
-        let texts = Vec::from_iter(conversion.written().map(|(_, to)| to.sample().to_owned()));
-        toolkit::ask_for_types(&Wanted { value, texts, ..Wanted::default() });
-        effects::declare(&Effects::copying(if let Conversion::ToRecord { field, .. } = &conversion {
-            Some(field)
-        } else {
-            None
-        }));
         Ok(Self { conversion, zone, retyping: Retyping::default(), fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
-#[millrace::transform]
+fn describe(config: &Config) -> Description {
+    let (path, action) = match &config.conversion {
+        Conversion::InPlace { field, .. } => (&field.list[0], Action::Converts),
+        Conversion::ToRecord { field, .. } => (field, Action::Copies),
+        Conversion::FromRecord { field, .. } => (field, Action::Adds),
+    };
+    let texts = config.conversion.written().iter().map(|(_, to)| to.sample().to_owned()).collect();
+    Description {
+        fields: vec![Field::new(&path.names, action)],
+        types: Some(WantedTypes { value: vec![path.names.clone()], texts, ..WantedTypes::default() }),
+        ..Description::in_place(&[Property::ReadsJson, Property::KeepsKeys])
+    }
+}
+
+#[millrace::transform(describe = describe(config))]
 fn convert(record: &Record, config: &Config) -> Change {
     let types = toolkit::types_of(record);
     let types = types.as_deref();

@@ -31,6 +31,11 @@ impl Table {
         }
     }
 
+    /// Returns true if it has a key that is not taken yet.
+    pub fn has(&self, key: &str) -> bool {
+        self.entries.contains_key(key)
+    }
+
     /// Removes an optional key.
     pub fn take(&mut self, key: &str) -> Option<Setting> {
         self.entries.remove(key).map(|value| Setting { key: format!("{}{key}", self.prefix), value })

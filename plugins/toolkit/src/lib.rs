@@ -5,7 +5,6 @@
 
 mod config;
 mod decisive;
-pub mod effects;
 pub mod joins;
 mod json;
 mod lookalikes;
@@ -22,7 +21,7 @@ pub use json_scan::tree::parse as parse_tree;
 pub use json_scan::{Json, Kind, Scanner, ValueError, check_names, iso, tags, time, types, unavailable};
 pub use lookalikes::Lookalikes;
 pub use paths::{Node, Paths};
-pub use typed::{Retyping, ask_for_types, types_of, with_types};
+pub use typed::{Retyping, types_of, with_types};
 
 use json_scan::action::{Action, TOMBSTONE};
 use millrace::{Change, Record};

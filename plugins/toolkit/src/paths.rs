@@ -5,6 +5,7 @@ use json_scan::hiding::{self, SeenPaths};
 use json_scan::in_key::KeyWatch;
 use json_scan::path::Fields;
 use millrace::Level;
+use millrace::describe::{Action, Field};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -82,6 +83,13 @@ impl Paths {
         self.list.extend(hiding::implied(&self.list).into_iter().map(|(_, path)| path));
         let all = (self.list.len() > self.named).then(|| Self::new(self.list.clone()).expect("implied paths are new"));
         Self { of_events: all.map(|all| all.root), ..self }
+    }
+
+    /// Returns the fields of a value for the description of a plugin that does this with them.
+    pub fn described(&self, action: &Action) -> Vec<Field> {
+        let field =
+            |(at, path): (usize, &Path)| Field { implied: at >= self.named, ..Field::new(&path.names, action.clone()) };
+        self.list.iter().enumerate().map(field).collect()
     }
 
     /// Returns the paths of the config.

@@ -1,14 +1,9 @@
-//! The types of a typed record: asks for them, reads them, and keeps them true for the next plugin.
+//! The types of a typed record: reads them, and keeps them true for the next plugin.
 
-use json_scan::types::{HEADER, Types, Wanted};
-use millrace::{Change, Level, NewRecord, Record};
+use json_scan::types::{HEADER, Types};
+use millrace::{Change, NewRecord, Record};
 use std::rc::Rc;
 use std::sync::{Mutex, PoisonError};
-
-/// Asks the broker for types. Call it while the config is read.
-pub fn ask_for_types(wanted: &Wanted) {
-    millrace::log(Level::Trace, &wanted.line());
-}
 
 /// Returns the types of a record, if the broker has any to tell.
 pub fn types_of(record: &Record) -> Option<Rc<Types>> {

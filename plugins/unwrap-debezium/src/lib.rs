@@ -1,7 +1,7 @@
 //! The plugin `unwrap-debezium`: replaces a change event of Debezium by the row in it. `README.md` is its reference.
 
+use millrace::describe::{self, Action, Description, Layout, Property, Relocation};
 use millrace::{Change, NewRecord, Record};
-use toolkit::effects::{self, Effects};
 use toolkit::types::{Field, below, within};
 use toolkit::{Fallbacks, Json, Kind, Path, Retyping, Scanner, Table, ValueError, add_fields, unavailable};
 
@@ -42,7 +42,6 @@ impl TryFrom<Table> for Config {
         }
         let choices = [("keep", false), ("reject", true)];
         let rejects_unavailable = table.take("unavailable").map_or(Ok(false), |choice| choice.one_of(&choices))?;
-        effects::declare(&Effects::default());
         Ok(Self {
             deletes,
             added,
@@ -53,7 +52,17 @@ impl TryFrom<Table> for Config {
     }
 }
 
-#[millrace::transform]
+fn describe(config: &Config) -> Description {
+    let deleted = (config.deletes == Deletes::Rewrite).then_some("__deleted");
+    let added = config.added.iter().map(|(name, _)| name.as_str()).chain(deleted);
+    Description {
+        layout: Layout::Moved(vec![Relocation { old: vec!["after".to_owned()], new: Vec::new() }]),
+        fields: added.map(|name| describe::Field::new([name], Action::Adds)).collect(),
+        ..Description::new(&[Property::ReadsJson, Property::KeepsKeys, Property::Reshapes])
+    }
+}
+
+#[millrace::transform(describe = describe(config))]
 fn unwrap(record: &Record, config: &Config) -> Change {
     let change = config.fallbacks.with_object(record, &|scanner| {
         let value = scanner.value()?;

@@ -9,6 +9,7 @@ use json_scan::action::{self, Action, TOMBSTONE};
 use json_scan::tree;
 use jsonschema::Validator;
 use millrace::Record;
+use millrace::describe::{Description, Needs, Property};
 use reason::{mistake, violation};
 use serde::Deserialize;
 use serde_json::Value;
@@ -58,7 +59,13 @@ impl TryFrom<Config> for Schema {
     }
 }
 
-#[millrace::filter]
+fn describe() -> Description {
+    // The validator's libraries import a clock, too, but they only seed their hash tables.
+    let needs = Some(Needs { clock: false, random: true });
+    Description { needs, ..Description::in_place(&[Property::ReadsJson, Property::KeepsKeys, Property::KeepsValues]) }
+}
+
+#[millrace::filter(describe = describe())]
 fn validate(record: &Record, schema: &Schema) -> Result<bool, String> {
     let Some(value) = record.value() else { return schema.tombstones.apply(TOMBSTONE) };
     let value = match tree::parse(value) {

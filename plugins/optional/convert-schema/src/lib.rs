@@ -5,6 +5,7 @@ mod avro;
 mod proto_file;
 mod protobuf;
 
+use millrace::describe::{Description, Property};
 use avro_datum::Avro;
 use millrace::{Change, NewRecord, Record};
 use protobuf::Protobuf;
@@ -112,7 +113,7 @@ impl Conversion {
     }
 }
 
-#[millrace::transform]
+#[millrace::transform(describe = Description::new(&[Property::ReadsFrames]))]
 fn convert(record: &Record, config: &Config) -> Change {
     let (part, bytes) = if config.is_of_key { ("key", record.key()) } else { ("value", record.value()) };
     match bytes.map(|bytes| config.conversion.convert(bytes)) {

@@ -3,6 +3,7 @@
 mod guards;
 mod placeholders;
 
+use millrace::describe::{Description, Property};
 use jaq_core::data::JustLut;
 use jaq_core::load::parse::Def;
 use jaq_core::load::{self, Arena, File, Loader};
@@ -73,7 +74,7 @@ fn syntax_errors(error: load::Error<&str>) -> Vec<String> {
     }
 }
 
-#[millrace::transform]
+#[millrace::transform(describe = Description::new(&[Property::ReadsJson]))]
 fn run(record: &Record, config: &Config) -> Change {
     config.fallbacks.with_value(record, &|value| {
         // This also checks the value. jaq reads and writes more than JSON, and does not limit the depth.

@@ -8,6 +8,7 @@ mod protobuf;
 mod reason;
 mod references;
 
+use millrace::describe::{Description, Property};
 use avro_datum::Avro;
 use millrace::{Change, Record, serde_json};
 use references::References;
@@ -107,7 +108,7 @@ impl Schemas {
     }
 }
 
-#[millrace::filter]
+#[millrace::filter(describe = Description::new(&[Property::ReadsFrames]))]
 fn keep(record: &Record, config: &Config) -> Result<bool, String> {
     is_kept(validate(record, config))
 }

@@ -1,0 +1,75 @@
+//! What each transform tells the broker about itself.
+
+use crate::{Edit, Transform, time};
+use millrace::describe::{Action, Description, Field, Layout, OtherFields, Part, Property, Relocation, WantedTypes};
+
+/// Returns the fields with these names. Kafka Connect's transforms know no paths.
+pub fn top_level(names: &[impl AsRef<str>], action: &Action) -> Vec<Field> {
+    names.iter().map(|name| Field::new([name], action.clone())).collect()
+}
+
+impl Transform {
+    pub fn describe(&self) -> Description {
+        match self {
+            Self::Value(edit) => Description { properties: vec![Property::KeepsKeys], ..edit.describe() },
+            Self::Key(edit) => of_key(edit.describe()),
+            Self::ValueToKey(transform) => Description::in_place(&[Property::ReplacesKeys, Property::KeepsValues])
+                .with_fields(top_level(transform.copied(), &Action::CopiesToKey)),
+            Self::Unwrap(unwrap) => Description {
+                layout: Layout::Moved(vec![Relocation { old: vec!["after".to_owned()], new: Vec::new() }]),
+                fields: top_level(&unwrap.added(), &Action::Adds),
+                ..Description::new(&[Property::KeepsKeys])
+            },
+        }
+    }
+}
+
+/// Turns the description of an edit of the value into that of the same edit of the key.
+fn of_key(Description { layout, fields, types, .. }: Description) -> Description {
+    let description = Description {
+        fields: fields.into_iter().map(|field| Field { part: Part::Key, ..field }).collect(),
+        types: types.map(|types| WantedTypes { key: types.value, value: Vec::new(), ..types }),
+        ..Description::in_place(&[Property::KeepsValues])
+    };
+    description.with_property_if(!matches!(layout, Layout::InPlace), Property::ReplacesKeys)
+}
+
+impl Edit {
+    /// Describes it as an edit of the value.
+    fn describe(&self) -> Description {
+        let whole = |action| vec![Field { implied: true, ..Field::new([""; 0], action) }];
+        let converted = || match &self.fields()[..] {
+            [] => whole(Action::Converts),
+            names => top_level(names, &Action::Converts),
+        };
+        let (layout, fields) = match self {
+            Self::Replace(replace) => return replace.describe(),
+            Self::Extract(_) => {
+                return Description {
+                    layout: Layout::Rearranged,
+                    other_fields: OtherFields::Removed,
+                    ..Description::new(&[])
+                };
+            }
+            Self::Cast(cast) if cast.fields().is_empty() => (Layout::Rearranged, converted()),
+            Self::Cast(_) | Self::Time(_) => (Layout::InPlace, converted()),
+            Self::Insert(_) => (Layout::InPlace, whole(Action::Adds)),
+            Self::Mask(mask) => (Layout::InPlace, top_level(&mask.fields(), &Action::Hides(None))),
+        };
+        let types = self.wanted_types().map(|wanted| {
+            let value = fields.iter().map(|field| field.path.clone()).collect();
+            WantedTypes { value, ..wanted }
+        });
+        Description { layout, fields, types, ..Description::new(&[]) }
+    }
+
+    /// Returns what it must know of the fields that it changes.
+    fn wanted_types(&self) -> Option<WantedTypes> {
+        match self {
+            Self::Cast(_) => Some(WantedTypes::default()),
+            Self::Mask(_) => Some(WantedTypes { zeros: true, texts: vec![String::new()], ..WantedTypes::default() }),
+            Self::Time(_) => Some(WantedTypes { texts: vec![time::ANY_TEXT.to_owned()], ..WantedTypes::default() }),
+            Self::Extract(_) | Self::Insert(_) | Self::Replace(_) => None,
+        }
+    }
+}
