@@ -57,3 +57,23 @@ fn each_change_goes_live_and_a_mistake_leaves_the_last_build_attached() {
     printed(&mut dev, "\"sixsixsix!\"", 1);
     assert!(dev.log().contains("\"value\":\"six\"}\nafter "), "{}", dev.log());
 }
+
+#[test]
+#[ignore = "a further case: .ci/campaign full"]
+fn a_changed_source_continues_at_its_offset() {
+    let Some(author) = Author::new() else { return };
+    let project = author.creates("ticks", "rust", "source");
+    let log = || std::fs::read_to_string(project.join("dev.log")).unwrap_or_default();
+    let mut dev = Application::start("dev", &project, author.shell("exec millrace plugin dev", &project));
+    dev.wait("a record", Duration::from_secs(400), || log().contains("\"record ").then_some(()));
+
+    let (source, part) = (project.join("src/lib.rs"), project.join("part"));
+    let changed = std::fs::read_to_string(&source).expect("the source").replace("\"record {", "\"changed {");
+    std::fs::write(&part, changed).expect("a file");
+    std::fs::rename(part, source).expect("a rename");
+    dev.wait("a changed record", Duration::from_secs(400), || log().contains("\"changed ").then_some(()));
+
+    let stored = author.types("millrace consume try-ticks", &project);
+    let numbers: Vec<usize> = stored.lines().filter_map(|line| line.rsplit(' ').next()?.parse().ok()).collect();
+    assert!(numbers.len() > 1 && numbers.iter().copied().eq(0..numbers.len()), "{stored}");
+}

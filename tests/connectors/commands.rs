@@ -147,10 +147,7 @@ fn a_new_source_and_a_new_sink_work_as_their_readmes_say() {
     for (kind, shown, logged) in kinds.into_iter().take(extent::pick(1, kinds.len())) {
         let (name, run) = (format!("own-{kind}"), |line: &str, dir: &Path| typed(line, dir, broker.http()));
         let (project, new) = (dir.path().join(&name), format!("millrace plugin new {name} --kind {kind}"));
-        has(
-            &run(&format!("{new} --lang go"), dir.path()).1,
-            "only the Rust SDK has connectors\nnext: leave out --lang",
-        );
+        has(&run(&format!("{new} --lang c"), dir.path()).1, "in C\nnext: choose rust, js, python or go with --lang");
         assert!(run(&new, dir.path()).0);
         let (readme, mut printed) = (fs::read_to_string(project.join("README.md")).unwrap(), String::new());
         // The command that follows the log does not end.
@@ -159,14 +156,16 @@ fn a_new_source_and_a_new_sink_work_as_their_readmes_say() {
             assert!(is_done, "{line}: {text}");
             printed += &text;
         }
-        has(&printed, "test result: ok. 1 passed");
+        has(&run("cargo test", &project).1, "test result: ok. 1 passed");
         has(&printed, shown);
         has(&printed, &format!("{name}  running, {kind} {name}@"));
         let log = until(|| succeeds(&broker, &["logs", &name]), |log| log.contains(logged));
         assert_eq!(log.lines().count(), 1, "the log has only the lines of this connector: {log}");
-        for line in ["millrace plugin test", "millrace plugin dev"] {
-            let (is_done, text) = run(line, &project);
-            assert!(!is_done && text.contains("next: run its unit tests with `cargo test`"), "{text}");
-        }
+
+        let expected = project.join("test/expected.jsonl");
+        let wrong = fs::read_to_string(&expected).unwrap().replace("record 1", "other").replace("not text", "other");
+        fs::write(&expected, wrong).unwrap();
+        let (is_done, text) = run("millrace plugin test", &project);
+        assert!(!is_done && text.contains(".jsonl:2") && text.contains("other"), "{text}");
     }
 }

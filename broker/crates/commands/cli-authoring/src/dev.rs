@@ -4,8 +4,9 @@
 
 use crate::build::build;
 use crate::caller::CallerOptions;
+use crate::connector_test::ConnectorProject;
 use crate::local::{attach, read, run, stores};
-use crate::project::{Project, ProjectOptions};
+use crate::project::{Project, ProjectOptions, open_sources};
 use crate::query_test::{QueryFile, QueryTest};
 use crate::records::JsonRecord;
 use crate::{exceptions, left_out};
@@ -17,8 +18,10 @@ use millrace_cli_base::output::{Output, Paint, printable};
 use millrace_cli_deploy::apply::{ApplyOptions, apply};
 use millrace_cli_topics::typed::Reader;
 use millrace_config::builtin::Builtin;
+use millrace_files::component::read_component;
 use millrace_files::directory::{is_toml, near_misses};
-use millrace_model::Offset;
+use millrace_files::topic::Component;
+use millrace_model::{ContentHash, Offset};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -53,7 +56,7 @@ pub fn dev(options: &DevPluginOptions, builtins: &'static [Builtin], output: &mu
     output.divert_text();
     let query = QueryFile::open(&options.project.dir)?;
     if query.is_none() {
-        Project::open(&options.project.dir, builtins)?.sources.language()?;
+        open_sources(&options.project.dir)?.language()?;
     }
     let dir = query.map_or_else(|| options.project.dir.clone(), |file| file.dir);
     options.connection.run(async |mut kafka| {
@@ -159,6 +162,9 @@ impl Started {
 impl Session<'_> {
     fn deploy(&mut self, output: &mut Output) -> Result<(), CliError> {
         let (options, http) = (self.options, &self.options.connection.http);
+        if let Some(project) = ConnectorProject::open(&options.project.dir)? {
+            return self.deploy_connector(&project, output);
+        }
         let Started { run: mut plugin, left_out, path, examples, topic, input } =
             match QueryFile::open(&options.project.dir)? {
                 Some(file) => Started::query(file, options, self.builtins, output)?,
@@ -180,11 +186,33 @@ impl Session<'_> {
             Some(topic) => Live { topic, plugin: Some(plugin) },
             None => Live { topic, plugin: None },
         };
+        self.show_from_now(live);
+        Ok(())
+    }
+
+    /// Builds and applies a connector. The records that are shown are those of its first topic.
+    fn deploy_connector(&mut self, project: &ConnectorProject, output: &mut Output) -> Result<(), CliError> {
+        build(&self.options.project, output)?;
+        let connection = self.options.connection.http.clone();
+        apply(&ApplyOptions { paths: vec![project.path.clone()], dry_run: false, connection }, output)?;
+        output.line(format!("its log: millrace connector logs {} -f", project.file.name.value));
+
+        // The broker refuses to delete the build that the connector runs.
+        let built = ContentHash::of(&read_component(&project.sources.component_path()).map_err(CliError::new)?);
+        let name = Component::File(project.sources.component.clone()).name();
+        self.builds.insert(format!("{name}@0.0.0+{:.12}", built.to_string()));
+        self.delete_old_builds("")?;
+        if let Some(topic) = self.options.input.as_deref().or(project.topic()) {
+            self.show_from_now(Live { topic: topic.to_owned(), plugin: None });
+        }
+        Ok(())
+    }
+
+    fn show_from_now(&mut self, live: Live) {
         if self.live.as_ref().is_some_and(|earlier| earlier.topic != live.topic) {
             self.next_offsets.clear();
         }
         self.live = Some(live);
-        Ok(())
     }
 
     /// Deletes the builds of this session that no topic uses and that no rollback would restore. Otherwise each change

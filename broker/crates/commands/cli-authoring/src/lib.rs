@@ -8,6 +8,7 @@
 mod build;
 mod caller;
 mod chain_test;
+mod connector_test;
 mod cost;
 mod dev;
 mod exceptions;
@@ -76,6 +77,10 @@ one record in each call. The topic is only read.
 A topic file with a query needs no project and no toolchain. Name the file in place of DIR. Each record can name its \"topic\", and the
 topic files beside it say which inputs are compacted or typed.
 
+A connector runs against the system that connector.toml names, without its transforms. The results of a source are the records of its first
+ten polls. It is restarted at its first offsets, and never told to commit. A sink writes the records of test/input.jsonl, and the result of
+each is {\"confirmed\": true}, or the reason why it is not.
+
 --cost counts the CPU time of one thread, so other work on the machine changes it little. It covers what a broker does for an uncompressed
 batch: it indexes the records, calls the plugin, and encodes the result.
 
@@ -88,7 +93,7 @@ Examples:
     Test(TestPluginOptions),
     /// Build a plugin and apply its topic file after each change, and show records before and after the plugin.
     #[command(after_help = "\
-The command applies topic.toml and outputs/*.toml. If a build fails, the previous one stays attached.
+The command applies topic.toml and outputs/*.toml, or connector.toml. If a build fails, the previous one stays attached.
 It shows the first records of test/input.jsonl after each build, and then the new records that the plugin reads. At the produce stage, the
 broker has only the results, so these are shown. The topic of --input is only read: the plugin processes its records in this command.
 

@@ -69,9 +69,9 @@ pub enum Kind {
     Aggregate,
     /// Computes a value for queries.
     Function,
-    /// A connector that reads from another system (Rust only).
+    /// A connector that reads from another system.
     Source,
-    /// A connector that writes to another system (Rust only).
+    /// A connector that writes to another system.
     Sink,
 }
 
@@ -89,6 +89,10 @@ impl Kind {
             Self::Sink => "sink",
         }
     }
+
+    const fn is_connector(self) -> bool {
+        matches!(self, Self::Source | Self::Sink)
+    }
 }
 
 /// `millrace plugin new NAME`
@@ -98,12 +102,9 @@ pub fn new(options: &NewPluginOptions, sources: &[(&str, &str)], output: &mut Ou
     if !name.starts_with(|first: char| first.is_ascii_lowercase()) {
         return Err(CliError::new(format!("{name:?} cannot be the name of a project: it must begin with a letter")));
     }
-    if matches!(options.kind, Kind::Source | Kind::Sink) && language != Language::Rust {
-        let error = format!(
-            "there is no template of a {} in this language: only the Rust SDK has connectors",
-            options.kind.name()
-        );
-        return Err(CliError::new(error).next("leave out --lang"));
+    if options.kind.is_connector() && language == Language::C {
+        let error = CliError::new(format!("there is no template of a {} in C", options.kind.name()));
+        return Err(error.next("choose rust, js, python or go with --lang"));
     }
     let failed = |error: io::Error| CliError::new(format!("{name}: {error}"));
     fs::create_dir(name).map_err(|error| match error.kind() {
@@ -138,7 +139,7 @@ fn files(sources: &[(&str, &str)], language: Language, kind: Kind, name: &str) -
         // The README of a kind comes after PROJECT.md, and replaces it.
         files.insert(path, text);
     }
-    if matches!(language, Language::Js | Language::Python | Language::Go) {
+    if !kind.is_connector() && matches!(language, Language::Js | Language::Python | Language::Go) {
         // The defaults are too low for an interpreter or a garbage collector.
         let topic = files.entry("topic.toml".into()).or_default();
         topic.push_str("limits = { memory = \"64MiB\", time = \"1s\" }\n");
@@ -154,6 +155,10 @@ fn reference(language: Language, kind: Kind) -> &'static str {
         (Kind::Function, Language::Js) => "function.d.ts",
         (Kind::Function, Language::Python) => "millrace_function.py",
         (Kind::Function, Language::Go) => "millrace/function.go",
+        (Kind::Source | Kind::Sink, Language::Rust) => "sdk/src/connector/mod.rs",
+        (Kind::Source | Kind::Sink, Language::Js) => "connector.d.ts",
+        (Kind::Source | Kind::Sink, Language::Python) => "millrace_connector.py",
+        (Kind::Source | Kind::Sink, Language::Go) => "connector/",
         _ => language.reference(),
     }
 }

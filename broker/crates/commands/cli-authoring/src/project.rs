@@ -1,16 +1,15 @@
 //! The directory of a plugin: its sources, and the topic file or connector file that names the component.
 
 use crate::caller::CallerOptions;
+use crate::connector_test::ConnectorProject;
 use crate::query_test::QueryFile;
 use crate::typed::Shape;
 use clap::Args;
 use millrace_cli_base::error::CliError;
 use millrace_config::Problems;
 use millrace_config::builtin::Builtin;
-use millrace_connector_config::CLASS;
 use millrace_files::TopicFile;
-use millrace_files::connector::parse_connectors;
-use millrace_files::topic::{Component, PluginUse, read_files};
+use millrace_files::topic::{Component, PluginUse};
 use millrace_plugins::typed::PipelineTraits;
 use millrace_toolchains::{Sources, below};
 use std::path::{Path, PathBuf};
@@ -56,14 +55,6 @@ impl Project {
     /// # Errors
     /// Fails if the directory has no `topic.toml`, or if it does not attach one plugin by its path.
     pub fn open(dir: &Path, builtins: &'static [Builtin]) -> Result<Self, CliError> {
-        if let Some(file) = connector_file(dir) {
-            let error =
-                format!("{} describes a connector, and this command runs only the plugins of topics", file.display());
-            return Err(CliError::new(error).next(
-                "run its unit tests with `cargo test`; try it with `millrace plugin build && millrace connector apply connector.toml`, \
-                 and watch it with `millrace connector logs NAME -f`",
-            ));
-        }
         let path = below(dir, "topic.toml");
         let shown = path.display().to_string();
         let text = std::fs::read_to_string(&path).map_err(|error| {
@@ -105,16 +96,9 @@ pub fn open_sources(dir: &Path) -> Result<Sources, CliError> {
         let error = CliError::new("the topic file has no single [[function]] or [[plugin]] with a path");
         return file.sources().ok_or_else(|| error.next("a query needs no build; test it with `millrace plugin test`"));
     }
-    // A build runs no plugin, so it needs no built-in ones.
-    let Some(file) = connector_file(dir) else { return Ok(Project::open(dir, &[])?.sources) };
-    let connector = parse_connectors(&read_files(&[&file]).map_err(Problems::from)?)?.pop();
-    match connector.and_then(|mut connector| connector.components.remove(CLASS)).map(|it| it.value) {
-        Some(Component::File(component)) => Ok(Sources { dir: dir.to_owned(), component }),
-        _ => Err(CliError::new(format!("{}: the file must have [connector] with a path", file.display()))),
+    match ConnectorProject::open(dir)? {
+        Some(connector) => Ok(connector.sources),
+        // A build runs no plugin, so it needs no built-in ones.
+        None => Ok(Project::open(dir, &[])?.sources),
     }
-}
-
-/// Returns the connector file, if the directory has the sources of a connector. Its `topic.toml` would only describe a topic.
-pub(crate) fn connector_file(dir: &Path) -> Option<PathBuf> {
-    Some(below(dir, "connector.toml")).filter(|file| file.exists())
 }

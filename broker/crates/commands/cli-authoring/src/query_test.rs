@@ -5,7 +5,7 @@
 
 use crate::caller::CallerOptions;
 use crate::chain_test::{ProjectChain, resolve_locally};
-use crate::project::connector_file;
+use crate::connector_test::connector_file;
 use crate::query_inputs::{NearbyFiles, SampleTopic};
 use crate::records::JsonRecord;
 use crate::shadow::all_pipelines;

@@ -9,6 +9,7 @@
 
 use crate::caller::CallerOptions;
 use crate::chain_test::ProjectChain;
+use crate::connector_test::ConnectorProject;
 use crate::local::{attach, read, run, stores};
 use crate::project::{Project, ProjectOptions};
 use crate::properties::{self, SHOWN, TEST_FAILED};
@@ -20,6 +21,7 @@ use clap::Args;
 use millrace_cli_base::client::KafkaConnection;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::{Output, Paint};
+use millrace_cli_base::runtime::in_runtime;
 use millrace_cli_deploy::sql::warn_of_absent_field;
 use millrace_config::FileLocation;
 use millrace_config::builtin::Builtin;
@@ -28,7 +30,7 @@ use millrace_toolchains::Sources;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// `millrace plugin test`
 #[derive(Clone, Debug, Args)]
@@ -69,6 +71,9 @@ pub struct TestPluginOptions {
 pub fn test(options: &TestPluginOptions, builtins: &'static [Builtin], output: &mut Output) -> Result<(), CliError> {
     if let Some(file) = QueryFile::open(&options.project.dir)? {
         return test_query(&file, options, builtins, output);
+    }
+    if let Some(project) = ConnectorProject::open(&options.project.dir)? {
+        return test_connector(&project, options, builtins, output);
     }
     let project = Project { caller: options.caller.clone(), ..Project::open(&options.project.dir, builtins)? };
     warn_of_old_build(&project.sources, output);
@@ -141,6 +146,39 @@ fn test_query(
     exceptions::show(&exceptions::take(&mut results), |at| format!("{}:{}", input.display(), at + 1), output);
     test.take_absent_fields().iter().for_each(|field| warn_of_absent_field(field, output));
     conclude(&results, (&input, &expected), test.cost, &test.left_out, options.update, output)
+}
+
+/// `millrace plugin test` for a source or a sink.
+fn test_connector(
+    project: &ConnectorProject,
+    options: &TestPluginOptions,
+    builtins: &[Builtin],
+    output: &mut Output,
+) -> Result<(), CliError> {
+    if options.chain || options.cost || options.topic.is_some() {
+        return Err(
+            CliError::new("--chain, --cost and --topic are not for a connector").next("run the test without them")
+        );
+    }
+    warn_of_old_build(&project.sources, output);
+    let has_transforms = project.file.settings.contains_key("transforms");
+    let left_out: Vec<_> =
+        has_transforms.then(|| "the transforms of the connector do not run".to_owned()).into_iter().collect();
+    left_out.iter().for_each(|note| output.note(format!("note: {note}")));
+    let expected = project.sources.path("test/expected.jsonl");
+    in_runtime(async {
+        let connector = project.load(builtins).await?;
+        let began = Instant::now();
+        // A source has no input, so a difference is shown at its line among the expected results.
+        let input = if connector.is_source() { expected.clone() } else { project.sources.path("test/input.jsonl") };
+        let (results, memory) = if connector.is_source() {
+            connector.poll().await?
+        } else {
+            let records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
+            connector.put(&records, project.topic().unwrap_or("test")).await?
+        };
+        conclude(&results, (&input, &expected), (began.elapsed(), memory), &left_out, options.update, output)
+    })
 }
 
 fn warn_of_old_build(sources: &Sources, output: &mut Output) {
@@ -227,7 +265,7 @@ fn compare(
 /// Parses an expected result. A record gets the form of actual results, so that the two can be compared.
 fn result(line: &str) -> serde_json::Result<Value> {
     let value: Value = serde_json::from_str(line)?;
-    let is_record =
-        ["dropped", "rejected", "fault", "emitted", "late", "at_end"].iter().all(|other| value.get(other).is_none());
+    let others = ["dropped", "rejected", "fault", "emitted", "late", "at_end", "confirmed", "retry", "uncertain"];
+    let is_record = others.iter().all(|other| value.get(other).is_none());
     if is_record { serde_json::to_value(serde_json::from_value::<JsonRecord>(value)?) } else { Ok(value) }
 }

@@ -16,7 +16,7 @@ use millrace_config::builtin::Builtin;
 use millrace_connector_config::ConnectorPolicy;
 use millrace_files::query;
 use millrace_metadata::{FaultPolicy, HostGrants, LookupTable, topic_of_file};
-use millrace_plugin_host::{AttachError, Attachment, CancelToken, KeyedStore, RuntimeOptions, Stores};
+use millrace_plugin_host::{Attachment, CancelToken, KeyedStore, RuntimeOptions, Stores};
 use millrace_plugin_types::{AttachmentOptions, Grants, Limits, PluginTotals};
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -156,12 +156,12 @@ impl LocalPlugin {
             read.map_err(|reason| failed(&format!("on this machine, {reason}")))?;
         }
         let (loaded, cancel) = (loaded.map_err(|error| failed(&error))?, CancelToken::default());
-        let attached = match runtime.attach(&loaded, options.clone(), &cancel) {
-            // All its requests are denied.
-            Err(AttachError::Http | AttachError::Services) => {
-                outside_task(|| runtime.attach_granted(&loaded, options, Grants::default(), &cancel))
-            }
-            attached => attached,
+        // The grant `network` needs the follow stage, and includes the other two. Here all requests are denied.
+        let may_have_network = plugin.follow.is_some() && clock && random;
+        let imports_http = loaded.imports().iter().any(|name| name.starts_with("wasi:http/"));
+        let attached = match loaded.calls_services() || imports_http && may_have_network {
+            true => outside_task(|| runtime.attach_granted(&loaded, options, Grants::default(), &cancel)),
+            false => runtime.attach(&loaded, options, &cancel),
         };
         let follow = plugin.follow.as_ref();
         Ok(Self {
