@@ -50,8 +50,6 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "model/src/seams.rs",
             "plugin-host/src/threads.rs",
             "plugin-host/src/compiler.rs",
-            // A limit on processor time, as for plugins.
-            "sql/src/bind/builder.rs",
             "cli-authoring/src/",
             "cli-base/src/",
             "cli-cluster/src/",
@@ -183,6 +181,11 @@ fn missing_files(text: &str, groups: &BTreeMap<String, &str>) -> Vec<String> {
 
 /// Returns the Rust files below a folder: their paths from the root, and their text without comments and string literals.
 fn sources(folder: &str) -> Vec<(String, String)> {
+    whole_sources(folder).into_iter().map(|(path, text)| (path, code(&text))).collect()
+}
+
+/// Like [`sources`], with the whole text.
+fn whole_sources(folder: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut dirs = vec![root().join(folder)];
     while let Some(dir) = dirs.pop() {
@@ -190,7 +193,7 @@ fn sources(folder: &str) -> Vec<(String, String)> {
             if path.is_dir() && path.file_name().is_some_and(|name| name != "target") {
                 dirs.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let text = code(&fs::read_to_string(&path).unwrap());
+                let text = fs::read_to_string(&path).unwrap();
                 found.push((path.strip_prefix(root()).unwrap().display().to_string(), text));
             }
         }
@@ -311,6 +314,60 @@ fn only_the_binary_depends_on_the_built_in_components() {
     let tree = cargo("tree --locked --edges normal --invert millrace-builtins --prefix none --format {p}");
     let users: Vec<_> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
     assert_eq!(users, ["millrace-builtins", "millrace"]);
+}
+
+/// The files of the broker that may name a first-party plugin. A path begins at the folder of a crate.
+const MAY_NAME_PLUGINS: [&str; 5] =
+    ["builtins/", "config/src/builtin.rs", "config/src/optional.rs", "metadata/src/earlier_plugins.rs", "sql/src/"];
+
+/// The files that know connectors and Kafka Connect's classes by name. No file may join them.
+const NAME_CONNECTORS: [&str; 6] = [
+    "connect/src/needed_grants.rs",
+    "connector-config/src/classes.rs",
+    "connector-config/src/foreign/debezium.rs",
+    "connector-config/src/transforms.rs",
+    "connector-config/src/typed.rs",
+    "cli-deploy/src/connector/mod.rs",
+];
+
+/// Returns the names of the first-party plugins and connectors.
+fn first_party_plugins() -> Vec<String> {
+    let crates = ["plugins", "plugins/connectors", "plugins/optional"].map(|folder| root().join(folder));
+    let crates = crates.iter().flat_map(|folder| fs::read_dir(folder).unwrap()).map(|entry| entry.unwrap().path());
+    let is_plugin = |dir: &PathBuf| fs::read_to_string(dir.join("Cargo.toml")).is_ok_and(|it| it.contains("cdylib"));
+    crates.filter(is_plugin).map(|dir| dir.file_name().unwrap().to_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn the_broker_knows_no_plugin_by_name() {
+    // These are also everyday words, which the broker has in texts, keys and commands.
+    const WORDS: [&str; 6] = ["join", "parse", "sample", "split", "sql", "timestamp"];
+    let names = first_party_plugins();
+    assert!(names.len() > 40, "{names:?}");
+    let mut naming = BTreeSet::new();
+    for (path, text) in whole_sources("broker/crates").into_iter().chain(whole_sources("broker/src")) {
+        let short = path.strip_prefix("broker/crates/").map_or(&*path, |rest| rest.split_once('/').unwrap().1);
+        let is_aside = ["test", "/examples/"].iter().any(|part| path.contains(part));
+        if is_aside || MAY_NAME_PLUGINS.iter().any(|allowed| short.starts_with(allowed)) {
+            continue;
+        }
+        let text = without_tests(&text);
+        let lines = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+        let names_one = |line: &str| {
+            let is_named = |name: &String| match (name.contains('-'), WORDS.contains(&name.as_str())) {
+                (true, _) => line.contains(name.as_str()),
+                (false, false) => line.contains(&format!("\"{name}\"")),
+                (false, true) => line.contains(&format!("name == \"{name}\"")),
+            };
+            names.iter().any(is_named)
+        };
+        naming.extend(lines.filter(|line| names_one(line)).map(|_| short.to_owned()));
+    }
+    assert_eq!(
+        naming,
+        NAME_CONNECTORS.map(str::to_owned).into(),
+        "a plugin says what it does through wit/describe.wit"
+    );
 }
 
 #[test]

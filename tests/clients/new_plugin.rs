@@ -423,6 +423,38 @@ fn a_test_warns_of_emit_beside_stored_originals_and_of_lost_tombstones() {
     assert_eq!(router(", otherwise = 'b'"), "");
 }
 
+#[needs(clang)]
+#[test]
+fn a_plugin_can_log_through_wasi() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(run(&["plugin", "new", "logs", "--lang", "c", "--kind", "filter"], dir.path()).0, Some(0));
+    let project = dir.path().join("logs");
+    let edit = |file: &str, old: &str, new: &str| {
+        let path = project.join(file);
+        std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replacen(old, new, 1)).unwrap();
+    };
+    let interface = "package wasi:logging@0.1.0-draft;
+        interface logging {
+            enum level { trace, debug, info, warn, error, critical }
+            log: func(level: level, context: string, message: string);
+        }";
+    std::fs::write(project.join("wit/deps/logging.wit"), interface).unwrap();
+    edit("wit/world.wit", "}", "    import wasi:logging/logging@0.1.0-draft;\n}");
+    let import = r#"__attribute__((import_module("wasi:logging/logging@0.1.0-draft"), import_name("log")))
+        void wasi_log(int, const char *, size_t, const char *, size_t);
+        static const char *contains;"#;
+    edit("plugin.c", "static const char *contains;", import);
+    // The last error that a plugin has logged explains its trap.
+    edit(
+        "plugin.c",
+        "    contains = ",
+        "    wasi_log(5, \"setup\", 5, \"no luck\", 7);\n    __builtin_trap();\n    contains = ",
+    );
+    let (code, said) = run(&["plugin", "build"], &project);
+    let said = if code == Some(0) { run(&["plugin", "test"], &project).1 } else { said };
+    assert!(said.contains("setup: no luck"), "{said}");
+}
+
 #[test]
 fn inspect_shows_the_interfaces_of_a_component_and_why_a_broker_refuses_it() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -435,7 +467,7 @@ fn inspect_shows_the_interfaces_of_a_component_and_why_a_broker_refuses_it() {
         (plugin("dedupe"), "needs    stage = \"follow\" and state = \"SIZE\"\n"),
         (plugin("sample"), "needs    random = true\n"),
         (plugin("flatten"), ""),
-        (guest("granted"), "needs    stage = \"follow\" and network = [\"HOST:PORT\"]\n"),
+        (guest("granted"), ""),
     ] {
         std::fs::write(dir.path().join("plugin.wasm"), component).expect("a file");
         let (_, said) = run(&["plugin", "inspect", "plugin.wasm"], dir.path());

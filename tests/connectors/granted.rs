@@ -21,11 +21,6 @@ fn a_plugin_at_the_stage_follow_reaches_what_its_topic_file_grants_and_nothing_e
         command(http, &["apply", files.path().to_str().unwrap()])
     };
     let plugin = "[[plugin]]\npath = 'granted.wasm'\nstage = 'follow'\noutputs = ['out']\non-fault = 'dead-letter'\ndead-letter-topic = 'dead'\nlimits = { time = '200ms' }\n";
-    let (is_applied, printed) = apply(plugin);
-    assert!(
-        !is_applied && printed.contains("it imports wasi:http, which needs") && printed.contains("--disable http"),
-        "{printed}"
-    );
     let (is_applied, printed) = apply(&format!("{plugin}dirs = [{:?}]", broker.data_dir()));
     assert!(!is_applied && printed.contains("may reach"), "{printed}");
     let env = format!("env = {{ NAME = 'ada', TOKEN = '${{file:{dir}/file:token}}', PASSWORD = 'do-not-show' }}");

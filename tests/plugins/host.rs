@@ -708,6 +708,46 @@ fn a_refusal_names_the_limit_and_how_to_build_the_component() {
     assert!(error.contains("its limit of 1 MiB; raise limits.memory (in Python"), "{error}");
 }
 
+/// Returns a component whose interfaces of `millrace:plugin` have another version of the same length.
+fn with_version(component: &[u8], version: &str) -> Vec<u8> {
+    let mut changed = component.to_vec();
+    let begins_name = |at: usize| component[at..].starts_with(b"millrace:plugin/");
+    for name in (0..component.len()).filter(|at| begins_name(*at)) {
+        let rest = &component[name + "millrace:plugin/".len()..];
+        let end = name
+            + "millrace:plugin/".len()
+            + rest.iter().take_while(|it| it.is_ascii_lowercase() || **it == b'-').count();
+        if component[end..].starts_with(b"@0.1.0") {
+            changed[end + 1..end + 6].copy_from_slice(version.as_bytes());
+        }
+    }
+    changed
+}
+
+#[test]
+fn each_compatible_version_of_the_interface_is_accepted_and_no_other() {
+    let (runtime, _) = dynamic();
+    let later = runtime.load(&with_version(&guest("dynamic-filter"), "0.1.7")).unwrap();
+    assert!(later.imports().contains(&"millrace:plugin/logging@0.1.7".to_owned()));
+    let attachment = runtime.attach(&later, setting("{}", ample()), &CancelToken::default()).unwrap();
+    assert_eq!(values(&run(&attachment, &["a", "drop"], OnRejection::Drop).unwrap()), [some(0, "a")]);
+
+    let error = runtime.load(&with_version(&guest("dynamic-filter"), "0.2.0")).unwrap_err().to_string();
+    assert!(error.contains("@0.2.0; this host speaks the versions 0.1.x"), "{error}");
+}
+
+#[test]
+fn an_import_of_http_needs_its_grant_only_when_it_is_called() {
+    let (runtime, _) = dynamic();
+    let plugin = runtime.load(&guest("granted")).unwrap();
+    let options = AttachmentOptions { clock: true, random: true, ..setting("{}", ample()) };
+    let attachment = runtime.attach(&plugin, options, &CancelToken::default()).unwrap();
+    assert_eq!(run(&attachment, &["env NAME"], OnRejection::Drop).unwrap().count, 0, "it rejects the record");
+
+    let fault = run(&attachment, &["get http://127.0.0.1:1/"], OnRejection::Drop).unwrap_err();
+    assert!(fault.needs_operator() && fault.to_string().contains("network = ["), "{fault}");
+}
+
 #[test]
 fn malformed_sections_are_refused() {
     let good = records(&["a", "b"]).data().clone();

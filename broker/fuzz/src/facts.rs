@@ -57,6 +57,7 @@ fn commands() -> Vec<Command> {
         table: None,
         host_grants: None,
         owner: None,
+        declared: Default::default(),
     };
     let configs: BTreeMap<_, _> = [("retention.ms".to_owned(), "1000".to_owned())].into();
     let set: BTreeMap<_, _> = [("retention.ms".to_owned(), Some("7".to_owned())), ("x".to_owned(), None)].into();

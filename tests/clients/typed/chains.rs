@@ -34,5 +34,5 @@ fn typed_records_keep_their_schemas_and_tags_in_a_chain_and_join_json() {
     let dir = files(&[("visits", &join("accounts")), ("accounts", &TYPED.replace("value.format", "key.format"))]);
     let (code, _, error) = run(&broker, &["plan", dir.path().to_str().unwrap()], "");
     assert!(code == 1 && error.contains("visits.toml:7:"), "{error}");
-    has(&error, "those of visits are bytes without a schema and those of accounts are integers; put set-key");
+    has(&error, "those of visits are bytes without a schema and those of accounts are integers; put a step");
 }

@@ -3,6 +3,7 @@
 mod chains;
 mod commands;
 mod conflicts;
+mod copies;
 mod cost;
 mod exact;
 mod follow;

@@ -46,6 +46,7 @@ pub fn builtins() -> &'static [Builtin] {
         builtin!("mask-fields"),
         builtin!("mqtt-sink"),
         builtin!("mqtt-source"),
+        builtin!("parse", UNRESERVED),
         builtin!("postgres-cdc"),
         builtin!("postgres-sink"),
         builtin!("project-fields"),

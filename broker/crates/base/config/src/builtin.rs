@@ -11,6 +11,16 @@ pub use crate::optional::OPTIONAL;
 /// The end of the versions of a first-party plugin whose name users can have, too. They cannot push such a version.
 pub const BUILTIN_SUFFIX: &str = "+builtin";
 
+// The broker runs these plugins for features of its own. It uses nothing of them that a user's plugin could not have.
+/// The plugin for the steps of a query that have no state.
+pub const QUERY_STEP: &str = "sql";
+/// The plugin for those that have one.
+pub const QUERY_STEP_WITH_STATE: &str = "sql-aggregate";
+/// The plugin that evaluates the condition of a search.
+pub const CONDITION: &str = "filter-fields";
+/// The plugin that converts Avro and Protobuf with the schemas in the config of a connector.
+pub const SCHEMA_CONVERTER: &str = "convert-schema";
+
 /// A first-party plugin.
 #[derive(Clone, Copy)]
 pub struct Builtin {

@@ -7,7 +7,7 @@ use millrace_metadata::ConnectorKind;
 use serde_json::{Map, Value};
 
 /// The plugin that converts Avro and Protobuf with the schemas of a config.
-pub const SCHEMA_PLUGIN: &str = "convert-schema";
+pub const SCHEMA_PLUGIN: &str = millrace_config::builtin::SCHEMA_CONVERTER;
 
 /// A format of keys or values that needs no registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 
 use crate::names::CHANGELOGS;
 use crate::security::Owner;
-use crate::{Feed, Image, Input, MetadataVersion, Predecessor, QueryMark, is_merged};
+use crate::{Declared, Feed, Image, Input, MetadataVersion, Predecessor, QueryMark, is_merged};
 use millrace_model::ContentHash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -191,13 +191,18 @@ pub struct Attachment {
     /// The client with whose rights it acts. Without one, it belongs to the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
+    /// What the plugin has said about itself. [`Self::traits`] also knows the plugins of earlier releases.
+    #[serde(default, skip_serializing_if = "Declared::is_none")]
+    pub declared: Declared,
 }
 
 impl Attachment {
     /// Returns the first metadata version that has its options, and the names of those. Older nodes would ignore them.
     pub(crate) fn version(&self) -> (MetadataVersion, &'static str) {
         let has = |option: fn(&Follow) -> bool| self.follow.as_ref().is_some_and(option);
-        if self.passes_on()
+        if !self.declared.is_none() {
+            (MetadataVersion::V13, "the descriptions of plugins")
+        } else if self.passes_on()
             || has(|it| !it.inputs.is_empty() || it.continues.is_some())
             || self.outputs.iter().any(|it| is_merged(it))
         {

@@ -58,7 +58,7 @@ pub enum MetadataVersion {
     /// The cluster has the connector `iceberg`.
     V12 = 12,
     /// A node can return with an empty data directory. A partition can come back from the bucket, and a damaged archive can be
-    /// written again.
+    /// written again. An attachment has the traits that its plugin has declared.
     V13 = 13,
 }
 

@@ -56,6 +56,7 @@ fn attachment(name: &str, version: &str, byte: u8) -> Attachment {
         table: None,
         host_grants: None,
         owner: None,
+        declared: Default::default(),
     }
 }
 
@@ -361,6 +362,7 @@ fn the_formats_of_commands_and_images_match_the_fixtures() {
         (include_str!("../fixtures/commands-21.json"), include_str!("../fixtures/image-21.json")),
         (include_str!("../fixtures/commands-22.json"), include_str!("../fixtures/image-22.json")),
         (include_str!("../fixtures/commands-23.json"), include_str!("../fixtures/image-23.json")),
+        (include_str!("../fixtures/commands-24.json"), include_str!("../fixtures/image-24.json")),
     ];
     for (commands, expected) in fixtures {
         let frozen: serde_json::Value = serde_json::from_str(commands).unwrap();

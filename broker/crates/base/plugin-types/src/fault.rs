@@ -56,8 +56,8 @@ pub enum Fault {
     /// The runtime has no place for another instance.
     #[error("no instance of the plugin could be started: {0}")]
     NoPlace(String),
-    /// The guest has read the clock or random numbers without this grant. The operator must decide, so no fault policy applies.
-    #[error("the plugin needs `{0} = true` in its topic file, and a node that allows it")]
+    /// The guest has used the clock, random numbers or HTTP without this grant. The operator must decide, so no fault policy applies.
+    #[error("the plugin needs {} in its topic file, and a node that allows it", keys_of_grant(.0))]
     NotGranted(&'static str),
     /// A service that the plugin calls is down or overloaded. That says nothing about the record, so no fault policy applies.
     #[error("the plugin waits for a service: {0}")]
@@ -123,5 +123,13 @@ impl Fault {
                 | Self::Cancelled
                 | Self::Wait(_)
         )
+    }
+}
+
+/// Returns what a topic file must say for a grant.
+fn keys_of_grant(grant: &str) -> String {
+    match grant {
+        "network" => "stage = \"follow\" and network = [\"HOST:PORT\"] for its HTTP requests".to_owned(),
+        flag => format!("`{flag} = true`"),
     }
 }

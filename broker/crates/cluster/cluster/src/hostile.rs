@@ -126,6 +126,7 @@ fn check_seed() -> Vec<u8> {
         table: None,
         host_grants: None,
         owner: None,
+        declared: Default::default(),
     });
     serde_json::to_vec(&NodeRequest::Plugins(PluginRequest::Check { topic: "a".into(), attachment })).unwrap()
 }

@@ -298,6 +298,7 @@ fn attachment(name: &str) -> Attachment {
         table: None,
         host_grants: None,
         owner: None,
+        declared: Default::default(),
     }
 }
 

@@ -38,6 +38,7 @@ pub(crate) fn attachment(plugin: &PluginReference, step: &Step) -> Attachment {
         table: None,
         host_grants: None,
         owner: None,
+        declared: Default::default(),
     }
 }
 

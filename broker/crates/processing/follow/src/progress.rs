@@ -8,7 +8,6 @@
 //! ```
 
 use crate::FollowError;
-use millrace_metadata::PluginReference;
 use millrace_model::Batch;
 use millrace_model::record::Records;
 use std::fmt;
@@ -96,12 +95,10 @@ impl Progress {
 
     /// Returns true if the results of open windows are expected to have times inside these windows. Components of earlier
     /// releases give them the time at which they close, so nothing has to wait for those. Only the results tell the two
-    /// kinds apart, unless the plugin is built in.
-    pub fn owes_window_times(&self, plugin: &PluginReference) -> bool {
-        let is_earlier =
-            plugin.version.starts_with("0.") || (0..=4).any(|patch| plugin.version == format!("1.0.{patch}"));
+    /// kinds apart, unless the plugin has declared it.
+    pub const fn owes_window_times(&self, is_declared: bool) -> bool {
         let emits_updates = self.written == self.read;
-        self.sets_times || self.stamps_windows || plugin.name == "count-by-window" && !is_earlier && !emits_updates
+        self.sets_times || self.stamps_windows || is_declared && !emits_updates
     }
 }
 
@@ -187,16 +184,11 @@ pub(crate) mod tests {
 
     #[test]
     fn nothing_waits_for_the_windows_of_an_earlier_release() {
-        let owes = |progress: Progress, name: &str, version: &str| {
-            let hash = millrace_model::ContentHash::of(b"");
-            progress.owes_window_times(&PluginReference { name: name.into(), version: version.into(), hash })
-        };
         let quiet = Progress { read: 10, ..Progress::default() };
-        assert!(owes(quiet, "count-by-window", "1.0.5") && owes(quiet, "count-by-window", "1.0.10"));
-        assert!(!owes(quiet, "count-by-window", "1.0.4") && !owes(quiet, "totals", "0.0.0+ab"));
-        assert!(!owes(Progress { written: 10, ..quiet }, "count-by-window", "1.0.5"), "it emits updates");
-        assert!(owes(Progress { sets_times: true, ..quiet }, "totals", "0.0.0+ab"));
-        assert!(owes(Progress { stamps_windows: true, ..quiet }, "totals", "0.0.0+ab"));
+        assert!(quiet.owes_window_times(true) && !quiet.owes_window_times(false));
+        assert!(!Progress { written: 10, ..quiet }.owes_window_times(true), "it emits updates");
+        assert!(Progress { sets_times: true, ..quiet }.owes_window_times(false));
+        assert!(Progress { stamps_windows: true, ..quiet }.owes_window_times(false));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::progress::{Progress, timestamps};
 use crate::task::Task;
 use crate::upstream::{Survey, Surveys, Watcher};
 use crate::watermark::{Releases, Watermark};
-use millrace_metadata::PluginReference;
+use millrace_metadata::Property;
 use millrace_model::{Batch, Clock, Offset, Timestamp, lock};
 use millrace_partition::{PartitionHandle, Waiter};
 use millrace_plugins::{KeyedStore, Processed, ResultOrdering, window_lifetime};
@@ -93,7 +93,8 @@ pub(crate) struct Timekeeper {
     progress: Progress,
     /// The size plus the grace period of the windows in the config of an aggregate.
     window_lifetime: Option<i64>,
-    plugin: PluginReference,
+    /// Whether the plugin has declared that a result has a time inside its window.
+    stamps_windows: bool,
     /// The smallest timestamp of the last records, if the steps before an aggregate have dropped them all.
     dropped: i64,
     /// When it last had records, by the monotonic clock. Unlike the timers, that moves with the clock of a sandbox.
@@ -119,11 +120,12 @@ impl Timekeeper {
         Self {
             window_lifetime: follow.state_bytes.and_then(|_| window_lifetime(&attachment.config)),
             query: QueryRole::of(&task.chain),
-            ..Self::without_windows(attachment.plugin.clone(), Arc::clone(&task.io.clock), slot)
+            stamps_windows: attachment.has(Property::StampsWindows),
+            ..Self::without_windows(Arc::clone(&task.io.clock), slot)
         }
     }
 
-    fn without_windows(plugin: PluginReference, clock: Arc<dyn Clock>, slot: impl Fn(Code) -> Slot) -> Self {
+    fn without_windows(clock: Arc<dyn Clock>, slot: impl Fn(Code) -> Slot) -> Self {
         Self {
             lineage: Arc::default(),
             watcher: None,
@@ -135,7 +137,7 @@ impl Timekeeper {
             ordering: ResultOrdering::default(),
             progress: Progress::default(),
             window_lifetime: None,
-            plugin,
+            stamps_windows: false,
             dropped: 0,
             last_read: clock.monotonic(),
             clock,
@@ -439,7 +441,7 @@ impl Timekeeper {
         let is_idle = self.survey.as_ref().is_some_and(|it| it.slowest(self.lineage.upstream_idle).0.is_none());
         let is_fed = !self.lineage.feeders.is_empty() && !is_idle;
         let owes_results = delay.is_some() && state.is_some_and(|state| state.is_due(i64::MAX))
-            || first_end.is_some() && self.progress.owes_window_times(&self.plugin);
+            || first_end.is_some() && self.progress.owes_window_times(self.stamps_windows);
         let has_open_windows = !is_fed && owes_results;
         let progress = Progress { time, waits: is_fed || has_open_windows, has_open_windows, ..self.progress };
         match self.query {
@@ -499,14 +501,13 @@ mod tests {
     use crate::merge::Cursor;
     use crate::upstream::Activity;
     use crate::upstream::tests::survey;
-    use millrace_model::{ContentHash, SystemClock};
+    use millrace_model::SystemClock;
     use millrace_problems::Problems;
 
     #[tokio::test(start_paused = true)]
     async fn the_release_of_an_aborted_transaction_holds_only_when_its_records_are_scanned_again() {
-        let plugin = PluginReference { name: "p".into(), version: "1.0.0".into(), hash: ContentHash::of(b"") };
         let (problems, clock) = (Problems::default(), Arc::new(SystemClock::default()));
-        let mut keeper = Timekeeper::without_windows(plugin, clock, |code| problems.slot(code, "p"));
+        let mut keeper = Timekeeper::without_windows(clock, |code| problems.slot(code, "p"));
         let (end, upstream) = (Offset::new(5), survey(&[(100, Activity::Reading, 0)]));
         let allowed = |keeper: &Timekeeper| (keeper.released_before(), keeper.stream_time(Offset::ZERO));
         for attempt in 0..2 {

@@ -5,6 +5,7 @@ use crate::budget::Reclaim;
 use crate::caller::CallerIdentity;
 use crate::cancel::CancelToken;
 use crate::connector::granted::Granted;
+use crate::description::{Description, WantedTypes};
 use crate::error::AttachError;
 use crate::field_reports::FieldReports;
 use crate::host::Host;
@@ -65,9 +66,6 @@ impl Attachment {
         if plugin.calls_services() && granted.is_none() {
             return Err(AttachError::Services);
         }
-        if plugin.0.uses_http && granted.is_none() {
-            return Err(AttachError::Http);
-        }
         // The WASI of the other engine always has both, for its timeouts and for TLS.
         let [uses_clock, uses_random] = plugin.needs().map(|need| need == crate::Need::Certain);
         let needs = [("clock", uses_clock, options.clock), ("random", uses_random, options.random)];
@@ -100,6 +98,7 @@ impl Attachment {
         attachment.can_wake = first.instance.can_wake();
         attachment.ordering = first.instance.ordering();
         attachment.uses_caller = first.instance.uses_caller;
+        attachment.shared_log.description.get_or_init(|| None);
         attachment.shared_log.wanted_types.get_or_init(|| None);
         attachment.shared_log.effects.get_or_init(|| None);
         attachment.put_back(first);
@@ -157,12 +156,18 @@ impl Attachment {
         self.uses_caller
     }
 
-    /// Returns the JSON with which the plugin has asked for the types of fields while it was configured.
-    pub fn wanted_types(&self) -> Option<&str> {
-        self.shared_log.wanted_types.get()?.as_deref()
+    /// Returns what the plugin has said about itself, if it exports `describe`.
+    pub fn description(&self) -> Option<&Arc<Description>> {
+        self.shared_log.description.get()?.as_ref()
     }
 
-    /// Returns the log line with which the plugin has declared its effects on fields while it was configured.
+    /// Returns the types of fields for which the plugin has asked.
+    pub fn wanted_types(&self) -> Option<&WantedTypes> {
+        let described = self.description().and_then(|description| description.types.as_ref());
+        described.or_else(|| self.shared_log.wanted_types.get()?.as_ref())
+    }
+
+    /// Returns the JSON with which a plugin without a description has declared its effects on fields.
     pub fn effects(&self) -> Option<&str> {
         self.shared_log.effects.get()?.as_deref()
     }

@@ -1,6 +1,6 @@
 //! The errors of starting the runtime, loading a plugin and attaching it.
 
-use crate::limits::{COMPILER_CODE, COMPILER_CPU_SECONDS, COMPILER_MEMORY, COMPILER_TIME};
+use crate::limits::{COMPILER_CODE, COMPILER_CPU_SECONDS, COMPILER_MEMORY};
 use millrace_plugin_types::{Fault, LimitError};
 use std::path::PathBuf;
 use thiserror::Error;
@@ -44,9 +44,6 @@ pub enum CompileLimit {
     /// The CPU time of the compiler.
     #[error("{} s of CPU time", COMPILER_CPU_SECONDS)]
     CpuTime,
-    /// The time of the compiler on a busy machine.
-    #[error("{} s", COMPILER_TIME.as_secs())]
-    Time,
     /// The size of the compiled code.
     #[error("{} MiB of compiled code", COMPILER_CODE >> 20)]
     Code,
@@ -108,7 +105,7 @@ pub enum LoadError {
         name: String,
     },
     /// The component uses another version of `millrace:plugin`.
-    #[error("it uses {name}; this host speaks millrace:plugin@0.1.0")]
+    #[error("it uses {name}; this host speaks the versions 0.1.x of millrace:plugin")]
     Version {
         /// The name of the interface with its version.
         name: String,
@@ -138,12 +135,6 @@ pub enum AttachError {
     /// The plugin is a source or a sink.
     #[error("this plugin is a connector, which is not attached to a topic; write a file that begins with [connector]")]
     Connector,
-    /// The plugin imports wasi:http, but has no grant for it.
-    #[error(
-        "it imports wasi:http, which needs stage = \"follow\" and network = [\"HOST:PORT\"]; or build it without HTTP \
-         (componentize-js: `--disable http --disable fetch-event`)"
-    )]
-    Http,
     /// The plugin imports `wit/http.wit`, but has no grant for it.
     #[error(
         "it imports millrace:plugin/http, which needs stage = \"follow\" and network = [\"HOST:PORT\"]; or remove that \

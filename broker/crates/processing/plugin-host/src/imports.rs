@@ -181,7 +181,8 @@ fn granted<'a>(store: Option<&'a KeyedStore>, name: &str) -> Result<&'a KeyedSto
     Ok(store.ok_or_else(missing)?)
 }
 
-/// Returns true if this host supports the version of `millrace:plugin`. Within 0.1 the interface is only extended.
+/// Returns true if this host supports the version of `millrace:plugin`. Within 0.1 the interface is only extended, so a
+/// component of a later version works as far as it uses only what this host has.
 pub(crate) fn is_our_version(version: &str) -> bool {
-    version.strip_prefix("0.1.").is_some_and(|patch| patch.parse::<u32>() == Ok(0))
+    version.strip_prefix("0.1.").is_some_and(|patch| patch.parse::<u32>().is_ok())
 }

@@ -5,6 +5,7 @@ use crate::caller::{self, CallerIdentity};
 use crate::cancel::CancelToken;
 use crate::connector::granted::Granted;
 use crate::connector::store::ConnectorState;
+use crate::description;
 use crate::error::AttachError;
 use crate::function::{Calls, Results};
 use crate::host::Host;
@@ -243,6 +244,8 @@ fn start<T: Mode>(
     context.extend(topics.iter().filter(|(_, list)| !list.is_empty()).map(|(name, list)| (*name, list.as_str())));
     let exports_caller = instance.get_export_index(&mut store, None, caller::INTERFACE).is_some();
     context.extend(exports_caller.then_some(("caller", "true")));
+    let exports_description = instance.get_export_index(&mut store, None, description::INTERFACE).is_some();
+    context.extend(exports_description.then_some(("describe", "true")));
     context.extend(runtime.shows_exceptions.then_some(("exceptions", "true")));
     context.extend(zones.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     arm(&mut store, interrupt);
@@ -251,6 +254,11 @@ fn start<T: Mode>(
     let (answer,) = configured.map_err(|error| fault(state, &error))?;
     answer.map_err(|reason| AttachError::Configure(state.without_secrets(reason)))?;
     let uses_caller = exports_caller && caller::introduce(&instance, &mut store, client)?;
+    let shared_log = Arc::clone(&store.data_mut().as_mut().shared_log);
+    if exports_description && shared_log.description.get().is_none() {
+        let description = description::ask(&instance, &mut store)?;
+        shared_log.description.get_or_init(|| Some(Arc::new(description)));
+    }
     store.data_mut().as_mut().end_lines();
     Ok((store, func, uses_caller))
 }
@@ -385,7 +393,12 @@ pub(crate) fn fault(state: &mut State, error: &wasmtime::Error) -> Fault {
     if let Some(fault) = refused {
         return fault;
     }
-    let mut reason = state.last_error.take().unwrap_or_else(|| error.root_cause().to_string());
+    let cause = error.root_cause().to_string();
+    // Toolchains import HTTP by default, so only a call shows that the plugin needs the network.
+    if cause.starts_with("unknown import: `wasi:http/") {
+        return Fault::NotGranted("network");
+    }
+    let mut reason = state.last_error.take().unwrap_or(cause);
     reason = state.without_secrets(reason);
     crate::answer::cut(&mut reason, 512);
     Fault::Trap(reason)

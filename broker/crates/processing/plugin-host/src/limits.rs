@@ -1,7 +1,5 @@
 //! The limits of a component and of its compilation.
 
-use std::time::Duration;
-
 /// The most core instances, linear memories and tables of one component. Components in Rust and C have up to 10, 1 and 2. Those in
 /// Python and JavaScript have more, because their language runtimes consist of several modules. Each memory takes one of the slots that
 /// `RuntimeOptions::instances` reserves.
@@ -11,9 +9,8 @@ pub(crate) const MOST_TABLES: u32 = 32;
 
 /// The most bytes of memory that a compiler's process may use.
 pub(crate) const COMPILER_MEMORY: u64 = 1 << 30;
-/// The most CPU time of a compiler's process, in seconds. A plugin in Python needs 30 to 40.
+/// The most CPU time of a compiler's process, in seconds. A plugin in Python needs 30 to 40. There is no limit by the clock, so
+/// a busy machine only takes longer.
 pub(crate) const COMPILER_CPU_SECONDS: u64 = 120;
-/// The most time that a compiler's process may take on a busy machine.
-pub(crate) const COMPILER_TIME: Duration = Duration::from_secs(540);
 /// The most bytes of compiled code.
 pub(crate) const COMPILER_CODE: u64 = 512 << 20;

@@ -1,5 +1,6 @@
 //! The lines that plugins have logged, until the broker stores them.
 
+use crate::description::{Description, WantedTypes};
 use crate::exceptions::Exceptions;
 use crate::field_reports::FieldReports;
 use millrace_model::{Timestamp, lock};
@@ -9,6 +10,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 /// The most lines that wait for each topic. So one plugin does not displace the lines of others.
 const MOST: usize = 200;
+
+/// Maximum number of bytes in a line with a declaration.
+const DECLARATION: usize = 1 << 20;
 
 /// The most lines of an attachment in a second.
 const LINES: u32 = 50;
@@ -21,13 +25,25 @@ pub(crate) struct SharedLog {
     is_muted: AtomicBool,
     pub(crate) field_reports: FieldReports,
     pub(crate) exceptions: Exceptions,
-    /// What the first instance has asked to know of types. It is set when that is configured, at the latest.
-    pub(crate) wanted_types: OnceLock<Option<String>>,
-    /// The line with which it has declared its effects on fields (`plugins/json-scan/src/effects.rs`). It is set in the same way.
+    /// What the first instance has said about itself. This and the next two are set when that is configured, at the latest.
+    pub(crate) description: OnceLock<Option<Arc<Description>>>,
+    /// The types for which a component without a description has asked in a line.
+    pub(crate) wanted_types: OnceLock<Option<WantedTypes>>,
+    /// The JSON with which it has declared its effects on fields.
     pub(crate) effects: OnceLock<Option<String>>,
 }
 
 impl SharedLog {
+    /// Returns true if a line of the level `trace` is a declaration as earlier releases had them, and keeps it.
+    pub(crate) fn note_declaration(&self, line: &str) -> bool {
+        match line.split_once(": ").filter(|_| line.len() <= DECLARATION) {
+            Some(("types wanted", json)) => _ = self.wanted_types.get_or_init(|| serde_json::from_str(json).ok()),
+            Some(("effects", json)) if json.starts_with('{') => _ = self.effects.get_or_init(|| Some(json.to_owned())),
+            _ => return false,
+        }
+        true
+    }
+
     /// Counts a line, and returns true if it may be logged.
     pub(crate) fn admit(&self, now: Timestamp) -> bool {
         let (second, mut lines) = (now.get().div_euclid(1000), lock(&self.lines));

@@ -60,9 +60,9 @@ pub enum Direction {
 impl Direction {
     /// Returns the direction of a component with these exports, or `None` if it is no connector.
     pub fn of<'a>(exports: impl IntoIterator<Item = &'a str>) -> Option<Self> {
-        exports.into_iter().find_map(|name| match name {
-            "millrace:plugin/source@0.1.0" => Some(Self::Source),
-            "millrace:plugin/sink@0.1.0" => Some(Self::Sink),
+        exports.into_iter().find_map(|name| match name.split_once('@') {
+            Some(("millrace:plugin/source", version)) if is_our_version(version) => Some(Self::Source),
+            Some(("millrace:plugin/sink", version)) if is_our_version(version) => Some(Self::Sink),
             _ => None,
         })
     }
@@ -76,7 +76,7 @@ pub(crate) struct Compiled {
     pub hash: ContentHash,
     pub direction: Option<Direction>,
     pub uses_table: bool,
-    pub uses_http: bool,
+    pub describes_itself: bool,
     /// Whether it needs the clock, and random numbers.
     pub needs: [Need; 2],
     pub can_close_windows: bool,
@@ -131,6 +131,11 @@ impl Plugin {
         self.0.direction
     }
 
+    /// Returns true if the plugin exports `wit/describe.wit`.
+    pub fn describes_itself(&self) -> bool {
+        self.0.describes_itself
+    }
+
     /// Returns true if the plugin looks up keys in a table.
     pub fn uses_table(&self) -> bool {
         self.0.uses_table || self.uses_table_history()
@@ -160,14 +165,13 @@ impl Plugin {
         if direction.is_some() {
             let pre = linker::link(engine)?.instantiate_pre(component);
             let linked = Linked::Connector(pre.map_err(|error| LoadError::Link(format!("{error:#}")))?);
-            let ([uses_table, uses_http, can_close_windows], needs) = ([false; 3], [Need::None; 2]);
             return Ok(Self(Arc::new(Compiled {
                 hash,
                 direction,
-                uses_table,
-                uses_http,
-                needs,
-                can_close_windows,
+                uses_table: false,
+                describes_itself: false,
+                needs: [Need::None; 2],
+                can_close_windows: false,
                 imports,
                 linked,
             })));
@@ -195,19 +199,15 @@ impl Plugin {
         })?;
         let lifecycle = lifecycle.ok_or(LoadError::NoLifecycle)?;
         let pre = linker.instantiate_pre(component).map_err(|error| LoadError::Link(format!("{error:#}")))?;
-        let [uses_table, uses_http] =
-            ["millrace:plugin/table@", "wasi:http/"].map(|prefix| imports.iter().any(|name| name.starts_with(prefix)));
-        let (needs, can_close_windows) = (needs::of(&ty, engine), needs::can_close_windows(&ty, engine));
-        let linked = Linked::OfRecords { kind, pre, lifecycle, interface };
         Ok(Self(Arc::new(Compiled {
             hash,
             direction,
-            uses_table,
-            uses_http,
-            needs,
-            can_close_windows,
+            uses_table: imports.iter().any(|name| name.starts_with("millrace:plugin/table@")),
+            describes_itself: ty.exports(engine).any(|(name, _)| name.starts_with("millrace:plugin/describe@")),
+            needs: needs::of(&ty, engine),
+            can_close_windows: needs::can_close_windows(&ty, engine),
             imports,
-            linked,
+            linked: Linked::OfRecords { kind, pre, lifecycle, interface },
         })))
     }
 }

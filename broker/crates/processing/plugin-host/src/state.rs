@@ -26,8 +26,6 @@ use wasmtime::{ResourceLimiter, Result, Store};
 const TABLE: usize = 100_000;
 /// The most bytes of a log line that are kept.
 const LINE: usize = 1024;
-/// The most bytes of the line with which a plugin asks for the types of fields (`plugins/json-scan/src/types.rs`).
-const WANTED: usize = 1 << 20;
 /// The most bytes of errors in a call that are kept to explain a trap.
 const ERRORS: usize = 512;
 
@@ -111,7 +109,6 @@ impl Mode for State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ComponentType, Lift, Lower)]
 #[component(enum)]
 #[repr(u8)]
-#[expect(dead_code, reason = "created from the values of guests")]
 pub(crate) enum Level {
     #[component(name = "trace")]
     Trace,
@@ -223,14 +220,7 @@ impl State {
 
     /// Writes a line of the plugin to the broker's log.
     pub(crate) fn log(&mut self, level: Level, line: String) {
-        if let Some(wanted) =
-            line.strip_prefix("types wanted: ").filter(|_| level == Level::Trace && line.len() <= WANTED)
-        {
-            self.shared_log.wanted_types.get_or_init(|| Some(wanted.to_owned()));
-            return;
-        }
-        if level == Level::Trace && line.starts_with("effects: {") && line.len() <= WANTED {
-            self.shared_log.effects.get_or_init(|| Some(line));
+        if level == Level::Trace && self.shared_log.note_declaration(&line) {
             return;
         }
         let mut line = self.without_secrets(line);

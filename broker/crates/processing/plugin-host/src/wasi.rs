@@ -6,14 +6,22 @@
 //! share need no definition.
 
 use crate::imports::define_function;
-use crate::state::{Output, State};
+use crate::state::{Level, Output, State};
 use wasmtime::component::{ComponentType, Lift, LinkerInstance, Lower, Resource};
 use wasmtime::{Result, bail};
 
 /// The WASI packages that a plugin may import. Sockets are included because the C library of some languages always imports them.
-/// HTTP is included because the plugin may be attached with a grant, and then gets the real functions.
-const ALLOWED: [&str; 7] =
-    ["wasi:cli/", "wasi:io/", "wasi:clocks/", "wasi:filesystem/", "wasi:random/", "wasi:sockets/", "wasi:http/"];
+/// So is HTTP, which JavaScript's toolchain imports by default. A plugin with grants gets the real functions of both.
+const ALLOWED: [&str; 8] = [
+    "wasi:cli/",
+    "wasi:io/",
+    "wasi:clocks/",
+    "wasi:filesystem/",
+    "wasi:random/",
+    "wasi:sockets/",
+    "wasi:http/",
+    "wasi:logging/",
+];
 
 /// The most random bytes that a guest gets in one call.
 const RANDOM: u64 = 64 << 10;
@@ -40,6 +48,25 @@ enum StreamError {
     LastOperationFailed(Resource<()>),
     #[component(name = "closed")]
     Closed,
+}
+
+#[derive(Clone, Copy, ComponentType, Lift)]
+#[component(enum)]
+#[repr(u8)]
+#[expect(dead_code, reason = "wasmtime makes the variants of an enum from their numbers")]
+enum LogLevel {
+    #[component(name = "trace")]
+    Trace,
+    #[component(name = "debug")]
+    Debug,
+    #[component(name = "info")]
+    Info,
+    #[component(name = "warn")]
+    Warn,
+    #[component(name = "error")]
+    Error,
+    #[component(name = "critical")]
+    Critical,
 }
 
 type StreamResult<T> = Result<(core::result::Result<T, StreamError>,)>;
@@ -91,6 +118,7 @@ pub(crate) fn define(interface: &str, instance: &mut LinkerInstance<'_, State>) 
         "wasi:filesystem/preopens" => {
             define_function(instance, "get-directories", |_, ()| Ok((Vec::<(Resource<()>, String)>::new(),)))
         }
+        "wasi:logging/logging" => define_logging(instance),
         "wasi:io/streams" => streams(instance),
         "wasi:io/poll" => {
             define_function(instance, "[method]pollable.ready", |_, (_,): (Resource<()>,)| Ok((true,)))?;
@@ -98,6 +126,21 @@ pub(crate) fn define(interface: &str, instance: &mut LinkerInstance<'_, State>) 
         }
         _ => Ok(()),
     }
+}
+
+/// Defines `wasi:logging/logging`, which writes to the same log as Millrace's own interface.
+pub(crate) fn define_logging<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>) -> Result<()> {
+    define_function(instance, "log", |host, (level, context, message): (LogLevel, String, String)| {
+        let level = match level {
+            LogLevel::Trace => Level::Trace,
+            LogLevel::Debug => Level::Debug,
+            LogLevel::Info => Level::Info,
+            LogLevel::Warn => Level::Warn,
+            LogLevel::Error | LogLevel::Critical => Level::Error,
+        };
+        host.log(level, if context.is_empty() { message } else { format!("{context}: {message}") });
+        Ok(())
+    })
 }
 
 /// Defines the streams: output is written to the broker's log line by line, and input is always at its end.

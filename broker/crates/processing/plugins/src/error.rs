@@ -25,7 +25,7 @@ pub enum AttachmentFault {
     #[error("{0}")]
     Unsupported(String),
     /// The plugin would write only to the first of its outputs.
-    #[error("{0}; name one topic, or move `outputs` to a router such as route-by-field after this plugin")]
+    #[error("{0}; name one topic, or move `outputs` to a router after this plugin")]
     Outputs(&'static str),
     /// A secret to which the config refers cannot be read on this node.
     #[error("{0}")]

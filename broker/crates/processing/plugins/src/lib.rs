@@ -33,6 +33,7 @@
 mod absent_fields;
 mod caller;
 mod components;
+mod descriptions;
 mod error;
 mod job;
 mod known_faults;
@@ -52,6 +53,7 @@ mod tests;
 pub mod typed;
 
 pub use components::{ComponentBackup, ComponentError, Components};
+pub use descriptions::traits_of;
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
 pub use node_access::{NodeAccess, TopicAccess};
 pub use pipeline::Processed;
@@ -62,7 +64,7 @@ pub use table::{Table, TableError, TableFiles};
 
 pub use millrace_plugin_host::{
     KeyChange, KeyedStore, RecordOrigin, RecordOrigins, ResultOrdering, Route, RoutePartition, StoredValue, Stores,
-    Values, allocator, window_lifetime,
+    Values, allocator, description, window_lifetime,
 };
 
 use futures::FutureExt;
@@ -142,6 +144,7 @@ struct PluginsInner {
     /// The pipelines in use.
     stages: Mutex<BTreeMap<TopicId, Weak<TopicStage>>>,
     refusals: RecentRefusals,
+    descriptions: descriptions::RecentDescriptions,
     tables: table::TableSource,
     /// A permit for each shadow that may run.
     shadows: Semaphore,
@@ -179,6 +182,7 @@ impl Plugins {
             options,
             stages: Mutex::default(),
             refusals: RecentRefusals::default(),
+            descriptions: Default::default(),
             tables: table::TableSource::default(),
             shadows: Semaphore::new(shadow::AT_ONCE),
             inline_budget: InlineBudget::default(),
@@ -292,7 +296,7 @@ impl Plugins {
         attachment: &Attachment,
     ) -> BoxFuture<'static, Result<Option<typed::Effects>, AttachmentError>> {
         let (inner, topic, attachment) = (Arc::clone(&self.0), Arc::from(topic), attachment.clone());
-        async move { Ok(typed::effects_of(&inner.attach(topic, &attachment).await?)) }.boxed()
+        async move { Ok(typed::Effects::of(&inner.attach(topic, &attachment).await?)) }.boxed()
     }
 
     /// Waits until the plugins that are attached to a topic run on this node. Returns immediately if the topic has none.
@@ -447,9 +451,9 @@ fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static s
             Err("this plugin looks up keys, which needs table = { topic = \"TOPIC\" }")
         }
         _ if has_table && !plugin.uses_table() => Err("this plugin does not look up keys in a table"),
-        _ if has_history && !plugin.uses_table_history() => {
-            Err("this plugin looks up only the latest rows; remove `table.history`, or use one such as enrich-as-of")
-        }
+        _ if has_history && !plugin.uses_table_history() => Err(
+            "this plugin looks up only the latest rows; remove `table.history`, or use a plugin that looks up earlier ones",
+        ),
         (Kind::Router, Stage::Follow) if attachment.on_fault == FaultPolicy::Pass => {
             Err("a router has no fault policy pass, because only the router knows the output of a record")
         }

@@ -67,6 +67,8 @@ pub(super) struct AttachmentState {
     pub(super) step: Option<String>,
     policy: FaultPolicy,
     has_state: bool,
+    /// Whether it reads typed records as bytes on purpose.
+    pub(super) reads_frames: bool,
     /// Its table at the stages produce and fetch. At the follow stage, the task brings the table.
     pub(super) table: Option<Arc<Table>>,
     /// What happens to late records.
@@ -102,6 +104,7 @@ impl AttachmentState {
                 policy: attachment.on_fault,
                 breaker: attachment.limits.failures.map(Breaker::new),
                 has_state: attachment.follow.as_ref().is_some_and(|follow| follow.state_bytes.is_some()),
+                reads_frames: attachment.has(millrace_metadata::Property::ReadsFrames),
                 table: attachment.table.clone().map(|table| Arc::new(Table::new(table))),
                 late: if keeps_late { Effect::DeadLettered } else { Effect::Dropped },
                 can_defer: attachment.stage != Stage::Produce,

@@ -125,6 +125,7 @@ fn attachment(name: &str, config: &str, on_fault: FaultPolicy) -> Attachment {
         table: None,
         host_grants: None,
         owner: None,
+        declared: Default::default(),
     }
 }
 

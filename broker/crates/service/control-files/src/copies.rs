@@ -12,8 +12,8 @@ use millrace_connect::Connectors;
 use millrace_control::requests::existing;
 use millrace_control::{ControlError, required};
 use millrace_metadata::{
-    Attachment, Connector, ConnectorKind, DEAD_LETTER_TOPIC, Follow, Image, InternalTopic, PLUGIN_LOGS, Relation,
-    Topic, inbox_name,
+    Attachment, Connector, ConnectorKind, DEAD_LETTER_TOPIC, Follow, Image, InternalTopic, PLUGIN_LOGS, Property,
+    Relation, Topic, inbox_name,
 };
 use millrace_model::{PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -187,7 +187,10 @@ fn readers_of<'a>(image: &'a Image, table: &Topic) -> Vec<&'a Topic> {
 fn unreached(image: &Image, source: &Topic) -> BTreeSet<String> {
     // A query and a join of tables retract their results, and a feed runs no plugin.
     let deletes = |(plugin, follow): &(&Attachment, &Follow)| {
-        plugin.keeps_keys() || follow.query.is_some() || follow.feed.is_some() || plugin.plugin.name == "join-tables"
+        plugin.has(Property::KeepsKeys)
+            || follow.query.is_some()
+            || follow.feed.is_some()
+            || plugin.has(Property::JoinsTables)
     };
     let (mut open, mut seen) = (vec![(source.name.clone(), false)], BTreeSet::new());
     while let Some((name, is_unreached)) = open.pop() {

@@ -13,12 +13,12 @@ use millrace_connect::iceberg_grants;
 use millrace_connector_config::{CLASS, masked};
 use millrace_control::ControlError;
 use millrace_control_plan::{Desired, Differences, Plan};
-use millrace_control_query_plan::{FILTERS, StoredTypes};
+use millrace_control_query_plan::StoredTypes;
 use millrace_files::Located;
 use millrace_files::connector::ConnectorFile;
 use millrace_files::iceberg::{WAREHOUSE, connector_of, relative_warehouse};
 use millrace_files::query::{Definition, plugin_tables};
-use millrace_metadata::{Command, ConnectorChange, ConnectorSpec, Image, Settings, Topic};
+use millrace_metadata::{Command, ConnectorChange, ConnectorSpec, Image, Property, Settings, Topic};
 use millrace_model::IntoOrdered as _;
 use sql_expr::Type;
 use std::collections::BTreeSet;
@@ -163,7 +163,7 @@ pub(super) fn query_of(topic: &Topic) -> Option<Definition> {
         return topic.query().map(|query| Definition { text: query.text.clone(), ..Definition::of_topic(query) });
     }
     let mut tables = plugin_tables(&topic.attachments).into_iter();
-    tables.rfind(|it| !FILTERS.contains(&it.attachment.plugin.name.as_str()))?.query
+    tables.rfind(|it| !it.attachment.has(Property::KeepsValues))?.query
 }
 
 /// Returns the columns that the query of a topic or a view writes as plain JSON.

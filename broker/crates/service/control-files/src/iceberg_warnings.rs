@@ -5,7 +5,7 @@ use super::iceberg::{COLUMNS, columns_of_query, is_directory, is_plain, query_of
 use millrace_connect::{Connectors, IcebergTable};
 use millrace_control_query_plan::StoredTypes;
 use millrace_files::iceberg::{CATALOG, WAREHOUSE};
-use millrace_metadata::{Attachment, Connector, Image, Topic};
+use millrace_metadata::{Attachment, Connector, Image, Property, Topic};
 use millrace_model::IntoOrdered as _;
 use millrace_topic_io::hidden::deletes_hidden_rows;
 use serde_json::Value;
@@ -151,7 +151,7 @@ fn outdated_rows(sink: &Connector, name: &str, image: &Image) -> Option<String> 
 /// Warns of a view that decrypts fields with the keys of a table.
 fn decrypted_rows(name: &str, image: &Image) -> Option<String> {
     let view = image.topic(name).filter(|it| it.view_of.is_some())?;
-    let keys = &view.attachments.iter().find(|it| it.plugin.name == "encrypt-per-person")?.lookup_table()?.topic;
+    let keys = &view.attachments.iter().find(|it| it.has(Property::Decrypts))?.lookup_table()?.topic;
     Some(format!(
         "the Iceberg table of {name} keeps the fields of a person in clear text after a tombstone in {keys}; give the \
          table to {}, whose fields are encrypted, or remove these fields from the view",
@@ -159,20 +159,11 @@ fn decrypted_rows(name: &str, image: &Image) -> Option<String> {
     ))
 }
 
-/// Returns true if a first-party plugin can drop some records of a key and keep others.
+/// Returns true if a plugin is known to drop some records of a key and keep others.
 fn may_hide_changes(attachment: &Attachment) -> bool {
     let config = serde_json::from_str::<Value>(&attachment.config).unwrap_or_default();
-    let is = |key: &str, value: &str| config.get(key).and_then(Value::as_str) == Some(value);
-    let has = |list: &str, variant: &str| {
-        config.pointer(list).and_then(Value::as_array).is_some_and(|all| all.iter().any(|it| it.get(variant).is_some()))
-    };
-    let filters = match attachment.plugin.name.as_str() {
-        "filter-fields" => true,
-        "sample" => !is("by", "$key"),
-        "sql" => has("/step/before", "Filter") && ["Field", "Value"].iter().any(|it| has("/step/input/Record", it)),
-        _ => false,
-    };
-    filters || is("tombstones", "drop") || is("deletes", "drop")
+    let drops = |key: &str| config.get(key).is_some_and(|action| action == "drop");
+    attachment.has(Property::Selects) || drops("tombstones") || drops("deletes")
 }
 
 fn unshared_directory(sink: &Connector, image: &Image) -> Option<String> {

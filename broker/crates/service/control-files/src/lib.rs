@@ -9,6 +9,7 @@
 mod apply;
 mod connectors;
 mod copies;
+mod describe;
 mod export;
 mod iceberg;
 mod iceberg_warnings;

@@ -15,7 +15,7 @@ use millrace_control_plan::{Desired, FileGuard};
 use millrace_control_query_plan::{Planned, Surroundings, Target, TopicColumns, add_queries, located};
 use millrace_files::TopicFile;
 use millrace_files::query::{Definition, SqlText};
-use millrace_files::topic::parse_all;
+use millrace_files::topic::{parse_each, with_internal_topics};
 use millrace_metadata::{Image, MetadataVersion, VIEW_KEYS, topic_of_file};
 use millrace_plugin_host::Interfaces;
 use millrace_sql::NamedTopic;
@@ -52,7 +52,7 @@ struct Waiting {
 }
 
 impl FileService {
-    /// Parses topic files, plans their schemas and queries, and resolves their plugins. It starts none, and authorizes no change of a topic.
+    /// Parses topic files, plans their schemas and queries, and resolves their plugins. It authorizes no change of a topic.
     pub(crate) fn desired<'a>(
         &'a self,
         caller: &'a Caller,
@@ -60,8 +60,12 @@ impl FileService {
         image: &'a Image,
     ) -> BoxFuture<'a, Result<(Vec<Desired>, SchemaPlan), ControlError>> {
         async move {
-            let files = parse_all(&request.files)?;
+            let mut files = parse_each(&request.files)?;
             files.iter().try_for_each(|file| FileGuard(&self.guard).authorize_file(caller, image, &file.name.value))?;
+            for file in &mut files {
+                self.describe_plugins(caller, request, image, file).await;
+            }
+            let files = with_internal_topics(files, Some(image))?;
             let schemas = self.plan_schemas(caller, (request, &files), image).await?;
             let (defining, attached) = Default::default();
             let mut planner = QueryPlanner { service: self, caller, files, schemas, defining, attached };

@@ -18,11 +18,17 @@ pub fn settle_grants<'a>(
         for wanted in desired {
             let topic = &wanted.file.name.value.clone();
             for (plugin, attachment) in wanted.plugins_mut() {
+                let declared = attachment.traits().needs;
                 let Some(grants) = &mut attachment.host_grants else { continue };
-                let (unstated, needed) = (plugin.unstated_grants, store.needed_grants(attachment.plugin.hash).await);
+                let unstated = plugin.unstated_grants;
+                let inferred = store.needed_grants(attachment.plugin.hash).await;
+                let needed = declared.unwrap_or(inferred);
                 grants.clock &= needed.clock || !unstated.clock;
                 grants.random &= needed.random || !unstated.random;
-                if image.topic(topic).is_some_and(|topic| topic.plugins().any(|it| it.is_like(attachment))) {
+                // The note is for a guess from the imports, which the operator may know better.
+                let is_attached =
+                    image.topic(topic).is_some_and(|topic| topic.plugins().any(|it| it.is_like(attachment)));
+                if is_attached || declared.is_some() {
                     continue;
                 }
                 let kept = [

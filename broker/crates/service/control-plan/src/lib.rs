@@ -137,7 +137,7 @@ impl Plan {
         plan.unnamed = without_files(desired, image);
         plan.warnings.extend(warnings::of_shared_outputs(desired, image));
         plan.warnings.extend(state_loss::of_files(desired, image, &tried, builtins));
-        plan.warnings.extend(unsorted::of_aggregates(image, &tried, builtins));
+        plan.warnings.extend(unsorted::of_aggregates(image, &tried));
         for wanted in desired {
             let Some(planned) = tried.topic(&wanted.file.name.value) else { continue };
             let topic = image.topic(&planned.name);

@@ -14,7 +14,7 @@ use std::fmt;
 
 /// Plans files that are not applied.
 pub trait FilePlanner: Send + Sync + fmt::Debug {
-    /// Parses topic files, plans their queries, and resolves their plugins. It starts none, and authorizes no change.
+    /// Parses topic files, plans their queries, and resolves their plugins. It authorizes no change.
     fn desired_topics<'a>(
         &'a self,
         caller: &'a Caller,
@@ -22,7 +22,7 @@ pub trait FilePlanner: Send + Sync + fmt::Debug {
         image: &'a Image,
     ) -> BoxFuture<'a, Result<Vec<Desired>, ControlError>>;
 
-    /// Checks files as a plan does, but starts no plugin. Returns the topics of the file of `name`, and the metadata
+    /// Checks files as a plan does, but starts a plugin only to describe it. Returns the topics of the file of `name`, and the metadata
     /// after an apply.
     fn plan_trial<'a>(
         &'a self,

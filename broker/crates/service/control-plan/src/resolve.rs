@@ -203,5 +203,6 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, versi
         table: plugin.table.as_ref().map(|table| table.value.clone()),
         host_grants: (version >= MetadataVersion::V7).then_some(plugin.host_grants),
         owner: None,
+        declared: if version >= MetadataVersion::V13 { plugin.declared.clone() } else { Default::default() },
     }
 }

@@ -8,7 +8,7 @@ mod roll_ups;
 use super::Desired;
 use millrace_config::builtin::{Builtin, first_party};
 use millrace_config::units;
-use millrace_metadata::{Attachment, Follow, Image, is_merged, topic_of_file};
+use millrace_metadata::{Attachment, Follow, Image, StateRule, is_merged, topic_of_file};
 use millrace_plugin_host::zone_rules;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -159,25 +159,13 @@ fn misfit(old: FileStep<'_>, new: FileStep<'_>) -> Option<String> {
              state, give it another name"
         ));
     }
-    let by = |step: FileStep<'_>| step.setting("/by").unwrap_or_else(|| Value::from("key"));
-    let kind = |step: FileStep<'_>| step.setting("/kind").unwrap_or_else(|| Value::from("inner"));
-    let interval = |step: FileStep<'_>| ["/within", "/grace"].map(|key| step.period(key).unwrap_or_default());
-    let reference = |step: FileStep<'_>| ["/foreign-key", "/key-field"].map(|key| step.setting(key));
     let consequence = if old.windows().zip(new.windows()).is_some_and(|(old, new)| old != new) {
         "has open windows that do not fit its new `window`, so they may close with a part of their records, and the \
          first new windows may lack earlier records"
-    } else if ["dedupe", "rate-limit"].contains(&plugin) && by(old) != by(new) {
-        "has a state that does not fit its new `by`, so it forgets which records it has seen"
-    } else if plugin == "rate-limit" && old.period("/per") != new.period("/per") {
-        "has a state that does not fit its new `per`, so it may forget the records of the current period"
-    } else if plugin == "join" && (kind(old) != kind(new) || interval(old) != interval(new)) {
-        "has stored its records for the old `kind`, `within` and `grace`, so it may miss their pairs, or be wrong \
-         about which of them are unmatched"
-    } else if plugin == "join-tables" && (kind(old) != kind(new) || reference(old) != reference(new)) {
-        "does not join its stored rows again, so their results stay those of the old `kind`, `foreign-key` and \
-         `key-field`"
+            .to_owned()
     } else {
-        return None;
+        let is_broken = |rule: &&StateRule| rule.settings.iter().any(|setting| !old.agrees_on(setting, new));
+        new.attachment.traits().state_rules.iter().find(is_broken)?.consequence.clone()
     };
     Some(format!(
         "{subject} {consequence}; to keep the results exact, give the new config to a second plugin with another name \
@@ -230,11 +218,20 @@ impl<'a> FileStep<'a> {
         serde_json::from_str::<Value>(&self.attachment.config).ok()?.pointer(pointer).cloned()
     }
 
+    /// Returns true if another step has the same value for a key of the config. Durations are compared by their lengths.
+    fn agrees_on(self, (key, default): &(String, Option<String>), other: FileStep<'_>) -> bool {
+        let value = |step: FileStep<'_>| step.setting(&format!("/{key}")).unwrap_or_else(|| default.clone().into());
+        let length = |value: &Value| units::duration(value.as_str()?).ok();
+        let own = value(self);
+        let other = value(other);
+        own == other || length(&own).is_some_and(|own| Some(own) == length(&other))
+    }
+
     fn period(self, pointer: &str) -> Option<Duration> {
         units::duration(self.setting(pointer)?.as_str()?).ok()
     }
 
-    /// Returns the windows in the table `window` of the config, where count-by-window and the templates have them.
+    /// Returns the windows in the table `window` of the config, where the SDKs read them.
     fn windows(self) -> Option<WindowShape> {
         let keys = ["tumbling", "hopping", "every", "sliding", "session"];
         match keys.map(|key| self.period(&format!("/window/{key}"))) {

@@ -3,22 +3,15 @@
 //! Only a merged topic is sorted by time, because only its records say where they come from. Any other topic has the
 //! records of several upstream partitions in the order of their arrival, and so has a copy of it.
 
-use millrace_config::builtin::{Builtin, first_party};
-use millrace_metadata::is_known_to_keep_keys;
-use millrace_metadata::{Follow, Image, REPARTITION_PREFIX, Topic, is_merged, topic_of_file};
+use millrace_metadata::{Follow, Image, Property, REPARTITION_PREFIX, Topic, is_merged, topic_of_file};
 use std::collections::BTreeSet;
 
-/// The first-party aggregates whose final results are the same for every order.
-const ANY_ORDER: [&str; 2] = ["count-by-window", "join"];
-
 /// Returns a warning for each aggregate that gets unsorted records, if it is new or changed, or if its records were sorted before.
-pub(super) fn of_aggregates(before: &Image, after: &Image, builtins: &[Builtin]) -> Vec<String> {
+pub(super) fn of_aggregates(before: &Image, after: &Image) -> Vec<String> {
     let mut warnings = Vec::new();
     for topic in after.topics() {
         for (attachment, follow) in topic.followers() {
-            let builtin = first_party(builtins, &attachment.plugin.name, &attachment.plugin.version);
-            let takes_any_order = builtin.is_some_and(|it| ANY_ORDER.contains(&it.name));
-            if follow.state_bytes.is_none() || follow.query.is_some() || takes_any_order {
+            if follow.state_bytes.is_none() || follow.query.is_some() || attachment.has(Property::IgnoresOrder) {
                 continue;
             }
             let unchanged = before.topic(&topic.name).filter(|old| old.attachments.contains(attachment));
@@ -75,7 +68,7 @@ fn first_unsorted<'a>(image: &'a Image, mut topic: &'a Topic) -> Option<&'a str>
     while !is_merged(&topic.name) && seen.insert(topic.id) {
         let mut all = writers(image, &topic.name);
         let (from, follow) = all.pop()?;
-        let keeps_keys = from.chain_of(&follow.name).into_iter().all(|step| is_known_to_keep_keys(&step.plugin.name));
+        let keeps_keys = from.chain_of(&follow.name).into_iter().all(|step| step.has(Property::KeepsKeys));
         let keeps_partitions = keeps_keys && from.partitions.len() == topic.partitions.len();
         if !all.is_empty() || from.partitions.len() > 1 && !keeps_partitions {
             return Some(&topic.name);

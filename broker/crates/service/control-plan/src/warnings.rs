@@ -4,7 +4,9 @@ use super::{Desired, links, successors};
 use millrace_config::FileLocation;
 use millrace_config::kafka_keys::declared_topics;
 use millrace_connect::is_sink_of;
-use millrace_metadata::{Attachment, DELETE_ON_DISABLE, Follow, Image, REMOTE_STORAGE, Stage, Topic, topic_of_file};
+use millrace_metadata::{
+    Attachment, DELETE_ON_DISABLE, Follow, Image, Property, REMOTE_STORAGE, Stage, Topic, topic_of_file,
+};
 use millrace_model::SharedSort as _;
 use std::collections::BTreeMap;
 
@@ -12,7 +14,8 @@ use std::collections::BTreeMap;
 pub(super) fn of_change(existing: Option<&Topic>, planned: &Topic, image: &Image) -> Vec<String> {
     let is_new = |one: &&Attachment| existing.is_none_or(|topic| !topic.attachments.contains(one));
     let new = planned.attachments.iter().filter(is_new);
-    let of_one = |one| [dead_letters(one, image), outdated_values(one, planned, image), old_keys(one, planned, image)];
+    let of_one =
+        |one| [dead_letters(one, image), outdated_values(one, planned, image), own_warning(one, planned, image)];
     let of_new = new.flat_map(of_one).flatten();
     let Some(existing) = existing else { return of_new.collect() };
     let own = existing.followers().filter(|(attachment, _)| !attachment.is_feed());
@@ -143,11 +146,11 @@ fn dead_letters(attachment: &Attachment, image: &Image) -> Option<String> {
 }
 
 /// Returns a warning if a filter or a router copies from a compacted topic to another one without retracting. The metadata does not have the
-/// kind of a plugin, so this knows only routers with several outputs, and the first-party plugins.
+/// kind of a plugin, so this knows only routers with several outputs, and plugins that describe themselves.
 fn outdated_values(attachment: &Attachment, source: &Topic, image: &Image) -> Option<String> {
     let follow = attachment.follow.as_ref().filter(|follow| !follow.retracts)?;
-    let selects =
-        attachment.outputs.len() > 1 || ["filter-fields", "route-by-field"].contains(&&*attachment.plugin.name);
+    let is_filter = attachment.has(Property::Selects) && attachment.has(Property::KeepsValues);
+    let selects = attachment.outputs.len() > 1 || is_filter;
     let is_compacted = |topic: &Topic| topic.has_policy("compact") == Some(true);
     let output = attachment.outputs.iter().find(|name| image.topic(name).is_some_and(|topic| is_compacted(topic)))?;
     (selects && is_compacted(source)).then(|| {
@@ -158,17 +161,11 @@ fn outdated_values(attachment: &Attachment, source: &Topic, image: &Image) -> Op
     })
 }
 
-/// Returns a warning if set-key reads a compacted topic, and its config does not say what becomes of tombstones.
-fn old_keys(attachment: &Attachment, topic: &Topic, image: &Image) -> Option<String> {
+/// Returns the warning that a plugin has for compacted topics, if it reads one.
+fn own_warning(attachment: &Attachment, topic: &Topic, image: &Image) -> Option<String> {
     let is_table = attachment.stage != Stage::Produce && image.source(topic).has_policy("compact") == Some(true);
-    let config = serde_json::from_str::<serde_json::Value>(&attachment.config).unwrap_or_default();
-    (is_table && attachment.plugin.name == "set-key" && config.get("tombstones").is_none()).then(|| {
-        format!(
-            "a tombstone of {} has no fields for its new key, so it keeps the old one unless that is an object with these fields; \
-             set `tombstones` of set-key to \"keep\" or \"drop\"",
-            topic.name
-        )
-    })
+    let warning = attachment.traits().table_warning.clone().filter(|_| is_table)?;
+    Some(format!("{} reads the compacted topic {}: {warning}", attachment.plugin.name, image.source(topic).name))
 }
 
 /// Returns a warning if a plugin at the follow stage leaves an internal topic behind, or if its new start has no effect.

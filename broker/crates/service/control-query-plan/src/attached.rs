@@ -13,17 +13,11 @@ use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
 use millrace_files::TopicFile;
 use millrace_files::follow::FollowOptions;
 use millrace_files::query::Query;
-use millrace_files::topic::{Component, PluginUse};
-use millrace_metadata::{FaultPolicy, REPARTITION_PREFIX, Stage, topic_of_file};
+use millrace_files::topic::PluginUse;
+use millrace_metadata::{FaultPolicy, Property, REPARTITION_PREFIX, Stage, Traits, topic_of_file};
 use millrace_sql::{Place, Plan, Program};
-use sql_plan::{Input, Operator, RecordPart};
+use sql_plan::{Input, Operator, Output, RecordPart, ResultPart, StepConfig};
 use std::collections::BTreeMap;
-
-/// The first-party plugins that change no value.
-pub const FILTERS: [&str; 8] =
-    ["add-headers", "dedupe", "filter-fields", "rate-limit", "route-by-field", "sample", "set-key", "validate-json"];
-/// Those that only hide fields where they are. A field that no longer has its type is a fault for a query, not another value.
-const MASKS: [&str; 5] = ["encrypt-fields", "encrypt-per-person", "hash-fields", "mask-fields", "project-fields"];
 
 const OUTDATED_ROWS: &str = "its source is compacted, and consumers keep the old row of a key whose new record the query \
     drops; to have such rows deleted, define a topic by this query";
@@ -74,21 +68,32 @@ fn outputs_of(plugin: &PluginUse) -> &[String] {
     plugin.follow.as_ref().map_or(&[], |follow| &follow.outputs.value)
 }
 
-fn is_among(plugin: &PluginUse, names: &[&str]) -> bool {
-    matches!(&plugin.component.value, Component::Registered { name, .. } if names.contains(&name.as_str()))
-}
-
 fn keeps_types(plugin: &PluginUse) -> bool {
-    is_among(plugin, &FILTERS) || is_among(plugin, &MASKS)
+    plugin.has(Property::KeepsValues) || plugin.has(Property::KeepsTypes)
 }
 
 fn may_filter_by_value(plan: &Plan) -> bool {
     let steps = plan.tasks.iter().flat_map(|task| &task.steps);
     let mut configs =
         steps.filter_map(|step| if let Program::Sql(config) = &step.program { Some(config) } else { None });
+    configs.clone().any(|config| reads_values(config)) && configs.any(|config| has_filter(config))
+}
+
+fn reads_values(step: &StepConfig) -> bool {
     let is_of_value = |part: &RecordPart| matches!(part, RecordPart::Field(_) | RecordPart::Value(_));
-    configs.clone().any(|config| matches!(&config.input, Input::Record(parts) if parts.iter().any(is_of_value)))
-        && configs.any(|config| config.before.iter().any(|operator| matches!(operator, Operator::Filter(_))))
+    matches!(&step.input, Input::Record(parts) if parts.iter().any(is_of_value))
+}
+
+fn has_filter(step: &StepConfig) -> bool {
+    step.before.iter().any(|operator| matches!(operator, Operator::Filter(_)))
+}
+
+/// Returns the traits of a step. Its plan shows them, so its plugin need not be asked.
+fn traits_of_step(step: &StepConfig) -> Traits {
+    let keeps_keys = matches!(&step.output, Output::Results(results) if results.key == ResultPart::Unchanged);
+    let selects = reads_values(step) && has_filter(step);
+    let properties = [keeps_keys.then_some(Property::KeepsKeys), selects.then_some(Property::Selects)];
+    Traits { properties: properties.into_iter().flatten().collect(), ..Traits::default() }
 }
 
 /// Forgets the columns after something that may have changed the shape of the records.
@@ -116,7 +121,7 @@ impl Pipeline<'_> {
                 Some(query) => {
                     all.push((*at, self.plan_query(plugin, query, &mut columns, writer.filter(|it| it == at))?))
                 }
-                None if is_among(plugin, &["set-key"]) => columns.source.key = None,
+                None if keeps_types(plugin) && plugin.has(Property::ReplacesKeys) => columns.source.key = None,
                 None if keeps_types(plugin) => {}
                 None => forget(&mut columns, &plugin.step_name()),
             }
@@ -248,6 +253,9 @@ fn steps(
             config_with(step, Some(&planned.definition).filter(|_| at == 0), reads.filter(|_| at == 0))
         {
             plugin.config.value = config;
+        }
+        if let Program::Sql(config) = &step.program {
+            plugin.declared = traits_of_step(config).into();
         }
         if let Some((own, options)) = plugin.follow.as_mut().zip(query.follow.as_ref()) {
             own.name = Some(format!("{}-{}", query.step_name(), step.name));

@@ -28,7 +28,7 @@ mod stored;
 mod tags;
 mod topic;
 
-pub use attached::{FILTERS, expand, expand_attached};
+pub use attached::{expand, expand_attached};
 pub(crate) use avro::record_name;
 pub use checks::SchemaChecks;
 pub use columns::{TopicColumns, Versions};

@@ -19,6 +19,7 @@ use millrace_metadata::{Attachment, BrokerRegistration, Command, ContentHash, Im
 use millrace_model::{NodeId, Offload, SystemClock, SystemRandom, TopicId};
 use millrace_plugin_host::{AttachError, LoadError};
 use millrace_plugin_types::{Effect, RefusalInfo, ShadowReport};
+use millrace_plugins::description::Description;
 use millrace_plugins::typed::Effects;
 use millrace_plugins::{AttachmentError, AttachmentFault, ComponentError};
 use serde_json::Value;
@@ -143,6 +144,10 @@ impl PluginStore for Store {
     }
 
     fn imports(&self, _: ContentHash) -> BoxFuture<'_, Option<Vec<String>>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    fn describe<'a>(&'a self, _: &'a str, _: &'a Attachment) -> BoxFuture<'a, Option<Arc<Description>>> {
         Box::pin(std::future::ready(None))
     }
 

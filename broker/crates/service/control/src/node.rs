@@ -8,6 +8,7 @@ use millrace_cluster::{PluginError, ProposeError, VersionInfo};
 use millrace_metadata::{Attachment, Command, ContentHash, HostGrants, Image, Topic};
 use millrace_model::{NodeId, TopicId};
 use millrace_plugin_types::ShadowReport;
+use millrace_plugins::description::Description;
 use millrace_plugins::typed::Effects;
 use millrace_plugins::{AttachmentError, ComponentError};
 use std::collections::BTreeMap;
@@ -74,6 +75,9 @@ pub trait PluginStore: Send + Sync + fmt::Debug {
 
     /// Does the same on all other running brokers.
     fn check_elsewhere(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'_, Result<(), PluginError>>;
+
+    /// Starts a plugin like [`Self::check`], and returns its description. There is none if it does not start.
+    fn describe<'a>(&'a self, topic: &'a str, attachment: &'a Attachment) -> BoxFuture<'a, Option<Arc<Description>>>;
 
     /// Starts a plugin like [`Self::check`], and returns what it does to fields, if that is known.
     fn effects(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'_, Result<Option<Effects>, AttachmentError>>;

@@ -6,7 +6,7 @@ use millrace_config::units::{date_text, exact_bytes, timestamp_text};
 use millrace_files::query::{Definition, PluginTable, default_limits, plugin_tables};
 use millrace_files::queue;
 use millrace_files::topic::{MEMORY, TIME, TIME_WITH_STATE};
-use millrace_metadata::is_known_to_keep_keys;
+use millrace_metadata::Property;
 use millrace_metadata::{
     Attachment, Follow, Grants, HostGrants, Image, LookupTable, REPARTITION_PREFIX, StartAt, Topic, is_merged,
     topic_of_file,
@@ -74,7 +74,7 @@ fn plugins(file: &mut ExportedFile, image: &Image, topic: &Topic, is_registered:
                 None => file.set("outputs", attachment.outputs.clone()),
             }
             let mut later = topic.chain_of(&follow.name).into_iter().skip_while(|it| *it != attachment).skip(1);
-            let is_known = key == "use" && is_known_to_keep_keys(&attachment.plugin.name);
+            let is_known = key == "use" && attachment.has(Property::KeepsKeys);
             if !is_known && later.any(|it| it.follow.as_ref().is_some_and(|it| it.state_bytes.is_some())) {
                 file.set("repartition", false);
             }

@@ -5,15 +5,17 @@
 //! - if the second is an aggregate that needs all records of a key in one partition, and may not get them otherwise. The topic is named
 //!   after the aggregate, so its state stays when the steps before it change.
 //!
-//! Only the file decides this, so a new version of a component never moves a state. The file then stands for several topics, and the rest
-//! of the broker treats them like any others.
+//! The file then stands for several topics, and the rest of the broker treats them like any others.
+//!
+//! An aggregate needs no such topic if all steps before it say that they keep keys. One that has the topic keeps it even then, because a
+//! new version of a component must not move a state.
 
 use super::document::Located;
 use super::follow::FollowOptions;
 use super::topic::{Component, PluginUse, TopicFile};
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
 use millrace_config::{FileLocation, Problem};
-use millrace_metadata::{Input, REPARTITION_PREFIX, StartAt, VIEW_KEYS, is_known_to_keep_keys, merged_topic};
+use millrace_metadata::{Attachment, Image, Input, Property, REPARTITION_PREFIX, StartAt, VIEW_KEYS, merged_topic};
 
 /// Records stay until they are processed, and keep their timestamps.
 const CONFIG: [(&str, &str); 5] = [
@@ -30,7 +32,7 @@ const INHERITED: [&str; 5] =
 const SCHEMA_SOURCES: [&str; 2] = ["millrace.schema.registry", "confluent.schema.validation.context.name"];
 
 /// Returns the topic of a file, and then its internal topics.
-pub(super) fn expand(mut file: TopicFile) -> Result<Vec<TopicFile>, Problem> {
+pub(super) fn expand(mut file: TopicFile, image: Option<&Image>) -> Result<Vec<TopicFile>, Problem> {
     let (plugins, mut topics) = (std::mem::take(&mut file.plugins), vec![file.clone()]);
     // The steps whose records no topic has got yet, and the position of the topic that they read.
     let (mut steps, mut source) = (Vec::<PluginUse>::new(), 0);
@@ -43,7 +45,8 @@ pub(super) fn expand(mut file: TopicFile) -> Result<Vec<TopicFile>, Problem> {
         if source > 0 && steps.is_empty() {
             check_behind_repartition(follow)?;
         }
-        if needs_merged_topic(&steps, follow) {
+        let has_merged_topic = image.is_some_and(|image| feed_merged_topic(image, &file.name.value, &steps, &plugin));
+        if needs_merged_topic(&steps, follow, has_merged_topic) {
             let merged = merge_before(&file, &mut plugin, &mut steps, source > 0)?;
             if topics.iter().any(|other| other.name.value == merged.name.value) {
                 let reason = format!("two aggregates are called {}; give one a name = \"…\"", plugin.step_name());
@@ -95,14 +98,24 @@ fn check_behind_repartition(follow: &FollowOptions) -> Result<(), Problem> {
 }
 
 /// Returns true if the broker must divide the records of a plugin by their keys. `steps` precede it in its chain.
-fn needs_merged_topic(steps: &[PluginUse], follow: &FollowOptions) -> bool {
+fn needs_merged_topic(steps: &[PluginUse], follow: &FollowOptions, has_one: bool) -> bool {
     let keeps_keys = |step: &PluginUse| {
-        let is_known =
-            matches!(&step.component.value, Component::Registered { name, .. } if is_known_to_keep_keys(name));
+        let is_known = !has_one && step.has(Property::KeepsKeys);
         step.follow.as_ref().is_some_and(|it| it.state.is_none() && (it.keeps_keys || is_known))
     };
     let is_asked = !follow.inputs.value.is_empty() || follow.partitions.is_some();
     follow.state.is_some() && (is_asked || !steps.iter().all(keeps_keys))
+}
+
+/// Returns true if steps with these names already write to the merged topic of an aggregate.
+fn feed_merged_topic(image: &Image, file: &str, steps: &[PluginUse], aggregate: &PluginUse) -> bool {
+    let merged = merged_topic(file, &aggregate.step_name());
+    let is_it = |chain: &Vec<&Attachment>| {
+        chain.len() == steps.len()
+            && chain.iter().zip(steps).all(|(present, step)| present.is_step(&step.step_name()))
+            && chain.last().is_some_and(|last| last.outputs.contains(&merged))
+    };
+    image.topics_of_file(file).any(|topic| topic.chains().iter().any(is_it))
 }
 
 /// Returns the merged topic of an aggregate, and makes that the output of the steps before it, or else a copy of the file's topic.

@@ -50,7 +50,9 @@ use millrace_config::kafka_keys::{Effect, KeyError};
 use millrace_config::suggest::did_you_mean;
 use millrace_config::topic_name::check_topic_name;
 use millrace_config::{FileLocation, Problem, Problems, kafka_keys, units};
-use millrace_metadata::{FaultPolicy, Grants, HostGrants, LookupTable, PluginReference, Stage};
+use millrace_metadata::{
+    Declared, FaultPolicy, Grants, HostGrants, Image, LookupTable, PluginReference, Property, Stage,
+};
 use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -121,6 +123,8 @@ pub struct PluginUse {
     pub owner: Option<NamedOwner>,
     /// Its query, until that is planned and replaced by its steps.
     pub query: Option<Box<Query>>,
+    /// What the plugin has said about itself, once a broker has asked it.
+    pub declared: Declared,
 }
 
 impl Component {
@@ -165,6 +169,7 @@ impl PluginUse {
             table: None,
             owner: None,
             query: None,
+            declared: Declared::default(),
             component,
         }
     }
@@ -177,6 +182,12 @@ impl PluginUse {
     /// Returns a problem of its config, in the line of the key that the reason names.
     pub fn config_problem(&self, reason: impl Into<String>) -> Problem {
         self.config_lines.problem(&self.config.place, reason)
+    }
+
+    /// Returns true if the plugin is known to have this property.
+    pub fn has(&self, property: Property) -> bool {
+        let name = if let Component::Registered { name, .. } = &self.component.value { name } else { "" };
+        self.declared.or_earlier(name, "", &self.config.value).has(property)
     }
 
     /// Returns its table, if it has one.
@@ -286,17 +297,41 @@ pub fn named_topic(text: &str) -> Option<String> {
     super::document::text_at(text, "topic", "name")
 }
 
-/// Parses the topic files among these, and adds their internal topics. Two files must not describe the same topic.
+/// Parses the topic files among these, and adds their internal topics, as far as the files alone show those.
 ///
 /// # Errors
 /// Fails with all problems of all files.
 pub fn parse_all(files: &[SourceFile]) -> Result<Vec<TopicFile>, Problems> {
-    let mut topics: Vec<TopicFile> = Vec::new();
+    with_internal_topics(parse_each(files)?, None)
+}
+
+/// Parses the topic files among these.
+///
+/// # Errors
+/// Fails with all problems of all files.
+pub fn parse_each(files: &[SourceFile]) -> Result<Vec<TopicFile>, Problems> {
+    let mut topics = Vec::new();
     let mut problems = Vec::new();
     let is_other = |text| describes_connector(text) || describes_access(text) || describes_schemas(text);
     for file in files.iter().filter(|file| !is_other(&file.text)) {
-        let parsed = TopicFile::parse(&file.file, &file.text).and_then(|file| Ok(repartition::expand(file)?));
-        for topic in parsed.map_err(|found| problems.extend(found.into_vec())).unwrap_or_default() {
+        match TopicFile::parse(&file.file, &file.text) {
+            Ok(topic) => topics.push(topic),
+            Err(found) => problems.extend(found.into_vec()),
+        }
+    }
+    Problems::check(problems)?;
+    Ok(topics)
+}
+
+/// Returns the topic of each file, followed by its internal topics. `image` has those that exist.
+///
+/// # Errors
+/// Fails if the steps of a file do not fit together, or if two files describe the same topic.
+pub fn with_internal_topics(files: Vec<TopicFile>, image: Option<&Image>) -> Result<Vec<TopicFile>, Problems> {
+    let mut topics: Vec<TopicFile> = Vec::new();
+    let mut problems = Vec::new();
+    for file in files {
+        for topic in repartition::expand(file, image).map_err(|problem| problems.push(problem)).unwrap_or_default() {
             match topics.iter().find(|other| other.name.value == topic.name.value) {
                 None => topics.push(topic),
                 Some(first) => {
@@ -465,7 +500,7 @@ fn plugin(section: &Section<'_, '_>, is_view: bool, has_next: bool) -> Option<Pl
     };
     let (memory, time, failures, limits) = limits(section, defaults);
     let grants = grants(section, stage);
-    let (host_grants, unstated_grants) = host_grants(section, &grants, component.as_ref().map(|it| &it.value));
+    let (host_grants, unstated_grants) = host_grants(section, &grants);
     let owner = NamedOwner::read(section);
     let (component, stage, on_fault, follow) = (component?, stage?, on_fault?, follow?);
     Some(PluginUse {
@@ -482,6 +517,7 @@ fn plugin(section: &Section<'_, '_>, is_view: bool, has_next: bool) -> Option<Pl
         grants,
         host_grants,
         unstated_grants,
+        declared: Declared::default(),
         follow,
         table,
         owner,
@@ -645,20 +681,14 @@ fn grants(section: &Section<'_, '_>, stage: Option<Stage>) -> Grants {
 
 /// Reads the grants for the clock and for random numbers. The other grants include them. Returns those that the file does not refuse, and those
 /// about which it says nothing.
-pub(super) fn host_grants(
-    section: &Section<'_, '_>,
-    others: &Grants,
-    component: Option<&Component>,
-) -> (HostGrants, HostGrants) {
-    // This first-party plugin imports both, but only seeds hash tables.
-    let only_seeds = matches!(component, Some(Component::Registered { name, .. }) if name == "validate-json");
+pub(super) fn host_grants(section: &Section<'_, '_>, others: &Grants) -> (HostGrants, HostGrants) {
     let is_included = *others != Grants::default();
     let [clock, random] = ["clock", "random"].map(|key| {
         let stated = section.flag(key).map(|flag| flag.value);
         if is_included && stated == Some(false) {
             section.complain(key, format!("network, dirs and env include {key}; remove this key"));
         }
-        stated.or(is_included.then_some(true)).or(only_seeds.then_some(key == "random"))
+        stated.or(is_included.then_some(true))
     });
     let allowed = HostGrants { clock: clock != Some(false), random: random != Some(false) };
     (allowed, HostGrants { clock: clock.is_none(), random: random.is_none() })

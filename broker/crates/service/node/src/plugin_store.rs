@@ -13,6 +13,7 @@ use millrace_model::{Offload, SharedSort as _, TopicId, join_all, lock};
 use millrace_partition::Partitions;
 use millrace_plugin_host::Need;
 use millrace_plugin_types::{RefusalInfo, ShadowReport};
+use millrace_plugins::description::Description;
 use millrace_plugins::typed::Effects;
 use millrace_plugins::{AttachmentError, ComponentError, Plugins};
 use std::collections::BTreeMap;
@@ -121,6 +122,10 @@ impl PluginStore for SharedPlugins {
 
     fn imports(&self, hash: ContentHash) -> BoxFuture<'_, Option<Vec<String>>> {
         async move { self.plugins.components().plugin(hash).await.ok().map(|plugin| plugin.imports().to_vec()) }.boxed()
+    }
+
+    fn describe<'a>(&'a self, topic: &'a str, attachment: &'a Attachment) -> BoxFuture<'a, Option<Arc<Description>>> {
+        self.plugins.describe(topic, attachment)
     }
 
     fn effects(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'_, Result<Option<Effects>, AttachmentError>> {

@@ -71,6 +71,7 @@ fn topic(id: TopicId) -> NewTopic {
         table: None,
         host_grants: None,
         owner: None,
+        declared: Default::default(),
     };
     let placement = Placement::Spread { partitions: 1, factor: 1, seed: 0 };
     NewTopic { id, name: "orders".into(), placement, config: BTreeMap::new(), attachments: vec![attachment] }

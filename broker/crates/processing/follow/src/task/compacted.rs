@@ -131,7 +131,7 @@ impl Task {
     ) -> Result<bool, FollowError> {
         let main = &self.chain.main;
         let needs_latest = main.query_input() == Some(&StepInput::Table { has_versions: false })
-            || self.is_merged() && main.attachment.plugin.name == "join-tables";
+            || self.is_merged() && main.attachment.has(millrace_metadata::Property::JoinsTables);
         match stop.filter(|stop| needs_latest && offset <= stop.record && log.log_start() <= offset) {
             Some(stop) if self.is_merged() => stop.is_outdated(&self.io, log, offset).await,
             Some(stop) if stop.record == offset => {

@@ -43,6 +43,10 @@ pub(crate) fn link(engine: &Engine) -> Result<Linker<ConnectorState>, LoadError>
         restrict(linker.allow_shadowing(true))?;
         super::sessions::define(&mut linker.instance("millrace:plugin/tls@0.1.0")?)?;
         super::services::define(&mut linker.instance("millrace:plugin/http@0.1.0")?)?;
+        // wasmtime matches compatible versions, but a draft has none.
+        for version in ["", "@0.1.0-draft", "@0.1.0"] {
+            crate::wasi::define_logging(&mut linker.instance(&format!("wasi:logging/logging{version}"))?)?;
+        }
         OURS.into_iter()
             .try_for_each(|name| define_ours(name, &mut linker.instance(&format!("millrace:plugin/{name}@0.1.0"))?))
     };

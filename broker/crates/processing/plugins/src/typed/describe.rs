@@ -9,11 +9,12 @@ use super::decode::{Decoded, Origin};
 use super::yield_point::between_records;
 use super::{Session, TypedError, Typing};
 use bytes::Bytes;
-use json_scan::types::{Field, HEADER, Type, Types, Wanted};
+use json_scan::types::{Field, HEADER, Type, Types};
 use json_scan::{Kind, tags};
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::record::{RecordError, RecordView, Records};
 use millrace_model::{IntoOrdered as _, lock};
+use millrace_plugin_host::description::WantedTypes;
 use millrace_plugin_host::{Attachment as Attached, Kind as PluginKind};
 use millrace_schema::{Datum, FieldTypes, Format, Part, Registered, TypeId, Writer, reuses_names};
 use std::borrow::Cow;
@@ -28,7 +29,7 @@ const COMMON: usize = 100;
 /// What the plugins of a pipeline have asked for, and the last answers.
 #[derive(Debug)]
 pub struct Describer {
-    wanted: Wanted,
+    wanted: WantedTypes,
     /// Whether a plugin that asks can get fields which an earlier one has moved.
     is_chained: bool,
     recent: Mutex<VecDeque<Arc<Description>>>,
@@ -60,9 +61,9 @@ pub struct Described {
 impl Describer {
     /// Returns `None` if none of these plugins, which run in this order, has asked for types.
     pub fn of<'a>(plugins: impl IntoIterator<Item = &'a Attached>) -> Option<Self> {
-        let (mut all, mut is_chained, mut may_have_moved) = (None::<Wanted>, false, false);
+        let (mut all, mut is_chained, mut may_have_moved) = (None::<WantedTypes>, false, false);
         for plugin in plugins {
-            if let Some(own) = plugin.wanted_types().and_then(|json| serde_json::from_str::<Wanted>(json).ok()) {
+            if let Some(own) = plugin.wanted_types().cloned() {
                 is_chained |= may_have_moved && !(own.key.is_empty() && own.value.is_empty());
                 let all = all.get_or_insert_default();
                 all.key.extend(own.key);

@@ -2,8 +2,8 @@
 //!
 //! Invariant: a plugin that does not [declare](Effects) what it does is taken to hide, to move and to copy fields.
 
+use super::Effects;
 use super::{TypedTopic, moves};
-use json_scan::effects::Effects;
 use millrace_metadata::{Attachment, Stage};
 use millrace_model::lock;
 use millrace_plugin_host::{Attachment as Attached, Kind};
@@ -14,14 +14,6 @@ use std::sync::{Arc, Mutex};
 
 /// The number of schemas for which the tagged fields are kept.
 const KEPT: usize = 32;
-
-/// Returns what a plugin does to fields, if that is known. A filter, a router and a function cannot change one.
-pub(crate) fn effects_of(attached: &Attached) -> Option<Effects> {
-    match attached.kind() {
-        Kind::Filter | Kind::Router | Kind::Function => Some(Effects::in_place()),
-        _ => attached.effects().and_then(Effects::of_line),
-    }
-}
 
 /// Returns true if a config looks like an allow-list. This is for a plugin whose declaration is not at hand.
 pub(super) fn lists_kept_fields(config: &Value) -> bool {
@@ -56,7 +48,7 @@ impl Hiding {
         let config = |attachment: &Attachment| serde_json::from_str::<Value>(&attachment.config).unwrap_or_default();
         let (mut all, mut configs, mut opaque_configs) = (Vec::new(), String::new(), String::new());
         for (attachment, attached) in plugins {
-            let (text, effects) = (naming_fields(attachment), effects_of(attached));
+            let (text, effects) = (naming_fields(attachment), Effects::of(attached));
             configs += text;
             // The results of an aggregate are new records.
             opaque_configs += if effects.is_none() && attached.kind() != Kind::Aggregate { text } else { "" };

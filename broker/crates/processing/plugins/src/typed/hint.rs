@@ -1,7 +1,7 @@
 //! Tells operators when plugins that read JSON get typed records as bytes, because the topic does not say what they are, and when a schema lacks
 //! the tags that a plugin selects.
 
-use millrace_metadata::Attachment;
+use millrace_metadata::{Attachment, Property};
 use millrace_model::record::{RecordView, Records};
 use millrace_problems::{Code, Problems, Slot};
 use millrace_schema::{Part, SchemaId, wire};
@@ -9,26 +9,6 @@ use std::time::Duration;
 
 /// The time for which the problem stays after the last such batch.
 const LISTED: Duration = Duration::from_secs(600);
-/// The first-party plugins that read values as JSON. Some of them refuse no record, but drop it or route it to a default.
-const READING_JSON: [&str; 17] = [
-    "cast-fields",
-    "encrypt-fields",
-    "encrypt-per-person",
-    "enrich",
-    "enrich-as-of",
-    "filter-fields",
-    "flatten",
-    "hash-fields",
-    "jq",
-    "mask-fields",
-    "project-fields",
-    "rename-fields",
-    "route-by-field",
-    "set-key",
-    "split",
-    "unwrap-debezium",
-    "validate-json",
-];
 const SETTING: &str = "add \"millrace.value.format\" = \"registry\" to \
      [topic.config] of the topic that stores the records";
 
@@ -42,9 +22,8 @@ fn looks(records: &[u8]) -> Option<String> {
 }
 
 /// Returns the reason for which a plugin has refused a record, with the next step, if the value of the record seems to be typed.
-pub(crate) fn with_hint(plugin: &str, record: &[u8], reason: &str) -> Option<String> {
-    let reads_frames = ["validate-schema@", "convert-schema@"].iter().any(|name| plugin.starts_with(name));
-    looks(record).filter(|_| !reads_frames).map(|looks| format!("{reason}; the value {looks}: {SETTING}"))
+pub(crate) fn with_hint(record: &[u8], reason: &str) -> Option<String> {
+    looks(record).map(|looks| format!("{reason}; the value {looks}: {SETTING}"))
 }
 
 /// The problems of a pipeline with its schemas. They end with it.
@@ -57,7 +36,7 @@ pub(crate) struct TypingProblems {
 
 impl TypingProblems {
     pub fn new(problems: &Problems, topic: &str, attachments: &[Attachment], uses_tags: bool) -> Self {
-        let plugin = attachments.first().map(|it| it.plugin.name.clone()).filter(|it| READING_JSON.contains(&&**it));
+        let plugin = attachments.first().filter(|it| it.has(Property::ReadsJson)).map(|it| it.plugin.name.clone());
         let slot = |plugin: &str| problems.slot(Code::FormatNotSet, format!("topic {topic}, plugin {plugin}"));
         Self {
             reads_json: plugin.map(|plugin| (plugin.clone(), slot(&plugin))),

@@ -11,6 +11,7 @@
 
 mod decode;
 mod describe;
+mod effects;
 mod encode;
 mod hiding;
 mod hint;
@@ -22,10 +23,10 @@ mod yield_point;
 pub use decode::Decoded;
 pub use describe::{Described, Describer};
 pub(crate) use describe::{may_have_types, without_types};
+pub use effects::Effects;
 pub use encode::{Encoded, Unfit};
-pub(crate) use hiding::{Hiding, effects_of};
+pub(crate) use hiding::Hiding;
 pub(crate) use hint::{TypingProblems, with_hint};
-pub use json_scan::effects::Effects;
 pub use moves::{exposed_paths, overlap};
 pub(crate) use planned::PlannedStep;
 pub use planned::SchemaCheck;

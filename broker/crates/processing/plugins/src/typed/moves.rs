@@ -2,8 +2,8 @@
 //!
 //! `plan` refuses such a pipeline. It still exists if an earlier release has attached it, or if a field gets its tag later.
 
+use super::Effects;
 use super::PipelineTraits;
-use json_scan::effects::Effects;
 use json_scan::tags::{self, TaggedPaths, occurrences};
 use json_scan::{Json, Kind, Scanner, ValueError};
 use millrace_model::record::{RecordView, Records};

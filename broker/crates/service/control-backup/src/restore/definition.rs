@@ -216,6 +216,7 @@ mod tests {
             table: None,
             host_grants: None,
             owner: None,
+            declared: Default::default(),
         };
         let topics = vec![NewTopic {
             id: TopicId::random(&SystemRandom),

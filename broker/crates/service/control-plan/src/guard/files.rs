@@ -22,7 +22,17 @@ impl FileGuard<'_> {
         Ok(())
     }
 
-    /// Decides about the changes of a topic file, and gives its plugins their owners. No plugin has been started yet.
+    /// Returns true if a caller could attach a plugin to the topic of a file. Only then may a plan start it before the changes are known.
+    pub fn may_attach(&self, caller: &Caller, image: &Image, file: &TopicFile, attachment: &Attachment) -> bool {
+        let name = &file.name.value;
+        let input = file.view_of.as_ref().map_or(name, |source| &source.value);
+        let may_alter = image.topic(name).is_none() || self.may_topic(caller, Operation::AlterConfigs, name);
+        let is_stored = image.plugins().any(|plugin| plugin.hash == attachment.plugin.hash);
+        let may_upload = is_stored || self.may(caller, Operation::Write, Resource::plugin(&attachment.plugin.name));
+        may_alter && may_upload && self.has(caller, &rights::of_attachment(image, name, input, attachment))
+    }
+
+    /// Decides about the changes of a topic file, and gives its plugins their owners.
     pub fn authorize_changes(
         &self,
         caller: &Caller,

@@ -162,5 +162,6 @@ fn attachment(plugins: &Plugins, step: &Step, options: &RunnerOptions) -> Option
         table: None,
         host_grants,
         owner: None,
+        declared: Default::default(),
     })
 }

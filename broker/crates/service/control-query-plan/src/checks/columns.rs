@@ -1,7 +1,7 @@
 //! Finds the columns of topics for queries, and compares the queries that are in force with them.
 
 use super::SchemaChecks;
-use crate::{FILTERS, GivenSchema, StoredTypes, Target, TopicColumns, Versions, record_name};
+use crate::{GivenSchema, StoredTypes, Target, TopicColumns, Versions, record_name};
 use futures::future::BoxFuture;
 use millrace_access::{Caller, Operation, Resource, Right};
 use millrace_api::ErrorKind;
@@ -10,7 +10,7 @@ use millrace_config::registries::BUILT_IN;
 use millrace_control::ControlError;
 use millrace_control_plan::Plan;
 use millrace_files::query::{Definition, plugin_tables};
-use millrace_metadata::{Command, Image, Topic, topic_of_file};
+use millrace_metadata::{Command, Image, Property, Topic, topic_of_file};
 use millrace_schema::{Catalog as _, Query};
 use std::collections::BTreeMap;
 
@@ -43,11 +43,11 @@ impl SchemaChecks {
                 return Ok(columns);
             }
             for table in plugin_tables(&topic.attachments) {
-                match (&table.query, table.attachment.plugin.name.as_str()) {
-                    (Some(definition), _) => StoredTypes::of(definition).pass(&mut columns),
-                    (None, "set-key") => columns.source.key = None,
-                    (None, name) if FILTERS.contains(&name) => {}
-                    (None, _) => columns.change(None),
+                match &table.query {
+                    Some(definition) => StoredTypes::of(definition).pass(&mut columns),
+                    None if !table.attachment.has(Property::KeepsValues) => columns.change(None),
+                    None if table.attachment.has(Property::ReplacesKeys) => columns.source.key = None,
+                    None => {}
                 }
             }
             Ok(columns)

@@ -1,35 +1,31 @@
-//! Compares the plugins of typed topics with the schemas, as far as their configs tell what they do. The broker finds the rest when a record comes.
+//! Compares the plugins of typed topics with the schemas, as far as the plugins describe what they do. The broker finds the rest when a record comes.
 //!
 //! One check serves `plan` and the list of problems ([`watch`]). [`Findings`] says what each of them does with the result.
 
 mod conditions;
+mod described;
 mod fields;
 mod keys;
 mod tags;
-mod uses;
 mod watch;
 
 use super::SchemaChecks;
 use crate::StoredTypes;
+use described::Described;
 use fields::Root;
 use futures::future::BoxFuture;
-use millrace_config::builtin::Builtin;
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas, Validation, is_schema_key};
 use millrace_config::{Problem, Problems};
 use millrace_control::ControlError;
 use millrace_control_plan::{Desired, Plan};
 use millrace_files::query::Definition;
-use millrace_metadata::{Attachment, Command, Image, REPARTITION_PREFIX, Stage, Topic, topic_of_file};
+use millrace_metadata::{Attachment, Command, Image, Property, REPARTITION_PREFIX, Stage, Topic, topic_of_file};
+use millrace_plugins::description::{Action, Layout, OtherFields};
 use millrace_plugins::typed::PipelineTraits;
 use millrace_schema::{
     Catalog as _, ChangeOfMeaning, Part, Query, TaggedFields, Writer, renumbered_fields, unknown_fields,
 };
-use uses::Configured;
 
-/// The first-party plugins that replace the fields of their config by strings.
-const HIDING: [&str; 3] = ["encrypt-fields", "hash-fields", "mask-fields"];
-/// Those whose results hardly ever fit the schema of their input.
-const RESHAPING: [&str; 6] = ["enrich", "enrich-as-of", "flatten", "rename-fields", "split", "unwrap-debezium"];
 /// The advice for a result that no schema of the topic can hold.
 const AS_JSON: &str = "run the plugin in a view or at the follow stage, and set \"millrace.value.format\" = \"json\" \
     in [topic.config] of that view or of the output topic";
@@ -49,7 +45,7 @@ struct Values<'a> {
     /// True if a changed key must fit its own schema.
     keeps_key_schema: bool,
     /// The plugins that have had them, in their order.
-    earlier: Vec<Configured<'a>>,
+    earlier: Vec<Described<'a>>,
     /// The topic that gets them and the schema that they must fit, unless they stay JSON.
     written: Option<(&'a str, Writer)>,
     /// True if that is the schema of the source.
@@ -68,7 +64,7 @@ impl Values<'_> {
     }
 
     /// Returns why a plugin gets the field at a path without its logical type, if it does.
-    fn lost_type(&self, plugin: &Configured<'_>, part: Part, path: &[String]) -> Option<String> {
+    fn lost_type(&self, plugin: &Described<'_>, part: Part, path: &[String]) -> Option<String> {
         let fields = Root::with_field(self.versions(part).last()?, path)?.fields().named(path);
         (!plugin.is_current && fields.iter().any(|field| field.of.is_logical()))
             .then(|| format!("this component of {} is from another release, and does not know that type", plugin.name))
@@ -134,11 +130,10 @@ impl SchemaChecks {
         let mut findings = Findings::default();
         let values = self.values(image, topic, at, &mut findings).await;
         if let Some(attachment) = topic.attachments.get(at) {
-            findings
-                .refusals
-                .extend(self.reason_against_tags(image, &values, &Configured::new(attachment, self.builtins)).await);
+            let plugin = self.described(&topic.name, attachment).await;
+            findings.refusals.extend(self.reason_against_tags(image, &values, &plugin).await);
             findings.refusals.extend(self.reason_against_inputs(image, topic, attachment).await);
-            findings.check(&values, attachment, self.builtins);
+            findings.check(&values, &plugin);
         }
         (findings, values)
     }
@@ -164,13 +159,13 @@ impl SchemaChecks {
     /// Finds the schemas of the plugin at a position of a topic.
     async fn values<'a>(&self, image: &'a Image, topic: &'a Topic, at: usize, findings: &mut Findings) -> Values<'a> {
         let source = image.source(topic);
-        let (first, earlier) = upstream(image, source, self.builtins);
+        let (first, mut steps) = upstream(image, source);
         let mut values = Values {
             source,
             read: self.schema_versions(image, first, Part::Value, VERSIONS).await,
             keys: self.schema_versions(image, first, Part::Key, VERSIONS).await,
             keeps_key_schema: false,
-            earlier,
+            earlier: Vec::new(),
             written: None,
             keeps_schema: true,
         };
@@ -181,9 +176,10 @@ impl SchemaChecks {
         let is_earlier = |(at, it): &(usize, &Attachment)| {
             it.stage == attachment.stage && (attachment.follow.is_none() || at + in_chain >= earlier.len())
         };
-        values
-            .earlier
-            .extend(earlier.iter().enumerate().filter(is_earlier).map(|(_, it)| Configured::new(it, self.builtins)));
+        steps.extend(earlier.iter().enumerate().filter(is_earlier).map(|(_, it)| it));
+        for step in steps {
+            values.earlier.push(self.described(&topic.name, step).await);
+        }
         values.keeps_key_schema = attachment.follow.is_none()
             && TopicSchemas::of(&topic.name, &topic.config).key.format != RecordFormat::Json;
         let is_aggregate = PipelineTraits::of(std::slice::from_ref(attachment)).is_aggregate;
@@ -240,14 +236,14 @@ impl SchemaChecks {
 }
 
 /// Returns the topic from which the records of an internal one come, and the plugins that have had them, in their order.
-fn upstream<'a>(image: &'a Image, mut topic: &'a Topic, builtins: &[Builtin]) -> (&'a Topic, Vec<Configured<'a>>) {
+fn upstream<'a>(image: &'a Image, mut topic: &'a Topic) -> (&'a Topic, Vec<&'a Attachment>) {
     let mut plugins = Vec::new();
     while topic.name.starts_with(REPARTITION_PREFIX) && plugins.len() < REPARTITIONS {
         let own = image.topics_of_file(topic_of_file(&topic.name));
         let mut all = own.flat_map(|topic| topic.chains().into_iter().map(move |it| (&**topic, it)));
         let writes = |chain: &[&Attachment]| chain.last().is_some_and(|it| it.outputs.contains(&topic.name));
         let Some((input, chain)) = all.find(|(_, chain)| writes(chain)) else { break };
-        plugins.splice(..0, chain.into_iter().filter(|it| !it.is_feed()).map(|it| Configured::new(it, builtins)));
+        plugins.splice(..0, chain.into_iter().filter(|it| !it.is_feed()));
         topic = input;
     }
     (topic, plugins)
@@ -287,31 +283,37 @@ impl Findings {
         }
     }
 
-    fn check(&mut self, values: &Values<'_>, attachment: &Attachment, builtins: &[Builtin]) {
-        let (name, source) = (attachment.plugin.name.as_str(), &values.source.name);
-        if let Some((target, _)) = values.written.as_ref().filter(|_| values.keeps_schema && RESHAPING.contains(&name))
-        {
+    fn check(&mut self, values: &Values<'_>, plugin: &Described<'_>) {
+        let name = plugin.name;
+        let source = &values.source.name;
+        let reshapes = values.keeps_schema && plugin.attachment.has(Property::Reshapes);
+        if let Some((target, _)) = values.written.as_ref().filter(|_| reshapes) {
             self.warnings.push(format!(
                 "{name} changes the shape of the values of {source}, and a result that does not fit their schema is \
                  a fault; the results go to {target}. To get them as JSON instead, {AS_JSON}"
             ));
         }
-        if let Some((target, _)) = values.written.as_ref().filter(|_| name == "project-fields") {
+        let removes_in_place = plugin.description.as_ref().is_some_and(|it| {
+            let removes = it.fields.iter().any(|field| matches!(field.action, Action::Removes));
+            matches!(it.layout, Layout::InPlace) && (removes || it.other_fields == OtherFields::Removed)
+        });
+        if let Some((target, _)) = values.written.as_ref().filter(|_| removes_in_place) {
             self.warnings.push(format!(
                 "in {target}, a field that {name} removes gets the default of the schema or null, and without either \
                  the record causes a fault; to leave the field out instead, {AS_JSON}"
             ));
         }
-        let (plugin, mut tagged) = (Configured::new(attachment, builtins), Vec::new());
-        for tag in PipelineTraits::tags_in(&plugin.config).iter().filter(|_| HIDING.contains(&name)) {
+        let mut tagged = Vec::new();
+        for tag in PipelineTraits::tags_in(&plugin.config).iter().filter(|_| plugin.tagged().is_some()) {
             tagged.extend(self.tagged(values, name, tag));
         }
-        self.check_tags_of_keys(values, &plugin);
-        self.check_fields(values, &plugin, tagged);
-        match name {
-            "filter-fields" => self.check_condition(values, &plugin),
-            "route-by-field" => self.check_routes(values, &plugin),
-            _ => {}
+        self.check_tags_of_keys(values, plugin);
+        self.check_fields(values, plugin, &tagged);
+        self.check_condition(values, plugin);
+        for field in plugin.named_fields() {
+            if let Action::Matches(texts) = &field.action {
+                self.check_routes(values, plugin, field, texts);
+            }
         }
     }
 

@@ -4,6 +4,7 @@ use super::decode::Decoded;
 use super::invalid;
 use crate::RecordService;
 use millrace_access::Caller;
+use millrace_config::builtin::CONDITION;
 use millrace_control::{ControlError, required};
 use millrace_metadata::{Attachment, FaultPolicy, Grants, Image, Limits, PluginReference, Stage};
 use millrace_model::record::Records;
@@ -12,7 +13,6 @@ use millrace_partition::{RecordOffsets, StageContext};
 use millrace_plugin_host::{AttachError, CancelToken};
 use millrace_plugins::{AttachmentFault, SANDBOX_MEMORY, Sandbox};
 
-const PLUGIN: &str = "filter-fields";
 /// The time limit of a call. It is enough for the largest record that fits into the memory of the plugin.
 const CALL_MS: u32 = 5000;
 
@@ -78,11 +78,11 @@ impl Search {
 
 async fn sandbox(service: &RecordService, topic: &str, condition: &str) -> Result<Sandbox, ControlError> {
     let plugins = required(&service.sandboxes)?;
-    let builtin = plugins.builtins().iter().find(|builtin| builtin.name == PLUGIN);
-    let builtin = builtin.ok_or_else(|| ControlError::UnknownPlugin(PLUGIN.to_owned()))?;
+    let builtin = plugins.builtins().iter().find(|builtin| builtin.name == CONDITION);
+    let builtin = builtin.ok_or_else(|| ControlError::UnknownPlugin(CONDITION.to_owned()))?;
     let memory_bytes = SANDBOX_MEMORY.min(plugins.runtime().memory_limit() / 2);
     let attachment = Attachment {
-        plugin: PluginReference { name: PLUGIN.to_owned(), version: builtin.version.to_owned(), hash: builtin.hash },
+        plugin: PluginReference { name: CONDITION.to_owned(), version: builtin.version.to_owned(), hash: builtin.hash },
         stage: Stage::Fetch,
         config: serde_json::json!({"where": condition}).to_string(),
         limits: Limits { memory_bytes, time_ms: CALL_MS, failures: None },
@@ -95,6 +95,7 @@ async fn sandbox(service: &RecordService, topic: &str, condition: &str) -> Resul
         table: None,
         host_grants: None,
         owner: None,
+        declared: Default::default(),
     };
     let started = plugins.sandbox(&Image::default(), (topic, Stage::Fetch), &[attachment]).await;
     started.map_err(|(_, error)| match error.cause {

@@ -36,9 +36,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The plugin that runs a step without state.
-pub const PLUGIN: &str = "sql";
+pub const PLUGIN: &str = millrace_config::builtin::QUERY_STEP;
 /// The plugin that runs a step with state.
-pub const AGGREGATE: &str = "sql-aggregate";
+pub const AGGREGATE: &str = millrace_config::builtin::QUERY_STEP_WITH_STATE;
 /// The default memory limit of a step, in bytes.
 pub const MEMORY: u64 = 128 << 20;
 /// The default time limit of a step at the follow stage.
@@ -234,7 +234,7 @@ fn read_function(section: &Section<'_, '_>) -> Option<FunctionUse> {
     let (arguments, returns) = (section.sql("arguments"), section.sql("returns"));
     let (component, config) = (topic::component(section), topic::plugin_config(section));
     let (memory, time, failures, limits) = topic::limits(section, (topic::MEMORY, topic::TIME));
-    let (host_grants, unstated_grants) = topic::host_grants(section, &Default::default(), None);
+    let (host_grants, unstated_grants) = topic::host_grants(section, &Default::default());
     let plugin = PluginUse {
         config: config?,
         config_lines: section.lines_in("config"),

@@ -33,6 +33,7 @@ fn attachment(plugin: PluginReference) -> Attachment {
         table: None,
         host_grants: None,
         owner: None,
+        declared: Default::default(),
     }
 }
 

@@ -86,6 +86,7 @@ fn masked(hash: ContentHash) -> Attachment {
         table: None,
         host_grants: None,
         owner: None,
+        declared: Default::default(),
     }
 }
 

@@ -1,13 +1,14 @@
-//! Compares the condition of filter-fields, and the routes of route-by-field, with the versions of a subject.
+//! Compares the condition of a filter, and the routes of a router, with the versions of a subject.
 
+use super::described::{Described, Names, origin, part_of};
 use super::fields::{Root, is_lost, may_have};
-use super::uses::{Configured, Names, origin};
 use super::{Findings, Values};
 use json_scan::Kind;
 use json_scan::condition::{self, Check, Literal, Meaning, Operand, Test};
 use json_scan::number::Decimal;
 use json_scan::time::Moment;
 use json_scan::types::Type as Named;
+use millrace_plugins::description::Field;
 use millrace_schema::{Part, Type, Writer};
 use std::cmp::Ordering::Equal;
 
@@ -97,8 +98,8 @@ fn orders_digits(test: &Test, path: &[String], version: &Writer) -> bool {
 impl Findings {
     /// Refuses a condition that the types of all versions decide. One that only the latest version decides, or of which that has broken a
     /// test, is a conflict.
-    pub(super) fn check_condition(&mut self, values: &Values<'_>, plugin: &Configured<'_>) {
-        let parsed = plugin.text("where").and_then(|text| condition::parse(text).ok());
+    pub(super) fn check_condition(&mut self, values: &Values<'_>, plugin: &Described<'_>) {
+        let parsed = plugin.description.as_ref().and_then(|it| condition::parse(it.condition.as_ref()?).ok());
         let (Some((whole, tests)), Some((latest, earlier))) = (parsed, values.read.split_last()) else { return };
         let field = |test: &Test| {
             if let Operand::Field(path) = &test.operand {
@@ -154,9 +155,15 @@ impl Findings {
     }
 
     /// Finds a field that can have the value of no route.
-    pub(super) fn check_routes(&mut self, values: &Values<'_>, plugin: &Configured<'_>) {
-        let (Some(field), Some(latest)) = (plugin.uses().pop(), values.read.last()) else { return };
-        let origin = origin(Part::Value, &field.path, &values.earlier);
+    pub(super) fn check_routes(
+        &mut self,
+        values: &Values<'_>,
+        plugin: &Described<'_>,
+        field: &Field,
+        routes: &[String],
+    ) {
+        let Some(latest) = values.versions(part_of(field)).last() else { return };
+        let origin = origin(part_of(field), &field.path, &values.earlier);
         let Some(root) = Root::with_field(latest, &origin.path).filter(|_| origin.is_certain) else { return };
         let (declared, named) = (root.fields().declared(&origin.path), root.fields().named(&origin.path));
         let can_be = |route: &String| {
@@ -172,10 +179,7 @@ impl Findings {
                     _ => Decimal::parse(route).is_some(),
                 })
         };
-        let routes = plugin.config.get("routes").and_then(|routes| routes.as_object());
-        if let Some(of) =
-            declared.iter().find(|it| ***it != Type::Null).filter(|_| routes.is_some_and(|it| !it.keys().any(can_be)))
-        {
+        if let Some(of) = declared.iter().find(|it| ***it != Type::Null).filter(|_| !routes.iter().any(can_be)) {
             self.conflicts.push(format!(
                 "{} has no route for any value of the field {} of {}, which is {} in the schema {}",
                 plugin.name,

@@ -1,8 +1,9 @@
 //! Compares the fields that a config names with the versions of a subject.
 
-use super::uses::{Configured, Effect, Names, Origin, Text, Use, origin};
+use super::described::{Described, Names, Origin, origin, part_of};
 use super::{AS_JSON, Findings, Values};
 use json_scan::types::{Field, Type as Named};
+use millrace_plugins::description::{self, Action, Replacement};
 use millrace_schema::{FieldTypes, Format, Part, Registered, TaggedFields, Type, TypeId, Writer};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -133,48 +134,70 @@ fn escape(old: Root<'_>, later: &Writer, path: &[String], named: &[Names]) -> Op
 }
 
 /// Returns true if the field at a path cannot hold a text.
-fn refuses_text(fields: &FieldTypes<'_>, path: &[String], text: &Text) -> bool {
+fn refuses_text(fields: &FieldTypes<'_>, path: &[String], text: &Replacement) -> bool {
     let mut found = fields.described(path, &[text.sample.clone().unwrap_or_else(|| "***".to_owned())]);
-    found.retain(|it| !text.is_for_each || it.of != Named::Array);
+    found.retain(|it| !text.for_each || it.of != Named::Array);
     let refuses = |it: &Field| !it.refuses.is_empty() && (text.sample.is_some() || it.of != Named::String);
     !found.is_empty() && (found.iter().all(refuses) || found.iter().any(|it| it.of == Named::Array && refuses(it)))
 }
 
 impl Findings {
     /// Checks the fields that a config names. `tagged` are those that it hides by their tags.
-    pub(super) fn check_fields(&mut self, values: &Values<'_>, plugin: &Configured<'_>, tagged: Vec<Names>) {
-        let uses = plugin.uses();
-        let origins = Vec::from_iter(uses.iter().map(|it| origin(it.part, &it.path, &values.earlier)));
-        for (one, origin) in uses.iter().zip(&origins) {
-            let same = uses.iter().zip(&origins).filter(|(it, _)| it.part == one.part).map(|(_, it)| it.path.clone());
-            let named = Vec::from_iter(same.chain(tagged.iter().filter(|_| one.part == Part::Value).cloned()));
-            self.check_presence(values, plugin.name, (one, origin), &named);
-            if let Some(reason) =
-                values.lost_type(plugin, one.part, &origin.path).filter(|_| one.effect == Effect::Converts)
-            {
-                self.warnings.push(format!(
-                    "{} converts the field {} without its logical type: {reason}",
-                    plugin.name,
-                    one.path.join(".")
-                ));
-            }
-            if let (Effect::Hides(Some(text)), true) = (&one.effect, origin.is_certain && origin.path == one.path) {
-                self.check_text(values.written(one.part), plugin.name, &one.path, text);
+    pub(super) fn check_fields(&mut self, values: &Values<'_>, plugin: &Described<'_>, tagged: &[Names]) {
+        let fields = plugin.named_fields();
+        let origins: Vec<_> = fields.iter().map(|field| origin(part_of(field), &field.path, &values.earlier)).collect();
+        for (field, origin) in fields.iter().zip(&origins) {
+            let part = part_of(field);
+            let of_part = fields.iter().zip(&origins).filter(|(other, _)| other.part == field.part);
+            let by_tag = tagged.iter().filter(|_| part == Part::Value);
+            let named: Vec<_> = of_part.map(|(_, origin)| &origin.path).chain(by_tag).cloned().collect();
+            self.check_presence(values, plugin.name, field, origin, &named);
+
+            match &field.action {
+                Action::Converts => self.warnings.extend(values.lost_type(plugin, part, &origin.path).map(|reason| {
+                    let path = field.path.join(".");
+                    format!("{} converts the field {path} without its logical type: {reason}", plugin.name)
+                })),
+                Action::Hides(Some(text)) if origin.is_certain && origin.path == field.path => {
+                    self.check_replacement(values.written(part), plugin, &field.path, text);
+                }
+                _ => {}
             }
         }
-        let Some(text) = plugin.written() else { return };
+        let Some(Action::Hides(Some(text))) = plugin.tagged() else { return };
         for path in tagged.iter().filter(|it| origin(Part::Value, it, &values.earlier).is_certain) {
-            match plugin.name == "mask-fields" && plugin.is_current {
-                true => self.check_zero(values.written(Part::Value), path, &text),
-                false => self.check_text(values.written(Part::Value), plugin.name, path, &text),
-            }
+            self.check_replacement(values.written(Part::Value), plugin, path, text);
         }
     }
 
-    fn check_presence(&mut self, values: &Values<'_>, name: &str, (one, origin): (&Use, &Origin), named: &[Names]) {
-        let (versions, path, hides) = (values.versions(one.part), &origin.path, matches!(one.effect, Effect::Hides(_)));
+    fn check_replacement(
+        &mut self,
+        written: Option<&Writer>,
+        plugin: &Described<'_>,
+        path: &[String],
+        text: &Replacement,
+    ) {
+        if text.or_zero && plugin.is_current {
+            self.check_zero(written, plugin.name, path, text);
+        } else {
+            self.check_text(written, plugin.name, path, text);
+        }
+    }
+
+    fn check_presence(
+        &mut self,
+        values: &Values<'_>,
+        name: &str,
+        field: &description::Field,
+        origin: &Origin,
+        named: &[Names],
+    ) {
+        let versions = values.versions(part_of(field));
+        let path = &origin.path;
+        let hides = field.action.is_hiding();
         let Some(latest) = versions.last() else { return };
-        let (verb, of_key) = (if hides { "hides" } else { "reads" }, one.part.of(" the keys of", ""));
+        let verb = if hides { "hides" } else { "reads" };
+        let of_key = part_of(field).of(" the keys of", "");
         let subject = format!("{name} {verb} the field {} of{of_key} {}", path.join("."), values.source.name);
         let lacks = format!("{subject}, which the schema {} lacks", latest.registered.id);
         let Some(last) = versions.iter().rev().find_map(|version| Root::with_field(version, path)) else {
@@ -196,22 +219,22 @@ impl Findings {
     }
 
     /// Refuses a text for a field that cannot hold it. If another message of the schema can, the records may all be of that one.
-    fn check_text(&mut self, written: Option<&Writer>, name: &str, path: &[String], text: &Text) {
+    fn check_text(&mut self, written: Option<&Writer>, name: &str, path: &[String], text: &Replacement) {
         let Some(schema) = written else { return };
         let fields = FieldTypes::new(&schema.registered.schema, schema.root);
         if !refuses_text(&fields, path, text) {
             return;
         }
         let may_fit = Root::all(schema).iter().any(|root| root.has(path) && !refuses_text(&root.fields(), path, text));
-        let is_replaced = |it: &&Type| **it != Type::Null && !(text.is_for_each && matches!(it, Type::Array(_)));
+        let is_replaced = |it: &&Type| **it != Type::Null && !(text.for_each && matches!(it, Type::Array(_)));
         let of = match fields.declared(path).into_iter().find(is_replaced) {
             Some(Type::Text) | None => "a string with constraints that the result does not meet",
             Some(other) => other.name(),
         };
-        let zero = if name == "mask-fields" { "mask it with { zero = true }, " } else { "" };
+        let advice = text.advice.as_ref().map(|advice| format!("{advice:.200}, ")).unwrap_or_default();
         let findings = if may_fit { &mut self.warnings } else { &mut self.refusals };
         findings.push(format!(
-            "{name} makes a string of the field {}, which is {of} in the schema {}; {zero}let its type allow a \
+            "{name} makes a string of the field {}, which is {of} in the schema {}; {advice}let its type allow a \
              string, or {AS_JSON}",
             path.join("."),
             schema.registered.id
@@ -219,13 +242,13 @@ impl Findings {
     }
 
     /// Refuses a tagged property of a JSON Schema that takes neither the text nor any zero.
-    fn check_zero(&mut self, written: Option<&Writer>, path: &[String], text: &Text) {
+    fn check_zero(&mut self, written: Option<&Writer>, name: &str, path: &[String], text: &Replacement) {
         let Some(schema) = written.filter(|it| it.registered.schema.format() == Format::Json) else { return };
         let texts = Vec::from_iter(text.sample.clone());
         let found = FieldTypes::new(&schema.registered.schema, schema.root).described(path, &texts);
         if found.iter().any(|it| it.of == Named::Unknown && !it.refuses.is_empty()) {
             self.refusals.push(format!(
-                "mask-fields finds no value that meets the rules of the field {} in the schema {}; give the field a \
+                "{name} finds no value that meets the rules of the field {} in the schema {}; give the field a \
                  replacement text that the schema allows, or {AS_JSON}",
                 path.join("."),
                 schema.registered.id

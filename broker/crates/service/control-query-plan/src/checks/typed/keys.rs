@@ -3,8 +3,7 @@
 use super::upstream;
 use crate::SchemaChecks;
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
-use millrace_metadata::is_known_to_keep_keys;
-use millrace_metadata::{Attachment, Image, Topic, topic_of_file};
+use millrace_metadata::{Attachment, Image, Property, Topic, topic_of_file};
 use millrace_schema::{Part, Type, TypeId, Types};
 
 /// The depth to which the types of keys are compared.
@@ -21,8 +20,8 @@ impl SchemaChecks {
     ) -> Option<String> {
         let (follow, own) = (attachment.follow.as_ref()?, topic_of_file(&topic.name));
         // Other steps before the aggregate can give the records of the file's topic any keys.
-        let earlier = upstream(image, topic, self.builtins).1;
-        let keeps_keys = !earlier.is_empty() && earlier.iter().all(|step| is_known_to_keep_keys(step.name));
+        let earlier = upstream(image, topic).1;
+        let keeps_keys = !earlier.is_empty() && earlier.iter().all(|step| step.has(Property::KeepsKeys));
         let inputs = follow.open_inputs().filter(|input| !input.broadcast).map(|input| input.topic.as_str());
         let inputs = Vec::from_iter(keeps_keys.then_some(own).into_iter().chain(inputs));
         let mut first = None::<(&str, String)>;
@@ -33,7 +32,7 @@ impl SchemaChecks {
                 let name = &follow.name;
                 return Some(format!(
                     "{name} would find no equal keys, because those of {other} are {expected} and those of {input} are \
-                     {kind}; put set-key before it to give the records of {own} other keys, or set \
+                     {kind}; put a step before it that gives the records of {own} other keys, or set \
                      \"millrace.key.format\" = \"json\" for a topic whose keys are JSON without a schema"
                 ));
             }

@@ -2,7 +2,7 @@
 //!
 //! A tag belongs to a field of the stored record. So each plugin before must be unable to change records, or declare that it leaves fields in place.
 
-use super::uses::Configured;
+use super::described::Described;
 use super::{Findings, Values, is_typed};
 use crate::SchemaChecks;
 use millrace_metadata::{Attachment, FaultPolicy, Image, Stage};
@@ -15,7 +15,7 @@ impl SchemaChecks {
         &self,
         image: &Image,
         values: &Values<'_>,
-        plugin: &Configured<'_>,
+        plugin: &Described<'_>,
     ) -> Option<String> {
         let tags =
             Some(PipelineTraits::tags_in(&plugin.config)).filter(|it| !it.is_empty() && is_typed(values.source))?;
@@ -34,21 +34,22 @@ impl SchemaChecks {
         for attachment in stored_by.chain(values.earlier.iter().map(|it| it.attachment)) {
             // A plugin that does not start is reported by the check of that.
             let Ok(effects) = self.store.effects(&values.source.name, attachment).await else { continue };
-            let (earlier, is_stored) =
-                (Configured::new(attachment, self.builtins), attachment.stage != plugin.attachment.stage);
+            let is_stored = attachment.stage != plugin.attachment.stage;
             if let Some(reason) = loses_tags(image, attachment, effects.as_ref(), name).filter(|_| !is_stored) {
                 return Some(reason);
             }
             let Some(effects) = effects else { continue };
             let exposed = exposed_paths(&effects, [&plugin.config].into_iter());
             if let Some(path) = tagged.iter().find(|path| exposed.iter().any(|it| overlap(it, path))) {
-                let (earlier, field) = (earlier.name, path.join("."));
+                let earlier = &attachment.plugin.name;
+                let field = path.join(".");
                 return Some(format!(
                     "{earlier} copies the field {field} before {name} hides it by its tag; put {name} before {earlier}"
                 ));
             }
             if let Some(hidden) = effects.hides.filter(|_| is_stored) {
-                let by_tag = values.tagged(&PipelineTraits::tags_in(&earlier.config)).map(|it| it.common_paths());
+                let config = serde_json::from_str(&attachment.config).unwrap_or_default();
+                let by_tag = values.tagged(&PipelineTraits::tags_in(&config)).map(|it| it.common_paths());
                 tagged.retain(|path| !hidden.iter().chain(by_tag.iter().flatten()).any(|it| path.starts_with(it)));
             }
         }
@@ -74,7 +75,7 @@ fn loses_tags(image: &Image, attachment: &Attachment, effects: Option<&Effects>,
 
 impl Findings {
     /// Finds a tag that a plugin hides in values, and that the schema of the keys has, too.
-    pub(super) fn check_tags_of_keys(&mut self, values: &Values<'_>, plugin: &Configured<'_>) {
+    pub(super) fn check_tags_of_keys(&mut self, values: &Values<'_>, plugin: &Described<'_>) {
         let is_allowed =
             plugin.config.get("allow-in-key").is_some_and(|it| it == true) || plugin.text("mode") == Some("decrypt");
         let Some(latest) = values.keys.last().filter(|_| !is_allowed) else { return };
@@ -82,9 +83,8 @@ impl Findings {
         let tagged = TaggedFields::new(latest.registered.clone(), latest.root, &tags, &Vec::from_iter(all));
         if let Some(path) = tagged.common_paths().first() {
             self.conflicts.push(format!(
-                "the field {} of the keys of {} has a tag that {name} hides only in values; hash that field with \
-                 `key-fields` of hash-fields, and then set allow-in-key = true in the config of {name} to end this \
-                 warning",
+                "the field {} of the keys of {} has a tag that {name} hides only in values; hash that field in \
+                 the keys (`key-fields`), and then set allow-in-key = true in the config of {name} to end this warning",
                 path.join("."),
                 values.source.name,
                 name = plugin.name

@@ -1,0 +1,125 @@
+//! What a plugin has said about itself, as far as the broker needs that without starting it (`wit/describe.wit`).
+
+use crate::{Attachment, HostGrants, Topic, earlier_plugins};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The config that lets the broker repeat a tombstone in the other partitions that have its key.
+pub const DELETE_SCOPE: &str = "millrace.delete.scope";
+
+/// A statement about a plugin that holds for all records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Property {
+    /// It reads values as JSON.
+    ReadsJson,
+    /// It reads the bytes of typed records itself.
+    ReadsFrames,
+    /// Each result has the key of its record. The broker checks that, as it does for `repartition = false`.
+    KeepsKeys,
+    /// Its results have new keys.
+    ReplacesKeys,
+    /// Each result has the value of its record.
+    KeepsValues,
+    /// It changes fields only to hide them. A field that no longer has its type is a fault for a query, not another value.
+    KeepsTypes,
+    /// Its results hardly ever fit the schema of their records.
+    Reshapes,
+    /// It can leave out some records of a key and keep others.
+    Selects,
+    /// It decrypts fields with keys from its table.
+    Decrypts,
+    /// Its final results are the same for every order of its records.
+    IgnoresOrder,
+    /// It needs only the latest record of each key, and deletes the results of a deleted row.
+    JoinsTables,
+    /// The result of a window has a timestamp inside that window.
+    StampsWindows,
+}
+
+/// Keys of a config on which the state of an aggregate depends.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateRule {
+    /// The keys, each with its default.
+    pub settings: Vec<(String, Option<String>)>,
+    /// What goes wrong if one of them changes. It continues the sentence "the plugin NAME".
+    pub consequence: String,
+}
+
+/// What a plugin does with one config.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Traits {
+    /// What holds for all records.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub properties: Vec<Property>,
+    /// The grants that it needs, if its imports do not show that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub needs: Option<HostGrants>,
+    /// What its state depends on.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub state_rules: Vec<StateRule>,
+    /// A warning for the case that it reads a compacted topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table_warning: Option<String>,
+}
+
+impl Traits {
+    /// Returns true if the plugin has this property.
+    pub fn has(&self, property: Property) -> bool {
+        self.properties.contains(&property)
+    }
+}
+
+/// The traits that a plugin has declared, if it has.
+///
+/// They follow from its component and its config, so they take no part in comparisons: an attachment from before metadata
+/// version 13 equals the same one with traits.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Declared(Option<Arc<Traits>>);
+
+impl PartialEq for Declared {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Declared {}
+
+impl From<Traits> for Declared {
+    fn from(traits: Traits) -> Self {
+        Self(Some(Arc::new(traits)))
+    }
+}
+
+impl Declared {
+    /// Returns true if nothing is declared.
+    pub const fn is_none(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Returns the declared traits, or else those that a plugin with this name, version and config had in earlier releases.
+    pub fn or_earlier(&self, name: &str, version: &str, config: &str) -> Arc<Traits> {
+        self.0.clone().unwrap_or_else(|| Arc::new(earlier_plugins::traits(name, version, config)))
+    }
+}
+
+impl Attachment {
+    /// Returns what is known about its plugin with its config.
+    pub fn traits(&self) -> Arc<Traits> {
+        self.declared.or_earlier(&self.plugin.name, &self.plugin.version, &self.config)
+    }
+
+    /// Returns true if its plugin has this property.
+    pub fn has(&self, property: Property) -> bool {
+        self.traits().has(property)
+    }
+}
+
+impl Topic {
+    /// Returns true if its own plugins, or those of a view, give each record the key that it has got.
+    pub fn keeps_keys(&self) -> bool {
+        self.attachments.iter().all(|it| it.has(Property::KeepsKeys))
+    }
+}

@@ -1,0 +1,60 @@
+//! What a plugin does to the fields of values, as far as hiding depends on it.
+
+use millrace_plugin_host::description::{Action, Description, Layout, OtherFields, Part};
+use millrace_plugin_host::{Attachment as Attached, Kind};
+use serde::Deserialize;
+
+/// The effects of a plugin with its config. It has none that it does not declare, except that it may move and copy fields unless `in_place` is set.
+///
+/// Components of earlier releases log them as JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct Effects {
+    /// True if each field that it keeps stays at its path, and nothing of a field reaches another place, except for those below.
+    pub in_place: bool,
+    /// The paths of which something reaches another field, a header or the timestamp.
+    pub copies: Vec<Vec<String>>,
+    /// The paths of which something reaches the key.
+    pub copies_to_key: Vec<Vec<String>>,
+    /// The paths that it hides, if it hides fields. They can be none, as for a plugin that selects fields by tags.
+    pub hides: Option<Vec<Vec<String>>>,
+    /// True if it keeps only fields that its config lists.
+    pub allow_list: bool,
+}
+
+impl Effects {
+    /// Returns the effects of a plugin that changes, adds or removes fields where they are.
+    pub fn in_place() -> Self {
+        Self { in_place: true, ..Self::default() }
+    }
+
+    /// Returns the effects of a plugin, if they are known. A filter, a router and a function cannot change a field.
+    pub(crate) fn of(attached: &Attached) -> Option<Self> {
+        match (attached.kind(), attached.description()) {
+            (Kind::Filter | Kind::Router | Kind::Function, _) => Some(Self::in_place()),
+            (_, Some(description)) => Self::described(description),
+            (_, None) => serde_json::from_str(attached.effects()?).ok(),
+        }
+    }
+
+    fn described(description: &Description) -> Option<Self> {
+        let paths = |has_action: fn(&Action) -> bool| -> Vec<_> {
+            let fields =
+                description.fields.iter().filter(|field| field.part == Part::Value && has_action(&field.action));
+            fields.map(|field| field.path.clone()).collect()
+        };
+        let hidden = paths(Action::is_hiding);
+        let hides = !hidden.is_empty()
+            || description.tagged.as_ref().is_some_and(Action::is_hiding)
+            || description.other_fields == OtherFields::SomeRemoved;
+        let allow_list = description.other_fields == OtherFields::Removed;
+        let is_declared = hides || allow_list || !matches!(description.layout, Layout::Unknown);
+        is_declared.then(|| Self {
+            in_place: matches!(description.layout, Layout::InPlace),
+            copies: paths(|action| matches!(action, Action::Copies)),
+            copies_to_key: paths(|action| matches!(action, Action::CopiesToKey)),
+            hides: hides.then_some(hidden),
+            allow_list,
+        })
+    }
+}
