@@ -135,7 +135,7 @@ def _loaded() -> dict[str, ModuleType]:
 
 def _not_by_the_author() -> set[str]:
     """Returns the paths of the SDK and of the libraries that pip has installed into the project's directory."""
-    paths = {f"{files.PROJECT}/millrace.py"}
+    paths = {f"{files.PROJECT}/millrace.py", f"{files.PROJECT}/millrace_connector.py"}
     for name in os.listdir(files.PROJECT):
         if name.endswith(".dist-info") and os.path.exists(record := f"{files.PROJECT}/{name}/RECORD"):
             with open(record) as lines:
@@ -156,8 +156,14 @@ def _refuse_sockets() -> None:
     vars(native)["socket"] = type("socket", (native.socket,), {"__slots__": (), "__init__": refuse})
 
 
+def _is_connector() -> bool:
+    """Returns True for a source or a sink, whose sockets the broker checks against its grants."""
+    return os.path.exists("/world/wit_world/exports/connector.py")
+
+
 def _load() -> ModuleType:
-    _refuse_sockets()
+    if not _is_connector():
+        _refuse_sockets()
     # Its top level tries `poll`, which traps in a broker. socket, asyncio and subprocess import it.
     __import__("selectors")
     plugin, done = __import__("plugin"), _not_by_the_author()

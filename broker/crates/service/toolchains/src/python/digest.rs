@@ -9,13 +9,14 @@ use millrace_model::ContentHash;
 use std::path::{Component, Path};
 
 /// The files and directories of a project that are no inputs, besides the component and compiled modules.
-const LEFT_OUT: [&str; 13] = [
+const LEFT_OUT: [&str; 14] = [
     ".git",
     ".mypy_cache",
     ".pytest_cache",
     ".ruff_cache",
     ".venv",
     "README.md",
+    "connector.toml",
     "millrace-data",
     "target",
     "test/expected.jsonl",
