@@ -35,6 +35,7 @@ mod mqtt;
 mod object;
 mod positions;
 mod postgres;
+mod python;
 mod redis;
 mod redrive;
 mod rest;
