@@ -1,6 +1,6 @@
 //! The transforms and predicates of Kafka Connect in sources and sinks. `tests/clients` compares their results with those of Java.
 
-use crate::runtime::{Target, broker, numbers, position, source, stored, with, write};
+use crate::runtime::{Target, broker, header, numbers, position, source, stored, with, write};
 use crate::support::{command, committed, deploy, produce, refusal, rest, task_in_state};
 use millrace_tests::patience::until;
 use millrace_tests::record::{Record, Seen};
@@ -71,6 +71,37 @@ fn a_source_writes_where_its_routers_say_and_its_letters_follow() {
 
     deploy(http, "inner", source(chain(&["to RegexRouter regex=.* replacement=__consumer_offsets"])));
     assert!(task_in_state(http, "inner", "FAILED")["trace"].to_string().contains("correct its replacement"));
+}
+
+#[test]
+fn a_transform_chooses_topics_within_the_grant_and_the_limit() {
+    let broker = broker();
+    let (http, bootstrap) = (broker.http(), broker.bootstrap());
+    let routed = |further: Value| {
+        let steps = json!({
+            "transforms": "choose,prefix", "transforms.choose.type": "add-headers", "transforms.choose.fields": r#"{"__connect.topic": "n"}"#,
+            "transforms.prefix.type": "RegexRouter", "transforms.prefix.regex": r"\d", "transforms.prefix.replacement": "n.$0",
+        });
+        source(with(with(steps, json!({"count": 5})), further))
+    };
+    let tolerant = json!({
+        "routed.topics.regex": r"n\.[0234]", "routed.topics.max": 2, "errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead",
+    });
+    deploy(http, "limited", routed(tolerant));
+    let reasons = Vec::from_iter(stored(&bootstrap, "dead", 3).iter().map(|it| header(it, "exception.message")));
+    assert!(reasons[0].contains(r#""n.1", which is not granted"#), "{reasons:?}");
+    assert!(reasons[1..].iter().all(|reason| reason.contains("raise routed.topics.max")), "{reasons:?}");
+    for number in [0, 2] {
+        let records = stored(&bootstrap, &format!("n.{number}"), 1);
+        assert_eq!((numbers(&records, 0), records[0].record.headers.len()), (vec![number], 0));
+    }
+    assert_eq!(rest(http, "GET", "/topics/n.1", None).0, 404);
+    let (_, printed) = command(http, &["dead-letters", "redrive", "dead"]);
+    assert!(printed.contains("choose the topic of each record"), "{printed}");
+
+    // Without the grant, the header is an ordinary one.
+    deploy(http, "ungranted", routed(json!({})));
+    assert_eq!(stored(&bootstrap, "numbers", 5)[0].record.headers.len(), 1);
 }
 
 #[test]

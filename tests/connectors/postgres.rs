@@ -7,6 +7,7 @@ mod expressions;
 mod generated;
 mod identity;
 mod keys;
+mod outbox;
 mod pgbench;
 mod publication;
 mod redrive;

@@ -20,6 +20,11 @@ impl Transform {
                 fields: top_level(&unwrap.added(), &Action::Adds),
                 ..Description::new(&[Property::KeepsKeys])
             },
+            Self::Outbox(_) => Description {
+                layout: Layout::Rearranged,
+                other_fields: OtherFields::Removed,
+                ..Description::new(&[Property::ReplacesKeys])
+            },
         }
     }
 }

@@ -11,6 +11,7 @@ mod data;
 mod describe;
 mod fields;
 mod keys;
+mod outbox;
 mod pattern;
 mod time;
 mod unwrap;
@@ -58,6 +59,7 @@ enum Transform {
     Value(Edit),
     ValueToKey(fields::ValueToKey),
     Unwrap(unwrap::Unwrap),
+    Outbox(outbox::Outbox),
 }
 
 /// A transform that changes either the key or the value.
@@ -70,7 +72,7 @@ enum Edit {
     Time(time::Converter),
 }
 
-const CLASSES: &str = "expected ExtractNewRecordState, ValueToKey, or one of Cast, ExtractField, InsertField, MaskField, \
+const CLASSES: &str = "expected EventRouter, ExtractNewRecordState, ValueToKey, or one of Cast, ExtractField, InsertField, MaskField, \
     ReplaceField and TimestampConverter with $Key or $Value at its end";
 
 impl TryFrom<Table> for Config {
@@ -84,6 +86,7 @@ impl TryFrom<Table> for Config {
             Some((edit, "Key")) => Transform::Key(Edit::read(edit, &mut keys)?),
             Some((edit, "Value")) => Transform::Value(Edit::read(edit, &mut keys)?),
             None if name == "ValueToKey" => Transform::ValueToKey(fields::ValueToKey::read(&mut keys)?),
+            None if name == "EventRouter" => Transform::Outbox(outbox::Outbox::read(&mut keys)?),
             None if matches!(name, "ExtractNewRecordState" | "UnwrapFromEnvelope") => {
                 Transform::Unwrap(unwrap::Unwrap::read(&mut keys, name == "UnwrapFromEnvelope")?)
             }
@@ -184,6 +187,7 @@ impl Config {
             }
             Transform::ValueToKey(transform) => transform.apply(value()?, format)?,
             Transform::Unwrap(unwrap) => return unwrap.apply(record, types, format),
+            Transform::Outbox(outbox) => return outbox.apply(record, format),
         };
         let (mut new, is_value) = (NewRecord::new(), matches!(self.transform, Transform::Value(_)));
         if types.chained {

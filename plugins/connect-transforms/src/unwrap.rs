@@ -141,7 +141,7 @@ impl Unwrap {
 }
 
 /// Returns the fields of a change event. Other values, such as heartbeats, pass unchanged.
-fn event(value: &Data) -> Option<Object> {
+pub fn event(value: &Data) -> Option<Object> {
     value.object().ok().filter(|object| is_event(value, object))
 }
 

@@ -19,7 +19,12 @@ fn compare(java: &Java, has_schemas: bool, cases: &[(&str, Vec<Value>)]) {
     let mut tasks = Vec::new();
     for (config, records) in cases {
         let keys = Vec::from_iter(settings(config).iter().map(|(key, text)| format!("{key:?} = {text:?}")));
-        let ours = run("connect-transforms", &format!("{{ {}, 'quoted.strings' = true }}", keys.join(", ")), records);
+        let mut ours =
+            run("connect-transforms", &format!("{{ {}, 'quoted.strings' = true }}", keys.join(", ")), records);
+        // A connector removes the header that names the topic.
+        for headers in ours.iter_mut().filter_map(|result| result.get_mut("headers")?.as_array_mut()) {
+            headers.retain(|header| header["key"] != "__connect.topic");
+        }
         tasks.push(json!({"transform": settings(config), "records": records, "schemas": has_schemas}));
         tasks.push(json!({"records": ours, "schemas": has_schemas}));
     }
@@ -174,6 +179,37 @@ fn with_schemas_the_classes_have_the_results_and_the_schemas_of_connect() {
     let configs = modes.map(|keys| format!("type=io.debezium.transforms.ExtractNewRecordState{keys}"));
     cases.extend(configs.iter().map(|config| (config.as_str(), events.clone())));
     compare(java, true, &cases);
+}
+
+#[test]
+#[ignore = "needs Debezium's jars: .ci/campaign kafka transforms"]
+fn the_outbox_router_makes_the_events_that_debezium_makes() {
+    let columns = ["id", "aggregatetype", "aggregateid", "payload", "type"].map(|name| field(name, "string", None));
+    let columns = [&columns[..], &[field("n", "int64", None)]].concat();
+    let part = |name: &str| json!({"field": name, "type": "struct", "optional": true, "fields": columns});
+    let source = json!({"field": "source", "type": "struct", "fields": [field("connector", "string", None)]});
+    let parts = [part("before"), part("after"), source, field("op", "string", None), field("ts_ms", "int64", None)];
+    let schema = json!({"type": "struct", "name": "shop.public.outbox.Envelope", "fields": parts});
+
+    let mut records = vec![record(Value::Null)];
+    for payload in [json!(r#"{"total": 9.90}"#), json!("plain \"é\""), json!(" "), Value::Null] {
+        let row = json!({"id": "e1", "aggregatetype": "order", "aggregateid": "7", "payload": payload, "type": null, "n": 1_i64 << 62});
+        for (op, before, after) in
+            [("c", None, Some(&row)), ("r", None, Some(&row)), ("u", Some(&row), Some(&row)), ("d", Some(&row), None)]
+        {
+            let event =
+                json!({"before": before, "after": after, "source": {"connector": "postgresql"}, "op": op, "ts_ms": 5});
+            records.push(record(enveloped(&schema, &event).into()));
+        }
+    }
+    let configs = [
+        "",
+        " route.tombstone.on.empty.payload=true table.field.event.key=n table.field.event.id=aggregateid",
+        " table.field.event.payload=n table.fields.additional.placement=type:header:eventType,n:header",
+        " table.fields.additional.placement=missing:header table.fields.additional.error.on.missing=false",
+    ];
+    let configs = configs.map(|keys| format!("type=io.debezium.transforms.outbox.EventRouter{keys}"));
+    compare(tools::transforms(), true, &Vec::from_iter(configs.iter().map(|it| (it.as_str(), records.clone()))));
 }
 
 #[test]

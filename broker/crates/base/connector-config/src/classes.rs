@@ -44,7 +44,13 @@ pub(super) fn is_java_transform(class: &str) -> bool {
     let name = simple_name(class);
     matches!(of_debezium, "ExtractNewRecordState" | "UnwrapFromEnvelope")
         || name == "ValueToKey"
+        || is_outbox_router(class)
         || edits.contains(&name.split_once('$').map_or(name, |(outer, _)| outer))
+}
+
+/// Returns true for Debezium's transform that turns the rows of an outbox table into events.
+pub(super) fn is_outbox_router(class: &str) -> bool {
+    matches!(class.trim(), "io.debezium.transforms.outbox.EventRouter" | "EventRouter")
 }
 
 /// Returns the key of a Java class that the brokers of earlier releases would run wrongly, if the config has one.

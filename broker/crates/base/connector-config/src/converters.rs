@@ -1,7 +1,7 @@
 //! The settings `key.converter` and `value.converter`. A converter that has its schemas in the config, and not in a registry, becomes a step
 //! of the transforms.
 
-use super::classes::{is_java_transform, is_native, simple_name};
+use super::classes::{is_java_transform, is_native, is_outbox_router, simple_name};
 use super::{Action, Reader, SchemaFormat, Step, Transform, TypedSettings, Typing};
 use millrace_metadata::ConnectorKind;
 use serde_json::{Map, Value};
@@ -70,6 +70,9 @@ impl Reader<'_> {
 
     /// Returns true if a transform can replace the whole key or value by a string, a number or a boolean.
     fn makes_scalars(&self, part: &str) -> bool {
+        if self.transform_classes().into_iter().any(is_outbox_router) {
+            return true;
+        }
         self.transform_classes().iter().filter_map(|class| simple_name(class).split_once('$')).any(|(name, of)| {
             of.eq_ignore_ascii_case(part) && matches!(name, "Cast" | "ExtractField" | "TimestampConverter")
         })
@@ -119,6 +122,6 @@ impl Reader<'_> {
             ("to", Some(if writes { "schema" } else { "json" }.into())),
         ];
         let config: Value = fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-        Some(Step { key, config: config.to_string(), reads_place: false })
+        Some(Step { key, config: config.to_string(), reads_place: false, router: None })
     }
 }

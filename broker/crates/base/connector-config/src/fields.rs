@@ -2,6 +2,7 @@
 
 use super::foreign::hide_passwords;
 use super::mirror_security::guards_password;
+use super::routed::{MOST_ROUTED_TOPICS, ROUTED_TOPICS};
 use super::transforms::is_run_by_broker;
 use super::withheld::{directs, is_of_iceberg_access};
 use super::{CLASS, URL, typed};
@@ -97,6 +98,8 @@ const OF_SOURCES: &[Definition] = &[
         None,
         "Groups of topics that are created with topic.creation.GROUP.*, if they match its include and not its exclude.",
     ),
+    (ROUTED_TOPICS, Text, None, "The topics that a transform may choose for a record."),
+    (MOST_ROUTED_TOPICS, Integer, Some("100"), "The most topics that transforms may choose."),
 ];
 
 const OF_SINKS: &[Definition] = &[

@@ -13,6 +13,7 @@ mod foreign;
 mod mirror;
 mod mirror_schemas;
 mod mirror_security;
+mod routed;
 mod router;
 mod transforms;
 mod typed;
@@ -30,6 +31,7 @@ pub use foreign::Translation;
 pub use mirror::{CopiedAccess, MirrorSettings, mirror_fields};
 pub use mirror_schemas::CopiedSchemas;
 pub use mirror_security::{granted_security, mirror_security};
+pub use routed::{MOST_ROUTED_TOPICS, ROUTED_TOPICS, RoutedTopics};
 pub use router::Router;
 pub use transforms::{Action, Predicate, Step, Transform, unlisted_transforms};
 pub use typed::{
@@ -85,6 +87,8 @@ pub struct ConnectorSettings {
     pub node: Option<NodeId>,
     /// The topics that it reads, or may write.
     pub topics: Topics,
+    /// The topics that its transforms may choose.
+    pub routed_topics: Option<RoutedTopics>,
     /// `topic.creation.default.*`.
     pub creation: TopicCreation,
     creation_groups: Vec<CreationGroup>,
@@ -234,6 +238,7 @@ impl ConnectorSettings {
             most_tasks: reader.integer("tasks.max", 1, MOST_TASKS.into()).unwrap_or(1),
             node: reader.integer("node", 0, i32::MAX.into()).map(NodeId::new),
             topics: if kind == ConnectorKind::Source { reader.source_topics() } else { reader.sink_topics() },
+            routed_topics: reader.routed_topics(kind, &transforms),
             creation_groups: reader.creation_groups(&creation),
             creation,
             codec: reader.choice("producer.override.compression.type", &codecs).unwrap_or(Compression::None),

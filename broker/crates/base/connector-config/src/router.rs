@@ -45,6 +45,15 @@ impl Router {
         }
         Some(name + topic.get(found.end()..)?)
     }
+
+    /// Returns a regular expression for the names that its replacement makes.
+    pub(super) fn pattern_of_results(&self) -> String {
+        let pattern = |piece: &Piece| match piece {
+            Piece::Character(character) => regex::escape(&character.to_string()),
+            Piece::Group(_) => ".*".to_owned(),
+        };
+        self.replacement.iter().map(pattern).collect()
+    }
 }
 
 fn pieces(regex: &Regex, replacement: &str) -> Result<Vec<Piece>, &'static str> {

@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 const MOST_TRANSFORMS: usize = 64;
 
 /// A plugin that changes or selects the records of a connector.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Step {
     /// The key that names the plugin, such as `transforms.mask.type`, or the converter that it runs.
     pub key: String,
@@ -22,6 +22,8 @@ pub struct Step {
     pub config: String,
     /// Whether it is an `InsertField` that needs the topic, the partition or the offset of each record.
     pub reads_place: bool,
+    /// What renames the topics that it chooses.
+    pub router: Option<Router>,
 }
 
 /// What a transform does. `P` stands for a plugin.
@@ -106,6 +108,8 @@ impl Transform {
 pub(super) fn is_run_by_broker(settings: &Settings, key: &str) -> bool {
     let class = key.rsplit_once('.').and_then(|(prefix, _)| settings.get(&format!("{prefix}.type")));
     class.is_some_and(|class| is_native(class))
+        || key.ends_with(".route.topic.regex")
+        || key.ends_with(".route.topic.replacement")
 }
 
 /// Returns a problem for each transform or predicate that has settings but is not in force.
@@ -211,7 +215,7 @@ impl<'a> Reader<'a> {
                 config.insert(name, serde_json::from_str(&text).unwrap_or(Value::String(text)));
             }
         }
-        Step { key, config: Value::Object(config).to_string(), reads_place: false }
+        Step { key, config: Value::Object(config).to_string(), reads_place: false, router: None }
     }
 
     /// Returns true if nothing reads the fields that the transform with this prefix inserts beside the row of a change event.
@@ -231,24 +235,29 @@ impl<'a> Reader<'a> {
     /// Reads a class that `connect-transforms` runs. The README of that plugin describes the keys that are added.
     fn java_step(&mut self, prefix: &str, class: &str, kind: ConnectorKind, later: [Converter; 2]) -> Step {
         let connector = self.text(CLASS).unwrap_or_default();
-        let (part, converter) = if class.ends_with("$Key") { ("key", later[0]) } else { ("value", later[1]) };
         // A worker of Kafka Connect has JsonConverter unless the connector names another.
-        let is_json = JavaConnector::of(connector) == Some(JavaConnector::DebeziumSource)
-            && self.text(&format!("{part}.converter")).is_none();
+        let is_of_worker = JavaConnector::of(connector) == Some(JavaConnector::DebeziumSource);
+        let is_json = |key: &str, converter| is_of_worker && self.text(key).is_none() || converter != Converter::Bytes;
+        let (is_key_json, is_value_json) = (is_json("key.converter", later[0]), is_json("value.converter", later[1]));
         let context = [
             ("structs", matches!(plugin_of(connector).0, POSTGRES_SOURCE | POSTGRES_SINK)),
-            ("quoted.strings", is_json || converter != Converter::Bytes),
+            ("quoted.strings", if class.ends_with("$Key") { is_key_json } else { is_value_json }),
             ("iso.times", kind == ConnectorKind::Sink),
             ("rows.only", self.ignores_fields_beside_rows(prefix)),
         ];
         let mut config = Settings::from_iter(context.map(|(key, flag)| (key.to_owned(), flag.to_string())));
         config.extend(self.below(prefix));
         config.retain(|key, _| !["predicate", "negate", "plugin.version"].contains(&key.as_str()));
+        let router = self.outbox_router(prefix, class, kind);
+        if router.is_some() {
+            config.retain(|key, _| !["route.topic.regex", "route.topic.replacement"].contains(&key.as_str()));
+            config.entry("quoted.keys".to_owned()).or_insert(is_key_json.to_string());
+        }
         let has = |key: &str| self.text(&format!("{prefix}{key}")).is_some();
         let reads_place = ["topic.field", "partition.field", "offset.field"].into_iter().any(has);
         if kind == ConnectorKind::Source && has("offset.field") {
             self.complain(&format!("{prefix}offset.field"), "the records of a source have no offset yet; remove it");
         }
-        Step { key: format!("{prefix}type"), config: Value::from_iter(config).to_string(), reads_place }
+        Step { key: format!("{prefix}type"), config: Value::from_iter(config).to_string(), reads_place, router }
     }
 }

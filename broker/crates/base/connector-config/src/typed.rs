@@ -1,6 +1,6 @@
 //! The settings of the converters that use a schema registry, with the keys of Confluent's.
 
-use super::classes::{plugin_of, simple_name};
+use super::classes::{is_outbox_router, plugin_of, simple_name};
 use super::{CLASS, Reader};
 use millrace_config::client::SECRET_KEYS;
 use millrace_config::registries;
@@ -228,7 +228,10 @@ impl Reader<'_> {
             parts,
             reads_json: reads_json || has_plugins,
             transforms_keep_schemas: self.transforms_read_schemas(),
-            makes_key: self.transform_classes().iter().any(|class| simple_name(class) == "ValueToKey"),
+            makes_key: self
+                .transform_classes()
+                .iter()
+                .any(|it| simple_name(it) == "ValueToKey" || is_outbox_router(it)),
         }
     }
 }

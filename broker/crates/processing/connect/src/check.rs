@@ -172,6 +172,10 @@ impl Connectors {
             refused.extend(
                 too_early.map(|key| problem(key, "this class needs metadata version 10; upgrade the cluster first")),
             );
+            if common.routed_topics.is_some() && image.version() < MetadataVersion::V13 {
+                let reason = "transforms that choose topics need metadata version 13; upgrade the cluster first";
+                refused.push(problem("transforms", reason));
+            }
             let typed = ["key.converter", "value.converter"].into_iter().zip(&common.typed.parts);
             let too_early =
                 typed.filter(|(_, part)| part.converter().is_some() && image.version() < MetadataVersion::V11);

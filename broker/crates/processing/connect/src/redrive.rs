@@ -44,8 +44,10 @@ pub fn is_source_of(source: &Connector, polled: &str) -> bool {
 }
 
 /// Returns the topic in which a source stores the records that its plugin has polled for a topic.
-pub fn routed_topic(source: &Connector, polled: &str) -> String {
-    ConnectorSettings::read(source.spec.kind, &source.spec.settings).0.route(polled)
+/// Returns `None` if its transforms choose one for each record.
+pub fn routed_topic(source: &Connector, polled: &str) -> Option<String> {
+    let (settings, _) = ConnectorSettings::read(source.spec.kind, &source.spec.settings);
+    settings.routed_topics.is_none().then(|| settings.route(polled))
 }
 
 impl SinkProgress {

@@ -1,8 +1,10 @@
 //! The topics of the records that pass through transforms. Plugins do not know them, so the broker routes and matches them itself.
+//! A plugin of a source chooses a topic through a header.
 
 use crate::error::TaskError;
 use crate::rows::Rows;
-use millrace_connector_config::Router;
+use millrace_connector_config::{MOST_ROUTED_TOPICS, ROUTED_TOPICS, RoutedTopics, Router};
+use millrace_metadata::check_topic_name;
 use millrace_model::record::NewRecord;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Offset, PartitionId};
@@ -11,6 +13,8 @@ use std::sync::Arc;
 
 /// The header in which the plugin `connect-transforms` gets the topic, and in a sink the partition and the offset.
 const PLACE: &[u8] = b"__connect.place";
+/// The header in which a transform names the topic of its result.
+const CHOSEN_TOPIC: &[u8] = b"__connect.topic";
 
 /// Where records are from and where they go, by their positions among those that were polled or fetched.
 #[derive(Debug, Default)]
@@ -19,6 +23,8 @@ pub(crate) struct Routing {
     topics: Vec<Arc<str>>,
     /// The partition and the offsets from which a sink has read them.
     read_from: Option<(PartitionId, Vec<Offset>)>,
+    /// Those whose topics a plugin has chosen.
+    chosen: BTreeSet<usize>,
 }
 
 impl Routing {
@@ -26,12 +32,13 @@ impl Routing {
     pub fn polled<'a>(topics: impl Iterator<Item = &'a str>) -> Self {
         let mut shared = BTreeMap::new();
         let topics = topics.map(|topic| Arc::clone(shared.entry(topic).or_insert_with(|| Arc::from(topic))));
-        Self { topics: topics.collect(), read_from: None }
+        Self { topics: topics.collect(), ..Self::default() }
     }
 
     /// Returns the routing of the records of a sink.
     pub fn fetched(topic: &Arc<str>, partition: PartitionId, offsets: &[Offset]) -> Self {
-        Self { topics: vec![Arc::clone(topic); offsets.len()], read_from: Some((partition, offsets.to_vec())) }
+        let read_from = Some((partition, offsets.to_vec()));
+        Self { topics: vec![Arc::clone(topic); offsets.len()], read_from, ..Self::default() }
     }
 
     pub fn topic(&self, source: usize) -> Option<&str> {
@@ -59,6 +66,66 @@ impl Routing {
             let route = || router.route(topic).map_or_else(|| Arc::clone(topic), Arc::from);
             *topic = Arc::clone(routes.entry(Arc::clone(topic)).or_insert_with(route));
         }
+    }
+
+    /// Gives the results of a transform the topics that their headers name, and returns them without these headers.
+    /// `sources` has their positions by those that the rows have now. Also returns the positions of the records whose results disagree.
+    pub fn take_chosen(
+        &mut self,
+        results: Rows,
+        sources: &[usize],
+        router: Option<&Router>,
+    ) -> Result<(Rows, BTreeSet<usize>), TaskError> {
+        let mut headers = headers_of(&results);
+        let mut names = BTreeMap::<usize, BTreeSet<Option<&[u8]>>>::new();
+        for (headers, at) in headers.iter_mut().zip(&results.sources) {
+            let name = headers.iter().rfind(|(key, _)| *key == CHOSEN_TOPIC).map(|(_, name)| name.unwrap_or_default());
+            headers.retain(|(key, _)| *key != CHOSEN_TOPIC);
+            names.entry(sources.get(*at).copied().unwrap_or_default()).or_default().insert(name);
+        }
+        if names.values().flatten().all(Option::is_none) {
+            return Ok((results, BTreeSet::new()));
+        }
+
+        let mut divided = BTreeSet::new();
+        let mut routes = BTreeMap::<&[u8], Arc<str>>::new();
+        for (source, names) in names {
+            if names.len() > 1 {
+                divided.insert(source);
+            }
+            let (Some(Some(name)), Some(topic)) = (names.last(), self.topics.get_mut(source)) else { continue };
+            let route = || {
+                let name = String::from_utf8_lossy(name);
+                router.and_then(|router| router.route(&name)).map_or_else(|| Arc::from(name), Arc::from)
+            };
+            *topic = Arc::clone(routes.entry(name).or_insert_with(route));
+            self.chosen.insert(source);
+        }
+        Ok((with_headers(&results, &headers)?, divided))
+    }
+
+    /// Returns why records may not go to the topics that plugins have chosen. `used` are the topics that the connector has so far.
+    pub fn refusals(&self, rows: &Rows, routed: &RoutedTopics, used: &BTreeSet<String>) -> BTreeMap<usize, String> {
+        let mut admitted: BTreeSet<_> =
+            used.iter().map(String::as_str).filter(|it| routed.granted.contains(it)).collect();
+        let mut refusals = BTreeMap::new();
+        for source in rows.sources.iter().filter(|source| self.chosen.contains(source)) {
+            let Some(name) = self.topic(*source).filter(|name| !admitted.contains(name)) else { continue };
+            let reason = if check_topic_name(name).is_err() {
+                "is no valid name; correct the field that names it, or replace its characters with a RegexRouter"
+                    .to_owned()
+            } else if !routed.granted.contains(name) {
+                format!("is not granted; widen {ROUTED_TOPICS} if it is intended")
+            } else if admitted.len() >= routed.most {
+                format!("would be one more than {} topics; raise {MOST_ROUTED_TOPICS} if it is intended", routed.most)
+            } else {
+                admitted.insert(name);
+                continue;
+            };
+            let name = format!("{name:.250}");
+            refusals.insert(*source, format!("a transform has chosen the topic {name:?}, which {reason}"));
+        }
+        refusals
     }
 
     /// Appends the header with its place to each record. `sources` has their positions by those that the rows have now.

@@ -6,7 +6,9 @@ use crate::record_schema::Schemas;
 use crate::routing::Routing;
 use crate::rows::{Effects, Refused, Rows};
 use crate::typed::Converters;
-use millrace_connector_config::{Action, ConnectorSettings, Converter, Predicate, Step, Transform};
+use millrace_connector_config::{
+    Action, ConnectorSettings, Converter, Predicate, RoutedTopics, Router, Step, Transform,
+};
 use millrace_metadata::{
     Attachment, ConnectorKind, ConnectorSpec, FaultPolicy, Grants, Limits, PluginReference, Stage,
 };
@@ -48,14 +50,27 @@ struct Started {
     /// Its stage in dead letters if it is a converter.
     refuses_at: Option<&'static str>,
     reads_place: bool,
+    router: Option<Router>,
 }
 
 /// Kafka Connect's name for the stage at which a transform refuses a record.
 const TRANSFORMATION: &str = "TRANSFORMATION";
 
+/// Returns the rows without the results of some sources, which are refused for these reasons.
+fn refuse(rows: Rows, reasons: BTreeMap<usize, String>, effects: &mut Effects) -> Result<Rows, TaskError> {
+    if reasons.is_empty() {
+        return Ok(rows);
+    }
+    let kept = rows.select(|at| rows.sources.get(at).is_some_and(|source| !reasons.contains_key(source)))?;
+    let refused = reasons.into_iter().map(|(source, reason)| Refused { source, stage: TRANSFORMATION, reason });
+    effects.refused.extend(refused);
+    Ok(kept)
+}
+
 /// The transforms and converters of a task.
 pub(crate) struct Transforms {
     io: Arc<TopicIo>,
+    name: String,
     subject: Arc<str>,
     kind: ConnectorKind,
     converters: [Converter; 2],
@@ -63,6 +78,7 @@ pub(crate) struct Transforms {
     pub typed: Arc<Converters>,
     chain: Vec<Transform<Started>>,
     uses_topics: bool,
+    routed_topics: Option<RoutedTopics>,
     has_dead_letters: bool,
 }
 
@@ -80,19 +96,26 @@ impl Transforms {
             let attachment = attachment(spec.transforms.get(&step.key)?, step);
             let stage = plugins.lone_stage(&subject, &attachment, &earlier);
             earlier.push(attachment);
-            Some(Started { stage, refuses_at: step.converter_stage(), reads_place: step.reads_place })
+            Some(Started {
+                stage,
+                refuses_at: step.converter_stage(),
+                reads_place: step.reads_place,
+                router: step.router.clone(),
+            })
         };
         // A config is stored only with a plugin for each step.
         let chain = settings.transforms.iter().filter_map(|transform| transform.started(&mut stage)).collect();
         Self {
             io: Arc::clone(io),
+            name: name.to_owned(),
             subject: subject.into(),
             kind: spec.kind,
             converters: settings.converters,
             converts_first: settings.converts_first,
             typed,
             chain,
-            uses_topics: settings.transforms.iter().any(Transform::uses_topic),
+            uses_topics: settings.routed_topics.is_some() || settings.transforms.iter().any(Transform::uses_topic),
+            routed_topics: settings.routed_topics.clone(),
             has_dead_letters: settings.dead_letter_topic.is_some(),
         }
     }
@@ -141,6 +164,13 @@ impl Transforms {
             (rows, schemas, effects) = self.io.compute(expose).await??;
         }
         rows = self.run_chain(rows, routing, &mut effects).await?;
+        if let Some(routed) = &self.routed_topics {
+            let image = self.io.cluster.image();
+            let connector =
+                image.connector(&self.name).ok_or_else(|| TaskError::ConnectorDeleted(self.name.clone()))?;
+            let refusals = routing.refusals(&rows, routed, &connector.topics);
+            rows = refuse(rows, refusals, &mut effects)?;
+        }
         if !self.converts_first && !is_source {
             rows = self.convert(rows, &mut effects.refused).await?;
         }
@@ -166,7 +196,11 @@ impl Transforms {
     async fn run_chain(&self, mut rows: Rows, routing: &mut Routing, effects: &mut Effects) -> Result<Rows, TaskError> {
         for link in &self.chain {
             let mut of_link = Effects::default();
-            let changed = self.run_link(link, &rows, routing, &mut of_link).await?;
+            let mut changed = self.run_link(link, &rows, routing, &mut of_link).await?;
+            let mut divided = BTreeSet::new();
+            if let (Action::Plugin(plugin), Some(_)) = (&link.action, &self.routed_topics) {
+                (changed, divided) = routing.take_chosen(changed, &rows.sources, plugin.router.as_ref())?;
+            }
             let source = |at: usize| rows.sources.get(at).copied().unwrap_or_default();
             let stage = if let Action::Plugin(plugin) = &link.action { plugin.refuses_at } else { None };
             let of_rows = |it: Refused| Refused { source: source(it.source), stage: stage.unwrap_or(it.stage), ..it };
@@ -174,6 +208,9 @@ impl Transforms {
             effects.balances.append(&mut of_link.balances);
             let (first, rest) = (source(0), of_link.rest.map(source));
             rows = Rows { sources: changed.sources.iter().copied().map(source).collect(), ..changed };
+            let reason =
+                "a transform has chosen several topics for its parts; choose the topic before the record is split";
+            rows = refuse(rows, divided.into_iter().map(|source| (source, reason.to_owned())).collect(), effects)?;
             let Some(rest) = rest else { continue };
             rows = rows.select(|at| rows.sources.get(at).is_some_and(|source| *source < rest))?;
             // An earlier transform has made several records of this one, and their results alone are too large.

@@ -97,7 +97,11 @@ impl<'a> Judge<'a> {
         if let Sender::Source { connector, .. } = &dead_letter.sender
             && let Some(source) = self.image.connector(connector)
         {
-            dead_letter.topic = routed_topic(source, &polled);
+            let Some(topic) = routed_topic(source, &polled) else {
+                let reason = format!("the transforms of {connector} choose the topic of each record");
+                return Ok(Verdict::blocked(reason, "send the record again from where it came"));
+            };
+            dead_letter.topic = topic;
         }
         let (image, name, partition) = (Arc::clone(&self.image), &dead_letter.topic, dead_letter.partition);
         if let Err(denied) = self.rights.for_dead_letter(&dead_letter) {

@@ -1,0 +1,204 @@
+//! Debezium's `EventRouter`, which turns each new row of an outbox table into an event.
+
+use crate::Format;
+use crate::data::{Data, Object};
+use crate::keys::{Keys, choose};
+use crate::pattern::Pattern;
+use crate::unwrap::event;
+use millrace::{Change, Level, NewRecord, Record};
+use toolkit::{Json, Kind};
+
+/// The header from which a source connector takes the topic.
+const TOPIC: &str = "__connect.topic";
+const UPDATED: &str = "a row of the outbox was updated, and only a new row is an event";
+
+/// Where a further column goes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Header,
+    /// Beside the payload, in an object.
+    Envelope,
+}
+
+struct Additional {
+    column: String,
+    place: Place,
+    name: String,
+}
+
+/// The names of the columns of the table.
+struct Columns {
+    id: String,
+    key: String,
+    payload: String,
+    route: String,
+    timestamp: Option<String>,
+    additional: Vec<Additional>,
+}
+
+#[expect(clippy::struct_excessive_bools, reason = "they are independent keys of the config")]
+pub struct Outbox {
+    columns: Columns,
+    requires_additional: bool,
+    expands_payload: bool,
+    makes_tombstones: bool,
+    quotes_keys: bool,
+    /// The level at which an update is logged. `None` rejects it.
+    of_updates: Option<Level>,
+}
+
+impl Additional {
+    /// Parses `column:place` or `column:place:name`.
+    fn parse(text: &str) -> Result<Self, String> {
+        let (column, place, name) = match text.split(':').collect::<Vec<_>>()[..] {
+            [column, place] => (column, place, column),
+            [column, place, name] => (column, place, name),
+            _ => return Err("write column:place or column:place:name".to_owned()),
+        };
+        let place = choose(place, &[("header", Place::Header), ("envelope", Place::Envelope)])?;
+        Ok(Self { column: column.to_owned(), place, name: name.to_owned() })
+    }
+}
+
+impl Columns {
+    fn read(keys: &mut Keys) -> Result<Self, String> {
+        const PLACEMENT: &str = "table.fields.additional.placement";
+        let additional: Result<_, _> = keys.list(PLACEMENT)?.iter().map(|text| Additional::parse(text)).collect();
+        let additional = additional.map_err(|reason| format!("`{PLACEMENT}`: {reason}"))?;
+        let timestamp = keys.text("table.field.event.timestamp")?;
+        let mut name = |key, default: &str| keys.text(key).map(|name| name.unwrap_or_else(|| default.to_owned()));
+        Ok(Self {
+            id: name("table.field.event.id", "id")?,
+            key: name("table.field.event.key", "aggregateid")?,
+            payload: name("table.field.event.payload", "payload")?,
+            route: name("route.by.field", "aggregatetype")?,
+            timestamp,
+            additional,
+        })
+    }
+}
+
+impl Outbox {
+    pub fn read(keys: &mut Keys) -> Result<Self, String> {
+        let levels = [("warn", Some(Level::Warn)), ("error", Some(Level::Error)), ("fatal", None)];
+        // An expanded payload is copied as it is, with its nulls.
+        keys.choice("table.json.payload.null.behavior", &[("ignore", ()), ("optional_bytes", ())])?;
+        Ok(Self {
+            columns: Columns::read(keys)?,
+            requires_additional: keys.flag("table.fields.additional.error.on.missing")?.unwrap_or(true),
+            expands_payload: keys.flag("table.expand.json.payload")?.unwrap_or(false),
+            makes_tombstones: keys.flag("route.tombstone.on.empty.payload")?.unwrap_or(false),
+            quotes_keys: keys.flag("quoted.keys")?.unwrap_or(false),
+            of_updates: keys.choice("table.op.invalid.behavior", &levels)?.unwrap_or(Some(Level::Warn)),
+        })
+    }
+
+    pub fn apply(&self, record: &Record, format: Format) -> Result<Change, String> {
+        let Some(value) = Data::read(record.value())? else { return Ok(Change::Drop) };
+        let Some(event) = event(&value) else { return Ok(Change::Keep) };
+        match event.get("op").map(|op| op.json().content()).as_deref() {
+            Some("c" | "r") => self.route(record, &event, format).map(Change::Record),
+            Some("u") => {
+                millrace::log(self.of_updates.ok_or(UPDATED)?, &format!("EventRouter: {UPDATED}"));
+                Ok(Change::Drop)
+            }
+            // Applications delete the rows that they have inserted, so that the table stays small.
+            _ => Ok(Change::Drop),
+        }
+    }
+
+    fn route(&self, record: &Record, event: &Object, format: Format) -> Result<NewRecord, String> {
+        let row = event.get("after").ok_or("the event has no row `after`")?.object()?;
+        let route = column(&row, &self.columns.route, "route.by.field")?;
+        if route.is_null() {
+            return Err(format!("the column {} is null, so the event has no topic", self.columns.route));
+        }
+        let key = column(&row, &self.columns.key, "table.field.event.key")?.clone();
+        let mut new = NewRecord::new()
+            .key(key.write(Format { quotes_strings: self.quotes_keys, ..format }))
+            .value(self.value(&row)?.write(format))
+            .timestamp(self.timestamp(event, &row)?.unwrap_or(record.timestamp()));
+
+        // The marks of postgres-cdc describe the changes of the table, and are wrong in a topic with only some of them.
+        for header in record.headers().filter(|header| !header.name.starts_with("__millrace.")) {
+            new = new.header(header.name, header.value);
+        }
+        let id = ("id", column(&row, &self.columns.id, "table.field.event.id")?);
+        for (name, data) in [id].into_iter().chain(self.additional(&row, Place::Header)?).chain([(TOPIC, route)]) {
+            new = new.header(name, (!data.is_null()).then(|| data.json().content_bytes()).as_deref());
+        }
+        Ok(new)
+    }
+
+    fn value(&self, row: &Object) -> Result<Data, String> {
+        let payload = column(row, &self.columns.payload, "table.field.event.payload")?;
+        if self.makes_tombstones && (payload.is_null() || payload.json().content().trim().is_empty()) {
+            return Ok(Data::null());
+        }
+        let payload = if self.expands_payload { expanded(payload)? } else { payload.clone() };
+        if self.columns.additional.iter().all(|it| it.place != Place::Envelope) {
+            return Ok(payload);
+        }
+        let mut envelope = row.blank();
+        envelope.set("payload", payload);
+        for (name, data) in self.additional(row, Place::Envelope)? {
+            envelope.set(name, data.clone());
+        }
+        envelope.into_data()
+    }
+
+    /// Returns the further columns for a place, by their new names.
+    fn additional<'a>(&'a self, row: &'a Object, place: Place) -> Result<Vec<(&'a str, &'a Data)>, String> {
+        let mut found = Vec::new();
+        for additional in self.columns.additional.iter().filter(|it| it.place == place) {
+            if self.requires_additional || row.get(&additional.column).is_some() {
+                let data = column(row, &additional.column, "table.fields.additional.placement")?;
+                found.push((additional.name.as_str(), data));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the time of the column for it, or else the time at which the source has read the row.
+    fn timestamp(&self, event: &Object, row: &Object) -> Result<Option<i64>, String> {
+        let of_event = event.get("ts_ms").and_then(|time| time.json().content().parse().ok());
+        let Some(name) = &self.columns.timestamp else { return Ok(of_event) };
+        let time = column(row, name, "table.field.event.timestamp")?;
+        if time.is_null() {
+            return Ok(of_event);
+        }
+        milliseconds(time).map(Some).ok_or_else(|| format!("the column {name} is no timestamp"))
+    }
+}
+
+/// Returns a column. `key` is the key of the config that names it.
+fn column<'a>(row: &'a Object, name: &str, key: &str) -> Result<&'a Data, String> {
+    row.get(name)
+        .ok_or_else(|| format!("the row has no column {name}; correct {key}, or capture only the outbox table"))
+}
+
+/// Returns the object or the array that a text contains, and any other payload as it is.
+fn expanded(payload: &Data) -> Result<Data, String> {
+    let text = payload.json().content_bytes();
+    let Some(json) = Json::parse(&text).ok().filter(|json| matches!(json.kind, Kind::Object | Kind::Array)) else {
+        return Ok(payload.clone());
+    };
+    if payload.schema().is_some() {
+        return Err("an expanded payload has no schema; remove table.expand.json.payload, or the converter".to_owned());
+    }
+    Ok(payload.with(json.text))
+}
+
+fn milliseconds(time: &Data) -> Option<i64> {
+    let text = time.json().content();
+    if time.json().kind == Kind::String {
+        return Pattern::parse_iso(&text);
+    }
+    let per_millisecond = match time.described("name")?.rsplit('.').next()? {
+        "Timestamp" => 1,
+        "MicroTimestamp" => 1_000,
+        "NanoTimestamp" => 1_000_000,
+        _ => return None,
+    };
+    Some(text.parse::<i64>().ok()? / per_millisecond)
+}
