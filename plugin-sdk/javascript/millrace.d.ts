@@ -106,6 +106,10 @@ export const internal: {
   context(name: string): string | undefined;
   standFor(parts?: { key: Uint8Array; value: null; headers: Uint8Array; timestamp: number }): void;
   withOutput(result: Record | Copy, output: number): Copy;
+  readHeaders(data: Uint8Array): readonly { name: string; value: Uint8Array | null }[];
+  writeHeaders(headers: readonly { name: string; value: Content }[]): Uint8Array;
+  describe(error: unknown): string;
+  useBrokerRandom(): void;
   isFiring: boolean;
   afterTimers(record: Record): void;
   fire?: (record: Record) => void;

@@ -77,6 +77,14 @@ Object.assign(internal, {
   },
 });
 
+// For connector.js.
+Object.assign(internal, {
+  readHeaders,
+  writeHeaders,
+  describe,
+  useBrokerRandom: () => void (nextRandom = () => (random.next() / 2 ** 64) % 1),
+});
+
 export class Reject extends Error {
   name = "Reject";
 }
@@ -91,7 +99,7 @@ export function plugin({ configure = (config) => config, usesCaller = false, fil
     lifecycle: {
       configure(setup) {
         packed.declare();
-        nextRandom = () => (random.next() / 2 ** 64) % 1;
+        internal.useBrokerRandom();
         context = new Map(setup.context);
         topics = context.get("outputs")?.split(",") ?? [];
         showsExceptions = context.has("exceptions");
@@ -422,7 +430,7 @@ const PLACE = /([\w.-]+\.[cm]?[jt]s:\d+)[:\d]*\)?$/;
  */
 function frames(error) {
   const lines = String(error.stack).split("\n");
-  return lines.filter((line) => line.startsWith("    at ") && !/[ (](millrace|function|http|state|timers|windows)\.js:/.test(line));
+  return lines.filter((line) => line.startsWith("    at ") && !/[ (](millrace|connector|function|http|socket|state|timers|windows)\.js:/.test(line));
 }
 
 /**

@@ -25,7 +25,10 @@ const GLOBALS = Object.entries({
 
 /** The imports of interfaces that a world can have in addition to those of its kind. */
 const OPTIONAL =
-	/(?<= from ")millrace:plugin\/(windows|timers|table|table-history|inputs|outputs|ordering|http)@0\.1\.\d+/g;
+	/(?<= from ")millrace:plugin\/(windows|timers|table|table-history|inputs|outputs|ordering|http|packed|tls)@0\.1\.\d+/g;
+
+/** The imports of the interfaces in wit/deps/wasi.wit, which only a connector can have. */
+const SOCKETS = /(?<= from ")wasi:(sockets\/[a-z-]+|io\/poll|clocks\/monotonic-clock)@0\.2\.\d+/g;
 
 /** The names of Millrace's interfaces and worlds, with any of the compatible versions. */
 const VERSIONED = /(millrace:plugin\/[a-z-]+)@0\.1\.\d+/g;
@@ -43,7 +46,9 @@ const THROWN = "the top level of the plugin, which runs in the build, throws ";
  */
 function withVersionOfProject(text) {
 	const file = "wit/deps/millrace-plugin/types.wit";
-	const declaration = existsSync(file) ? readFileSync(file, "utf8").match(/^package millrace:plugin@(0\.1\.\d+);/m) : null;
+	const declaration = existsSync(file)
+		? readFileSync(file, "utf8").match(/^package millrace:plugin@(0\.1\.\d+);/m)
+		: null;
 	return declaration ? text.replace(VERSIONED, `$1@${declaration[1]}`) : text;
 }
 
@@ -98,7 +103,8 @@ async function bundle(contents) {
 	});
 	/** @type {(extension: string) => string} */
 	const text = (extension) => outputFiles.find(({ path }) => path.endsWith(extension))?.text ?? "";
-	return { code: text(".js"), map: text(".map"), inputs: metafile.inputs, warnings };
+	const exports = metafile.outputs["bundle.js"]?.exports ?? [];
+	return { code: text(".js"), map: text(".map"), inputs: metafile.inputs, exports, warnings };
 }
 
 /**
@@ -127,7 +133,8 @@ async function componentizeWithImports(jsSource) {
 		if (existsSync(path)) {
 			const world = withVersionOfProject(readFileSync(path, "utf8"));
 			const code = world.replace(/\/\/.*/g, "");
-			const missing = [...new Set(jsSource.match(OPTIONAL))].filter((name) => !code.includes(name));
+			const used = [OPTIONAL, SOCKETS].flatMap((names) => jsSource.match(names) ?? []);
+			const missing = [...new Set(used)].filter((name) => !code.includes(name));
 			const imports = missing.map((name) => ` import ${name};`).join("");
 			writeFileSync(path, world.replace(/^\s*world .*?\{/m, `$&${imports}`));
 		}
@@ -161,16 +168,21 @@ async function compile(contents) {
  * Returns the component that runs these files and then the plugin.
  * @param {string[]} files
  * @param {string} source
+ * @param {boolean} isConnector
  * @returns {Promise<Uint8Array>}
  */
-async function compilePlugin(files, source) {
+async function compilePlugin(files, source, isConnector) {
 	const imports = files.map((file) => `import ${JSON.stringify(file)};`).join("\n");
+	// The first call of a plugin is `configure`. A connector has several that can be the first, and its SDK knows them.
+	const started = isConnector
+		? "own.atStart?.(start);"
+		: "export const lifecycle = { configure: (setup) => (start(), own.configure(setup)) };";
 	try {
 		return await compile(`${imports}
 			import { start } from ${JSON.stringify(guest("start.js"))};
-			import { lifecycle as own } from "./${source}";
+			import { ${isConnector ? "connector" : "lifecycle"} as own } from "./${source}";
 			export * from "./${source}";
-			export const lifecycle = { configure: (setup) => (start(), own.configure(setup)) };`);
+			${started}`);
 	} catch (error) {
 		const missing = String(error).match(/Error resolving module '([a-z][a-z0-9-]*:[^']+)'/)?.[1];
 		if (missing) throw new Error(`the plugin imports an interface that needs \`import ${missing};\` in wit/world.wit`);
@@ -200,7 +212,8 @@ async function build(source, component) {
 	const files = ["stack.js", "global.js", ...globals].map(guest);
 	// The SDK replaces Math.random, of which a package may keep a reference.
 	if ("millrace.js" in plain.inputs) files.push("./millrace.js");
-	writeFileSync(component, await compilePlugin(files, source));
+	const isConnector = plain.exports.includes("connector") && !plain.exports.includes("lifecycle");
+	writeFileSync(component, await compilePlugin(files, source, isConnector));
 }
 
 const [source = "", component = ""] = process.argv.slice(2);

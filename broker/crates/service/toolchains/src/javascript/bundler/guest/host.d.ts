@@ -68,3 +68,52 @@ declare module "millrace:plugin/ordering@0.1.1" {
 	const host: { declareAnyOrder(): void; declareDelay(milliseconds: number): void };
 	export default host;
 }
+
+// For socket.js of the SDK. A function whose result is an error throws an Error that has it as `payload`.
+declare module "wasi:io/poll@0.2.0" {
+	export type Pollable = Disposable & { ready(): boolean };
+	const host: { poll(pollables: Pollable[]): unknown };
+	export default host;
+}
+
+declare module "wasi:clocks/monotonic-clock@0.2.0" {
+	const host: { subscribeDuration(nanoseconds: number): import("wasi:io/poll@0.2.0").Pollable };
+	export default host;
+}
+
+declare module "wasi:sockets/instance-network@0.2.0" {
+	const host: { instanceNetwork(): Disposable };
+	export default host;
+}
+
+declare module "wasi:sockets/ip-name-lookup@0.2.0" {
+	export type Address = { tag: "ipv4" | "ipv6"; val: number[] };
+	type Addresses = import("wasi:sockets/tcp-create-socket@0.2.0").Waitable & { resolveNextAddress(): Address | null };
+	const host: { resolveAddresses(network: Disposable, name: string): Addresses };
+	export default host;
+}
+
+declare module "wasi:sockets/tcp-create-socket@0.2.0" {
+	export type Waitable = Disposable & { subscribe(): import("wasi:io/poll@0.2.0").Pollable };
+	export type Input = Waitable & { read(length: number): Uint8Array };
+	export type Output = Waitable & { checkWrite(): number; write(bytes: Uint8Array): void };
+	type Socket = Waitable & {
+		startConnect(network: Disposable, address: { tag: string; val: object }): void;
+		finishConnect(): [Input, Output];
+	};
+	const host: { createTcpSocket(family: string): Socket };
+	export default host;
+}
+
+declare module "millrace:plugin/tls@0.1.1" {
+	type State = { tag: "handshake" | "open" | "closed" } | { tag: "failed"; val: object };
+	export type Session = Disposable & {
+		decrypt(bytes: Uint8Array): { data: Uint8Array; reply: Uint8Array; state: State };
+		encrypt(data: Uint8Array): Uint8Array;
+	};
+	const host: {
+		Config: { client(stores: object, verification: string, protocols: string[]): Disposable };
+		Session: { connect(config: Disposable, host: string): Session };
+	};
+	export default host;
+}
