@@ -27,6 +27,7 @@ mod http;
 mod iceberg;
 mod ingest;
 mod inputs;
+mod languages;
 mod look_ups;
 mod masks;
 mod metrics;
