@@ -139,6 +139,11 @@ fn files(sources: &[(&str, &str)], language: Language, kind: Kind, name: &str) -
         // The README of a kind comes after PROJECT.md, and replaces it.
         files.insert(path, text);
     }
+    if kind.is_connector() && language == Language::Go {
+        // Go compiles for WASI 0.1, which cannot open a connection, so the SDK calls these interfaces itself.
+        let world = files.entry("wit/world.wit".into()).or_default();
+        *world = world.replace("\n}", "\n    include wasi:sockets/imports@0.2.0;\n}");
+    }
     if !kind.is_connector() && matches!(language, Language::Js | Language::Python | Language::Go) {
         // The defaults are too low for an interpreter or a garbage collector.
         let topic = files.entry("topic.toml".into()).or_default();
@@ -158,7 +163,7 @@ fn reference(language: Language, kind: Kind) -> &'static str {
         (Kind::Source | Kind::Sink, Language::Rust) => "sdk/src/connector/mod.rs",
         (Kind::Source | Kind::Sink, Language::Js) => "connector.d.ts",
         (Kind::Source | Kind::Sink, Language::Python) => "millrace_connector.py",
-        (Kind::Source | Kind::Sink, Language::Go) => "connector/",
+        (Kind::Source | Kind::Sink, Language::Go) => "connector/connector.go",
         _ => language.reference(),
     }
 }
