@@ -13,7 +13,7 @@ impl Transform {
         match self {
             Self::Value(edit) => Description { properties: vec![Property::KeepsKeys], ..edit.describe() },
             Self::Key(edit) => of_key(edit.describe()),
-            Self::ValueToKey(transform) => Description::in_place(&[Property::ReplacesKeys, Property::KeepsValues])
+            Self::ValueToKey(transform) => Description::in_place(&[Property::ReplacesKeys])
                 .with_fields(top_level(transform.copied(), &Action::CopiesToKey)),
             Self::Unwrap(unwrap) => Description {
                 layout: Layout::Moved(vec![Relocation { old: vec!["after".to_owned()], new: Vec::new() }]),
@@ -30,11 +30,13 @@ impl Transform {
 }
 
 /// Turns the description of an edit of the value into that of the same edit of the key.
+///
+/// It does not claim to keep values: a query after it would then take the key for one without tags.
 fn of_key(Description { layout, fields, types, .. }: Description) -> Description {
     let description = Description {
         fields: fields.into_iter().map(|field| Field { part: Part::Key, ..field }).collect(),
         types: types.map(|types| WantedTypes { key: types.value, value: Vec::new(), ..types }),
-        ..Description::in_place(&[Property::KeepsValues])
+        ..Description::in_place(&[])
     };
     description.with_property_if(!matches!(layout, Layout::InPlace), Property::ReplacesKeys)
 }

@@ -99,6 +99,10 @@ fn without_schemas_the_classes_have_the_results_of_connect() {
     compare(java, false, &cases);
 }
 
+fn enveloped(schema: &Value, payload: &Value) -> String {
+    json!({"schema": schema, "payload": payload}).to_string()
+}
+
 fn field(name: &str, primitive: &str, logical: Option<&str>) -> Value {
     let mut field = json!({"field": name, "type": primitive, "optional": true});
     if let Some(logical) = logical {
@@ -130,7 +134,6 @@ fn with_schemas_the_classes_have_the_results_and_the_schemas_of_connect() {
         json!({"id": 1, "text": "12", "ratio": 0.1, "bytes": "3q0=", "day": 19782, "time": 1_709_208_000_123_i64, "micros": 1_709_208_000_123_456_i64, "price": "/B4="}),
         json!({"id": 2, "text": null, "ratio": null, "bytes": null, "day": null, "time": null, "micros": null, "price": null}),
     ];
-    let enveloped = |schema: &Value, payload: &Value| json!({"schema": schema, "payload": payload}).to_string();
     let records = Vec::from_iter(rows.iter().map(|row| both(&enveloped(&schema, row))));
     let edits = [
         "type=Cast$Value spec=id:string,text:int8,ratio:string,bytes:string,day:string,time:string,price:string,missing:int8",

@@ -203,8 +203,16 @@ pub(crate) fn ask<T: Mode>(instance: &Instance, store: &mut Store<T>) -> Result<
     let called = T::call(describe, store, ());
     let state = store.data_mut().as_mut();
     let (mut description,) = called.map_err(|error| fault(state, &error))?;
-    let consequences = description.state_rules.iter_mut().map(|rule| &mut rule.consequence);
-    for text in consequences.chain(&mut description.table_warning) {
+    // The metadata stores these texts.
+    let mut texts = Vec::from_iter(&mut description.table_warning);
+    for rule in &mut description.state_rules {
+        texts.push(&mut rule.consequence);
+        for setting in &mut rule.settings {
+            texts.push(&mut setting.key);
+            texts.extend(&mut setting.default);
+        }
+    }
+    for text in texts {
         *text = state.without_secrets(std::mem::take(text)).replace(char::is_control, " ");
         cut(text, MAX_TEXT);
     }

@@ -161,9 +161,13 @@ fn decrypted_rows(name: &str, image: &Image) -> Option<String> {
 
 /// Returns true if a plugin is known to drop some records of a key and keep others.
 fn may_hide_changes(attachment: &Attachment) -> bool {
+    attachment.has(Property::Selects) || drops_deletions(attachment)
+}
+
+/// Returns true if the config of a plugin says to drop tombstones or the events of deletions.
+pub(crate) fn drops_deletions(attachment: &Attachment) -> bool {
     let config = serde_json::from_str::<Value>(&attachment.config).unwrap_or_default();
-    let drops = |key: &str| config.get(key).is_some_and(|action| action == "drop");
-    attachment.has(Property::Selects) || drops("tombstones") || drops("deletes")
+    ["tombstones", "deletes"].iter().any(|key| config.get(key).is_some_and(|action| action == "drop"))
 }
 
 fn unshared_directory(sink: &Connector, image: &Image) -> Option<String> {

@@ -25,10 +25,7 @@ pub fn settle_grants<'a>(
                 let needed = declared.unwrap_or(inferred);
                 grants.clock &= needed.clock || !unstated.clock;
                 grants.random &= needed.random || !unstated.random;
-                // The note is for a guess from the imports, which the operator may know better.
-                let is_attached =
-                    image.topic(topic).is_some_and(|topic| topic.plugins().any(|it| it.is_like(attachment)));
-                if is_attached || declared.is_some() {
+                if image.topic(topic).is_some_and(|topic| topic.plugins().any(|it| it.is_like(attachment))) {
                     continue;
                 }
                 let kept = [

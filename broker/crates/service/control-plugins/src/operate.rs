@@ -174,12 +174,13 @@ impl PluginService {
         self.guard.authorize_records(caller, name, RecordHolder::Topic(name))?;
         let (topic, image, ShadowRequest { bundle, time_ms }) =
             (self.metadata.topic(name)?, self.metadata.image(), request);
-        let desired = match parse_all(&bundle.files)? {
+        let mut desired = match parse_all(&bundle.files)? {
             files if files.iter().flat_map(|file| &file.plugins).any(|plugin| plugin.query.is_some()) => {
                 self.files.desired_topics(caller, bundle, &image).await?
             }
             files => millrace_control_plan::resolve(files, &image, &bundle.components, self.builtins)?,
         };
+        millrace_control_plan::settle_grants(&*self.store, &mut desired, &image).await;
         let file = desired.into_iter().find(|it| it.file.name.value == name);
         let mut attachments = file.ok_or_else(|| ControlError::UnknownTopic(name.to_owned()))?.attachments;
         attachments.retain(|attachment| attachment.stage == Stage::Produce);

@@ -15,7 +15,7 @@ use super::follow::FollowOptions;
 use super::topic::{Component, PluginUse, TopicFile};
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
 use millrace_config::{FileLocation, Problem};
-use millrace_metadata::{Attachment, Image, Input, Property, REPARTITION_PREFIX, StartAt, VIEW_KEYS, merged_topic};
+use millrace_metadata::{Image, Input, Property, REPARTITION_PREFIX, StartAt, VIEW_KEYS, merged_topic};
 
 /// Records stay until they are processed, and keep their timestamps.
 const CONFIG: [(&str, &str); 5] = [
@@ -45,7 +45,7 @@ pub(super) fn expand(mut file: TopicFile, image: Option<&Image>) -> Result<Vec<T
         if source > 0 && steps.is_empty() {
             check_behind_repartition(follow)?;
         }
-        let has_merged_topic = image.is_some_and(|image| feed_merged_topic(image, &file.name.value, &steps, &plugin));
+        let has_merged_topic = image.is_some_and(|image| is_fed(image, &file.name.value, &plugin));
         if needs_merged_topic(&steps, follow, has_merged_topic) {
             let merged = merge_before(&file, &mut plugin, &mut steps, source > 0)?;
             if topics.iter().any(|other| other.name.value == merged.name.value) {
@@ -100,22 +100,17 @@ fn check_behind_repartition(follow: &FollowOptions) -> Result<(), Problem> {
 /// Returns true if the broker must divide the records of a plugin by their keys. `steps` precede it in its chain.
 fn needs_merged_topic(steps: &[PluginUse], follow: &FollowOptions, has_one: bool) -> bool {
     let keeps_keys = |step: &PluginUse| {
-        let is_known = !has_one && step.has(Property::KeepsKeys);
+        let is_known = if has_one { step.always_had(Property::KeepsKeys) } else { step.has(Property::KeepsKeys) };
         step.follow.as_ref().is_some_and(|it| it.state.is_none() && (it.keeps_keys || is_known))
     };
     let is_asked = !follow.inputs.value.is_empty() || follow.partitions.is_some();
     follow.state.is_some() && (is_asked || !steps.iter().all(keeps_keys))
 }
 
-/// Returns true if steps with these names already write to the merged topic of an aggregate.
-fn feed_merged_topic(image: &Image, file: &str, steps: &[PluginUse], aggregate: &PluginUse) -> bool {
+/// Returns true if steps of the file already write to the merged topic of an aggregate.
+fn is_fed(image: &Image, file: &str, aggregate: &PluginUse) -> bool {
     let merged = merged_topic(file, &aggregate.step_name());
-    let is_it = |chain: &Vec<&Attachment>| {
-        chain.len() == steps.len()
-            && chain.iter().zip(steps).all(|(present, step)| present.is_step(&step.step_name()))
-            && chain.last().is_some_and(|last| last.outputs.contains(&merged))
-    };
-    image.topics_of_file(file).any(|topic| topic.chains().iter().any(is_it))
+    image.topics_of_file(file).flat_map(|topic| &topic.attachments).any(|step| step.outputs.contains(&merged))
 }
 
 /// Returns the merged topic of an aggregate, and makes that the output of the steps before it, or else a copy of the file's topic.

@@ -186,8 +186,17 @@ impl PluginUse {
 
     /// Returns true if the plugin is known to have this property.
     pub fn has(&self, property: Property) -> bool {
-        let name = if let Component::Registered { name, .. } = &self.component.value { name } else { "" };
-        self.declared.or_earlier(name, "", &self.config.value).has(property)
+        self.declared.or_earlier(self.registered_name(), "", &self.config.value).has(property)
+    }
+
+    /// Returns true if the releases without descriptions also knew that the plugin has this property.
+    pub(super) fn always_had(&self, property: Property) -> bool {
+        self.has(property)
+            && Declared::default().or_earlier(self.registered_name(), "", &self.config.value).has(property)
+    }
+
+    fn registered_name(&self) -> &str {
+        if let Component::Registered { name, .. } = &self.component.value { name } else { "" }
     }
 
     /// Returns its table, if it has one.

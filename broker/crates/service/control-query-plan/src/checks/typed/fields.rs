@@ -146,12 +146,16 @@ impl Findings {
     pub(super) fn check_fields(&mut self, values: &Values<'_>, plugin: &Described<'_>, tagged: &[Names]) {
         let fields = plugin.named_fields();
         let origins: Vec<_> = fields.iter().map(|field| origin(part_of(field), &field.path, &values.earlier)).collect();
+        let named_in = |part: Part| {
+            let of_part = fields.iter().zip(&origins).filter(|(field, _)| part_of(field) == part);
+            Vec::from_iter(of_part.map(|(_, origin)| origin.path.clone()))
+        };
+        let in_key = named_in(Part::Key);
+        let in_value = [named_in(Part::Value), tagged.to_vec()].concat();
         for (field, origin) in fields.iter().zip(&origins) {
             let part = part_of(field);
-            let of_part = fields.iter().zip(&origins).filter(|(other, _)| other.part == field.part);
-            let by_tag = tagged.iter().filter(|_| part == Part::Value);
-            let named: Vec<_> = of_part.map(|(_, origin)| &origin.path).chain(by_tag).cloned().collect();
-            self.check_presence(values, plugin.name, field, origin, &named);
+            let named = if part == Part::Key { &in_key } else { &in_value };
+            self.check_presence(values, plugin.name, field, origin, named);
 
             match &field.action {
                 Action::Converts => self.warnings.extend(values.lost_type(plugin, part, &origin.path).map(|reason| {

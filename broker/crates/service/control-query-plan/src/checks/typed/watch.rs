@@ -6,6 +6,7 @@ use crate::{SchemaChecks, StoredTypes};
 use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::{SubjectName, TopicSchemas};
+use millrace_files::query::Definition;
 use millrace_metadata::{Image, Topic};
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 /// The least time between two checks.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The time after which the schemas of an outside registry are compared again.
+/// The time after which the schemas of an outside registry are compared again, and a plugin that did not start is asked again.
 const OUTSIDE: Duration = Duration::from_secs(10);
 /// The most plugins that have an entry of their own, and the most findings of each.
 const MOST_PLUGINS: usize = 100;
@@ -78,6 +79,7 @@ impl SchemaChecks {
                 let image = Arc::clone(&images.borrow_and_update());
                 let inputs = Inputs::of(&image);
                 if !inputs.is_same(&checked) || due.is_some_and(|due| tokio::time::Instant::now() >= due) {
+                    let is_incomplete = self.lacks_description(&inputs).await;
                     let mut listed = BTreeMap::new();
                     for ((subject, next_step), cause) in self.conflicts(&image, &inputs).await {
                         let slot = slots
@@ -90,8 +92,8 @@ impl SchemaChecks {
                         !(topic.attachments.is_empty() && topic.feeds.is_empty())
                             && self.is_outside(image.source(topic))
                     });
-                    (slots, checked, due) =
-                        (listed, inputs, has_outside.then(|| tokio::time::Instant::now() + OUTSIDE));
+                    due = (has_outside || is_incomplete).then(|| tokio::time::Instant::now() + OUTSIDE);
+                    (slots, checked) = (listed, inputs);
                 }
                 sleep(PAUSE).await;
                 let changed = match due {
@@ -103,6 +105,19 @@ impl SchemaChecks {
                 }
             }
         })
+    }
+
+    /// Returns true if a plugin that describes itself does not start now, so that its fields cannot be checked.
+    async fn lacks_description(&self, inputs: &Inputs) -> bool {
+        for topic in Vec::from_iter(inputs.with_plugins()) {
+            for attachment in &topic.attachments {
+                let is_described = !attachment.declared.is_none() && Definition::of_attachment(attachment).is_none();
+                if is_described && self.store.describe(&topic.name, attachment).await.is_none() {
+                    return true;
+                }
+            }
+        }
+        false
     }
 
     /// Returns the causes by their subjects and next steps.
