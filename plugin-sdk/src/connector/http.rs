@@ -93,9 +93,10 @@ impl Request<'_> {
     /// # Errors
     /// Fails if there is no complete response. A response with any status is no error, and a redirect is not followed.
     pub fn send(&self) -> Result<Response, HttpError> {
+        // HTTP is called before the timer, so that a plugin without grants learns that it lacks the network.
+        let request = self.head()?;
         let nanoseconds = self.timeout.as_nanos().try_into().unwrap_or(u64::MAX / 2);
         let deadline = Deadline(monotonic_clock::subscribe_duration(nanoseconds), self.timeout);
-        let request = self.head()?;
         let body = request.body().map_err(|()| not_sent("the request has no body"))?;
         let response = outgoing_handler::handle(request, None).map_err(failed)?;
         let stream = body.write().map_err(|()| not_sent("the body cannot be written"))?;
