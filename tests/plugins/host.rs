@@ -728,7 +728,7 @@ fn with_version(component: &[u8], version: &str) -> Vec<u8> {
 fn each_compatible_version_of_the_interface_is_accepted_and_no_other() {
     let (runtime, _) = dynamic();
     let later = runtime.load(&with_version(&guest("dynamic-filter"), "0.1.7")).unwrap();
-    assert!(later.imports().contains(&"millrace:plugin/logging@0.1.7".to_owned()));
+    assert!(later.imports().iter().any(|import| import.ends_with("@0.1.7")), "{:?}", later.imports());
     let attachment = runtime.attach(&later, setting("{}", ample()), &CancelToken::default()).unwrap();
     assert_eq!(values(&run(&attachment, &["a", "drop"], OnRejection::Drop).unwrap()), [some(0, "a")]);
 

@@ -85,7 +85,7 @@ fn plan_divides_the_records_after_a_copy_as_after_its_original() {
     let hash = |keys| ("hash-fields", "follow", keys);
     let selects = ("filter-fields", "follow", "outputs = ['out']\nconfig = { where = 'id > 1' }");
     compare_plans(&[
-        ("in", "", &[new_key, counts], Ok("__repartition.in.count-by-window")),
+        ("in", "", &[new_key, counts], Ok("__repartition.in.to_count-by-window")),
         ("in", "", &[hash("config = { fields = ['a'], algorithm = 'sha256' }"), counts], Err("__repartition")),
         ("in", "", &[hash("config = { record-key = true, algorithm = 'sha256' }"), counts], Ok("__repartition")),
         ("in", COMPACTED, &[new_key, counts], Ok("keeps the old one")),
@@ -126,7 +126,7 @@ fn a_version_that_begins_to_describe_itself_moves_no_state() {
     let Some(broker) = start() else { return };
     let file = steps("", &[("own", "follow", ""), ("count-by-window", "follow", COUNTS)]);
     push_copy(&broker, "own", &guests::guest("dynamic"), "1.0.0");
-    has(&apply(&broker, &[("in", &file), ("out", "")]), "__repartition.in.count-by-window");
+    has(&apply(&broker, &[("in", &file), ("out", "")]), "__repartition.in.to_count-by-window");
 
     push_copy(&broker, "own", &guests::plugin("flatten"), "1.0.1");
     let upgraded = apply(&broker, &[("in", &file)]);

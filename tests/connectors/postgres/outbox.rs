@@ -23,10 +23,13 @@ fn block(language: &str) -> String {
 fn each_row_becomes_one_event_in_the_topic_of_its_column_through_kills() {
     let (server, mut broker, dir) = (Postgres::start(), Broker::start(), tempfile::tempdir().unwrap());
     server.sql("a", &block("sql"));
+    // The ids ascend, because the snapshot reads the first rows in the order of the primary key.
     let insert = |round: usize| {
         let (first, last) = (round * ROWS_PER_KILL, (round + 1) * ROWS_PER_KILL - 1);
-        let row =
-            format!("gen_random_uuid(), ('{{{}}}'::text[])[n % 3 + 1], n, jsonb_build_object('n', n)", TYPES.join(","));
+        let row = format!(
+            "lpad(n::text, 32, '0')::uuid, ('{{{}}}'::text[])[n % 3 + 1], n, jsonb_build_object('n', n)",
+            TYPES.join(",")
+        );
         server.sql("a", &format!("INSERT INTO outbox SELECT {row} FROM generate_series({first}, {last}) n"));
     };
     insert(0);
