@@ -117,6 +117,11 @@ impl Columns {
         self.all.len() - 1
     }
 
+    /// Adds the column that numbers the elements of `array`.
+    pub fn add_ordinality(&mut self, array: &Expr) -> Id {
+        self.add("ordinality", Type::BigInt, Tags::new(), self.fingerprint("ordinality", [array]))
+    }
+
     /// Returns the fingerprint of the result of `operation` on `inputs`.
     pub fn fingerprint<'a>(&self, operation: &str, inputs: impl IntoIterator<Item = &'a Expr>) -> usize {
         let mut hash = Sha256::new_with_prefix(operation);
@@ -185,6 +190,17 @@ pub(crate) fn derived_tags<'a>(all: impl IntoIterator<Item = &'a Tags>) -> Tags 
         derived.entry(Vec::new()).or_default().insert(tag.clone());
     }
     derived
+}
+
+/// Returns the tags of the field `name` of a row. A tag of the whole row applies to each of its fields.
+pub(crate) fn field_tags(row: &Tags, name: &str) -> Tags {
+    let mut field = Tags::new();
+    for (path, tags) in row {
+        if path.first().is_none_or(|first| first == name) {
+            field.entry(path.iter().skip(1).cloned().collect()).or_default().extend(tags.iter().cloned());
+        }
+    }
+    field
 }
 
 /// Returns the tags of a value that is one of the values with these tags.

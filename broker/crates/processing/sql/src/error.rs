@@ -35,6 +35,17 @@ impl SqlError {
     }
 }
 
+/// Gives a place in the text to an error that is only a message, as those of the type rules are.
+pub(crate) trait Locate<T> {
+    fn at(self, span: Span) -> Result<T, SqlError>;
+}
+
+impl<T> Locate<T> for Result<T, String> {
+    fn at(self, span: Span) -> Result<T, SqlError> {
+        self.map_err(|message| SqlError::at(span, message))
+    }
+}
+
 /// Returns the line and the column at which `span` starts.
 pub(crate) fn position(span: Span) -> (usize, usize) {
     let number = |n: u64| usize::try_from(n).unwrap_or(usize::MAX).max(1);

@@ -1,10 +1,11 @@
 //! Builds and recognizes the few forms of expressions that matter to a plan.
 
 use crate::bind::{Tags, Typed};
-use crate::columns::{Columns, Id};
+use crate::columns::{Columns, Id, field_tags};
 use sql_expr::functions::{self, Kind};
 use sql_expr::{Comparison, Expr, Interval, Operation, Type, Value};
 
+pub(crate) const NULL: Expr = Expr::Constant(Value::Null);
 pub(crate) const TRUE: Expr = Expr::Constant(Value::Boolean(true));
 
 /// Returns the columns of an expression, each once.
@@ -115,12 +116,9 @@ fn type_of<'a>(expr: &'a Expr, columns: &'a Columns) -> Option<&'a Type> {
 
 /// Returns the names and the values of its fields, if `row` is a row.
 pub(crate) fn row_fields(row: Typed) -> Vec<(String, Typed)> {
-    let Typed { expr, ty: Type::Row(fields), tags: all } = row else { return Vec::new() };
+    let Typed { expr, ty: Type::Row(fields), tags: row_tags } = row else { return Vec::new() };
     let values = fields.into_iter().enumerate().map(|(at, (name, ty))| {
-        let mut tags = Tags::new();
-        for (path, names) in all.iter().filter(|(path, _)| path.first().is_none_or(|first| *first == name)) {
-            tags.entry(path.iter().skip(1).cloned().collect()).or_default().extend(names.iter().cloned());
-        }
+        let tags = field_tags(&row_tags, &name);
         (name, Typed { expr: Expr::Call(Operation::Field(at), vec![expr.clone()]), ty, tags })
     });
     values.collect()
@@ -150,7 +148,7 @@ pub(crate) fn without_functions(expr: Expr) -> Expr {
         return Expr::Call(operation, operands);
     }
     let evaluated = Expr::Call(Operation::IsNull, vec![Expr::Call(Operation::Array, operands)]);
-    Expr::Call(Operation::Case, vec![evaluated, Expr::Constant(Value::Null), Expr::Constant(Value::Null)])
+    Expr::Call(Operation::Case, vec![evaluated, NULL, NULL])
 }
 
 /// Returns a time that is 1970 where `time` is null or fails, if there is such an expression.

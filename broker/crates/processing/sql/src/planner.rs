@@ -3,6 +3,7 @@
 use crate::analyze::Names;
 use crate::bind::{self, Typed};
 use crate::columns::{Columns, Id};
+use crate::error::Locate;
 use crate::{Place, Request, SqlError};
 use sqlparser::ast;
 use sqlparser::tokenizer::Span;
@@ -76,7 +77,7 @@ impl<'a> Planner<'a> {
 
     /// Binds the call of a function or an operator that the text only implies.
     pub fn call(&self, name: &str, arguments: Vec<Typed>, span: Span) -> Result<Typed, SqlError> {
-        bind::call(name, arguments, self.zone()).map_err(|message| SqlError::at(span, message))
+        bind::call(name, arguments, self.zone()).at(span)
     }
 
     pub fn warn(&mut self, span: Span, message: String) {

@@ -216,7 +216,7 @@ impl Node {
                 Core::Scan(_) | Core::Union(..) => false,
                 Core::Keyed(keyed) => keyed.input.may_lack(id, columns),
                 Core::Join(join) => {
-                    in_side(&join.left, matches!(join.kind, JoinKind::Right | JoinKind::Full))
+                    in_side(&join.left, preserves_right(join.kind))
                         || in_side(&join.right, matches!(join.kind, JoinKind::Left | JoinKind::Full))
                 }
             }
@@ -358,6 +358,16 @@ impl KeyedKind {
     }
 }
 
+/// Returns true if right rows without a partner are results of such a join. Their left columns are null.
+pub(crate) fn preserves_right(kind: JoinKind) -> bool {
+    matches!(kind, JoinKind::Right | JoinKind::Full)
+}
+
+/// Returns true if such a join only filters its left rows, so that its results have no right columns.
+pub(crate) fn only_filters(kind: JoinKind) -> bool {
+    matches!(kind, JoinKind::Semi | JoinKind::Anti)
+}
+
 impl Join {
     pub fn new([left, right]: [Node; 2], kind: JoinKind, method: Method, span: Span) -> Self {
         Self { left, right, kind, keys: Vec::new(), conditions: Vec::new(), method, span }
@@ -365,8 +375,11 @@ impl Join {
 
     /// Returns for each side whether its rows without a partner are results.
     pub fn preserves(&self) -> [bool; 2] {
-        use JoinKind::{Anti, Full, Left, Right};
-        [matches!(self.kind, Left | Full | Anti), matches!(self.kind, Right | Full)]
+        [matches!(self.kind, JoinKind::Left | JoinKind::Full | JoinKind::Anti), preserves_right(self.kind)]
+    }
+
+    pub fn into_node(self) -> Node {
+        Node::new(Core::Join(Box::new(self)))
     }
 
     /// Adds a condition of `ON`.
@@ -384,8 +397,7 @@ impl Join {
     }
 
     fn absorbs(&mut self, condition: &Expr, columns: &Columns) -> bool {
-        let [_, pads_left] = self.preserves();
-        if !pads_left && self.left.covers(condition, columns) {
+        if !preserves_right(self.kind) && self.left.covers(condition, columns) {
             self.left.filter(condition.clone(), columns);
         } else if self.kind == JoinKind::Right && self.right.covers(condition, columns) {
             self.right.filter(condition.clone(), columns);

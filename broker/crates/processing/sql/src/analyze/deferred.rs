@@ -7,12 +7,12 @@ use super::scope::Frame;
 use crate::SqlError;
 use crate::bind::{Tags, Typed};
 use crate::columns::{Columns, Id};
-use crate::exprs::{TRUE, used};
+use crate::exprs::{NULL, TRUE, used};
 use crate::tree::{Call, KeyedKind, Node, Op};
 use millrace_model::SharedSort as _;
 use serde_json::to_string;
 use sql_expr::json::Shape;
-use sql_expr::{Expr, Operation, Type, Value};
+use sql_expr::{Expr, Operation, Type};
 use sql_plan::{AggregateCall, OverCall, SortKey};
 use sqlparser::tokenizer::Span;
 use std::collections::{BTreeMap, BTreeSet};
@@ -131,12 +131,7 @@ impl Frame<'_> {
                 }
                 (DeferredKind::Unnest, [array]) => {
                     self.prepare(node, &array.expr, columns);
-                    let number = columns.add(
-                        "ordinality",
-                        Type::BigInt,
-                        Tags::new(),
-                        columns.fingerprint("ordinality", [&array.expr]),
-                    );
+                    let number = columns.add_ordinality(&array.expr);
                     Op::Unnest { array: array.expr.clone(), element: id, number, is_outer: false }
                 }
                 (DeferredKind::ProcessingTime, [time]) => Op::Compute(id, time.expr.clone()),
@@ -163,8 +158,7 @@ impl Frame<'_> {
             inputs.first().filter(|guard| guard.expr != TRUE).map(|guard| self.compute(node, guard, None, columns));
         let arguments = inputs.iter().skip(1).cloned().map(|mut argument| {
             if let Some(guard) = guard.filter(|_| argument.expr.can_fail()) {
-                argument.expr =
-                    Expr::Call(Operation::Case, vec![Expr::Column(guard), argument.expr, Expr::Constant(Value::Null)]);
+                argument.expr = Expr::Call(Operation::Case, vec![Expr::Column(guard), argument.expr, NULL]);
             }
             self.compute(node, &argument, None, columns)
         });

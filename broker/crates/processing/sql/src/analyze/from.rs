@@ -2,11 +2,12 @@
 
 use super::scope::{Clause, Frame};
 use super::{Entry, Names, Purpose, Relation, Role, refuse, span_of, start_of};
-use crate::bind::{self, Scope, Tags, Typed};
+use crate::bind::{self, Scope, Typed};
 use crate::columns::{Id, derived_tags, merged_tags};
+use crate::error::Locate;
 use crate::exprs::{row_fields, used};
 use crate::syntax::single;
-use crate::tree::{Clock, Core, Join, Method, Node, Op, Timing};
+use crate::tree::{Clock, Join, Method, Node, Op, Timing, preserves_right};
 use crate::{OPERATOR_COST, Place, Planner, SqlError};
 use sql_expr::{Expr, Operation, Type};
 use sql_plan::JoinKind;
@@ -58,7 +59,7 @@ impl<'a> Planner<'a> {
                 let span = start(relation, span);
                 let (kind, constraint) = join_kind(join_operator, span)?;
                 // A comma binds less tightly than JOIN, which changes the results only of these two kinds.
-                let needs_parentheses = has_comma && matches!(kind, JoinKind::Right | JoinKind::Full);
+                let needs_parentheses = has_comma && preserves_right(kind);
                 refuse(
                     span,
                     &[
@@ -134,13 +135,7 @@ impl<'a> Planner<'a> {
     ) -> Result<Relation, SqlError> {
         self.spend(OPERATOR_COST, 0, span)?;
         if let TableFactor::UNNEST { alias, array_exprs, with_offset, with_ordinality, with_offset_alias: _ } = factor {
-            refuse(
-                span,
-                &[
-                    (*with_offset, "WITH OFFSET"),
-                    (matches!(kind, JoinKind::Right | JoinKind::Full), "RIGHT or FULL JOIN with UNNEST"),
-                ],
-            )?;
+            refuse(span, &[(*with_offset, "WITH OFFSET"), (preserves_right(kind), "RIGHT or FULL JOIN with UNNEST")])?;
             let [array] = array_exprs.as_slice() else {
                 return Err(SqlError::unsupported(span, "UNNEST of several arrays"));
             };
@@ -176,13 +171,12 @@ impl<'a> Planner<'a> {
             }
             Some(JoinConstraint::UsingAlias(..)) => return Err(SqlError::unsupported(span, "an alias after USING")),
         }
-        let [_, pads_left] = join.preserves();
-        let mut node = Node::new(Core::Join(Box::new(join)));
+        let mut node = join.into_node();
         later.into_iter().for_each(|condition| frame.filter(&mut node, condition, &mut self.columns));
         let entries = merged.into_iter().map(|(name, value)| {
             Entry::new(&name, node.compute(value, Some(&name), &mut self.columns), Role::Plain, span)
         });
-        let names = Names { entries: entries.collect(), record: left.names.record.filter(|_| !pads_left) };
+        let names = Names { entries: entries.collect(), record: left.names.record.filter(|_| !preserves_right(kind)) };
         Ok(Relation { node, names: names.joined(&left.names).joined(&right.names), ..Relation::default() })
     }
 
@@ -198,10 +192,7 @@ impl<'a> Planner<'a> {
         let TableVersion::ForSystemTimeAsOf(time) = version else {
             return Err(SqlError::unsupported(span, "a version other than FOR SYSTEM_TIME AS OF"));
         };
-        refuse(
-            span,
-            &[(matches!(kind, JoinKind::Right | JoinKind::Full), "RIGHT or FULL JOIN with FOR SYSTEM_TIME AS OF")],
-        )?;
+        refuse(span, &[(preserves_right(kind), "RIGHT or FULL JOIN with FOR SYSTEM_TIME AS OF")])?;
         if super::windows::call_of(time, &["PROCTIME"])?.is_some_and(|call| call.arguments.is_empty()) {
             return Ok(Method::LookUp);
         }
@@ -254,7 +245,7 @@ impl<'a> Planner<'a> {
             }
         }
         join.add_condition(self.call("=", values.clone(), name.span)?.expr, &self.columns);
-        let values = self.unified(values).map_err(|message| SqlError::at(name.span, message))?;
+        let values = self.unified(values).at(name.span)?;
         let value = match (join.kind, values.as_slice()) {
             (JoinKind::Full, [left, right]) => {
                 let expr = Expr::Call(Operation::Coalesce, vec![left.expr.clone(), right.expr.clone()]);
@@ -280,7 +271,7 @@ impl<'a> Planner<'a> {
             }
             other => Err(format!("UNNEST needs an array or a map, not {other}")),
         };
-        array.map_err(|message| SqlError::at(span, message))
+        array.at(span)
     }
 
     fn unnest(
@@ -297,8 +288,7 @@ impl<'a> Planner<'a> {
         frame.prepare(&mut left.node, &array, &mut self.columns);
         let name = alias.map_or("unnest", |alias| &alias.name.value);
         let element = self.columns.add(name, ty, tags, self.columns.fingerprint("unnest", [&array]));
-        let number =
-            self.columns.add("ordinality", Type::BigInt, Tags::new(), self.columns.fingerprint("ordinality", [&array]));
+        let number = self.columns.add_ordinality(&array);
         left.node.ops.push(Op::Unnest { array, element, number, is_outer });
 
         // The fields of a row become columns, unless the alias has one name for the whole of it.

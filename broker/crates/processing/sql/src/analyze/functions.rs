@@ -5,7 +5,8 @@ use super::items::sort_key;
 use super::scope::{Clause, Resolver};
 use super::{refuse, span_of};
 use crate::bind::{self, Tags, Typed};
-use crate::columns::{derived_tags, merged_tags};
+use crate::columns::merged_tags;
+use crate::error::Locate;
 use crate::exprs::{TRUE, untyped};
 use crate::syntax::{WINDOW_FUNCTIONS, means, single};
 use crate::{Place, Signature, SqlError, Stage};
@@ -77,7 +78,7 @@ impl<'a> Resolver<'_, 'a> {
             "proctime" => self.processing_time(span),
             _ => return self.group_window_column(function, &name.to_ascii_uppercase(), span),
         };
-        let value = value.map_err(|message| SqlError::at(span, message))?;
+        let value = value.at(span)?;
         match plain_arguments(function, span)?.first() {
             Some(argument) => Err(SqlError::at(span_of(argument), format!("{name} takes no arguments"))),
             None => Ok(Some(value)),
@@ -172,7 +173,7 @@ impl<'a> Resolver<'_, 'a> {
             );
         }
         self.planner.spend(1, inputs.iter().map(|input| input.expr.size()).sum(), span)?;
-        let tags = derived_tags(inputs.iter().map(|input| &input.tags));
+        let tags = bind::result_tags(&inputs);
         let kind = DeferredKind::Plugin(name.to_owned(), signature.result.clone());
         Ok(self.defer(name, signature.result.sql_type(), tags, Deferred { kind, inputs, span }))
     }

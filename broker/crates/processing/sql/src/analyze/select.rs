@@ -9,7 +9,7 @@ use super::{Entry, Names, Purpose, Relation, Role, refuse, span_of, start_of};
 use crate::bind::{self, Typed};
 use crate::exprs::{TRUE, used};
 use crate::syntax::{SubqueryTest, conjuncts};
-use crate::tree::{Core, Join, KeyedKind, Method, Node, Op};
+use crate::tree::{Join, KeyedKind, Method, Node, Op};
 use crate::{OPERATOR_COST, Planner, SqlError};
 use millrace_model::IntoOrdered as _;
 use sql_expr::{Expr, Operation};
@@ -216,7 +216,7 @@ impl<'a> Planner<'a> {
         let kind = if test.is_negated { JoinKind::Anti } else { JoinKind::Semi };
         let mut join = Join::new([std::mem::take(node), right], kind, Method::Regular, span);
         conditions.into_iter().for_each(|condition| join.add_condition(condition, &self.columns));
-        *node = Node::new(Core::Join(Box::new(join)));
+        *node = join.into_node();
         Ok(())
     }
 

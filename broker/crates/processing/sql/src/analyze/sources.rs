@@ -3,7 +3,7 @@
 use super::names::ANY_FIELD;
 use super::{Entry, Names, Purpose, Relation, Role, refuse};
 use crate::bind::Tags;
-use crate::columns::{Id, derived_tags};
+use crate::columns::{Id, derived_tags, field_tags};
 use crate::error::suggestion;
 use crate::exprs::used;
 use crate::syntax::{APPLY_CHANGES, EVENTS_QUOTE, means};
@@ -13,7 +13,6 @@ use sql_expr::Type;
 use sql_expr::json::{Field, Shape};
 use sql_plan::{Encoding, RecordPart};
 use sqlparser::ast::{self, Ident};
-use std::collections::BTreeSet;
 
 /// Maximum number of uses of topics, with each use of a `WITH` name written out
 const MAX_SCANS: usize = 48;
@@ -110,17 +109,7 @@ impl<'a> Planner<'a> {
         let columns = match after.map(|it| (it.field.shape.without_history(), &it.tags)) {
             None => events.columns.clone(),
             Some((Shape::Row(fields), tags)) => {
-                let column = |field: &Field| {
-                    let within = |(path, tags): (&Vec<String>, &BTreeSet<String>)| match path.split_first() {
-                        Some((first, rest)) => (*first == field.name).then(|| (rest.to_vec(), tags.clone())),
-                        None => Some((Vec::new(), tags.clone())),
-                    };
-                    let mut own = Tags::new();
-                    for (path, tags) in tags.iter().filter_map(within) {
-                        own.entry(path).or_default().extend(tags);
-                    }
-                    Column { field: field.clone(), tags: own }
-                };
+                let column = |field: &Field| Column { field: field.clone(), tags: field_tags(tags, &field.name) };
                 Some(fields.iter().map(column).collect())
             }
             Some((_, tags)) if tags.is_empty() => None,

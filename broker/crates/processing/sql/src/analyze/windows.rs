@@ -5,7 +5,7 @@ use super::scope::{Clause, Frame};
 use super::{Entry, Purpose, Relation, Role, refuse, span_of};
 use crate::bind::Typed;
 use crate::columns::{Id, Window, WindowKind};
-use crate::error::suggestion;
+use crate::error::{Locate, suggestion};
 use crate::syntax::{APPLY_CHANGES, PARTITION_ARGUMENT, WINDOW_FUNCTIONS, single};
 use crate::tree::{KeyedKind, Node, Op};
 use crate::{MAX_DURATION, Planner, SqlError, duration_text};
@@ -163,10 +163,10 @@ impl<'a> Planner<'a> {
                 node.ops.push(Op::Windows(window.clone(), windows));
             }
             Layout::Calendar { unit, length, zone } => {
-                let text = |text: &str| Typed::constant(Value::text(text), Type::Text);
                 let later = self.call("+", vec![self.columns.typed(start), interval(length)], call.span)?;
                 for (id, within) in [(start, self.columns.typed(time)), (end, later)] {
-                    let arguments = [text(unit), within].into_iter().chain(zone.as_deref().map(text)).collect();
+                    let arguments =
+                        [Typed::text(unit), within].into_iter().chain(zone.as_deref().map(Typed::text)).collect();
                     node.ops.push(Op::Compute(id, self.call("date_trunc", arguments, call.span)?.expr));
                 }
             }
@@ -218,7 +218,7 @@ impl<'a> Planner<'a> {
             ));
         }
         let zone = zone.as_deref().or(self.zone()).filter(|_| is_instant && has_days);
-        Ok((time, Layout::new(&call.function, &lengths, zone).map_err(|message| SqlError::at(call.span, message))?))
+        Ok((time, Layout::new(&call.function, &lengths, zone).at(call.span)?))
     }
 
     /// Returns `_timestamp`, or for the results of other windows a time within those.

@@ -1,9 +1,10 @@
 //! Fields, subscripts and slices.
 
 use super::walk::BindError;
-use super::{Binder, Builder, Tags, Typed, derived_tags};
+use super::{Binder, Builder, Typed, result_tags};
 use crate::SqlError;
-use crate::error::suggestion;
+use crate::columns::{field_tags, merged_tags};
+use crate::error::{Locate, suggestion};
 use sql_expr::{Operation, Type};
 use sqlparser::ast::{AccessExpr, Expr as Ast, Ident, Subscript};
 
@@ -42,7 +43,7 @@ impl Binder<'_> {
     }
 
     fn field(&self, value: Typed, name: &Ident) -> Result<Typed, BindError> {
-        Ok(self.builder().field(value, name).map_err(|message| SqlError::at(name.span, message))?)
+        Ok(self.builder().field(value, name).at(name.span)?)
     }
 
     /// Binds `a -> name`, where `name` is a column. In ksqlDB it is a field, and an undeclared column would be null silently.
@@ -79,10 +80,8 @@ impl Builder<'_> {
             let nearest = suggestion(&name.value, fields.iter().map(|(name, _)| name.as_str()));
             return Err(format!("the row has no field `{}`{nearest}", name.value));
         };
-        let (mut tags, ty) = (Tags::new(), ty.clone());
-        for (path, names) in value.tags.iter().filter(|(path, _)| path.first().is_none_or(|first| first == declared)) {
-            tags.entry(path.iter().skip(1).cloned().collect()).or_default().extend(names.iter().cloned());
-        }
+        let tags = field_tags(&value.tags, declared);
+        let ty = ty.clone();
         Ok(Typed { tags, ..self.apply(Operation::Field(position), vec![value], ty)? })
     }
 
@@ -109,10 +108,7 @@ impl Builder<'_> {
 
     /// Selects elements of an array. They keep the paths of their tags, because those pass through arrays.
     fn elements(self, operation: Operation, array: Typed, positions: Vec<Typed>, ty: Type) -> Result<Typed, String> {
-        let mut tags = array.tags.clone();
-        for (path, names) in derived_tags(&positions) {
-            tags.entry(path).or_default().extend(names);
-        }
+        let tags = merged_tags([&array.tags, &result_tags(&positions)]);
         let operands = [Ok(array)].into_iter().chain(positions.into_iter().map(|position| self.position(position)));
         Ok(Typed { tags, ..self.apply(operation, operands.collect::<Result<_, _>>()?, ty)? })
     }

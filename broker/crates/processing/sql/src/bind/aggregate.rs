@@ -2,7 +2,7 @@
 
 use super::function::{argument_list, name, positional};
 use super::walk::BindError;
-use super::{Binder, Scope, Tags, Typed, derived_tags};
+use super::{Binder, Scope, Tags, Typed, result_tags};
 use crate::SqlError;
 use sql_expr::aggregate::{AggregateFunction, Spread};
 use sql_expr::{Type, Value};
@@ -89,7 +89,7 @@ impl Binder<'_> {
                 ty,
             )?);
         }
-        let tags = derived_tags(argument.iter().chain(&filter));
+        let tags = result_tags(argument.iter().chain(&filter));
         Ok(BoundAggregate { function, argument, filter, is_distinct, ty, tags })
     }
 

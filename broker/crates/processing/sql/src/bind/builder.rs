@@ -1,6 +1,7 @@
 //! Builds calls, and computes those that are constant.
 
-use super::{Typed, derived_tags};
+use super::{Typed, result_tags};
+use crate::exprs::NULL;
 use rustix::time::{ClockId, clock_gettime};
 use sql_expr::{Expr, Operation, Type, Value, codec};
 use std::cell::Cell;
@@ -51,7 +52,7 @@ impl<'a> Builder<'a> {
 
     /// Applies an operation to operands that have the types it needs.
     pub fn apply(self, operation: Operation, operands: Vec<Typed>, ty: Type) -> Result<Typed, String> {
-        let tags = derived_tags(&operands);
+        let tags = result_tags(&operands);
         let expr = simplify(operation, operands.into_iter().map(|operand| operand.expr).collect());
         if expr.depth() > Expr::MAX_DEPTH || weight(&expr) > MAX_WEIGHT {
             return Err(TOO_COMPLEX.to_owned());
@@ -114,7 +115,6 @@ fn stored_size(value: &Value) -> usize {
 
 /// Returns a call without the operands that its constant ones make unnecessary.
 fn simplify(operation: Operation, mut operands: Vec<Expr>) -> Expr {
-    let null = Expr::Constant(Value::Null);
     match operation {
         Operation::And | Operation::Or => {
             let decisive = Expr::Constant(Value::Boolean(operation == Operation::Or));
@@ -129,11 +129,11 @@ fn simplify(operation: Operation, mut operands: Vec<Expr>) -> Expr {
             operands = operands.into_iter().flat_map(flatten).collect();
         }
         Operation::Coalesce => {
-            operands.retain(|operand| *operand != null);
+            operands.retain(|operand| *operand != NULL);
             operands.truncate(operands.iter().take_while(|operand| operand.as_constant().is_none()).count() + 1);
         }
         Operation::Case => operands = reachable_branches(operands),
-        Operation::Compare(_) | Operation::Arithmetic(..) if operands.contains(&null) => return null,
+        Operation::Compare(_) | Operation::Arithmetic(..) if operands.contains(&NULL) => return NULL,
         _ => return Expr::Call(operation, operands),
     }
     <[Expr; 1]>::try_from(operands).map_or_else(|operands| Expr::Call(operation, operands), |[only]| only)

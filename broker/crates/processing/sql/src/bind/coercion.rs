@@ -1,6 +1,6 @@
 //! Casts, the implicit ones among them, and the common type of several values.
 
-use super::{Builder, Typed, derived_tags};
+use super::{Builder, Typed, result_tags};
 use sql_expr::{Cast, Expr, Operation, Type, Value, cast};
 
 /// A type is cast implicitly to the later ones of its list.
@@ -128,7 +128,7 @@ impl Builder<'_> {
         } else if !cast::exists(&from, to) {
             return Err(format!("{from} cannot be cast to {to}"));
         } else if cast::is_identity(&from, to) {
-            return Ok(Typed { tags: derived_tags([&value]), expr: value.expr, ty: to.clone() });
+            return Ok(Typed { tags: result_tags([&value]), expr: value.expr, ty: to.clone() });
         }
         let literal = value.expr.as_constant().filter(|_| from == Type::Unknown).and_then(Value::as_text);
         let literal: Option<String> = literal.map(|text| text.chars().take(60).collect());

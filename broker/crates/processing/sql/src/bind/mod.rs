@@ -19,11 +19,11 @@ mod type_name;
 mod walk;
 
 use crate::SqlError;
+use crate::columns::derived_tags;
 pub use aggregate::NAMES as AGGREGATE_NAMES;
 pub(crate) use aggregate::{aggregate, is_aggregate};
 use builder::Builder;
 pub(crate) use coercion::common_type;
-use millrace_model::IntoOrdered as _;
 pub(crate) use order::{sort_value, without_sort_value};
 use sql_expr::{Expr, Type, Value};
 use sqlparser::ast;
@@ -53,7 +53,7 @@ impl Typed {
         Self::constant(Value::Null, Type::Unknown)
     }
 
-    fn text(text: &str) -> Self {
+    pub fn text(text: &str) -> Self {
         Self::constant(Value::text(text), Type::Text)
     }
 
@@ -72,9 +72,8 @@ impl Typed {
 }
 
 /// Returns the tags of a value that is computed from others. All their tags apply to the whole of it.
-pub(crate) fn derived_tags<'a>(sources: impl IntoIterator<Item = &'a Typed>) -> Tags {
-    let all = sources.into_iter().flat_map(|source| source.tags.values()).flatten().cloned().into_set();
-    if all.is_empty() { Tags::new() } else { [(Vec::new(), all)].into_map() }
+pub(crate) fn result_tags<'a>(operands: impl IntoIterator<Item = &'a Typed>) -> Tags {
+    derived_tags(operands.into_iter().map(|operand| &operand.tags))
 }
 
 /// What an expression can refer to.

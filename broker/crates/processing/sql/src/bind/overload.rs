@@ -2,7 +2,7 @@
 
 use super::builder::within_time_limit;
 use super::coercion::{common_type_of, is_implicit};
-use super::{Builder, Typed, derived_tags};
+use super::{Builder, Typed, result_tags};
 use sql_expr::functions::{self, Function, Kind};
 use sql_expr::time::Zone;
 use sql_expr::{Operation, Type};
@@ -52,7 +52,7 @@ impl Builder<'_> {
         let arguments = arguments.into_iter().zip(&parameters).map(|(argument, ty)| self.cast(argument, ty));
         let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
         if function.strict && arguments.iter().any(Typed::is_null) {
-            return Ok(Typed { ty: result, tags: derived_tags(&arguments), ..Typed::null() });
+            return Ok(Typed { ty: result, tags: result_tags(&arguments), ..Typed::null() });
         }
         let constants = Vec::from_iter(arguments.iter().map(|argument| argument.expr.as_constant()));
         let zone = self.zone.filter(|_| function.zoned);

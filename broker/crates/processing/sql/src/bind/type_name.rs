@@ -4,7 +4,7 @@ use super::conditional::row_values;
 use super::walk::BindError;
 use super::{Binder, Typed};
 use crate::SqlError;
-use crate::error::suggestion;
+use crate::error::{Locate, suggestion};
 use sql_expr::{Operation, Type};
 use sqlparser::ast::{self, ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, Expr as Ast, TimezoneInfo};
 use sqlparser::parser::Parser;
@@ -23,7 +23,7 @@ const NAMES: &str = "BOOLEAN SMALLINT INT INTEGER BIGINT NUMERIC DECIMAL REAL DO
 pub(crate) fn parse_type(parser: &mut Parser) -> Result<Type, SqlError> {
     let span = parser.peek_token_ref().span;
     let written = parser.parse_data_type().map_err(|error| crate::syntax::parser_error(parser, error))?;
-    data_type(&written).map_err(|message| SqlError::at(span, message))
+    data_type(&written).at(span)
 }
 
 /// Returns the type of a name. The length of a `VARCHAR` and the precision of a time are not part of a type.

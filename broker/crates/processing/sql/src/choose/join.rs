@@ -2,7 +2,7 @@
 
 use crate::columns::Id;
 use crate::exprs::{untyped, used};
-use crate::tree::{Core, Join, KeyedKind, LookUp, Method, Node, Op, Traits};
+use crate::tree::{Core, Join, KeyedKind, LookUp, Method, Node, Op, Traits, preserves_right};
 use crate::{Place, Planner, SqlError};
 use sql_expr::{Comparison, Expr, Operation};
 use sql_plan::JoinKind;
@@ -30,7 +30,7 @@ impl Planner<'_> {
             Method::Temporal { clock, version } => self.choose_temporal(&mut join, clock.time, version)?,
             Method::Regular | Method::Interval { .. } => Vec::new(),
         };
-        Ok(Node { traits: self.join_traits(&join), ops, core: Core::Join(Box::new(join)) })
+        Ok(Node { traits: self.join_traits(&join), ops, ..join.into_node() })
     }
 
     /// Lets a windowed stream look up a compacted topic, because windows could not close if the topic updated their
@@ -42,8 +42,7 @@ impl Planner<'_> {
             std::mem::swap(&mut join.left, &mut join.right);
             join.kind = if join.kind == JoinKind::Right { JoinKind::Left } else { JoinKind::Inner };
         }
-        let [_, keeps_right] = join.preserves();
-        let looks_up = is_table(&join.right) && is_stream(&join.left) && !keeps_right;
+        let looks_up = is_table(&join.right) && is_stream(&join.left) && !preserves_right(join.kind);
         if looks_up {
             join.method = Method::LookUp;
         }
@@ -151,7 +150,7 @@ impl Planner<'_> {
     fn join_traits(&self, join: &Join) -> Traits {
         use JoinKind::{Anti, Full, Inner, Left, Right, Semi};
         let (left, right) = (&join.left.traits, &join.right.traits);
-        let record_key = left.record_key.clone().filter(|_| !matches!(join.kind, Right | Full));
+        let record_key = left.record_key.clone().filter(|_| !preserves_right(join.kind));
         if !matches!(join.method, Method::Regular) {
             return Traits { record_key, ..Traits::default() };
         }

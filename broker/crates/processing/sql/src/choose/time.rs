@@ -6,6 +6,7 @@
 
 use crate::bind::{self, Typed};
 use crate::columns::Id;
+use crate::error::Locate;
 use crate::exprs::{is_not_null, or_epoch, untyped, used};
 use crate::tree::{Clock, Core, Join, Keyed, KeyedKind, Method, Node, Op, Timing};
 use crate::{Planner, SqlError, milliseconds};
@@ -42,7 +43,7 @@ impl Planner<'_> {
                 Err(format!("a time must be a TIMESTAMPTZ or a TIMESTAMP, not {other}; cast it, or use to_timestamp"))
             }
         };
-        Ok(node.compute(time.map_err(|message| SqlError::at(span, message))?, None, &mut self.columns))
+        Ok(node.compute(time.at(span)?, None, &mut self.columns))
     }
 
     /// Ties a column of `node` to the stream time. After a failure, `node` is unchanged.

@@ -3,7 +3,7 @@
 //! A table is kept whole anyway, so what is computed only from tables does not expire. Nor does an aggregate that can get the
 //! retraction of a row that it has forgotten, because it would subtract that from the sum of other rows.
 
-use crate::tree::{Core, Join, Keyed, KeyedKind, Node};
+use crate::tree::{Core, Join, Keyed, KeyedKind, Node, only_filters};
 use sql_plan::JoinKind;
 
 /// Returns true if the keys of an operator without a window expire.
@@ -27,9 +27,7 @@ fn lasts(node: &Node) -> bool {
         Core::Scan(scan) => scan.is_table,
         Core::Union(_, branches) => branches.iter().all(lasts),
         Core::Keyed(keyed) => node.traits.retracts && !expires(keyed),
-        Core::Join(join) => {
-            lasts(&join.left) && (matches!(join.kind, JoinKind::Semi | JoinKind::Anti) || lasts(&join.right))
-        }
+        Core::Join(join) => lasts(&join.left) && (only_filters(join.kind) || lasts(&join.right)),
     }
 }
 

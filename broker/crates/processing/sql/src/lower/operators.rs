@@ -3,9 +3,9 @@
 use super::{Lowering, cast_names};
 use crate::SqlError;
 use crate::columns::Id;
-use crate::tree::Op;
+use crate::tree::{Op, only_filters};
 use sql_expr::{Expr, Operation, Type};
-use sql_plan::{JoinKind, Member, Operator, Output, ResultPart};
+use sql_plan::{Member, Operator, Output, ResultPart};
 use sqlparser::tokenizer::Span;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -87,7 +87,7 @@ fn operator(op: &Op, row: &mut Vec<Id>) -> Result<Operator, SqlError> {
             let key = look_up.key.iter().map(|id| position(row, *id).map(Expr::Column)).collect::<Result<_, _>>()?;
             let joined = [row.as_slice(), &look_up.stored].concat();
             let condition = condition(&joined, &look_up.conditions)?;
-            if !matches!(look_up.kind, JoinKind::Semi | JoinKind::Anti) {
+            if !only_filters(look_up.kind) {
                 *row = joined;
             }
             Operator::LookUp { key, condition, width: look_up.stored.len(), kind: look_up.kind }

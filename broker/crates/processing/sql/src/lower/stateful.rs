@@ -5,7 +5,7 @@ use super::operators::{bug, condition, place, position};
 use super::{Head, Lowering, OpenTask, Sink, StatefulHead};
 use crate::columns::{Id, Window};
 use crate::exprs::used;
-use crate::tree::{Join, Keyed, KeyedKind, Method, Node, Op};
+use crate::tree::{Join, Keyed, KeyedKind, Method, Node, Op, only_filters};
 use crate::{Place, SqlError, StateBound, StepState, TaskInput, TaskOutput, duration_text};
 use millrace_model::SharedSort as _;
 use sql_plan::{self as plan, AggregateCall, Input, JoinKind, Output, OverCall, Stateful};
@@ -173,7 +173,7 @@ impl Lowering<'_> {
         let period = self.mini_batch(&stateful, &[], 0, is_timed);
         self.send(left_tasks, &left_sink, &name, period)?;
         self.send(right_tasks, &right_sink, &name, period)?;
-        let results = if matches!(join.kind, JoinKind::Semi | JoinKind::Anti) { left } else { [left, right].concat() };
+        let results = if only_filters(join.kind) { left } else { [left, right].concat() };
         let grace = clocks.iter().map(|clock| clock.timing.lag).max().unwrap_or(0);
         let head = StatefulHead {
             name,
