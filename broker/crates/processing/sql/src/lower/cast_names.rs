@@ -6,40 +6,44 @@ use sql_expr::{Expr, Operation, Value};
 use sql_plan::Operator;
 
 /// Returns an operator whose casts have names.
-pub(super) fn added(op: &Op, columns: &Columns) -> Op {
+pub(super) fn with_names(op: &Op, columns: &Columns) -> Op {
     let mut op = op.clone();
     if let Op::Filter(expr) | Op::Compute(_, expr) | Op::Unnest { array: expr, .. } = &mut op {
-        rename(expr, &|operand| path(operand, columns));
+        name_casts(expr, columns);
     }
     op
 }
 
 /// Removes the names again. They can be aliases, which say nothing about a state.
-pub(super) fn remove(operator: &mut Operator) {
+pub(super) fn remove_names(operator: &mut Operator) {
     match operator {
-        Operator::Filter(expr) | Operator::Unnest { array: expr, .. } => simplify(expr),
-        Operator::Project(exprs) => exprs.iter_mut().for_each(simplify),
+        Operator::Filter(expr) | Operator::Unnest { array: expr, .. } => reset_casts(expr),
+        Operator::Project(exprs) => exprs.iter_mut().for_each(reset_casts),
         _ => {}
     }
 }
 
-/// Leaves of each cast what the plans of all releases have.
-fn simplify(expr: &mut Expr) {
+/// Resets the details of each cast that not all releases have in their plans, so that state ids agree among them.
+fn reset_casts(expr: &mut Expr) {
     let Expr::Call(operation, operands) = expr else { return };
     if let Operation::Cast(cast) = operation {
-        (cast.field, cast.is_beside_date) = (None, false);
+        cast.field = None;
+        cast.is_beside_date = false;
     }
-    operands.iter_mut().for_each(simplify);
+    operands.iter_mut().for_each(reset_casts);
 }
 
-fn rename(expr: &mut Expr, name: &dyn Fn(&Expr) -> Option<String>) {
+fn name_casts(expr: &mut Expr, columns: &Columns) {
     let Expr::Call(operation, operands) = expr else { return };
     if let Operation::Cast(cast) = operation {
-        cast.field = operands.first().and_then(name);
+        cast.field = operands.first().and_then(|operand| path(operand, columns));
     }
-    operands.iter_mut().for_each(|operand| rename(operand, name));
+    for operand in operands {
+        name_casts(operand, columns);
+    }
 }
 
+/// Returns the name of a column or of a field within one, such as `trip.minutes`.
 fn path(expr: &Expr, columns: &Columns) -> Option<String> {
     match (expr, expr.operands()) {
         (Expr::Column(id), _) => Some(format!("{:.100}", columns[*id].name)).filter(|name| !name.is_empty()),

@@ -1,7 +1,7 @@
 //! Decides which states `expire-after` applies to.
 //!
-//! A table is kept whole anyway, so what is computed only from tables does not expire. Nor does an aggregate that can get the
-//! retraction of a row that it has forgotten, because it would subtract that from the sum of other rows.
+//! A table is kept whole anyway, so what is computed only from tables does not expire. Nor does an aggregate that can
+//! get the retraction of a row that it has forgotten, because it would subtract that from the sum of other rows.
 
 use crate::tree::{Core, Join, Keyed, KeyedKind, Node, only_filters};
 use sql_plan::JoinKind;
@@ -36,8 +36,9 @@ fn retracts_old_rows(node: &Node) -> bool {
     match &node.core {
         Core::Union(_, branches) => branches.iter().any(retracts_old_rows),
         Core::Join(join) => {
-            let ([left, right], [keeps_left, keeps_right]) = (lasting_sides(join), join.preserves());
-            (left && (right || keeps_left || join.kind == JoinKind::Semi)) || (right && keeps_right)
+            let [left_lasts, right_lasts] = lasting_sides(join);
+            let [keeps_left, keeps_right] = join.preserves();
+            (left_lasts && (right_lasts || keeps_left || join.kind == JoinKind::Semi)) || (right_lasts && keeps_right)
         }
         Core::Scan(_) | Core::Keyed(_) => node.traits.retracts,
     }

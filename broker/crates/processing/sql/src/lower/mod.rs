@@ -1,4 +1,7 @@
 //! Divides the tree into tasks. The columns that are needed go down the tree, and unfinished tasks come back up.
+//!
+//! Each operator with state begins a task. The tasks of its inputs usually end in an internal topic that is partitioned
+//! by its key. Stored states depend on the names of steps and on the order of columns, so both must stay as they are.
 
 mod cast_names;
 mod expiry;
@@ -20,7 +23,7 @@ pub(crate) use state_id::state_id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// Maximum number of steps of a query
+/// Maximum number of steps of a query.
 const MAX_STEPS: usize = 64;
 
 /// A task whose output is not known yet.
@@ -29,6 +32,7 @@ struct OpenTask {
     head: Head,
     /// The operators that are in no step yet.
     ops: Vec<Op>,
+    /// Whether its rows can be retracted.
     retracts: bool,
     /// Whether a later task uses the stream time.
     is_timed: bool,
@@ -42,6 +46,7 @@ enum Head {
     Stateful(Box<StatefulHead>, Vec<Id>),
 }
 
+/// The part of a step up to its operator with state. See [`sql_plan::StepConfig`] and [`crate::Step`] for the fields.
 struct StatefulHead {
     name: String,
     input: Input,
@@ -60,12 +65,15 @@ pub(crate) struct Sink {
     pub columns: Vec<Id>,
     /// Its output, which still has ids instead of positions.
     pub output: Output,
+    /// Whether writing a row can fail, which must not happen in a step with state.
     pub can_fail: bool,
 }
 
+/// The state of the walk through the tree.
 struct Lowering<'a> {
     request: Request<'a>,
     columns: &'a Columns,
+    /// The finished tasks.
     tasks: Vec<Task>,
     /// The number of steps of each kind.
     counts: BTreeMap<&'static str, usize>,
@@ -95,6 +103,8 @@ impl Lowering<'_> {
     /// Returns the tasks that together yield the rows of `node` with at least the `wanted` columns.
     fn node(&mut self, mut node: Node, wanted: &[Id], is_timed: bool) -> Result<Vec<OpenTask>, SqlError> {
         node.distribute();
+
+        // Going backwards shows which columns each operator must yield, and which computed columns nothing reads.
         let mut needed = wanted.iter().copied().into_set();
         let mut ops = Vec::new();
         for mut op in node.ops.into_iter().rev() {
@@ -109,6 +119,7 @@ impl Lowering<'_> {
             ops.push(op);
         }
         ops.reverse();
+
         let needed = self.columns.sorted(needed);
         let (input, head) = match node.core {
             Core::Scan(scan) if scan.is_table && (scan.has_partitions || scan.has_events) => {
@@ -128,8 +139,10 @@ impl Lowering<'_> {
         Ok(vec![OpenTask { input, head, ops, retracts: node.traits.retracts, is_timed }])
     }
 
+    /// Adds the tasks that write the table of a look-up, and sets its name and its columns.
     fn fill_table(&mut self, look_up: &mut LookUp, needed: &BTreeSet<Id>) -> Result<(), SqlError> {
         look_up.stored = self.columns.sorted(needed.iter().copied().filter(|id| look_up.table.has(*id, self.columns)));
+        // The branches of a union share a table if they need the same columns of it.
         let is_same = |other: &&LookUp| Rc::ptr_eq(&other.table, &look_up.table) && other.stored == look_up.stored;
         if let Some(filled) = self.tables.iter().find(is_same) {
             look_up.name.clone_from(&filled.name);
@@ -139,9 +152,13 @@ impl Lowering<'_> {
         look_up.name = format!("table-{}", self.tables.len() + 1);
         self.tables.push(look_up.clone());
         let sink = Sink { columns: Vec::new(), output: Output::Table, can_fail: false };
-        tasks.into_iter().try_for_each(|task| self.finish(task, &sink, TaskOutput::Table(look_up.name.clone())))
+        for task in tasks {
+            self.finish(task, &sink, TaskOutput::Table(look_up.name.clone()))?;
+        }
+        Ok(())
     }
 
+    /// Removes the columns that `op` adds, because its input need not have them.
     fn remove_results(&self, op: &Op, needed: &mut BTreeSet<Id>) {
         match op {
             Op::Filter(_) => {}
@@ -158,7 +175,7 @@ impl Lowering<'_> {
             needed.extend(op.uses());
             self.remove_results(op, &mut needed);
         }
-        let passed = Vec::from_iter(wanted.iter().copied().filter(|id| needed.remove(id)));
+        let passed: Vec<_> = wanted.iter().copied().filter(|id| needed.remove(id)).collect();
         [passed, self.columns.sorted(needed)].concat()
     }
 

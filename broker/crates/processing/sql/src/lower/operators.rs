@@ -19,23 +19,25 @@ impl Lowering<'_> {
         wanted: &[Id],
         is_exact: bool,
     ) -> Result<Vec<Operator>, SqlError> {
-        let named = Vec::from_iter(ops.iter().map(|op| cast_names::added(op, self.columns)));
-        let (mut ops, mut operators) = (named.as_slice(), Vec::new());
+        let named_ops: Vec<_> = ops.iter().map(|op| cast_names::with_names(op, self.columns)).collect();
+        let mut ops = named_ops.as_slice();
+        let mut operators = Vec::new();
         // One projection computes all columns that do not depend on each other.
-        let mut waiting = BTreeMap::new();
+        let mut uncomputed = BTreeMap::new();
         while let Some((op, rest)) = ops.split_first() {
+            // A column is computed before an operator reads it, and before its row is repeated.
             let repeats_rows = matches!(op, Op::Unnest { .. } | Op::Windows(..));
-            if op.uses().iter().any(|id| waiting.contains_key(id)) || (repeats_rows && !waiting.is_empty()) {
-                operators.extend(project(row, &std::mem::take(&mut waiting), self.needs(ops, wanted))?);
+            if op.uses().iter().any(|id| uncomputed.contains_key(id)) || (repeats_rows && !uncomputed.is_empty()) {
+                operators.extend(project(row, &std::mem::take(&mut uncomputed), self.needs(ops, wanted))?);
             }
             match op {
-                Op::Compute(id, value) => _ = waiting.insert(*id, value),
+                Op::Compute(id, value) => _ = uncomputed.insert(*id, value),
                 _ => operators.push(operator(op, row)?),
             }
             ops = rest;
         }
-        if is_exact || !waiting.is_empty() {
-            operators.extend(project(row, &waiting, wanted.to_vec())?);
+        if is_exact || !uncomputed.is_empty() {
+            operators.extend(project(row, &uncomputed, wanted.to_vec())?);
         }
         Ok(operators)
     }
@@ -44,16 +46,21 @@ impl Lowering<'_> {
     pub(super) fn describe(&self, ops: &[Op]) -> Vec<String> {
         let groups =
             ops.chunk_by(|a, b| matches!((a, b), (Op::Filter(_), Op::Filter(_)) | (Op::Compute(..), Op::Compute(..))));
+        // A summary leaves out the columns that only copy or convert a value, and the planner's own ones.
         let is_conversion = |id: Id, value: &Expr| {
             matches!(value, Expr::Column(_) | Expr::Constant(_) | Expr::Call(Operation::Cast(_), _))
                 || self.columns[id].ty == Type::Unknown
         };
         let phrases = groups.filter_map(|group| {
-            let inputs = self.columns.names(&Vec::from_iter(group.iter().flat_map(Op::uses)));
-            let computed = Vec::from_iter(group.iter().filter_map(|op| match op {
-                Op::Compute(id, value) if !is_conversion(*id, value) => Some(*id),
-                _ => None,
-            }));
+            let input_ids: Vec<_> = group.iter().flat_map(Op::uses).collect();
+            let inputs = self.columns.names(&input_ids);
+            let computed: Vec<_> = group
+                .iter()
+                .filter_map(|op| match op {
+                    Op::Compute(id, value) if !is_conversion(*id, value) => Some(*id),
+                    _ => None,
+                })
+                .collect();
             Some(match group.first()? {
                 Op::Filter(_) if inputs.is_empty() => "filters".to_owned(),
                 Op::Filter(_) => format!("filters by {inputs}"),
@@ -71,6 +78,7 @@ impl Lowering<'_> {
     }
 }
 
+/// Returns the operator for rows with the columns `row`, and appends the columns that it adds.
 fn operator(op: &Op, row: &mut Vec<Id>) -> Result<Operator, SqlError> {
     Ok(match op {
         Op::Filter(condition) => Operator::Filter(placed(row, condition)?),
@@ -92,6 +100,7 @@ fn operator(op: &Op, row: &mut Vec<Id>) -> Result<Operator, SqlError> {
             }
             Operator::LookUp { key, condition, width: look_up.stored.len(), kind: look_up.kind }
         }
+        // These become a projection and a step of their own.
         Op::Compute(..) | Op::Call(_) => return Err(bug()),
     })
 }
@@ -100,11 +109,12 @@ fn operator(op: &Op, row: &mut Vec<Id>) -> Result<Operator, SqlError> {
 fn project(row: &mut Vec<Id>, computed: &BTreeMap<Id, &Expr>, next: Vec<Id>) -> Result<Option<Operator>, SqlError> {
     let value = |id: &Id| placed(row, computed.get(id).copied().unwrap_or(&Expr::Column(*id)));
     let values = next.iter().map(value).collect::<Result<Vec<_>, _>>()?;
-    let is_identity = *row == next || values == Vec::from_iter((0..row.len()).map(Expr::Column));
+    let is_identity = *row == next || values == (0..row.len()).map(Expr::Column).collect::<Vec<_>>();
     *row = next;
     Ok((!is_identity).then_some(Operator::Project(values)))
 }
 
+/// Returns the error for a tree that breaks an invariant of the planner.
 pub(super) fn bug() -> SqlError {
     SqlError::at(Span::empty(), "the planner has lost a column of this query; please report this bug")
 }
@@ -115,11 +125,16 @@ pub(super) fn position(row: &[Id], id: Id) -> Result<usize, SqlError> {
 
 /// Replaces ids by their positions in `row`.
 pub(super) fn place<'a>(row: &[Id], ids: impl IntoIterator<Item = &'a mut Id>) -> Result<(), SqlError> {
-    ids.into_iter().try_for_each(|id| position(row, *id).map(|at| *id = at))
+    for id in ids {
+        *id = position(row, *id)?;
+    }
+    Ok(())
 }
 
+/// Returns an expression whose ids are replaced by their positions in `row`.
 fn placed(row: &[Id], expr: &Expr) -> Result<Expr, SqlError> {
-    let (mut expr, mut is_complete) = (expr.clone(), true);
+    let mut expr = expr.clone();
+    let mut is_complete = true;
     expr.substitute(&mut |id| Expr::Column(position(row, id).inspect_err(|_| is_complete = false).unwrap_or(0)));
     if expr.depth() > Expr::MAX_DEPTH {
         return Err(SqlError::at(Span::empty(), "an expression is nested too deeply; divide it with WITH"));
@@ -127,6 +142,7 @@ fn placed(row: &[Id], expr: &Expr) -> Result<Expr, SqlError> {
     if is_complete { Ok(expr) } else { Err(bug()) }
 }
 
+/// Returns the conjunction of the conditions of a join, for rows with the columns `row`.
 pub(super) fn condition(row: &[Id], conditions: &[Expr]) -> Result<Option<Expr>, SqlError> {
     (!conditions.is_empty()).then(|| placed(row, &Expr::and(conditions.to_vec()))).transpose()
 }

@@ -21,12 +21,15 @@ pub(crate) fn state_id(tasks: &[Task], keys: &str) -> String {
             TaskOutput::Task(name) | TaskOutput::Table(name) => Some(name),
             TaskOutput::Results => None,
         };
-        let steps =
-            task.steps.iter().filter(|step| output.is_some() || step.state.is_some()).map(|step| match &step.program {
+        // Steps without state on the way to the results leave nothing behind, so they may change.
+        let lasting_steps = task.steps.iter().filter(|step| output.is_some() || step.state.is_some());
+        let steps: Vec<_> = lasting_steps
+            .map(|step| match &step.program {
                 Program::Function(name) => json!(name),
                 Program::Sql(config) => essence(StepConfig::clone(config), output.is_none()),
-            });
-        hash.update(json!([task.name, input, output, Vec::from_iter(steps)]).to_string());
+            })
+            .collect();
+        hash.update(json!([task.name, input, output, steps]).to_string());
     }
     format!("{:016x}", hash.finalize().first_chunk().copied().map_or(0, u64::from_be_bytes))
 }
@@ -45,7 +48,8 @@ fn essence(config: StepConfig, is_last: bool) -> serde_json::Value {
         has_events: _,
         has_compacted_events: _,
     } = config;
-    before.iter_mut().chain(&mut after).for_each(super::cast_names::remove);
+    before.iter_mut().chain(&mut after).for_each(super::cast_names::remove_names);
+    // A state depends on the type of a field, but not on how the topic encodes it.
     if let Input::Record(parts) = &mut input {
         for part in parts {
             if let RecordPart::Field(Field { shape, .. }) | RecordPart::Key(Encoding::Json(shape)) = part {
@@ -59,7 +63,8 @@ fn essence(config: StepConfig, is_last: bool) -> serde_json::Value {
         _ => {}
     }
     if let Output::Rows { splits, mini_batch, .. } = &mut output {
-        (*splits, *mini_batch) = (false, None);
+        *splits = false;
+        *mini_batch = None;
     }
     // As a value, its objects would have an order that depends on the features of serde_json.
     json!(serde_json::to_string(&(input, before, stateful, (!is_last).then_some((after, output)))).ok())

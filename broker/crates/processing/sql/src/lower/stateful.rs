@@ -5,50 +5,64 @@ use super::operators::{bug, condition, place, position};
 use super::{Head, Lowering, OpenTask, Sink, StatefulHead};
 use crate::columns::{Id, Window};
 use crate::exprs::used;
-use crate::tree::{Join, Keyed, KeyedKind, Method, Node, Op, only_filters};
+use crate::tree::{Core, Join, Keyed, KeyedKind, Method, Node, Op, only_filters};
 use crate::{Place, SqlError, StateBound, StepState, TaskInput, TaskOutput, duration_text};
 use millrace_model::SharedSort as _;
 use sql_plan::{self as plan, AggregateCall, Input, JoinKind, Output, OverCall, Stateful};
 
 impl Lowering<'_> {
+    /// Begins the task of a keyed operator. Returns what the task reads, and the beginning of its first step.
     pub(super) fn keyed(
         &mut self,
         mut keyed: Keyed,
         needed: &[Id],
         is_timed: bool,
     ) -> Result<(TaskInput, Head), SqlError> {
-        let row = self.prune(&mut keyed, needed);
-        let (stateful, results) = operator(&keyed, &row, needed)?;
-        let closes = matches!(keyed.kind, KeyedKind::Aggregate(_) | KeyedKind::Rank { .. });
-        let window = keyed.clock.filter(|_| closes).and_then(|clock| self.columns[clock.time].window.as_deref());
-        let partition = Vec::from_iter(keyed.keys.iter().copied().filter(|id| !window.is_some_and(|it| it.has(*id))));
-        let (kind, phrase, state) = self.describe_keyed(&keyed, &partition, window);
+        let operator_columns = self.prune(&mut keyed, needed);
+        let (stateful, result_columns) = keyed_operator(&keyed, &operator_columns, needed)?;
 
-        let mut ops = window.map_or_else(Vec::new, |window| take_windows(&mut keyed.input, window, &row));
-        let mut sent = if ops.is_empty() { row.clone() } else { self.needs(&ops, &row) };
+        // A window that closes is no part of the partition key, so one partition has all windows of a key.
+        let closes_windows = matches!(keyed.kind, KeyedKind::Aggregate(_) | KeyedKind::Rank { .. });
+        let window =
+            keyed.clock.filter(|_| closes_windows).and_then(|clock| self.columns[clock.time].window.as_deref());
+        let mut partition_key = keyed.keys.clone();
+        // The operators without state that run in the step of this one, before it.
+        let mut leading_ops = Vec::new();
+        if let Some(window) = window {
+            partition_key.retain(|id| !window.has(*id));
+            leading_ops = take_windows(&mut keyed.input, window, &operator_columns);
+        }
+        let (step_kind, phrase, state) = self.describe_keyed(&keyed, &partition_key, window);
+
+        let mut input_columns =
+            if leading_ops.is_empty() { operator_columns.clone() } else { self.needs(&leading_ops, &operator_columns) };
         let grace = keyed.clock.map_or(0, |clock| clock.timing.lag);
-        let period = self.mini_batch(&stateful, &ops, grace, is_timed);
-        let received = self.step_rows(&[&sent], keyed.input.traits.retracts);
-        let mut inputs = self.node(keyed.input, &sent, is_timed || keyed.clock.is_some())?;
-        let name = self.name(kind)?;
+        let batch_period = self.mini_batch(&stateful, &leading_ops, grace, is_timed);
+        let input_rows = self.step_rows(&[&input_columns], keyed.input.traits.retracts);
+
+        // Steps are numbered from the sources on, so the input must be lowered before this step gets its name.
+        let mut upstream = self.node(keyed.input, &input_columns, is_timed || keyed.clock.is_some())?;
+        let name = self.name(step_kind)?;
+
         let mut summary = Vec::new();
-        let is_alone = inputs.len() == 1;
-        let (task_input, input) =
-            if let Some(task) = inputs.pop_if(|task| is_alone && self.is_divided(task, &partition)) {
-                ops.splice(..0, task.ops);
-                sent = self.needs(&ops, &row);
-                let (input, reads) = self.read(&sent)?;
-                summary.push(reads);
-                (task.input, input)
-            } else {
-                self.send(inputs, &rows(&sent, &partition, 0, false), &name, period)?;
-                (TaskInput::Merged { is_single: partition.is_empty() }, Input::Rows)
-            };
-        let before = self.operators(&mut sent, &ops, &row, true)?;
-        summary.extend(self.describe(&ops).into_iter().chain([phrase]));
-        let rows = (input == Input::Rows).then_some(received);
+        let (task_input, input, rows) = if upstream.len() == 1
+            && let Some(scan_task) = upstream.pop_if(|task| self.is_divided(task, &partition_key))
+        {
+            // The source topic is partitioned by the key already, so this step reads it without an internal topic.
+            leading_ops.splice(..0, scan_task.ops);
+            input_columns = self.needs(&leading_ops, &operator_columns);
+            let (input, read_phrase) = self.read(&input_columns)?;
+            summary.push(read_phrase);
+            (scan_task.input, input, None)
+        } else {
+            self.send(upstream, &keyed_sink(&input_columns, &partition_key, 0, false), &name, batch_period)?;
+            (TaskInput::Merged { is_single: partition_key.is_empty() }, Input::Rows, Some(input_rows))
+        };
+        let before = self.operators(&mut input_columns, &leading_ops, &operator_columns, true)?;
+        summary.extend(self.describe(&leading_ops));
+        summary.push(phrase);
         let head = StatefulHead { name, input, before, stateful, grace, summary, state, rows };
-        Ok((task_input, Head::Stateful(Box::new(head), results)))
+        Ok((task_input, Head::Stateful(Box::new(head), result_columns)))
     }
 
     /// Drops the calls that are not needed, and returns the columns of the operator's input.
@@ -64,15 +78,17 @@ impl Lowering<'_> {
         let results = keyed.kind.results();
         let passed = needed.iter().copied().filter(|id| !results.contains(id));
         let arguments = arguments(&mut keyed.kind).into_iter().map(|id| *id);
-        self.row(&keyed.keys, passed.chain(arguments).chain(keyed.clock.map(|clock| clock.time)))
+        self.stored_row(&keyed.keys, passed.chain(arguments).chain(keyed.clock.map(|clock| clock.time)))
     }
 
+    /// Keeps the calls that are needed, in an order that does not depend on the order of `SELECT`.
     fn prune_calls<T>(&self, calls: &mut Vec<(Id, T)>, needed: &[Id]) {
         calls.retain(|(id, _)| needed.contains(id));
         calls.shared_sort_by_key(|(id, _)| self.columns[*id].fingerprint);
     }
 
-    fn row(&self, keys: &[Id], others: impl Iterator<Item = Id>) -> Vec<Id> {
+    /// Returns the columns of a row that an operator with state gets: the keys, and then the others in their order.
+    fn stored_row(&self, keys: &[Id], others: impl Iterator<Item = Id>) -> Vec<Id> {
         [keys, &self.columns.sorted(others.filter(|id| !keys.contains(id)))].concat()
     }
 
@@ -86,13 +102,14 @@ impl Lowering<'_> {
 
     /// Ends tasks that write to another one, which takes mini-batches if it has a period for them.
     fn send(&mut self, tasks: Vec<OpenTask>, sink: &Sink, to: &str, period: Option<i64>) -> Result<(), SqlError> {
-        tasks.into_iter().try_for_each(|task| {
+        for task in tasks {
             let mut sink = sink.clone();
             if let Output::Rows { mini_batch, .. } = &mut sink.output {
                 *mini_batch = period.filter(|_| task.can_gather());
             }
-            self.finish(task, &sink, TaskOutput::Task(to.to_owned()))
-        })
+            self.finish(task, &sink, TaskOutput::Task(to.to_owned()))?;
+        }
+        Ok(())
     }
 
     fn expiry(&self) -> StateBound {
@@ -116,6 +133,7 @@ impl Lowering<'_> {
         let retracts = keyed.input.traits.retracts;
         let results = self.columns.names(&keyed.kind.results());
         let computes = format!("computes {results} of {each}");
+        // DISTINCT must recognize a value, and `min` or `max` needs the next value when its result is retracted.
         let keeps_values =
             |(_, call): &(Id, AggregateCall)| call.is_distinct || (retracts && call.function.extreme().is_some());
         let (kind, phrase, content) = match &keyed.kind {
@@ -143,37 +161,46 @@ impl Lowering<'_> {
             (_, None) if expires(keyed) => self.expiry(),
             (_, None) => StateBound::Size,
         };
-        let (uses_time, holds_rows) = (keyed.clock.is_some(), matches!(keyed.kind, KeyedKind::Over { .. }));
+        let uses_time = keyed.clock.is_some();
+        let holds_rows = matches!(keyed.kind, KeyedKind::Over { .. });
         (kind, phrase, StepState { content: content.to_owned(), bound, uses_time, holds_rows })
     }
 
+    /// Begins the task of a join, and ends the tasks of both sides. Returns the same as [`Self::keyed`].
     pub(super) fn join(&mut self, join: Join, needed: &[Id], is_timed: bool) -> Result<(TaskInput, Head), SqlError> {
         let clocks = match join.method {
             Method::Interval { clocks, .. } => clocks.to_vec(),
             Method::Temporal { clock, .. } => vec![clock],
             Method::Regular | Method::LookUp => Vec::new(),
         };
-        let mut all = Vec::from_iter(join.conditions.iter().flat_map(used));
-        all.extend(clocks.iter().map(|clock| clock.time).chain(needed.iter().copied()));
+
+        // Each side sends its keys, and its share of the columns that the join reads or passes on.
+        let mut wanted = needed.to_vec();
+        wanted.extend(join.conditions.iter().flat_map(used));
+        wanted.extend(clocks.iter().map(|clock| clock.time));
         let (left_keys, right_keys): (Vec<Id>, Vec<Id>) = join.keys.iter().copied().unzip();
-        let row = |side: &Node, keys| self.row(keys, all.iter().copied().filter(|id| side.has(*id, self.columns)));
-        let (left, right) = (row(&join.left, &left_keys), row(&join.right, &right_keys));
+        let side_columns =
+            |side: &Node, keys| self.stored_row(keys, wanted.iter().copied().filter(|id| side.has(*id, self.columns)));
+        let left = side_columns(&join.left, &left_keys);
+        let right = side_columns(&join.right, &right_keys);
         let stateful = join_operator(&join, &left, &right, self.request.settings.skips_faults)?;
         let (phrase, state) = self.describe_join(&join, &left_keys);
 
         // The old row of an update must leave the join even if the condition fails for the new one.
-        let skips = self.request.settings.skips_faults && join.conditions.iter().any(sql_expr::Expr::can_fail);
-        let left_sink = rows(&left, &left_keys, 0, skips && join.left.traits.retracts);
-        let right_sink = rows(&right, &right_keys, 1, skips && join.right.traits.retracts);
+        let splits = self.request.settings.skips_faults && join.conditions.iter().any(sql_expr::Expr::can_fail);
+        let left_sink = keyed_sink(&left, &left_keys, 0, splits && join.left.traits.retracts);
+        let right_sink = keyed_sink(&right, &right_keys, 1, splits && join.right.traits.retracts);
         let is_timed = is_timed || state.uses_time;
-        let received = self.step_rows(&[&left, &right], join.left.traits.retracts || join.right.traits.retracts);
-        let (left_tasks, right_tasks) =
-            (self.node(join.left, &left, is_timed)?, self.node(join.right, &right, is_timed)?);
+        let input_rows = self.step_rows(&[&left, &right], join.left.traits.retracts || join.right.traits.retracts);
+
+        let left_tasks = self.node(join.left, &left, is_timed)?;
+        let right_tasks = self.node(join.right, &right, is_timed)?;
         let name = self.name("join")?;
         let period = self.mini_batch(&stateful, &[], 0, is_timed);
         self.send(left_tasks, &left_sink, &name, period)?;
         self.send(right_tasks, &right_sink, &name, period)?;
-        let results = if only_filters(join.kind) { left } else { [left, right].concat() };
+
+        let result_columns = if only_filters(join.kind) { left } else { [left, right].concat() };
         let grace = clocks.iter().map(|clock| clock.timing.lag).max().unwrap_or(0);
         let head = StatefulHead {
             name,
@@ -183,11 +210,12 @@ impl Lowering<'_> {
             grace,
             summary: vec![phrase],
             state,
-            rows: Some(received),
+            rows: Some(input_rows),
         };
-        Ok((TaskInput::Merged { is_single: left_keys.is_empty() }, Head::Stateful(Box::new(head), results)))
+        Ok((TaskInput::Merged { is_single: left_keys.is_empty() }, Head::Stateful(Box::new(head), result_columns)))
     }
 
+    /// Returns what a join does, and its state.
     fn describe_join(&self, join: &Join, keys: &[Id]) -> (String, StepState) {
         let verb = match join.kind {
             JoinKind::Inner => "joins",
@@ -197,7 +225,7 @@ impl Lowering<'_> {
             JoinKind::Semi => "keeps the rows with a partner",
             JoinKind::Anti => "keeps the rows without a partner",
         };
-        let by = if keys.is_empty() { "no key".to_owned() } else { self.columns.names(keys) };
+        let key_names = if keys.is_empty() { "no key".to_owned() } else { self.columns.names(keys) };
         let (content, bound) = match join.method {
             Method::Interval { clocks: [left, _], lower, upper } => {
                 let bound = match &self.columns[left.time].window {
@@ -222,25 +250,30 @@ impl Lowering<'_> {
         };
         let uses_time = !matches!(join.method, Method::Regular);
         let holds_rows = matches!(join.method, Method::Temporal { .. });
-        (format!("{verb} by {by}"), StepState { content: content.to_owned(), bound, uses_time, holds_rows })
+        (format!("{verb} by {key_names}"), StepState { content: content.to_owned(), bound, uses_time, holds_rows })
     }
 }
 
 /// Returns the end of a task that sends rows to an operator with state.
-fn rows(row: &[Id], key: &[Id], port: u8, splits: bool) -> Sink {
+fn keyed_sink(row: &[Id], key: &[Id], port: u8, splits: bool) -> Sink {
     let output = Output::Rows { port, key: Some(key.to_vec()), splits, mini_batch: None };
     Sink { columns: row.to_vec(), output, can_fail: false }
 }
 
 /// Takes the assignment of windows from the end of `input`, so that a row is sent once and not for each of its windows.
 fn take_windows(input: &mut Node, window: &Window, row: &[Id]) -> Vec<Op> {
-    // The branches of a union all have the operators that followed it.
+    // The branches of a union all have the operators that followed it, so the same ones are taken from each.
     input.distribute();
-    if let crate::tree::Core::Union(_, branches) = &mut input.core {
-        return branches.iter_mut().fold(Vec::new(), |_, branch| take_windows(branch, window, row));
+    if let Core::Union(_, branches) = &mut input.core {
+        let mut taken = Vec::new();
+        for branch in branches {
+            taken = take_windows(branch, window, row);
+        }
+        return taken;
     }
     let is_window_time = |op: &Op| matches!(op, Op::Compute(id, _) if *id == window.last);
     let is_assignment = |op: &Op| matches!(op, Op::Windows(assigned, _) if assigned.end == window.end);
+    // An operator that reads a bound of the window must stay behind the assignment.
     let is_used = input.ops.iter().any(|op| !is_window_time(op) && op.uses().into_iter().any(|id| window.has(id)));
     if is_used || !input.ops.iter().any(is_assignment) {
         return Vec::new();
@@ -272,13 +305,14 @@ fn arguments(kind: &mut KeyedKind) -> Vec<&mut Id> {
 }
 
 /// Returns the operator for rows with the columns `row`, and the columns of its results.
-fn operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful, Vec<Id>), SqlError> {
-    fn bare<T>(calls: Vec<(Id, T)>) -> Vec<T> {
+fn keyed_operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful, Vec<Id>), SqlError> {
+    fn without_ids<T>(calls: Vec<(Id, T)>) -> Vec<T> {
         calls.into_iter().map(|(_, call)| call).collect()
     }
     let mut kind = keyed.kind.clone();
     place(row, arguments(&mut kind))?;
-    let (keys, retracts) = (keyed.keys.len(), keyed.input.traits.retracts);
+    let keys = keyed.keys.len();
+    let retracts = keyed.input.traits.retracts;
     let time = keyed.clock.map(|clock| position(row, clock.time)).transpose()?;
     let results = match &kind {
         KeyedKind::Aggregate(_) | KeyedKind::Sessions(_, Some(_)) => [keyed.keys.clone(), kind.results()].concat(),
@@ -288,7 +322,7 @@ fn operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful, Vec<I
     let stateful = match kind {
         KeyedKind::Aggregate(calls) => Stateful::Aggregate(plan::Aggregate {
             keys,
-            calls: bare(calls),
+            calls: without_ids(calls),
             retracts,
             window_end: time,
             waits_for_end: false,
@@ -297,15 +331,20 @@ fn operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful, Vec<I
             keys,
             time: time.ok_or_else(bug)?,
             gap: window.length,
-            calls: calls.map(bare),
+            calls: calls.map(without_ids),
         }),
         KeyedKind::Rank { order, number, limit, .. } => {
-            let (limit, numbers) = (limit.ok_or_else(bug)?, needed.contains(&number));
+            let limit = limit.ok_or_else(bug)?;
+            let numbers = needed.contains(&number);
             Stateful::Rank(plan::Rank { keys, order, limit, numbers, retracts, window_end: time })
         }
-        KeyedKind::Over { order, calls, keeps_first } => {
-            Stateful::Over(plan::Over { keys, time: time.ok_or_else(bug)?, order, calls: bare(calls), keeps_first })
-        }
+        KeyedKind::Over { order, calls, keeps_first } => Stateful::Over(plan::Over {
+            keys,
+            time: time.ok_or_else(bug)?,
+            order,
+            calls: without_ids(calls),
+            keeps_first,
+        }),
         KeyedKind::Collect => Stateful::Collect { keys },
         KeyedKind::Upsert => Stateful::Upsert { keys },
         KeyedKind::Identify(_) => Stateful::Identify,
@@ -313,19 +352,27 @@ fn operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful, Vec<I
     Ok((stateful, results))
 }
 
+/// Returns the operator for a join whose sides send the columns `left` and `right`.
 fn join_operator(join: &Join, left: &[Id], right: &[Id], skips_faults: bool) -> Result<Stateful, SqlError> {
-    let (keys, kind, condition) = (join.keys.len(), join.kind, condition(&[left, right].concat(), &join.conditions)?);
+    let keys = join.keys.len();
+    let kind = join.kind;
+    let condition = condition(&[left, right].concat(), &join.conditions)?;
     let interval = match join.method {
         Method::Temporal { clock, .. } => {
-            let (time, width, retracts) = (position(left, clock.time)?, right.len(), join.right.traits.retracts);
+            let time = position(left, clock.time)?;
+            let width = right.len();
+            let retracts = join.right.traits.retracts;
             return Ok(Stateful::TemporalJoin(plan::TemporalJoin { keys, time, width, kind, condition, retracts }));
         }
-        Method::Interval { clocks: [one, other], lower, upper } => {
-            Some(plan::Interval { times: [position(left, one.time)?, position(right, other.time)?], lower, upper })
-        }
+        Method::Interval { clocks: [left_clock, right_clock], lower, upper } => Some(plan::Interval {
+            times: [position(left, left_clock.time)?, position(right, right_clock.time)?],
+            lower,
+            upper,
+        }),
         Method::Regular | Method::LookUp => None,
     };
     let lasting_side = lasting_sides(join).iter().position(|lasts| *lasts);
-    let (widths, appends) = ([left.len(), right.len()], [&join.left, &join.right].map(|side| !side.traits.retracts));
+    let widths = [left.len(), right.len()];
+    let appends = [&join.left, &join.right].map(|side| !side.traits.retracts);
     Ok(Stateful::Join(plan::Join { keys, widths, kind, condition, interval, lasting_side, appends, skips_faults }))
 }

@@ -25,6 +25,7 @@ impl Head {
     /// Returns the number of operators that can be in its step.
     pub(super) fn capacity(&self, ops: &[Op]) -> usize {
         let follows_state = matches!(self, Self::Stateful(..));
+        // A step has either a state or one table.
         let mut can_have_table = !self.has_state();
         let fits = |op: &&Op| match op {
             Op::Call(_) => false,
@@ -39,14 +40,17 @@ impl Head {
 }
 
 impl Lowering<'_> {
+    /// Divides a task into steps, of which the last writes to `sink`, and adds it to the plan.
     pub(super) fn finish(&mut self, task: OpenTask, sink: &Sink, output: TaskOutput) -> Result<(), SqlError> {
         let OpenTask { input, mut head, ops, retracts, is_timed } = task;
-        let (mut steps, mut ops) = (Vec::new(), ops.as_slice());
+        let mut steps = Vec::new();
+        let mut ops = ops.as_slice();
         loop {
             let (taken, rest) = ops.split_at(head.capacity(ops));
             let rows = match &head {
                 Head::Scan(_) => None,
                 Head::Stateless(Input::Returned(_), row) => {
+                    // The last column is the result of the function, and not part of the rows that were sent.
                     row.split_last().map(|(_, carried)| self.step_rows(&[carried], retracts))
                 }
                 Head::Stateless(_, row) => Some(self.step_rows(&[row], retracts)),
@@ -56,19 +60,25 @@ impl Lowering<'_> {
                 steps.push(Step { rows, ..self.step(head, taken, &sink.columns, sink.output.clone(), is_timed)? });
                 break;
             }
+
+            // Another step follows, which gets the columns that the remaining operators need.
             let mut carried = self.needs(rest, &sink.columns);
-            if let (Some((Op::Call(call), rest)), false) = (rest.split_first(), head.has_state()) {
+            if let [Op::Call(call), after_call @ ..] = rest
+                && !head.has_state()
+            {
                 let is_attached = matches!(self.request.place, Place::Attached { .. });
                 let output = Output::Call { arguments: call.arguments.clone(), guard: call.guard, is_attached };
                 steps.push(Step { rows, ..self.step(head, taken, &carried, output, is_timed)? });
                 steps.push(self.function_step(call, self.step_rows(&[&carried], retracts))?);
                 carried.push(call.result);
-                (head, ops) = (Head::Stateless(Input::Returned(call.shape.clone()), carried), rest);
+                head = Head::Stateless(Input::Returned(call.shape.clone()), carried);
+                ops = after_call;
             } else {
                 let splits = retracts && self.request.settings.skips_faults;
                 let output = Output::Rows { port: 0, key: None, splits, mini_batch: None };
                 steps.push(Step { rows, ..self.step(head, taken, &carried, output, is_timed)? });
-                (head, ops) = (Head::Stateless(Input::Rows, carried), rest);
+                head = Head::Stateless(Input::Rows, carried);
+                ops = rest;
             }
         }
         let name = steps.first().ok_or_else(bug)?.name.clone();
@@ -79,13 +89,14 @@ impl Lowering<'_> {
     /// Describes the rows that a step gets at its ports.
     pub(super) fn step_rows(&self, ports: &[&[Id]], retracts: bool) -> StepRows {
         let names = |row: &&[Id]| row.iter().map(|id| self.columns[*id].name.clone()).collect();
-        let all = Vec::from_iter(ports.concat().into_iter().map(sql_expr::Expr::Column));
-        let layout = format!("{:x}", self.columns.fingerprint("row", &all));
+        let columns: Vec<_> = ports.concat().into_iter().map(sql_expr::Expr::Column).collect();
+        let layout = format!("{:x}", self.columns.fingerprint("row", &columns));
         StepRows { columns: ports.iter().map(names).collect(), layout, retracts }
     }
 
     fn function_step(&mut self, call: &Call, rows: StepRows) -> Result<Step, SqlError> {
-        let (program, summary) = (Program::Function(call.function.clone()), format!("calls {}", call.function));
+        let program = Program::Function(call.function.clone());
+        let summary = format!("calls {}", call.function);
         Ok(Step { name: self.name("function")?, program, table: None, summary, state: None, rows: Some(rows) })
     }
 
@@ -96,6 +107,7 @@ impl Lowering<'_> {
         Ok((Input::Record(parts.collect::<Result<_, _>>()?), format!("reads {names}")))
     }
 
+    /// Returns the step that runs `head` and `ops`, and writes the `wanted` columns to `output`.
     fn step(
         &mut self,
         head: Head,
@@ -109,21 +121,22 @@ impl Lowering<'_> {
             Head::Stateless(_, row) | Head::Stateful(_, row) => (row.clone(), false),
         };
         let first_row = row.clone();
+        // Rows that are stored or passed on as they are must have no further columns.
         let is_exact = is_stored || matches!(output, Output::Rows { .. } | Output::Call { .. } | Output::Versions);
         let before = self.operators(&mut row, ops, wanted, is_exact)?;
         place(&row, output_columns(&mut output))?;
-        let (input, after, any_order) = (Input::Rows, Vec::new(), !is_timed);
+
         let has_events = matches!(head, Head::Scan(Scan { has_events: true, .. }));
         let has_compacted_events = has_events && matches!(head, Head::Scan(Scan { is_compacted: true, .. }));
         let mut config = StepConfig {
-            input,
+            input: Input::Rows,
             before,
             stateful: None,
-            after,
+            after: Vec::new(),
             output,
             grace: 0,
             expiry: None,
-            any_order,
+            any_order: !is_timed,
             has_events,
             has_compacted_events,
         };
@@ -155,7 +168,8 @@ impl Lowering<'_> {
         match head {
             Head::Scan(scan) => {
                 let (input, summary) = self.read(row)?;
-                (config.input, config.stateful) = (input, scan.is_table.then_some(Stateful::Latest));
+                config.input = input;
+                config.stateful = scan.is_table.then_some(Stateful::Latest);
                 let state = scan.is_table.then(|| latest_rows(&scan.topic));
                 Ok((self.name(if scan.is_table { "latest" } else { "scan" })?, vec![summary], state))
             }
@@ -164,8 +178,11 @@ impl Lowering<'_> {
                 Ok((self.name("compute")?, Vec::new(), None))
             }
             Head::Stateful(head, _) => {
+                // The operators that the config has so far follow the one with state.
                 config.after = std::mem::replace(&mut config.before, head.before);
-                (config.input, config.stateful, config.grace) = (head.input, Some(head.stateful), head.grace);
+                config.input = head.input;
+                config.stateful = Some(head.stateful);
+                config.grace = head.grace;
                 if let StateBound::Expiry(expiry) = head.state.bound {
                     config.expiry = Some(milliseconds(expiry));
                 }

@@ -18,11 +18,13 @@ impl Lowering<'_> {
         is_timed: bool,
     ) -> Result<OpenTask, SqlError> {
         let has_events = scan.has_events;
-        let (input, content) = (TaskInput::Topic(scan.topic.clone()), latest_rows(&scan.topic));
-        // An event can lack a value, which only the earlier row has.
-        let early = if has_events { 0 } else { Head::Scan(scan.clone()).capacity(&ops) };
-        let later = ops.split_off(early);
-        let row = self.needs(&later, wanted);
+        let input = TaskInput::Topic(scan.topic.clone());
+        let state = latest_rows(&scan.topic);
+        // The first task runs as many operators as it can, so that less is stored. For change events it runs none,
+        // because an event can lack a value that only the earlier row has.
+        let early_count = if has_events { 0 } else { Head::Scan(scan.clone()).capacity(&ops) };
+        let later_ops = ops.split_off(early_count);
+        let row = self.needs(&later_ops, wanted);
         let name = self.name("latest")?;
         let head = Head::Scan(Scan { is_table: false, ..scan });
         let sink = Sink { columns: row.clone(), output: Output::Versions, can_fail: false };
@@ -36,11 +38,12 @@ impl Lowering<'_> {
             stateful: Stateful::Current { has_events },
             grace: 0,
             summary: vec![summary.to_owned()],
-            state: content,
+            state,
             rows: None,
         };
-        let (input, head) = (TaskInput::Merged { is_single: has_events }, Head::Stateful(Box::new(head), row));
-        Ok(OpenTask { input, head, ops: later, retracts: true, is_timed })
+        let input = TaskInput::Merged { is_single: has_events };
+        let head = Head::Stateful(Box::new(head), row);
+        Ok(OpenTask { input, head, ops: later_ops, retracts: true, is_timed })
     }
 }
 
