@@ -7,25 +7,33 @@ use crate::tree::{Clock, Join, Method, Node, Op};
 use millrace_model::SharedSort as _;
 use sql_expr::{Comparison, Expr, Interval, Operation};
 
-/// Maximum number of pairs of times that are tried for a join
+/// Maximum number of pairs of times that are tried for a join.
 const MAX_CANDIDATES: usize = 8;
 
 /// What the conditions say about a right time minus a left one, in milliseconds.
 struct Bounds {
+    /// The left and the right time.
     times: [Expr; 2],
     lower: Option<i64>,
     upper: Option<i64>,
 }
 
+/// A time plus constant intervals. Months and local days vary in length, so the sum in milliseconds is a range.
+struct ShiftedTime<'a> {
+    time: &'a Expr,
+    min: i64,
+    max: i64,
+}
+
 /// Casts two undeclared fields where they are compared directly.
-fn compare_as_times(conditions: &mut [Expr], [one, other]: [&Expr; 2]) {
+fn compare_as_times(conditions: &mut [Expr], left: &Expr, right: &Expr) {
     fn uncast(operand: &Expr) -> &Expr {
         if let Expr::Call(Operation::SortValue(_), _) = operand { without_implicit_cast(operand) } else { operand }
     }
     for condition in conditions {
         let Expr::Call(Operation::Compare(_), operands) = condition else { continue };
         let are_compared = |times: &[&Expr; 2]| operands.iter().map(uncast).eq(times.map(without_implicit_cast));
-        if let Some(times) = [[one, other], [other, one]].into_iter().find(are_compared) {
+        if let Some(times) = [[left, right], [right, left]].into_iter().find(are_compared) {
             *operands = times.map(Expr::clone).into();
         }
     }
@@ -37,16 +45,19 @@ impl Planner<'_> {
         let mut failure = None;
         for Bounds { times: [left_time, right_time], lower, upper } in self.candidates(join) {
             let (Some(lower), Some(upper)) = (lower, upper) else { continue };
-            compare_as_times(&mut join.conditions, [&left_time, &right_time]);
-            let (mut left, mut right) = (join.left.clone(), join.right.clone());
+            compare_as_times(&mut join.conditions, &left_time, &right_time);
+            // An attempt adds operators to both sides, so it works on copies until both have a clock.
+            let mut left = join.left.clone();
+            let mut right = join.right.clone();
             let [keeps_left, keeps_right] = join.preserves();
-            match (
-                self.side_clock(&mut left, left_time, keeps_left),
-                self.side_clock(&mut right, right_time, keeps_right),
-            ) {
-                (Ok(one), Ok(other)) => {
-                    (join.left, join.right) = (left, right);
-                    join.method = Method::Interval { clocks: [one, other], lower, upper: upper.max(lower) };
+            let left_clock = self.side_clock(&mut left, left_time, keeps_left);
+            let right_clock = self.side_clock(&mut right, right_time, keeps_right);
+            match (left_clock, right_clock) {
+                (Ok(left_clock), Ok(right_clock)) => {
+                    join.left = left;
+                    join.right = right;
+                    join.method =
+                        Method::Interval { clocks: [left_clock, right_clock], lower, upper: upper.max(lower) };
                     return;
                 }
                 (Err(reason), _) | (_, Err(reason)) => failure = Some(reason),
@@ -62,39 +73,43 @@ impl Planner<'_> {
         let column = &self.columns[time];
         let is_never_null =
             column.window.is_some() || matches!(column.source, Some((_, sql_plan::RecordPart::Timestamp)));
+        // A row without a time has no partner, so it can be dropped unless an outer join yields it anyway.
         if !is_preserved && !is_never_null {
             side.ops.push(Op::Filter(is_not_null(Expr::Column(time))));
         }
         self.clock(side, time)
     }
 
+    /// Returns the pairs of times whose difference has both a lower and an upper bound.
     fn candidates(&self, join: &Join) -> Vec<Bounds> {
-        let mut all: Vec<Bounds> = Vec::new();
+        let mut candidates: Vec<Bounds> = Vec::new();
         for new in join.conditions.iter().filter_map(|condition| self.bounds(join, condition)) {
             // Two undeclared fields are cast to times only in the condition that has the interval.
             let same = |old: &&mut Bounds| {
                 old.times.iter().map(without_implicit_cast).eq(new.times.iter().map(without_implicit_cast))
             };
-            let Some(old) = all.iter_mut().find(same) else {
-                all.push(new);
+            let Some(old) = candidates.iter_mut().find(same) else {
+                candidates.push(new);
                 continue;
             };
+            // All conditions hold, so the tighter bound counts.
             old.lower = old.lower.max(new.lower);
             old.upper = old.upper.into_iter().chain(new.upper).min();
             if new.times.iter().all(|time| is_timestamp(time, &self.columns)) {
                 old.times = new.times;
             }
         }
-        all.retain(|it| {
+        candidates.retain(|it| {
             it.lower.and(it.upper).is_some() && it.times.iter().all(|time| is_timestamp(time, &self.columns))
         });
         let is_end = |time: &Expr| match time {
             Expr::Column(id) => self.columns[*id].window.as_ref().is_some_and(|it| it.end == *id),
             _ => false,
         };
-        all.shared_sort_by_key(|bounds| !bounds.times.iter().all(is_end));
-        all.truncate(MAX_CANDIDATES);
-        all
+        // The ends of two windows are tried first.
+        candidates.shared_sort_by_key(|bounds| !bounds.times.iter().all(is_end));
+        candidates.truncate(MAX_CANDIDATES);
+        candidates
     }
 
     /// Returns a condition as `right operand, comparison, left operand`, if each operand is from one side.
@@ -106,19 +121,22 @@ impl Planner<'_> {
             .find(|(right, _, left)| is_from(&join.right, *right) && is_from(&join.left, *left))
     }
 
+    /// Returns the bounds that one condition sets, if it compares a time of each side.
     fn bounds(&self, join: &Join, condition: &Expr) -> Option<Bounds> {
         let (right, how, left) = self.across(join, condition)?;
-        let ((left, left_least, left_most), (right, right_least, right_most)) =
-            (self.offset(left)?, self.offset(right)?);
-        let (lower, upper) = (Some(left_least - right_most), Some(left_most - right_least));
-        let times = [left.clone(), right.clone()];
-        match (how, left, right) {
+        let left = self.shifted_time(left)?;
+        let right = self.shifted_time(right)?;
+        let lower = Some(left.min - right.max);
+        let upper = Some(left.max - right.min);
+        let times = [left.time.clone(), right.time.clone()];
+        match (how, left.time, right.time) {
             (Comparison::Greater | Comparison::GreaterOrEqual, ..) => Some(Bounds { times, lower, upper: None }),
             (Comparison::Less | Comparison::LessOrEqual, ..) => Some(Bounds { times, lower: None, upper }),
             // Other equal times are ordinary keys, such as a day of birth, and say nothing about the order of the
             // records.
             (Comparison::Equal, Expr::Column(left), Expr::Column(right)) => {
-                let (one, other) = (self.columns[*left].window.as_ref()?, self.columns[*right].window.as_ref()?);
+                let one = self.columns[*left].window.as_ref()?;
+                let other = self.columns[*right].window.as_ref()?;
                 let have_same_end = (one.kind == WindowKind::Fixed && one.description == other.description)
                     && (*left, *right, lower, upper) == (one.start, other.start, Some(0), Some(0));
                 let times = if have_same_end { [one.end, other.end].map(Expr::Column) } else { times };
@@ -128,17 +146,20 @@ impl Planner<'_> {
         }
     }
 
-    /// Divides an operand into a time, and the least and the most milliseconds that constant intervals add to it.
-    fn offset<'a>(&self, operand: &'a Expr) -> Option<(&'a Expr, i64, i64)> {
+    /// Divides an operand into a time and what constant intervals add to it.
+    fn shifted_time<'a>(&self, operand: &'a Expr) -> Option<ShiftedTime<'a>> {
         const DAY: i64 = 86_400_000;
-        let Some((time, Interval { months, days, micros })) = shifted(operand) else { return Some((operand, 0, 0)) };
-        let (time, least, most) = self.offset(time)?;
-        let (months, days) = (i64::from(months), i64::from(days));
-        let change_of_clocks = if self.zone().is_some() && (months, days) != (0, 0) { DAY / 12 } else { 0 };
-        let fixed = days * DAY + micros.div_euclid(1000);
-        let least = least + fixed + (months * 28).min(months * 31) * DAY - change_of_clocks;
-        let most =
-            most + fixed + (months * 28).max(months * 31) * DAY + change_of_clocks + i64::from(micros % 1000 != 0);
-        (least.abs().max(most.abs()) <= crate::MAX_DURATION).then_some((time, least, most))
+        let Some((inner, Interval { months, days, micros })) = shifted(operand) else {
+            return Some(ShiftedTime { time: operand, min: 0, max: 0 });
+        };
+        let mut sum = self.shifted_time(inner)?;
+        let months = i64::from(months);
+        // In a time zone, daylight saving time can make days and months up to two hours shorter or longer.
+        let clock_change = if self.zone().is_some() && (months != 0 || days != 0) { DAY / 12 } else { 0 };
+        let fixed = i64::from(days) * DAY + micros.div_euclid(1000);
+        // The number of months can be negative. A fraction of a millisecond widens the range.
+        sum.min += fixed + (months * 28).min(months * 31) * DAY - clock_change;
+        sum.max += fixed + (months * 28).max(months * 31) * DAY + clock_change + i64::from(micros % 1000 != 0);
+        (sum.min.abs().max(sum.max.abs()) <= crate::MAX_DURATION).then_some(sum)
     }
 }

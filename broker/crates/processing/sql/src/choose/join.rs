@@ -34,10 +34,11 @@ impl Planner<'_> {
     }
 
     /// Lets a windowed stream look up a compacted topic, because windows could not close if the topic updated their
-    /// rows.
+    /// rows. Returns true if the join is a look-up now.
     fn choose_look_up(&self, join: &mut Join, is_windowed: bool) -> bool {
         let is_table = |side: &Node| matches!(&side.core, Core::Scan(scan) if scan.is_table);
         let is_stream = |side: &Node| !side.traits.retracts && (is_windowed || self.has_windows(side));
+        // A look-up has its table on the right side.
         if is_table(&join.left) && is_stream(&join.right) && matches!(join.kind, JoinKind::Inner | JoinKind::Right) {
             std::mem::swap(&mut join.left, &mut join.right);
             join.kind = if join.kind == JoinKind::Right { JoinKind::Left } else { JoinKind::Inner };
@@ -59,11 +60,13 @@ impl Planner<'_> {
             }
     }
 
+    /// Moves the equalities between the two sides from the conditions of a join to its keys.
     fn extract_keys(&mut self, join: &mut Join) {
         for condition in std::mem::take(&mut join.conditions) {
             if let Some((right, Comparison::Equal, left)) = self.across(join, &condition) {
                 let left = join.left.compute(untyped(left.clone()), None, &mut self.columns);
-                join.keys.push((left, join.right.compute(untyped(right.clone()), None, &mut self.columns)));
+                let right = join.right.compute(untyped(right.clone()), None, &mut self.columns);
+                join.keys.push((left, right));
             } else {
                 join.conditions.push(condition);
             }
@@ -78,9 +81,10 @@ impl Planner<'_> {
     fn choose_temporal(&mut self, join: &mut Join, time: Id, version: Option<Id>) -> Result<Vec<Op>, SqlError> {
         let mut clock = self.require_clock(&mut join.left, time, AS_OF, join.span)?;
         self.require_versions(join)?;
-        if let Some((rows, time)) = self.versions(&mut join.right, version) {
-            let time = self.time_column(rows, self.columns.typed(time), join.span)?;
-            let timing = self.trace(rows, &Expr::Column(time));
+        // A left row waits until the versions up to its time have arrived, so the greater lag of the two sides counts.
+        if let Some((versions, time)) = self.versions(&mut join.right, version) {
+            let time = self.time_column(versions, self.columns.typed(time), join.span)?;
+            let timing = self.trace(versions, &Expr::Column(time));
             let timing = timing.map_err(|reason| self.not_in_order(time, AS_OF, reason, join.span))?;
             clock.timing.lag = clock.timing.lag.max(timing.lag);
         }
@@ -90,7 +94,10 @@ impl Planner<'_> {
         if join.kind == JoinKind::Inner {
             return Ok(conditions.into_iter().map(Op::Filter).collect());
         }
-        conditions.iter_mut().for_each(|condition| self.compute_before(join, condition));
+        // A filter after a left join would drop the rows without a partner, so the conditions must stay in the join.
+        for condition in &mut conditions {
+            self.compute_before(join, condition);
+        }
         if conditions.iter().any(Expr::can_fail) {
             let message = "can compare values of its two sides, but not calculate with both; do that in SELECT";
             return Err(SqlError::at(join.span, format!("the condition of LEFT JOIN … {AS_OF} {message}")));
@@ -120,16 +127,17 @@ impl Planner<'_> {
     /// Returns the rows that are the versions of a right side, and their time, unless that is the timestamp of their
     /// records.
     fn versions<'a>(&self, right: &'a mut Node, version: Option<Id>) -> Option<(&'a mut Node, Id)> {
-        let is_own = |id: &Id| matches!(self.columns[*id].source, Some((_, sql_plan::RecordPart::Timestamp)));
+        let is_record_time = |id: &Id| matches!(self.columns[*id].source, Some((_, sql_plan::RecordPart::Timestamp)));
         if !right.traits.retracts || matches!(right.core, Core::Scan(_)) {
-            let version = version.filter(|id| !right.traits.retracts || !is_own(id))?;
+            let version = version.filter(|id| !right.traits.retracts || !is_record_time(id))?;
             return Some((right, version));
         }
+        // A top-1 by a descending time keeps the latest row of each key, so its input rows are the versions.
         let Core::Keyed(keyed) = &mut right.core else { return None };
         let KeyedKind::Rank { order, limit: Some(1), .. } = &keyed.kind else { return None };
         let latest =
             order.first().filter(|first| first.is_descending && self.columns[first.column].ty.is_timestamp())?;
-        (!is_own(&latest.column)).then_some((&mut keyed.input, latest.column))
+        (!is_record_time(&latest.column)).then_some((&mut keyed.input, latest.column))
     }
 
     /// Moves the operands that can fail, and that need only one side, to that side.
@@ -143,18 +151,22 @@ impl Planner<'_> {
         } else if let Expr::Call(Operation::And | Operation::Or | Operation::Not | Operation::Compare(_), operands) =
             expr
         {
-            operands.iter_mut().for_each(|operand| self.compute_before(join, operand));
+            for operand in operands {
+                self.compute_before(join, operand);
+            }
         }
     }
 
     fn join_traits(&self, join: &Join) -> Traits {
         use JoinKind::{Anti, Full, Inner, Left, Right, Semi};
-        let (left, right) = (&join.left.traits, &join.right.traits);
+        let left = &join.left.traits;
+        let right = &join.right.traits;
         let record_key = left.record_key.clone().filter(|_| !preserves_right(join.kind));
         if !matches!(join.method, Method::Regular) {
             return Traits { record_key, ..Traits::default() };
         }
         let (left_keys, right_keys): (Vec<Id>, Vec<Id>) = join.keys.iter().copied().unzip();
+        // If a row has at most one partner, the unique key of its own side is unique in the results too.
         let matches_once =
             |side: &Traits, keys| side.unique_key.as_ref().is_some_and(|unique| self.columns.determine(keys, unique));
         let unique_key = match join.kind {
@@ -165,9 +177,10 @@ impl Planner<'_> {
             Full => None,
             Inner | Left | Right => left.unique_key.clone().zip(right.unique_key.clone()).map(|(a, b)| [a, b].concat()),
         };
-        let is_fixed = |keys| unique_key.as_ref().is_some_and(|unique| self.columns.determine(unique, keys));
-        let stays_in_partition = (join.kind != Right && is_fixed(&left_keys))
-            || (matches!(join.kind, Inner | Right) && is_fixed(&right_keys));
+        // If the unique key determines the join key, all changes of a result come from one partition, and so in order.
+        let is_determined = |keys| unique_key.as_ref().is_some_and(|unique| self.columns.determine(unique, keys));
+        let stays_in_partition = (join.kind != Right && is_determined(&left_keys))
+            || (matches!(join.kind, Inner | Right) && is_determined(&right_keys));
         Traits {
             retracts: left.retracts || right.retracts || !matches!(join.kind, Inner | Semi),
             is_racy: left.is_racy || right.is_racy || !stays_in_partition,
@@ -178,6 +191,7 @@ impl Planner<'_> {
     }
 }
 
+/// Turns a join into an operator of its left side, which looks up a table that the right side fills.
 fn look_up(join: Join) -> Result<Node, SqlError> {
     let Join { mut left, mut right, kind, keys, conditions, span, method: _ } = join;
     if left.traits.retracts {

@@ -1,4 +1,7 @@
 //! Chooses how each operator with state runs, from the sources upwards, and derives the [`Traits`] of its results.
+//!
+//! An operator that can wait for the stream time gets a clock, and yields final results. Without a clock, most
+//! operators update their results, which means that they retract earlier rows.
 
 mod interval;
 mod join;
@@ -13,7 +16,7 @@ use sql_expr::{Comparison, Expr, Type, Value};
 use sql_plan::{OverCall, SortKey};
 use std::rc::Rc;
 
-/// Maximum number of rows that a top-N keeps for a key
+/// Maximum number of rows that a top-N keeps for a key.
 const MAX_RANK: usize = 10_000;
 
 impl Planner<'_> {
@@ -31,8 +34,14 @@ impl Planner<'_> {
             Core::Union(number, mut branches) => {
                 for (at, branch) in branches.iter_mut().enumerate() {
                     self.choose(branch, is_windowed)?;
-                    let columns = self.columns.unions.iter().filter(|column| column.union == number);
-                    branch.ops.extend(columns.filter_map(|it| Some(Op::Compute(it.id, it.values.get(at)?.clone()))));
+                    // Each branch computes the columns of the union from its own ones.
+                    for column in &self.columns.unions {
+                        if column.union == number
+                            && let Some(value) = column.values.get(at)
+                        {
+                            branch.ops.push(Op::Compute(column.id, value.clone()));
+                        }
+                    }
                 }
                 let traits = Traits { retracts: branches.iter().any(|it| it.traits.retracts), ..Traits::default() };
                 Node { traits, ..Node::new(Core::Union(number, branches)) }
@@ -40,6 +49,7 @@ impl Planner<'_> {
             Core::Keyed(keyed) => self.choose_keyed(*keyed)?,
             Core::Join(join) => self.choose_join(*join, is_windowed)?,
         };
+        // An operator that repeats rows extends the unique key by the column in which the copies differ.
         for op in ops {
             match (&op, &mut node.traits.unique_key) {
                 (Op::Unnest { number, .. }, Some(key)) => key.push(*number),
@@ -55,11 +65,10 @@ impl Planner<'_> {
     /// Warns if the operators fail for the row that an aggregate without keys has before its first input.
     fn check_first_row(&mut self, node: &Node) {
         let Core::Keyed(keyed) = &node.core else { return };
-        let (KeyedKind::Aggregate(calls), [], false) =
-            (&keyed.kind, keyed.keys.as_slice(), self.reads_stored_records())
-        else {
+        let KeyedKind::Aggregate(calls) = &keyed.kind else { return };
+        if !keyed.keys.is_empty() || self.reads_stored_records() {
             return;
-        };
+        }
         let mut row = calls.iter().map(|(id, it)| (*id, it.function.finish(&it.function.start()))).into_map();
         for op in &node.ops {
             let (Op::Compute(_, expr) | Op::Filter(expr)) = op else { return };
@@ -68,6 +77,7 @@ impl Planner<'_> {
             match (op, without_functions(expr).compile().and_then(|program| program.eval(&[]))) {
                 (Op::Compute(id, _), Ok(value)) => _ = row.insert(*id, value),
                 (_, Ok(Value::Boolean(true))) => {}
+                // A filter drops the row, so no later operator can fail for it.
                 (_, Ok(_)) => return,
                 (_, Err(error)) => {
                     let advice = "add HAVING count(*) > 0, or use nullif";
@@ -80,24 +90,22 @@ impl Planner<'_> {
     fn choose_keyed(&mut self, mut keyed: Keyed) -> Result<Node, SqlError> {
         self.choose(&mut keyed.input, matches!(keyed.kind, KeyedKind::Sessions(..)))?;
         match keyed.kind.clone() {
-            KeyedKind::Aggregate(_) => self.choose_aggregate(keyed),
-            KeyedKind::Rank { order, number, limit, .. } => self.choose_rank(keyed, order, number, limit),
-            KeyedKind::Over { order, calls, .. } => self.choose_over(keyed, order, calls),
+            KeyedKind::Aggregate(_) => return self.choose_aggregate(keyed),
+            KeyedKind::Rank { order, number, limit, .. } => return self.choose_rank(keyed, order, number, limit),
+            KeyedKind::Over { order, calls, .. } => return self.choose_over(keyed, order, calls),
             KeyedKind::Sessions(window, _) => {
                 keyed.clock = Some(self.require_clock(&mut keyed.input, window.time, "SESSION", keyed.span)?);
-                Ok(with_traits(keyed.input.traits.clone(), keyed))
             }
-            KeyedKind::Collect | KeyedKind::Upsert | KeyedKind::Identify(_) => {
-                Ok(with_traits(keyed.input.traits.clone(), keyed))
-            }
+            KeyedKind::Collect | KeyedKind::Upsert | KeyedKind::Identify(_) => {}
         }
+        Ok(with_traits(keyed.input.traits.clone(), keyed))
     }
 
     /// Makes the operator wait for the end of a window, if its keys have one.
     fn close_by_window(&mut self, keyed: &mut Keyed) {
-        let windows = Vec::from_iter(keyed.keys.iter().filter_map(|key| self.columns[*key].window.clone()));
-        let ends = |window: &&Rc<Window>| window.follows_from(&keyed.keys) || keyed.keys.contains(&window.end);
-        let reason = match windows.iter().find(ends) {
+        let windows: Vec<_> = keyed.keys.iter().filter_map(|key| self.columns[*key].window.clone()).collect();
+        let has_known_end = |window: &&Rc<Window>| window.follows_from(&keyed.keys) || keyed.keys.contains(&window.end);
+        let reason = match windows.iter().find(has_known_end) {
             None if windows.is_empty() => return,
             None => "window_start alone does not say when they end; add window_end",
             Some(window) => match self.clock(&mut keyed.input, window.end) {
@@ -117,8 +125,9 @@ impl Planner<'_> {
     }
 
     fn choose_aggregate(&mut self, mut keyed: Keyed) -> Result<Node, SqlError> {
-        let key = Some(keyed.keys.clone());
-        let windows = Vec::from_iter(keyed.keys.iter().filter_map(|key| self.columns[*key].window.as_ref()));
+        // Waiting for a window can add its end to the keys, but the results are keyed as the query wrote it.
+        let key = keyed.keys.clone();
+        let windows: Vec<_> = keyed.keys.iter().filter_map(|key| self.columns[*key].window.as_ref()).collect();
         if windows.len() < keyed.keys.len() && windows.iter().any(|it| it.kind == WindowKind::Sessions(Vec::new())) {
             let message =
                 "all groups share their sessions; for sessions of each key, write SESSION(topic PARTITION BY key, …)";
@@ -133,11 +142,11 @@ impl Planner<'_> {
             let message = "cannot take a row back, but its input is updated; use an exact function, or read a stream";
             return Err(SqlError::at(keyed.span, format!("{} {message}", self.columns[*id].name)));
         }
-        let traits =
-            Traits { retracts: keyed.clock.is_none(), unique_key: key.clone(), is_racy: false, record_key: key };
+        let traits = traits_by_key(&keyed, key);
         Ok(if fuse_with_sessions(&mut keyed) { Node { traits, ..keyed.input } } else { with_traits(traits, keyed) })
     }
 
+    /// Chooses for `ROW_NUMBER`, whose result is the column `number`. With a limit it is usually a top-N.
     fn choose_rank(
         &mut self,
         mut keyed: Keyed,
@@ -150,8 +159,13 @@ impl Planner<'_> {
         if rows > MAX_RANK {
             return Err(SqlError::at(keyed.span, format!("a top-N can have at most {MAX_RANK} rows, not {rows}")));
         }
-        let key = Some(keyed.keys.iter().copied().chain((rows > 1).then_some(number)).collect::<Vec<_>>());
+        let mut key = keyed.keys.clone();
+        if rows > 1 {
+            key.push(number);
+        }
         self.close_by_window(&mut keyed);
+
+        // If the rows can be put in the order of time, the first one of each key is final and needs no updates.
         let by_time = order.first().copied().filter(|first| self.columns[first.column].ty.is_timestamp());
         if let Some(first) = by_time
             && matches!(keyed.kind, KeyedKind::Rank { can_wait: true, .. })
@@ -160,17 +174,16 @@ impl Planner<'_> {
         {
             let mut node = self.choose_over(keyed, order, row_number)?;
             node.ops.push(Op::Filter(compare(Comparison::Equal, Expr::Column(number), integer(1))));
-            node.traits.unique_key = key;
+            node.traits.unique_key = Some(key);
             return Ok(node);
         }
+
         // The latest row by an undeclared time must be the last of those with that time, too.
         let undeclared = order.first().copied().filter(|first| rows == 1 && self.columns[first.column].ty == Type::Any);
         order.extend(by_time.or(undeclared).and_then(|first| tie_breaker(&keyed.input, first)));
         self.use_sort_values(&mut keyed.input, &mut order);
         keyed.kind = KeyedKind::Rank { order, number, limit, can_wait: false };
-        let traits =
-            Traits { retracts: keyed.clock.is_none(), unique_key: key.clone(), is_racy: false, record_key: key };
-        Ok(with_traits(traits, keyed))
+        Ok(with_traits(traits_by_key(&keyed, key), keyed))
     }
 
     /// Replaces the undeclared fields of an order by their [`bind::sort_value`].
@@ -181,6 +194,7 @@ impl Planner<'_> {
         }
     }
 
+    /// Chooses for functions that take the rows of each key in the order of time, which is the first key of `order`.
     fn choose_over(
         &mut self,
         mut keyed: Keyed,
@@ -191,18 +205,21 @@ impl Planner<'_> {
         let is_time = |ty: &Type| ty.is_timestamp() || matches!(ty, Type::Any | Type::Date);
         let Some(first) = order.first().copied().filter(|it| !it.is_descending && is_time(&self.columns[it.column].ty))
         else {
-            let message = match is_rank {
-                true => "ROW_NUMBER needs a limit, such as QUALIFY rn <= 10, unless it is ordered by an ascending time",
-                false => "this function must be ordered by an ascending time, as in OVER (ORDER BY _timestamp)",
+            let message = if is_rank {
+                "ROW_NUMBER needs a limit, such as QUALIFY rn <= 10, unless it is ordered by an ascending time"
+            } else {
+                "this function must be ordered by an ascending time, as in OVER (ORDER BY _timestamp)"
             };
             return Err(SqlError::at(keyed.span, message));
         };
         if is_rank && self.columns[first.column].ty == Type::Any {
-            let (name, advice) = (&self.columns[first.column].name, "add a limit such as QUALIFY rn <= 10, or cast it");
+            let name = &self.columns[first.column].name;
+            let advice = "add a limit such as QUALIFY rn <= 10, or cast it";
             self.warn(keyed.span, format!("ROW_NUMBER without a limit takes `{name}` for a time; {advice}"));
         }
         let time = self.time_column(&mut keyed.input, self.columns.typed(first.column), keyed.span)?;
         keyed.clock = Some(self.require_clock(&mut keyed.input, time, "OVER", keyed.span)?);
+        // The clock orders the rows by the first key. The other keys only order rows with the same time.
         order.remove(0);
         order.extend(tie_breaker(&keyed.input, first));
         self.use_sort_values(&mut keyed.input, &mut order);
@@ -210,6 +227,11 @@ impl Planner<'_> {
         keyed.kind = KeyedKind::Over { order, calls, keeps_first };
         Ok(with_traits(keyed.input.traits.clone(), keyed))
     }
+}
+
+/// Returns the traits of an operator with one result for each `key`. It updates that result unless it has a clock.
+fn traits_by_key(keyed: &Keyed, key: Vec<Id>) -> Traits {
+    Traits { retracts: keyed.clock.is_none(), unique_key: Some(key.clone()), is_racy: false, record_key: Some(key) }
 }
 
 fn with_traits(traits: Traits, keyed: Keyed) -> Node {
@@ -230,6 +252,8 @@ fn fuse_with_sessions(aggregate: &mut Keyed) -> bool {
     let KeyedKind::Sessions(window, fused @ None) = &mut sessions.kind else { return false };
     let is_window_time = |op: &Op| matches!(op, Op::Compute(id, _) if *id == window.last);
     let can_move = |op: &Op| matches!(op, Op::Compute(..)) && !op.uses().into_iter().any(|id| window.has(id));
+    // Each group must be one session, and nothing before the calls may read its bounds, which are known only at its
+    // end.
     let can_fuse = window.follows_from(&aggregate.keys)
         && aggregate.keys.iter().all(|key| window.has(*key) || sessions.keys.contains(key))
         && calls.iter().all(|(_, call)| !call.is_distinct && !call.argument.is_some_and(|id| window.has(id)))

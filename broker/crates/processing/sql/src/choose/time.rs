@@ -17,7 +17,7 @@ use sqlparser::tokenizer::Span;
 /// The grace period with which no stored record is late.
 const ENDLESS_GRACE: i64 = 1 << 50;
 
-/// Maximum number of operations in a time, with the columns of subqueries written out
+/// Maximum number of operations in a time, with the columns of subqueries written out.
 const MAX_TIME_SIZE: usize = 200;
 
 /// An operator yields a row up to 1 ms after its grace period, and the next one must stay open for 1 ms beyond that.
@@ -62,23 +62,25 @@ impl Planner<'_> {
         Ok(Clock { time, timing })
     }
 
+    /// Like [`Self::clock`], for a `feature` of SQL that cannot work without a clock.
     pub(super) fn require_clock(
         &mut self,
         node: &mut Node,
         time: Id,
-        user: &str,
+        feature: &str,
         span: Span,
     ) -> Result<Clock, SqlError> {
-        self.clock(node, time).map_err(|reason| self.not_in_order(time, user, reason, span))
+        self.clock(node, time).map_err(|reason| self.not_in_order(time, feature, reason, span))
     }
 
-    pub(super) fn not_in_order(&self, time: Id, user: &str, reason: Reason, span: Span) -> SqlError {
+    pub(super) fn not_in_order(&self, time: Id, feature: &str, reason: Reason, span: Span) -> SqlError {
         SqlError::at(
             span,
-            format!("{user} cannot take rows in the order of `{}`, because {reason}", self.columns[time].name),
+            format!("{feature} cannot take rows in the order of `{}`, because {reason}", self.columns[time].name),
         )
     }
 
+    /// Follows `time` down to the scans, makes it their time, and returns its bounds in the rows of `node`.
     pub(super) fn trace(&mut self, node: &mut Node, time: &Expr) -> Result<Timing, Reason> {
         if node.traits.retracts {
             return Err(UPDATED);
@@ -88,6 +90,7 @@ impl Planner<'_> {
         }
         node.distribute();
         let source = self.written_out(&node.ops, time)?;
+        // The bounds of a window follow the time from which the window was assigned, within the window's length.
         if let Expr::Column(id) = source
             && let Some(window) = self.columns[id].window.clone()
         {
@@ -97,7 +100,11 @@ impl Planner<'_> {
             if node.ops.iter().any(|op| op.defines(id, &self.columns)) {
                 let Timing { lag, before, after } = self.trace(node, &Expr::Column(window.time))?;
                 let (earlier, later) = if id == window.start { (window.length, 0) } else { (0, window.length) };
-                return Ok(Timing { lag: sum(lag, earlier), before: sum(before, earlier), after: sum(after, later) });
+                return Ok(Timing {
+                    lag: capped_sum(lag, earlier),
+                    before: capped_sum(before, earlier),
+                    after: capped_sum(after, later),
+                });
             }
         }
         match &mut node.core {
@@ -108,6 +115,7 @@ impl Planner<'_> {
                 Ok(Timing { lag: lag.max(all.lag), before: before.max(all.before), after: after.max(all.after) })
             }),
             Core::Scan(scan) => {
+                // The timestamp of the record is the stream time without any operator.
                 match scan.time.replace(source.clone()) {
                     Some(other) if other != source => return Err(SECOND_TIME),
                     None if source != Expr::Column(scan.timestamp) => self.set_time(node, time, &source),
@@ -125,14 +133,15 @@ impl Planner<'_> {
         let fields = used(source);
         let tests_time = |op: &Op| {
             let Op::Filter(condition) = op else { return false };
-            let is_other =
+            let is_harmless =
                 |it: Expr| it == is_not_null(source.clone()) || !used(&it).iter().any(|id| fields.contains(id));
-            !self.written_out(&node.ops, condition).is_ok_and(is_other)
+            !self.written_out(&node.ops, condition).is_ok_and(is_harmless)
         };
         let drops_rows = |op: &Op| match op {
             Op::Filter(condition) => *condition != is_not_null(time.clone()),
             other => matches!(other, Op::LookUp(_) | Op::Unnest { .. }),
         };
+        // The early time must not fail for a record that a filter would have dropped.
         if node.ops.iter().any(drops_rows)
             && !node.ops.iter().any(|op| tests_time(op) || fields.iter().any(|id| op.defines(*id, &self.columns)))
             && let Some(lenient) = or_epoch(source)
@@ -164,36 +173,41 @@ impl Planner<'_> {
 
     fn trace_keyed(&mut self, keyed: &mut Keyed, time: &Expr) -> Result<Timing, Reason> {
         let clock = keyed.clock.ok_or(UPDATED)?;
-        let held = sum(clock.timing.lag, MARGIN);
+        // The operator holds each row until its clock has passed, which delays the row's other times as well.
+        let held = capped_sum(clock.timing.lag, MARGIN);
         if let KeyedKind::Sessions(window, _) = &keyed.kind {
             let reason = "a session can last for any time; use its window_time";
-            return (*time == Expr::Column(window.end))
-                .then_some(Timing { lag: held, ..Timing::default() })
-                .ok_or(reason);
+            return if *time == Expr::Column(window.end) {
+                Ok(Timing { lag: held, ..Timing::default() })
+            } else {
+                Err(reason)
+            };
         }
         let timing = self.trace(&mut keyed.input, time)?;
-        Ok(Timing { lag: sum(held, self.distance(time, timing, clock)), ..timing })
+        Ok(Timing { lag: capped_sum(held, self.distance(time, timing, clock)), ..timing })
     }
 
     fn trace_join(&mut self, join: &mut Join, time: &Expr) -> Result<Timing, Reason> {
         let is_left = join.left.covers(time, &self.columns);
         let is_padded =
             matches!((join.kind, is_left), (JoinKind::Full, _) | (JoinKind::Left, false) | (JoinKind::Right, true));
+        // `held` is how long the join can hold a row, and `shift` how far a time of its side can be from the left
+        // record.
         let (clock, held, shift) = match join.method {
             _ if is_padded => return Err(PADDED),
-            Method::Temporal { clock, .. } if is_left => (clock, sum(clock.timing.lag, MARGIN), 0),
+            Method::Temporal { clock, .. } if is_left => (clock, capped_sum(clock.timing.lag, MARGIN), 0),
             Method::Interval { clocks: [left, right], lower, upper } => {
                 let reach = lower.abs().max(upper.abs());
-                let held = sum(left.timing.lag.max(right.timing.lag), reach + MARGIN);
+                let held = capped_sum(left.timing.lag.max(right.timing.lag), reach + MARGIN);
                 let spreads = [left.timing.before, left.timing.after, right.timing.before, right.timing.after];
-                if is_left { (left, held, 0) } else { (right, held, spreads.into_iter().fold(reach, sum)) }
+                if is_left { (left, held, 0) } else { (right, held, spreads.into_iter().fold(reach, capped_sum)) }
             }
             _ => return Err(JOINED),
         };
         let timing = self.trace(if is_left { &mut join.left } else { &mut join.right }, time)?;
         // The source record of a joined row is that of its left side.
-        let lag = sum(held, self.distance(time, timing, clock));
-        Ok(Timing { lag, before: sum(timing.before, shift), after: sum(timing.after, shift) })
+        let lag = capped_sum(held, self.distance(time, timing, clock));
+        Ok(Timing { lag, before: capped_sum(timing.before, shift), after: capped_sum(timing.after, shift) })
     }
 
     /// Returns how far `time` can be before the time of `clock` in the same row.
@@ -202,11 +216,12 @@ impl Planner<'_> {
             (Expr::Column(id), _) if *id == clock.time => 0,
             (Expr::Column(id), Some(window)) if *id == window.start => window.length,
             (Expr::Column(id), Some(window)) if *id == window.end => 0,
-            _ => sum(timing.before, clock.timing.after),
+            _ => capped_sum(timing.before, clock.timing.after),
         }
     }
 }
 
-fn sum(one: i64, other: i64) -> i64 {
+/// Adds two lengths of time. The sum is at most [`ENDLESS_GRACE`].
+fn capped_sum(one: i64, other: i64) -> i64 {
     one.saturating_add(other).min(ENDLESS_GRACE)
 }
