@@ -369,7 +369,7 @@ pub(crate) fn only_filters(kind: JoinKind) -> bool {
 }
 
 impl Join {
-    pub fn new([left, right]: [Node; 2], kind: JoinKind, method: Method, span: Span) -> Self {
+    pub fn new(left: Node, right: Node, kind: JoinKind, method: Method, span: Span) -> Self {
         Self { left, right, kind, keys: Vec::new(), conditions: Vec::new(), method, span }
     }
 

@@ -17,6 +17,7 @@ use sql_plan::{AggregateCall, OverCall, SortKey};
 use sqlparser::tokenizer::Span;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A call that has a column, but perhaps no operator yet.
 #[derive(Clone)]
 pub(super) struct Deferred {
     pub kind: DeferredKind,
@@ -43,11 +44,14 @@ pub(super) enum DeferredKind {
 #[derive(Clone, PartialEq)]
 pub(super) enum OverFunction {
     RowNumber,
+    /// It has the number of rows to look back.
     Lag(usize),
+    /// It has the number of earlier rows in its frame, unless that has all of them.
     Aggregate(AggregateCall, Option<usize>),
 }
 
 impl Deferred {
+    /// Returns the fingerprint of its column. State ids depend on exactly this text.
     fn fingerprint(&self, name: &str, columns: &Columns) -> usize {
         let details = match &self.kind {
             DeferredKind::Aggregate(call) => to_string(call),
@@ -82,6 +86,7 @@ pub(super) struct Groups {
 }
 
 impl Groups {
+    /// Returns the columns of the keys, each once.
     pub fn ids(&self) -> Vec<Id> {
         let mut seen = BTreeSet::new();
         self.keys.iter().map(|(_, id)| *id).filter(|id| seen.insert(*id)).collect()
@@ -91,8 +96,8 @@ impl Groups {
 impl Frame<'_> {
     /// Returns the column of a call. Equal calls have the same one.
     pub fn defer(&mut self, name: &str, ty: Type, tags: Tags, call: Deferred, columns: &mut Columns) -> Id {
-        if let Some((id, _)) = self.deferred.iter().find(|(_, it)| it.kind == call.kind && it.exprs().eq(call.exprs()))
-        {
+        let is_same = |other: &Deferred| other.kind == call.kind && other.exprs().eq(call.exprs());
+        if let Some((id, _)) = self.deferred.iter().find(|(_, other)| is_same(other)) {
             return *id;
         }
         let id = columns.add(name, ty, tags, call.fingerprint(name, columns));
@@ -103,10 +108,11 @@ impl Frame<'_> {
 
     /// Returns the columns of an expression, and those of its calls.
     pub fn inputs(&self, expr: &Expr) -> BTreeSet<Id> {
-        let (mut found, mut rest) = (BTreeSet::new(), used(expr));
-        while let Some(id) = rest.pop() {
+        let mut found = BTreeSet::new();
+        let mut unvisited = used(expr);
+        while let Some(id) = unvisited.pop() {
             if found.insert(id) {
-                rest.extend(self.deferred.get(&id).into_iter().flat_map(Deferred::exprs).flat_map(used));
+                unvisited.extend(self.deferred.get(&id).into_iter().flat_map(Deferred::exprs).flat_map(used));
             }
         }
         found
@@ -124,9 +130,9 @@ impl Frame<'_> {
                 continue;
             };
             let op = match (kind, inputs.as_slice()) {
-                (DeferredKind::Plugin(function, shape), [_, types @ ..]) => {
+                (DeferredKind::Plugin(function, shape), [_guard, values @ ..]) => {
                     let (guard, ids) = self.guarded(node, inputs, columns);
-                    let arguments = ids.into_iter().zip(types.iter().map(|it| Shape::plain(&it.ty))).collect();
+                    let arguments = ids.into_iter().zip(values.iter().map(|value| Shape::plain(&value.ty))).collect();
                     Op::Call(Call { function: function.clone(), arguments, guard, result: id, shape: shape.clone() })
                 }
                 (DeferredKind::Unnest, [array]) => {
@@ -147,6 +153,7 @@ impl Frame<'_> {
         node.compute(value.clone(), name, columns)
     }
 
+    /// Adds a filter to `node`, after the operators for its calls.
     pub fn filter(&self, node: &mut Node, condition: Expr, columns: &mut Columns) {
         self.prepare(node, &condition, columns);
         node.filter(condition, columns);
@@ -165,6 +172,7 @@ impl Frame<'_> {
         (guard, arguments.collect())
     }
 
+    /// Computes the filter and the argument of an aggregate, and returns its call with their columns.
     fn aggregate_call(
         &self,
         node: &mut Node,
@@ -201,22 +209,26 @@ impl Frame<'_> {
         let id = match expr {
             Expr::Constant(_) => return Ok(()),
             Expr::Call(_, operands) => {
-                return operands.iter_mut().try_for_each(|it| self.regroup(it, groups, span, columns));
+                return operands.iter_mut().try_for_each(|operand| self.regroup(operand, groups, span, columns));
             }
             Expr::Column(id) => id,
         };
         match (groups.moved.get(id), self.deferred.get(id).cloned()) {
             (Some(moved), _) => *id = *moved,
             (None, Some(Deferred { kind: DeferredKind::Aggregate(_), .. })) => {}
+            // Any other call now follows the aggregate. With its new inputs it is another call, with another column.
             (None, Some(mut call)) => {
                 call.inputs.iter_mut().try_for_each(|input| self.regroup(&mut input.expr, groups, span, columns))?;
                 let column = columns[*id].clone();
                 let moved = self.defer(&column.name, column.ty, column.tags, call, columns);
-                groups.moved.insert(std::mem::replace(id, moved), moved);
+                groups.moved.insert(*id, moved);
+                *id = moved;
             }
+            // A column that the keys determine, such as the end of a window, can be one more key.
             (None, None) if columns.determine(&groups.ids(), &[*id]) => groups.keys.push((Expr::Column(*id), *id)),
             (None, None) => {
-                let (name, span) = self.mentions.get(id).map_or((&columns[*id].name, span), |it| (&it.value, it.span));
+                let (name, span) =
+                    self.mentions.get(id).map_or((&columns[*id].name, span), |ident| (&ident.value, ident.span));
                 return Err(SqlError::at(
                     span,
                     format!("`{name}` must be in GROUP BY, or in an aggregate function such as max"),
@@ -228,31 +240,39 @@ impl Frame<'_> {
 
     /// Adds the operators for those of the columns that are calls with `OVER`.
     pub fn add_over(&self, node: &mut Node, ids: &BTreeSet<Id>, columns: &mut Columns) {
-        let mut rest = Vec::from_iter(self.deferred.iter().filter(|(id, _)| ids.contains(id)));
+        let mut remaining: Vec<_> = self.deferred.iter().filter(|(id, _)| ids.contains(id)).collect();
         // A row number comes last, where a filter can make it a top-N.
-        rest.shared_sort_by_key(|(id, call)| (call.shared_window().is_some(), std::cmp::Reverse(**id)));
-        while let Some((id, first)) = rest.pop() {
+        remaining.shared_sort_by_key(|(id, call)| (call.shared_window().is_some(), std::cmp::Reverse(**id)));
+        while let Some((id, first)) = remaining.pop() {
             let DeferredKind::Over { keys, order, .. } = &first.kind else { continue };
-            let skipped = keys + order.len();
+            let window_inputs = keys + order.len();
             let mut ids = first.inputs.iter().map(|input| self.compute(node, input, None, columns));
-            let keys = Vec::from_iter(ids.by_ref().take(*keys));
+            let keys: Vec<_> = ids.by_ref().take(*keys).collect();
             let order = order.iter().zip(ids).map(|(key, column)| SortKey { column, ..*key }).collect();
             let Some(window) = first.shared_window() else {
                 node.add_keyed(keys, KeyedKind::Rank { order, number: *id, limit: None, can_wait: true }, first.span);
                 continue;
             };
-            let sharing = rest.extract_if(.., |(_, other)| other.shared_window().as_ref() == Some(&window));
+            // The calls with the same PARTITION BY and ORDER BY share one operator.
+            let sharing = remaining.extract_if(.., |(_, other)| other.shared_window().as_ref() == Some(&window));
             let calls = sharing
                 .chain([(id, first)])
-                .filter_map(|(id, call)| Some((*id, self.over_call(node, call, skipped, columns)?)));
+                .filter_map(|(id, call)| Some((*id, self.over_call(node, call, window_inputs, columns)?)));
             let kind = KeyedKind::Over { order, calls: calls.collect(), keeps_first: false };
             node.add_keyed(keys, kind, first.span);
         }
     }
 
-    fn over_call(&self, node: &mut Node, call: &Deferred, skipped: usize, columns: &mut Columns) -> Option<OverCall> {
+    /// Computes the arguments of a call with `OVER`. They follow the `window_inputs` inputs that are keys or its order.
+    fn over_call(
+        &self,
+        node: &mut Node,
+        call: &Deferred,
+        window_inputs: usize,
+        columns: &mut Columns,
+    ) -> Option<OverCall> {
         let DeferredKind::Over { function, .. } = &call.kind else { return None };
-        let inputs = call.inputs.get(skipped..)?;
+        let inputs = call.inputs.get(window_inputs..)?;
         Some(match function {
             OverFunction::RowNumber => OverCall::RowNumber,
             OverFunction::Lag(offset) => {

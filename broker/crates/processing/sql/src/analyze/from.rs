@@ -1,7 +1,7 @@
 //! `FROM`, with its joins and `UNNEST`.
 
 use super::scope::{Clause, Frame};
-use super::{Entry, Names, Purpose, Relation, Role, refuse, span_of, start_of};
+use super::{Entry, Names, Purpose, Relation, Role, refuse, refuse_if, span_of, start_of};
 use crate::bind::{self, Scope, Typed};
 use crate::columns::{Id, derived_tags, merged_tags};
 use crate::error::Locate;
@@ -14,13 +14,16 @@ use sql_plan::JoinKind;
 use sqlparser::ast::{self, Ident, JoinConstraint, JoinOperator, TableFactor, TableVersion};
 use sqlparser::tokenizer::Span;
 
-fn start(factor: &TableFactor, otherwise: Span) -> Span {
+/// Returns the place for an error in an item of `FROM`.
+fn start_of_factor(factor: &TableFactor, otherwise: Span) -> Span {
     match factor {
         TableFactor::Table { name, .. } => name.0.first().and_then(|it| it.as_ident()).map_or(otherwise, |it| it.span),
         TableFactor::Derived { subquery, .. } => start_of(&subquery.body),
         TableFactor::UNNEST { array_exprs, .. } => array_exprs.first().map_or(otherwise, span_of),
-        TableFactor::NestedJoin { table_with_joins, .. } => start(&table_with_joins.relation, otherwise),
-        TableFactor::MatchRecognize { table, .. } | TableFactor::Pivot { table, .. } => start(table, otherwise),
+        TableFactor::NestedJoin { table_with_joins, .. } => start_of_factor(&table_with_joins.relation, otherwise),
+        TableFactor::MatchRecognize { table, .. } | TableFactor::Pivot { table, .. } => {
+            start_of_factor(table, otherwise)
+        }
         _ => otherwise,
     }
 }
@@ -42,7 +45,9 @@ fn join_kind(operator: &JoinOperator, span: Span) -> Result<(JoinKind, Option<&J
 }
 
 impl<'a> Planner<'a> {
+    /// Builds the tree of `FROM`, in which a comma is a cross join.
     pub(super) fn from(&mut self, from: &'a [ast::TableWithJoins], span: Span) -> Result<Relation, SqlError> {
+        // The query of a plugin need not name its topic.
         let mut left = match (from.first().map(|first| &first.relation), self.request.place) {
             (None | Some(TableFactor::UNNEST { .. }), Place::Attached { topic, .. }) => {
                 Some(self.topic(&Ident::with_span(span, topic))?)
@@ -52,11 +57,11 @@ impl<'a> Planner<'a> {
         for ast::TableWithJoins { relation, joins } in from {
             let has_comma = left.is_some();
             let mut joined = match left {
-                Some(left) => self.join(left, relation, JoinKind::Inner, None, start(relation, span))?,
-                None => self.factor(relation, false, start(relation, span))?,
+                Some(left) => self.join(left, relation, JoinKind::Inner, None, start_of_factor(relation, span))?,
+                None => self.factor(relation, false, start_of_factor(relation, span))?,
             };
             for ast::Join { relation, global, join_operator } in joins {
-                let span = start(relation, span);
+                let span = start_of_factor(relation, span);
                 let (kind, constraint) = join_kind(join_operator, span)?;
                 // A comma binds less tightly than JOIN, which changes the results only of these two kinds.
                 let needs_parentheses = has_comma && preserves_right(kind);
@@ -74,6 +79,7 @@ impl<'a> Planner<'a> {
         left.ok_or_else(|| SqlError::at(span, "this SELECT needs FROM and a topic"))
     }
 
+    /// Builds the tree of a topic, a window function, a subquery or a join in parentheses.
     fn factor(&mut self, factor: &'a TableFactor, is_joined: bool, span: Span) -> Result<Relation, SqlError> {
         let (mut relation, alias) = match factor {
             TableFactor::Table {
@@ -103,7 +109,10 @@ impl<'a> Planner<'a> {
                 )?;
                 let name = single(name)
                     .ok_or_else(|| SqlError::at(span, "put the whole name of the topic in one pair of quotes"))?;
-                (if let Some(arguments) = args { self.windowed(name, arguments)? } else { self.named(name)? }, alias)
+                match args {
+                    Some(arguments) => (self.windowed(name, arguments)?, alias),
+                    None => (self.named(name)?, alias),
+                }
             }
             TableFactor::Derived { lateral, subquery, alias, sample } => {
                 refuse(span, &[(*lateral, "LATERAL with a subquery"), (sample.is_some(), "TABLESAMPLE")])?;
@@ -125,6 +134,7 @@ impl<'a> Planner<'a> {
         Ok(relation)
     }
 
+    /// Joins `factor` to `left`. With `UNNEST`, that needs no state.
     fn join(
         &mut self,
         mut left: Relation,
@@ -142,27 +152,30 @@ impl<'a> Planner<'a> {
             self.unnest(&mut left, array, alias.as_ref(), *with_ordinality, kind == JoinKind::Left)?;
             return self.filter_elements(left, kind, constraint, span);
         }
+
         self.refuse_if_attached(span, "a join")?;
         // The right side cannot use the left one, but must not take its name for an undeclared field.
         self.outer.push(left.names.clone());
         let mut right = self.factor(factor, true, span)?;
         self.outer.pop();
-        let mut tables = Vec::from_iter(right.names.entries.iter().filter_map(|entry| entry.table.as_ref()));
+        let mut tables: Vec<_> = right.names.entries.iter().filter_map(|entry| entry.table.as_ref()).collect();
         tables.dedup();
         if let Some(table) = tables.into_iter().find(|table| left.names.has_table(&Ident::new(*table))) {
             return Err(SqlError::at(span, format!("FROM has `{table}` twice; give one of them another name with AS")));
         }
+
         let method = self.method(&mut left, &right, factor, kind, span)?;
-        let mut join = Join::new([left.node, right.node], kind, method, span);
+        let mut join = Join::new(left.node, right.node, kind, method, span);
         let mut frame = Frame::new(left.names.joined(&right.names));
-        let (mut later, mut merged) = (Vec::new(), Vec::new());
+        let mut later_filters = Vec::new();
+        let mut merged_columns = Vec::new();
         match constraint {
             None => {}
-            Some(JoinConstraint::On(condition)) => later = self.on(&mut frame, &mut join, condition)?,
+            Some(JoinConstraint::On(condition)) => later_filters = self.on(&mut frame, &mut join, condition)?,
             Some(JoinConstraint::Using(names)) => {
                 for name in names {
                     let name = single(name).ok_or_else(|| SqlError::unsupported(span, "a name with a dot in USING"))?;
-                    merged.push(self.using(&mut join, [&mut left.names, &mut right.names], name)?);
+                    merged_columns.push(self.using(&mut join, &mut left.names, &mut right.names, name)?);
                 }
             }
             Some(JoinConstraint::None) => return Err(SqlError::at(span, "this JOIN needs ON or USING")),
@@ -171,15 +184,21 @@ impl<'a> Planner<'a> {
             }
             Some(JoinConstraint::UsingAlias(..)) => return Err(SqlError::unsupported(span, "an alias after USING")),
         }
+
         let mut node = join.into_node();
-        later.into_iter().for_each(|condition| frame.filter(&mut node, condition, &mut self.columns));
-        let entries = merged.into_iter().map(|(name, value)| {
-            Entry::new(&name, node.compute(value, Some(&name), &mut self.columns), Role::Plain, span)
-        });
-        let names = Names { entries: entries.collect(), record: left.names.record.filter(|_| !preserves_right(kind)) };
-        Ok(Relation { node, names: names.joined(&left.names).joined(&right.names), ..Relation::default() })
+        for condition in later_filters {
+            frame.filter(&mut node, condition, &mut self.columns);
+        }
+        // The columns of USING come first in `*`. The left record is known only if each result has one.
+        let mut names = Names { entries: Vec::new(), record: left.names.record.filter(|_| !preserves_right(kind)) };
+        for (name, value) in merged_columns {
+            let id = node.compute(value, Some(&name), &mut self.columns);
+            names.entries.push(Entry::new(&name, id, Role::Plain, span));
+        }
+        Ok(Relation::new(node, names.joined(&left.names).joined(&right.names)))
     }
 
+    /// Returns the method that `FOR SYSTEM_TIME AS OF` asks for. [`crate::choose`] can still improve a regular join.
     fn method(
         &mut self,
         left: &mut Relation,
@@ -192,7 +211,7 @@ impl<'a> Planner<'a> {
         let TableVersion::ForSystemTimeAsOf(time) = version else {
             return Err(SqlError::unsupported(span, "a version other than FOR SYSTEM_TIME AS OF"));
         };
-        refuse(span, &[(preserves_right(kind), "RIGHT or FULL JOIN with FOR SYSTEM_TIME AS OF")])?;
+        refuse_if(span, preserves_right(kind), "RIGHT or FULL JOIN with FOR SYSTEM_TIME AS OF")?;
         if super::windows::call_of(time, &["PROCTIME"])?.is_some_and(|call| call.arguments.is_empty()) {
             return Ok(Method::LookUp);
         }
@@ -214,16 +233,20 @@ impl<'a> Planner<'a> {
         let mut later = Vec::new();
         for written in crate::syntax::conjuncts(written) {
             for condition in self.conditions(frame, Clause::On, written)? {
-                let mut calls =
-                    used(&condition).into_iter().filter(|id| frame.deferred.contains_key(id)).map(Expr::Column);
-                let is_prepared = calls.all(|call| {
-                    let side = [&mut join.left, &mut join.right]
-                        .into_iter()
-                        .find(|it| frame.can_prepare(it, &call, &self.columns));
-                    side.map(|side| frame.prepare(side, &call, &mut self.columns)).is_some()
-                });
+                // Each function plugin is called on the side that has its arguments.
+                let mut is_prepared = true;
+                for call in used(&condition).into_iter().filter(|id| frame.deferred.contains_key(id)).map(Expr::Column)
+                {
+                    let sides = [&mut join.left, &mut join.right];
+                    let Some(side) = sides.into_iter().find(|side| frame.can_prepare(side, &call, &self.columns))
+                    else {
+                        is_prepared = false;
+                        break;
+                    };
+                    frame.prepare(side, &call, &mut self.columns);
+                }
                 let feature = "in an outer join, a function plugin with arguments from both sides";
-                refuse(span_of(written), &[(!is_prepared && join.kind != JoinKind::Inner, feature)])?;
+                refuse_if(span_of(written), !is_prepared && join.kind != JoinKind::Inner, feature)?;
                 if is_prepared { join.add_condition(condition, &self.columns) } else { later.push(condition) }
             }
         }
@@ -231,21 +254,32 @@ impl<'a> Planner<'a> {
     }
 
     /// Applies one name of `USING`, and returns the column that replaces the two.
-    fn using(&mut self, join: &mut Join, sides: [&mut Names; 2], name: &Ident) -> Result<(String, Typed), SqlError> {
+    fn using(
+        &mut self,
+        join: &mut Join,
+        left: &mut Names,
+        right: &mut Names,
+        name: &Ident,
+    ) -> Result<(String, Typed), SqlError> {
         self.spend(1, 0, name.span)?;
-        let (mut values, mut declared) = (Vec::new(), None);
-        for names in sides {
-            values
-                .push(self.resolver(&mut Frame::new(names.clone()), Clause::On).column(std::slice::from_ref(name))?.0);
+        let mut values = Vec::new();
+        let mut declared_name = None;
+        for names in [left, right] {
+            let mut frame = Frame::new(names.clone());
+            let (value, _) = self.resolver(&mut frame, Clause::On).column(std::slice::from_ref(name))?;
+            values.push(value);
             if let Some(found) = names.find(None, name)? {
-                let replaced =
-                    names.entries.iter_mut().filter(|entry| entry.id == found.id && entry.name == found.name);
-                replaced.for_each(|entry| entry.role = Role::Replaced);
-                declared.get_or_insert(found.name);
+                for entry in &mut names.entries {
+                    if entry.id == found.id && entry.name == found.name {
+                        entry.role = Role::Replaced;
+                    }
+                }
+                declared_name.get_or_insert(found.name);
             }
         }
         join.add_condition(self.call("=", values.clone(), name.span)?.expr, &self.columns);
         let values = self.unified(values).at(name.span)?;
+        // The value is from a side that each result has.
         let value = match (join.kind, values.as_slice()) {
             (JoinKind::Full, [left, right]) => {
                 let expr = Expr::Call(Operation::Coalesce, vec![left.expr.clone(), right.expr.clone()]);
@@ -254,7 +288,7 @@ impl<'a> Planner<'a> {
             (JoinKind::Right, [.., value]) | (_, [value, ..]) => value.clone(),
             (_, []) => return Err(SqlError::at(name.span, "USING needs a column on each side")),
         };
-        Ok((declared.unwrap_or(name.value.clone()), value))
+        Ok((declared_name.unwrap_or(name.value.clone()), value))
     }
 
     /// Returns the argument of `UNNEST` as an array, and the type of its elements.
@@ -274,6 +308,7 @@ impl<'a> Planner<'a> {
         array.at(span)
     }
 
+    /// Repeats each row of `left` for the elements of `array`. With `is_outer`, a row without elements stays.
     fn unnest(
         &mut self,
         left: &mut Relation,
@@ -282,7 +317,8 @@ impl<'a> Planner<'a> {
         is_numbered: bool,
         is_outer: bool,
     ) -> Result<(), SqlError> {
-        let (span, mut frame) = (span_of(array), Frame::new(left.names.clone()));
+        let span = span_of(array);
+        let mut frame = Frame::new(left.names.clone());
         let value = self.bind(&mut frame, Clause::From, array)?;
         let (Typed { expr: array, tags, .. }, ty) = self.array(value, span)?;
         frame.prepare(&mut left.node, &array, &mut self.columns);
@@ -296,8 +332,9 @@ impl<'a> Planner<'a> {
         let fields = if is_whole { Vec::new() } else { self.fields_of(&mut left.node, element) };
         let mut names = Names::default();
         names.entries.push(Entry::new(name, element, if fields.is_empty() { Role::Plain } else { Role::Pseudo }, span));
-        let further = fields.into_iter().chain(is_numbered.then_some(number));
-        names.entries.extend(further.map(|id| Entry::new(&self.columns[id].name, id, Role::Plain, span)));
+        for id in fields.into_iter().chain(is_numbered.then_some(number)) {
+            names.entries.push(Entry::new(&self.columns[id].name, id, Role::Plain, span));
+        }
         names.rename(alias)?;
         left.names = left.names.joined(&names);
         Ok(())
@@ -323,14 +360,14 @@ impl<'a> Planner<'a> {
             Some(JoinConstraint::On(condition)) => self.conditions(&mut frame, Clause::On, condition)?,
             Some(_) => return Err(SqlError::unsupported(span, "USING or NATURAL with UNNEST")),
         };
-        refuse(
+        refuse_if(
             span,
-            &[(
-                kind == JoinKind::Left && !conditions.is_empty(),
-                "LEFT JOIN UNNEST with another condition than ON TRUE",
-            )],
+            kind == JoinKind::Left && !conditions.is_empty(),
+            "LEFT JOIN UNNEST with another condition than ON TRUE",
         )?;
-        conditions.into_iter().for_each(|condition| frame.filter(&mut rows.node, condition, &mut self.columns));
+        for condition in conditions {
+            frame.filter(&mut rows.node, condition, &mut self.columns);
+        }
         Ok(rows)
     }
 }

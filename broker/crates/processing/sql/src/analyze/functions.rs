@@ -2,8 +2,8 @@
 
 use super::deferred::{Deferred, DeferredKind, OverFunction};
 use super::items::sort_key;
-use super::scope::{Clause, Resolver};
-use super::{refuse, span_of};
+use super::scope::{Clause, GroupWindow, Resolver};
+use super::{refuse, refuse_if, span_of};
 use crate::bind::{self, Tags, Typed};
 use crate::columns::merged_tags;
 use crate::error::Locate;
@@ -15,7 +15,7 @@ use sql_plan::{AggregateCall, RecordPart};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, WindowFrameBound, WindowFrameUnits};
 use sqlparser::tokenizer::Span;
 
-/// Maximum number of earlier rows that a function with `OVER` keeps
+/// Maximum number of earlier rows that a function with `OVER` keeps.
 const MAX_PRECEDING: usize = 1000;
 
 /// Returns the arguments of a call that has no clause, except perhaps `OVER`.
@@ -42,6 +42,7 @@ pub(super) fn plain_arguments(function: &ast::Function, span: Span) -> Result<Ve
     }
 }
 
+/// Returns the expressions of arguments. Fails for `*` and for a named argument.
 pub(super) fn positional(arguments: &[FunctionArg], span: Span) -> Result<Vec<&ast::Expr>, SqlError> {
     let values = arguments.iter().map(|argument| match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => Ok(value),
@@ -55,13 +56,14 @@ impl<'a> Resolver<'_, 'a> {
     /// Binds a call, unless it is of an ordinary function.
     pub(super) fn function(&mut self, function: &ast::Function, guard: &[Expr]) -> Result<Option<Typed>, SqlError> {
         let Some(written) = single(&function.name) else { return Ok(None) };
-        let (name, span) = (written.value.to_ascii_lowercase(), written.span);
+        let name = written.value.to_ascii_lowercase();
+        let span = written.span;
         if let Some(window) = &function.over {
             return self.over(function, &name, window, span).map(Some);
         }
-        if let Some((name, signature)) =
-            self.planner.request.catalog.functions.iter().find(|(it, _)| means(written, it))
-        {
+        // A function plugin hides a built-in function with the same name.
+        let plugins = &self.planner.request.catalog.functions;
+        if let Some((name, signature)) = plugins.iter().find(|(name, _)| means(written, name)) {
             return self.plugin(name, signature, &plain_arguments(function, span)?, guard, span).map(Some);
         }
         let value = match name.as_str() {
@@ -79,22 +81,26 @@ impl<'a> Resolver<'_, 'a> {
             _ => return self.group_window_column(function, &name.to_ascii_uppercase(), span),
         };
         let value = value.at(span)?;
+        // The functions that have not returned above take no arguments.
         match plain_arguments(function, span)?.first() {
             Some(argument) => Err(SqlError::at(span_of(argument), format!("{name} takes no arguments"))),
             None => Ok(Some(value)),
         }
     }
 
+    /// Returns the scope for the arguments of an aggregate, or for `OVER`.
     fn within(&mut self, clause: Clause) -> Resolver<'_, 'a> {
         let sees_aliases = self.sees_aliases && clause != Clause::InAggregate;
         Resolver { planner: self.planner, frame: self.frame, clause, sees_aliases }
     }
 
+    /// Returns the column that stands for a call until it has its operator.
     fn defer(&mut self, name: &str, ty: Type, tags: Tags, deferred: Deferred) -> Typed {
         let id = self.frame.defer(name, ty, tags, deferred, &mut self.planner.columns);
         bind::without_sort_value(self.planner.columns.typed(id))
     }
 
+    /// Binds a function that tells who has sent the request.
     fn caller(&mut self, name: &str, ty: &Type, part: &RecordPart) -> Result<Typed, String> {
         if let Place::Topic | Place::Attached { stage: Stage::Follow, .. } = self.planner.request.place {
             return Err(format!(
@@ -106,6 +112,7 @@ impl<'a> Resolver<'_, 'a> {
         Ok(self.planner.columns.typed(id))
     }
 
+    /// Binds a function for the current time, which only an ad hoc query has.
     fn now(&self, name: &str, ty: &Type) -> Result<Typed, String> {
         let message = format!("{name} would give another result when a record is read again; use _timestamp");
         let now = Value::TimestampTz(self.planner.request.settings.now.ok_or(message)?.saturating_mul(1000));
@@ -127,19 +134,17 @@ impl<'a> Resolver<'_, 'a> {
         name: &str,
         span: Span,
     ) -> Result<Option<Typed>, SqlError> {
-        let Some((kind, part @ ("START" | "END" | "ROWTIME"))) =
-            name.split_once('_').filter(|it| WINDOW_FUNCTIONS.contains(&it.0))
-        else {
+        let Some((kind, part @ ("START" | "END" | "ROWTIME"))) = name.split_once('_') else { return Ok(None) };
+        if !WINDOW_FUNCTIONS.contains(&kind) {
             return Ok(None);
-        };
+        }
         let mut arguments = Vec::new();
         for argument in plain_arguments(function, span)? {
             arguments.push(bind::bind(argument, &mut self.within(Clause::InAggregate))?.expr);
         }
-        let is_visible = self.clause != Clause::Where;
-        let Some((window, ..)) =
-            self.frame.group_window.as_ref().filter(|it| is_visible && it.1 == kind && it.2 == arguments)
-        else {
+        let is_same =
+            |call: &&GroupWindow| self.clause != Clause::Where && call.function == kind && call.arguments == arguments;
+        let Some(GroupWindow { window, .. }) = self.frame.group_window.as_ref().filter(is_same) else {
             return Err(SqlError::at(span, format!("{name} must follow GROUP BY {kind}(…) with the same arguments")));
         };
         Ok(Some(self.planner.columns.typed(match part {
@@ -149,6 +154,7 @@ impl<'a> Resolver<'_, 'a> {
         })))
     }
 
+    /// Binds the call of a function plugin, which runs only for the rows for which all of `guard` holds.
     fn plugin(
         &mut self,
         name: &str,
@@ -158,19 +164,15 @@ impl<'a> Resolver<'_, 'a> {
         span: Span,
     ) -> Result<Typed, SqlError> {
         if arguments.len() != signature.arguments.len() {
-            let types = Vec::from_iter(signature.arguments.iter().map(Type::to_string)).join(", ");
-            return Err(SqlError::at(
-                span,
-                format!("{name} takes the arguments ({types}), but gets {}", arguments.len()),
-            ));
+            let types: Vec<_> = signature.arguments.iter().map(Type::to_string).collect();
+            let message = format!("{name} takes the arguments ({}), but gets {}", types.join(", "), arguments.len());
+            return Err(SqlError::at(span, message));
         }
         let mut inputs = vec![untyped(Expr::and(guard.to_vec()))];
         for (argument, ty) in arguments.iter().zip(&signature.arguments) {
-            let value = bind::coerce(bind::bind_guarded(argument, guard, self)?, ty, self.planner.zone());
-            inputs.push(
-                value
-                    .map_err(|message| SqlError::at(span_of(argument), format!("an argument of {name}: {message}")))?,
-            );
+            let value = bind::bind_guarded(argument, guard, self)?;
+            let located = |error| SqlError::at(span_of(argument), format!("an argument of {name}: {error}"));
+            inputs.push(bind::coerce(value, ty, self.planner.zone()).map_err(located)?);
         }
         self.planner.spend(1, inputs.iter().map(|input| input.expr.size()).sum(), span)?;
         let tags = bind::result_tags(&inputs);
@@ -178,6 +180,7 @@ impl<'a> Resolver<'_, 'a> {
         Ok(self.defer(name, signature.result.sql_type(), tags, Deferred { kind, inputs, span }))
     }
 
+    /// Binds `unnest` in the list after `SELECT`.
     fn unnest(&mut self, arguments: &[&ast::Expr], guard: &[Expr], span: Span) -> Result<Typed, SqlError> {
         let misplaced =
             || SqlError::at(span, "unnest can be in SELECT for one array; otherwise write FROM topic, UNNEST(…)");
@@ -187,10 +190,11 @@ impl<'a> Resolver<'_, 'a> {
         let tags = array.tags.clone();
         let value =
             self.defer("unnest", element, tags, Deferred { kind: DeferredKind::Unnest, inputs: vec![array], span });
-        let arrays = self.frame.deferred.values().filter(|it| it.kind == DeferredKind::Unnest).count();
+        let arrays = self.frame.deferred.values().filter(|call| call.kind == DeferredKind::Unnest).count();
         if arrays == 1 { Ok(value) } else { Err(misplaced()) }
     }
 
+    /// Binds an aggregate function without `OVER`.
     fn group_aggregate(&mut self, function: &ast::Function, name: &str, span: Span) -> Result<Typed, SqlError> {
         self.planner.refuse_if_attached(span, name)?;
         let problem = match self.clause {
@@ -212,13 +216,15 @@ impl<'a> Resolver<'_, 'a> {
         span: Span,
     ) -> Result<(AggregateCall, Vec<Typed>, Type, Tags), SqlError> {
         let bound = bind::aggregate(function, self)?;
-        let inputs = Vec::from_iter([bound.filter.unwrap_or(untyped(TRUE))].into_iter().chain(bound.argument));
+        let mut inputs = vec![bound.filter.unwrap_or(untyped(TRUE))];
+        inputs.extend(bound.argument);
         self.planner.spend(1, inputs.iter().map(|input| input.expr.size()).sum(), span)?;
         let call =
             AggregateCall { function: bound.function, argument: None, filter: None, is_distinct: bound.is_distinct };
         Ok((call, inputs, bound.ty, bound.tags))
     }
 
+    /// Binds a function with `OVER`.
     fn over(
         &mut self,
         function: &ast::Function,
@@ -247,6 +253,7 @@ impl<'a> Resolver<'_, 'a> {
                 (order_by.is_empty(), "OVER without ORDER BY"),
             ],
         )?;
+
         let mut inner = self.within(Clause::InOver);
         let keys = partition_by.iter().chain(order_by.iter().map(|key| &key.expr));
         let mut inputs = keys.map(|key| bind::bind(key, &mut inner)).collect::<Result<Vec<_>, _>>()?;
@@ -267,7 +274,7 @@ impl<'a> Resolver<'_, 'a> {
     ) -> Result<(OverFunction, Vec<Typed>, Type, Tags), SqlError> {
         if bind::is_aggregate(name) {
             let (call, inputs, ty, tags) = self.aggregate(function, span)?;
-            refuse(span, &[(call.is_distinct, "DISTINCT with OVER")])?;
+            refuse_if(span, call.is_distinct, "DISTINCT with OVER")?;
             return Ok((OverFunction::Aggregate(call, self.preceding(frame, span)?), inputs, ty, tags));
         }
         match (name, plain_arguments(function, span)?.as_slice()) {
@@ -278,12 +285,13 @@ impl<'a> Resolver<'_, 'a> {
             ("row_number", _) => Err(SqlError::at(span, "row_number takes no arguments")),
             ("lag", [value, rest @ ..]) if rest.len() <= 2 => {
                 let offset = rest.first().map_or(Ok(1), |offset| self.earlier_rows(offset))?;
+                // The value and its default need one type.
                 let values = [value].into_iter().chain(rest.get(1)).map(|value| bind::bind_guarded(value, &[], self));
                 let values = values.collect::<Result<_, _>>()?;
                 let values = self
                     .planner
                     .unified(values)
-                    .map_err(|it| SqlError::at(span, format!("the default of lag: {it}")))?;
+                    .map_err(|error| SqlError::at(span, format!("the default of lag: {error}")))?;
                 let ty = values.first().map_or(Type::Text, |value| value.ty.clone());
                 let tags = merged_tags(values.iter().map(|value| &value.tags));
                 Ok((OverFunction::Lag(offset), values, ty, tags))
@@ -296,6 +304,7 @@ impl<'a> Resolver<'_, 'a> {
         }
     }
 
+    /// Returns the number of earlier rows in the frame of an aggregate, or `None` for all of them.
     fn preceding(&mut self, frame: Option<&ast::WindowFrame>, span: Span) -> Result<Option<usize>, SqlError> {
         if let Some(ast::WindowFrame { units: WindowFrameUnits::Rows, start_bound, end_bound }) = frame
             && let None | Some(WindowFrameBound::CurrentRow) = end_bound
@@ -315,6 +324,7 @@ impl<'a> Resolver<'_, 'a> {
         ))
     }
 
+    /// Returns the value of a number of rows to look back.
     fn earlier_rows(&mut self, count: &ast::Expr) -> Result<usize, SqlError> {
         let rows = usize::try_from(self.planner.row_count(count)?).ok().filter(|rows| *rows <= MAX_PRECEDING);
         rows.ok_or_else(|| {

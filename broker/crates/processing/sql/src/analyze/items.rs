@@ -1,7 +1,7 @@
 //! The list after `SELECT`, and the references to it in `GROUP BY` and `ORDER BY`.
 
 use super::scope::{Clause, Frame};
-use super::{Entry, Relation, Role, refuse, span_of};
+use super::{Entry, Relation, Role, refuse, refuse_if, span_of};
 use crate::bind::Typed;
 use crate::syntax::{means, single};
 use crate::{Planner, SqlError};
@@ -31,8 +31,9 @@ pub(super) fn sort_key(key: &ast::OrderByExpr) -> Result<SortKey, SqlError> {
 
 /// Returns the name of a result without `AS`, if its expression suggests one.
 fn implied_name(expr: &ast::Expr, frame: &Frame) -> Option<String> {
-    let declared =
-        |table, name: &Ident| frame.names.find(table, name).ok().flatten().map_or(name.value.clone(), |it| it.name);
+    let declared = |table, name: &Ident| {
+        frame.names.find(table, name).ok().flatten().map_or(name.value.clone(), |entry| entry.name)
+    };
     match expr {
         ast::Expr::Identifier(name) => Some(declared(None, name)),
         ast::Expr::CompoundIdentifier(path) => match path.as_slice() {
@@ -60,11 +61,37 @@ fn replace_in_star(items: &mut Vec<Item>, alias: &Ident) {
     let is_named = |item: &Item| item.role == Role::Aliased && item.name == alias.value;
     let Some((named, result)) = items.iter_mut().enumerate().find(|(_, item)| is_named(item)) else { return };
     result.name.clone_from(&name);
+    // A result that is written before `*` keeps its place.
     items.swap(replaced.min(named), named);
     items.retain(|item| !(item.is_from_star && item.name == name));
 }
 
+/// Returns a test for the items that `name` refers to. If one has exactly its spelling, the others do not count.
+fn name_matcher<'n>(items: &[Item], name: &'n Ident) -> impl Fn(&Item) -> bool + use<'n> {
+    let has_exact = items.iter().any(|item| item.name == name.value);
+    move |item| if has_exact { item.name == name.value } else { means(name, &item.name) }
+}
+
+/// Returns the item with this name. Fails if the name refers to items with different values.
+fn named_item<'i>(items: &'i [Item], name: &Ident) -> Result<Option<&'i Item>, SqlError> {
+    let is_named = name_matcher(items, name);
+    let mut named = items.iter().filter(|item| is_named(item));
+    let first = named.next();
+    if first.is_some_and(|first| named.any(|other| other.value.expr != first.value.expr)) {
+        return Err(SqlError::at(name.span, format!("SELECT has several columns `{}`; use a number", name.value)));
+    }
+    Ok(first)
+}
+
+/// Returns the item with this number, from 1. Items after undeclared fields have none, because their count is unknown.
+fn numbered_item<'i>(items: &'i [Item], number: &ast::ValueWithSpan) -> Result<&'i Item, SqlError> {
+    let mut numbered = items.iter().take_while(|item| !matches!(item.role, Role::Undeclared(_)));
+    let item = number.to_string().parse::<usize>().ok().and_then(|number| numbered.nth(number.checked_sub(1)?));
+    item.ok_or_else(|| SqlError::at(number.span, format!("{number} is not the number of a column of SELECT")))
+}
+
 impl<'a> Planner<'a> {
+    /// Binds the list after `SELECT`, and expands each `*`.
     pub(super) fn items(
         &mut self,
         frame: &mut Frame<'a>,
@@ -80,7 +107,8 @@ impl<'a> Planner<'a> {
                     items.push(Item { name, value, role: Role::Plain, span: span_of(expr), is_from_star: false });
                 }
                 SelectItem::ExprWithAlias { expr, alias } => {
-                    let (name, value) = (alias.value.clone(), self.bind(frame, Clause::Select, expr)?);
+                    let name = alias.value.clone();
+                    let value = self.bind(frame, Clause::Select, expr)?;
                     frame.aliases.push((name.clone(), value.clone()));
                     items.push(Item { name, value, role: Role::Aliased, span: alias.span, is_from_star: false });
                 }
@@ -96,6 +124,7 @@ impl<'a> Planner<'a> {
                 SelectItem::ExprWithAliases { .. } => return Err(SqlError::unsupported(span, "a list after AS")),
             }
         }
+        // In `*, price * 2 AS price`, the result replaces the column.
         for item in list {
             if let SelectItem::ExprWithAlias { alias, .. } = item {
                 replace_in_star(&mut items, alias);
@@ -104,11 +133,13 @@ impl<'a> Planner<'a> {
         if items.is_empty() { Err(SqlError::at(span, "SELECT has no columns left")) } else { Ok(items) }
     }
 
+    /// Returns the item that `*` has for a column.
     fn item(&self, entry: &Entry, span: Span) -> Item {
         let role = if entry.is_undeclared() || entry.role == Role::Declared { entry.role.clone() } else { Role::Plain };
         Item { name: entry.name.clone(), value: self.columns.typed(entry.id), role, span, is_from_star: true }
     }
 
+    /// Expands `*` or `table.*`, without the columns of `EXCEPT` and `EXCLUDE`.
     fn star(
         &mut self,
         frame: &Frame,
@@ -137,27 +168,28 @@ impl<'a> Planner<'a> {
         }
         if let Some(table) = table.filter(|table| !frame.names.has_table(table)) {
             let is_column = frame.names.find(None, table)?.is_some();
-            refuse(table.span, &[(is_column, "`*` for the fields of a column")])?;
+            refuse_if(table.span, is_column, "`*` for the fields of a column")?;
             return Err(frame.names.unknown_table(table));
         }
+
         let excluded = match opt_exclude {
             None => &[],
             Some(ExcludeSelectItem::Single(name)) => std::slice::from_ref(name),
             Some(ExcludeSelectItem::Multiple(names)) => names.as_slice(),
         };
         let excepted = opt_except.iter().flat_map(|it| [&it.first_element].into_iter().chain(&it.additional_elements));
-        let mut items =
-            Vec::from_iter(frame.names.of(table).filter(|it| it.role != Role::Pseudo).map(|it| self.item(it, span)));
+        let entries = frame.names.of(table).filter(|entry| entry.role != Role::Pseudo);
+        let mut items: Vec<_> = entries.map(|entry| self.item(entry, span)).collect();
         self.spend(1, items.len() * 10, span)?;
         for name in excepted.map(Some).chain(excluded.iter().map(single)) {
             let name = name.ok_or_else(|| SqlError::unsupported(span, "a name with a dot in EXCLUDE"))?;
             self.spend(1, 0, name.span)?;
-            let is_exact = items.iter().any(|item| item.name == name.value);
-            let is_meant = |item: &mut Item| if is_exact { item.name == name.value } else { means(name, &item.name) };
-            let mut removed = Vec::from_iter(items.extract_if(.., is_meant).map(|item| item.name));
+            let is_named = name_matcher(&items, name);
+            let mut removed: Vec<_> = items.extract_if(.., |item| is_named(item)).map(|item| item.name).collect();
             if removed.is_empty() && items.iter().all(|item| item.name != super::names::ANY_FIELD) {
                 return Err(frame.names.unknown_column(table, name));
             }
+            // The undeclared fields must not bring the name back.
             removed.push(name.value.clone());
             removed.dedup();
             for item in &mut items {
@@ -177,33 +209,16 @@ impl<'a> Planner<'a> {
         clause: Clause,
         key: &ast::Expr,
     ) -> Result<Typed, SqlError> {
-        let item =
-            match key {
-                ast::Expr::Value(ast::ValueWithSpan { value, span }) => {
-                    let mut numbered = items.iter().take_while(|item| !matches!(item.role, Role::Undeclared(_)));
-                    let item =
-                        value.to_string().parse::<usize>().ok().and_then(|number| numbered.nth(number.checked_sub(1)?));
-                    Some(item.ok_or_else(|| {
-                        SqlError::at(*span, format!("{value} is not the number of a column of SELECT"))
-                    })?)
-                }
-                ast::Expr::Identifier(name)
-                    if clause != Clause::GroupBy || !matches!(frame.names.find(None, name), Ok(Some(_))) =>
-                {
-                    let is_exact = items.iter().any(|item| item.name == name.value);
-                    let mut named =
-                        items.iter().filter(|it| if is_exact { it.name == name.value } else { means(name, &it.name) });
-                    let first = named.next();
-                    if first.is_some_and(|first| named.any(|other| other.value.expr != first.value.expr)) {
-                        return Err(SqlError::at(
-                            name.span,
-                            format!("SELECT has several columns `{}`; use a number", name.value),
-                        ));
-                    }
-                    first
-                }
-                _ => None,
-            };
+        let item = match key {
+            ast::Expr::Value(number) => Some(numbered_item(items, number)?),
+            // In GROUP BY, a column of the input hides an item with the same name.
+            ast::Expr::Identifier(name)
+                if clause != Clause::GroupBy || !matches!(frame.names.find(None, name), Ok(Some(_))) =>
+            {
+                named_item(items, name)?
+            }
+            _ => None,
+        };
         let Some(item) = item else { return self.bind(frame, clause, key) };
         self.spend(1, item.value.expr.size(), span_of(key))?;
         Ok(item.value.clone())
@@ -211,7 +226,7 @@ impl<'a> Planner<'a> {
 
     /// Binds the `ORDER BY` that follows a union or parentheses.
     pub(super) fn sorted(&mut self, mut relation: Relation, order: &[ast::OrderByExpr]) -> Result<Relation, SqlError> {
-        let items = Vec::from_iter(relation.names.visible().map(|entry| self.item(entry, entry.span)));
+        let items: Vec<_> = relation.names.visible().map(|entry| self.item(entry, entry.span)).collect();
         let mut frame = Frame::new(relation.names.clone());
         for key in order {
             let value = self.key(&mut frame, &items, Clause::From, &key.expr)?;

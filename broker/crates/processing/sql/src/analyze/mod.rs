@@ -37,6 +37,12 @@ pub(crate) struct Relation {
     pub limit: Option<u64>,
 }
 
+impl Relation {
+    fn new(node: Node, names: Names) -> Self {
+        Self { node, names, ..Self::default() }
+    }
+}
+
 /// What a query is for.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Purpose {
@@ -48,17 +54,29 @@ pub(crate) enum Purpose {
 
 /// Fails for the first feature that is present.
 fn refuse(span: Span, features: &[(bool, &str)]) -> Result<(), SqlError> {
-    features
-        .iter()
-        .find(|(is_present, _)| *is_present)
-        .map_or(Ok(()), |(_, name)| Err(SqlError::unsupported(span, name)))
+    features.iter().try_for_each(|&(is_present, feature)| refuse_if(span, is_present, feature))
 }
 
+/// Fails if a feature that is not supported is present.
+fn refuse_if(span: Span, is_present: bool, feature: &str) -> Result<(), SqlError> {
+    if is_present { Err(SqlError::unsupported(span, feature)) } else { Ok(()) }
+}
+
+/// Returns the items of a list in parentheses, or else the expression itself.
+fn tuple_items(expr: &ast::Expr) -> &[ast::Expr] {
+    match expr {
+        ast::Expr::Tuple(items) => items,
+        other => std::slice::from_ref(other),
+    }
+}
+
+/// Returns the place for an error in an expression.
 fn span_of(expr: &ast::Expr) -> Span {
     let start = bind::location(expr);
     Span::new(start, start)
 }
 
+/// Returns the place for an error in a query, which is its first `SELECT`.
 fn start_of(body: &SetExpr) -> Span {
     match body {
         SetExpr::Select(select) => select.select_token.0.span,
@@ -70,6 +88,7 @@ fn start_of(body: &SetExpr) -> Span {
 }
 
 impl<'a> Planner<'a> {
+    /// Builds the tree of a query, with its `WITH`, `ORDER BY` and `LIMIT`.
     pub(crate) fn query(&mut self, query: &'a ast::Query, purpose: Purpose) -> Result<Relation, SqlError> {
         let ast::Query {
             with,
@@ -99,9 +118,13 @@ impl<'a> Planner<'a> {
             Some(ast::OrderBy { kind: OrderByKind::Expressions(order), interpolate: None }) => order.as_slice(),
             Some(_) => return Err(SqlError::unsupported(span, "ORDER BY with ALL or INTERPOLATE")),
         };
-        let outer = self.definitions.len();
-        with.iter().try_for_each(|with| self.define(with))?;
+
+        let outer_definitions = self.definitions.len();
+        if let Some(with) = with {
+            self.define(with)?;
+        }
         let mut relation = match &**body {
+            // The ORDER BY of a SELECT can use columns that are not selected. Any other one sees only the results.
             SetExpr::Select(select) => self.select(select, order, purpose)?,
             SetExpr::Query(inner) if order.is_empty() && limit_clause.is_none() && fetch.is_none() => {
                 self.query(inner, purpose)?
@@ -111,7 +134,8 @@ impl<'a> Planner<'a> {
                 self.sorted(relation, order)?
             }
         };
-        self.check_unused(outer)?;
+        self.check_unused(outer_definitions)?;
+
         let limit_span = self.read_limit(&mut relation, limit_clause.as_ref(), fetch.as_ref(), span)?;
         if let Some(span) = order.first().map(|first| span_of(&first.expr)).or(limit_span) {
             self.limit(&mut relation, purpose, span)?;
@@ -119,6 +143,7 @@ impl<'a> Planner<'a> {
         Ok(relation)
     }
 
+    /// Builds the tree of a query that has no `ORDER BY` of its own, such as a side of `UNION`.
     fn body(&mut self, body: &'a SetExpr) -> Result<Relation, SqlError> {
         match body {
             SetExpr::Select(select) => self.select(select, &[], Purpose::Subquery),
@@ -126,8 +151,9 @@ impl<'a> Planner<'a> {
             SetExpr::SetOperation { left, op: SetOperator::Union, set_quantifier, right } => {
                 let span = start_of(right);
                 self.refuse_if_attached(span, "UNION")?;
-                let branches = [self.body(left)?, self.body(right)?];
-                let mut union = self.union(branches, span)?;
+                let left = self.body(left)?;
+                let right = self.body(right)?;
+                let mut union = self.union(left, right, span)?;
                 match set_quantifier {
                     SetQuantifier::All => {}
                     SetQuantifier::None | SetQuantifier::Distinct => self.distinct(&mut union, span)?,
@@ -144,22 +170,30 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn union(&mut self, [left, right]: [Relation; 2], span: Span) -> Result<Relation, SqlError> {
-        let (before, after) = (left.names.visible().count(), right.names.visible().count());
-        if before != after {
-            return Err(SqlError::at(
-                span,
-                format!("the sides of UNION have {before} and {after} columns, but need the same number"),
-            ));
+    /// Builds `UNION ALL`. Its columns have the names of the left side.
+    fn union(&mut self, left: Relation, right: Relation, span: Span) -> Result<Relation, SqlError> {
+        let left_count = left.names.visible().count();
+        let right_count = right.names.visible().count();
+        if left_count != right_count {
+            let message =
+                format!("the sides of UNION have {left_count} and {right_count} columns, but need the same number");
+            return Err(SqlError::at(span, message));
         }
-        let number = self.columns.count();
-        let pseudo_columns = left.names.entries.iter().filter(|entry| entry.role == Role::Pseudo).filter_map(|one| {
+
+        // Columns are paired by position. A pseudo-column such as `_key` stays if both sides have it with one type.
+        let mut pairs: Vec<_> = left.names.visible().zip(right.names.visible()).collect();
+        for one in left.names.entries.iter().filter(|entry| entry.role == Role::Pseudo) {
             let is_same =
                 |other: &&Entry| other.name == one.name && self.columns[other.id].ty == self.columns[one.id].ty;
-            Some((one, right.names.entries.iter().find(is_same)?))
-        });
+            if let Some(other) = right.names.entries.iter().find(is_same) {
+                pairs.push((one, other));
+            }
+        }
+
+        // Each union adds columns, so their count identifies it.
+        let number = self.columns.count();
         let mut names = Names::default();
-        for (one, other) in Vec::from_iter(left.names.visible().zip(right.names.visible()).chain(pseudo_columns)) {
+        for (one, other) in pairs {
             if (one.is_undeclared() || other.is_undeclared()) && one.role != other.role {
                 let message = "`*` of a topic without declared columns needs the same `*` on the other side of UNION";
                 return Err(SqlError::at(other.span, format!("{message}; name the columns")));
@@ -167,13 +201,14 @@ impl<'a> Planner<'a> {
             let values = vec![self.branch_value(&left.node, one.id), self.branch_value(&right.node, other.id)];
             let values = self
                 .unified(values)
-                .map_err(|it| SqlError::at(other.span, format!("`{}` in UNION: {it}", one.name)))?;
+                .map_err(|error| SqlError::at(other.span, format!("`{}` in UNION: {error}", one.name)))?;
             let id = self.union_column(number, &one.name, values);
-            self.columns[id].shape =
-                self.columns[one.id].shape.clone().filter(|it| Some(it) == self.columns[other.id].shape.as_ref());
+            if self.columns[one.id].shape == self.columns[other.id].shape {
+                self.columns[id].shape = self.columns[one.id].shape.clone();
+            }
             names.entries.push(Entry { id, ..one.clone() });
         }
-        Ok(Relation { node: Node::new(Core::Union(number, vec![left.node, right.node])), names, ..Relation::default() })
+        Ok(Relation::new(Node::new(Core::Union(number, vec![left.node, right.node])), names))
     }
 
     /// Returns a column of a branch. `NULL` and a string literal take the type of the other branch.
@@ -187,14 +222,15 @@ impl<'a> Planner<'a> {
 
     /// Converts values to their common type.
     fn unified(&self, values: Vec<Typed>) -> Result<Vec<Typed>, String> {
-        let ty = bind::common_type(&Vec::from_iter(values.iter().map(|value| value.ty.clone())))?;
+        let ty = bind::common_type(&values)?;
         values.into_iter().map(|value| Ok(Typed { ty: ty.clone(), ..bind::coerce(value, &ty, self.zone())? })).collect()
     }
 
+    /// Adds a column of the union with the number `union`. `values` has its value in each branch.
     fn union_column(&mut self, union: usize, name: &str, values: Vec<Typed>) -> Id {
         let ty = values.first().map_or(Type::Any, |first| first.ty.clone());
         let tags = merged_tags(values.iter().map(|value| &value.tags));
-        let values = Vec::from_iter(values.into_iter().map(|value| value.expr));
+        let values: Vec<_> = values.into_iter().map(|value| value.expr).collect();
         let id = self.columns.add(name, ty, tags, self.columns.fingerprint("union", &values));
         self.columns.unions.push(UnionColumn { union, id, values });
         id
@@ -212,13 +248,15 @@ impl<'a> Planner<'a> {
             None => (None, None),
             Some(LimitClause::OffsetCommaLimit { offset, limit }) => (Some(limit), Some(offset)),
             Some(LimitClause::LimitOffset { limit, offset, limit_by }) => {
-                refuse(span, &[(!limit_by.is_empty(), "LIMIT BY")])?;
+                refuse_if(span, !limit_by.is_empty(), "LIMIT BY")?;
                 (limit.as_ref(), offset.as_ref().map(|ast::Offset { value, rows: _ }| value))
             }
         };
         if let Some(ast::Fetch { with_ties, percent, quantity }) = fetch {
             refuse(span, &[(*with_ties, "WITH TIES"), (*percent, "PERCENT"), (limit.is_some(), "LIMIT with FETCH")])?;
-            (relation.limit, limit) = (Some(1), quantity.as_ref());
+            // FETCH without a number means one row.
+            relation.limit = Some(1);
+            limit = quantity.as_ref();
         }
         if let Some(limit) = limit {
             relation.limit = Some(self.row_count(limit)?);
@@ -229,6 +267,7 @@ impl<'a> Planner<'a> {
         Ok(limit.or(offset).map(span_of).or(fetch.map(|_| span)))
     }
 
+    /// Returns the value of a constant number of rows.
     fn row_count(&mut self, expr: &ast::Expr) -> Result<u64, SqlError> {
         match self.bind(&mut Frame::default(), Clause::From, expr).map(|bound| bound.expr) {
             Ok(Expr::Constant(Value::Integer(count @ 0..))) => Ok(count.unsigned_abs()),
@@ -239,11 +278,13 @@ impl<'a> Planner<'a> {
     /// Makes a top-N of an order and a limit, unless the runner of an ad hoc query applies them.
     fn limit(&mut self, relation: &mut Relation, purpose: Purpose, span: Span) -> Result<(), SqlError> {
         self.refuse_if_attached(span, "ORDER BY or LIMIT")?;
-        refuse(span, &[(!relation.correlated.is_empty(), "ORDER BY or LIMIT in a subquery that uses outer columns")])?;
-        let (is_stored, is_ordered) = (self.reads_stored_records(), !relation.order.is_empty());
+        refuse_if(span, !relation.correlated.is_empty(), "ORDER BY or LIMIT in a subquery that uses outer columns")?;
+        let is_stored = self.reads_stored_records();
+        let is_ordered = !relation.order.is_empty();
         if purpose == Purpose::Results && *self.request.place != Place::Topic && (is_stored || !is_ordered) {
             return Ok(());
         }
+        // A top-N needs a limit. It also needs an order, unless the input has an end.
         let Some(limit) = relation.limit.take().filter(|_| is_ordered || is_stored) else {
             let message = match (is_stored, is_ordered) {
                 (true, _) => "a subquery has no order; add LIMIT, or sort in the outermost query",
@@ -252,7 +293,8 @@ impl<'a> Planner<'a> {
             };
             return Err(SqlError::at(span, message));
         };
-        let (order, offset) = (std::mem::take(&mut relation.order), std::mem::take(&mut relation.offset));
+        let order = std::mem::take(&mut relation.order);
+        let offset = std::mem::take(&mut relation.offset);
         let number = self.columns.add("row_number", Type::BigInt, Tags::new(), 0);
         relation.node.add_keyed(Vec::new(), KeyedKind::Rank { order, number, limit: None, can_wait: false }, span);
         let bound =
@@ -265,9 +307,12 @@ impl<'a> Planner<'a> {
     }
 
     fn refuse_if_attached(&self, span: Span, feature: &str) -> Result<(), SqlError> {
+        if !self.is_attached() {
+            return Ok(());
+        }
         let advice = "make it the `query` of a [topic]";
         let message = format!("the query of a plugin sees one record at a time, so it cannot have {feature}; {advice}");
-        if self.is_attached() { Err(SqlError::at(span, message)) } else { Ok(()) }
+        Err(SqlError::at(span, message))
     }
 
     fn refuse_in_view(&self, span: Span, feature: &str) -> Result<(), SqlError> {

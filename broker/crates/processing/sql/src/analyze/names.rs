@@ -1,5 +1,6 @@
 //! The names of a relation's columns, and how a written name finds its column.
 
+use super::refuse_if;
 use crate::SqlError;
 use crate::columns::Id;
 use crate::error::suggestion;
@@ -13,6 +14,7 @@ pub(super) const PSEUDO_COLUMNS: [&str; 6] = ["_key", "_value", "_headers", "_ti
 /// The name of an entry for undeclared fields that the query can name.
 pub(super) const ANY_FIELD: &str = "*";
 
+/// The columns of a relation, in the order of `*`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Names {
     pub entries: Vec<Entry>,
@@ -20,6 +22,7 @@ pub(crate) struct Names {
     pub record: Option<Id>,
 }
 
+/// The name of one column.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     /// The name of its relation in `FROM`.
@@ -30,6 +33,7 @@ pub(crate) struct Entry {
     pub span: Span,
 }
 
+/// How a column got its name, which decides whether `*` has it and how it is written to a result.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Role {
     Plain,
@@ -84,9 +88,12 @@ impl Names {
 
     /// Returns the column with this name, unless it is undeclared.
     pub fn find(&self, table: Option<&Ident>, name: &Ident) -> Result<Option<Entry>, SqlError> {
-        let matches = Vec::from_iter(self.of(table).filter(|entry| !entry.is_undeclared() && means(name, &entry.name)));
+        let matches: Vec<_> =
+            self.of(table).filter(|entry| !entry.is_undeclared() && means(name, &entry.name)).collect();
+        // The exact spelling is better than another case, and a real column is better than a pseudo-column.
         let distance = |entry: &Entry| (entry.name != name.value, entry.role == Role::Pseudo);
         let Some(best) = matches.iter().copied().min_by_key(|entry| distance(entry)) else { return Ok(None) };
+        // That preference holds only within one relation.
         let is_rival =
             |other: &&&Entry| other.id != best.id && (distance(other) == distance(best) || other.table != best.table);
         let Some(rival) = matches.iter().find(is_rival) else { return Ok(Some(best.clone())) };
@@ -108,11 +115,12 @@ impl Names {
         self.of(table).filter(can_have).filter(|_| !PSEUDO_COLUMNS.contains(&name.value.as_str())).cloned().collect()
     }
 
+    /// Returns the error for a name that no column has, with the most specific advice that applies.
     pub fn unknown_column(&self, table: Option<&Ident>, name: &Ident) -> SqlError {
         let mut advice = suggestion(&name.value, self.of(table).map(|entry| entry.name.as_str()));
         if advice.is_empty() {
             let visible = self.of(table).filter(|entry| entry.role != Role::Pseudo && !entry.is_undeclared());
-            let names = Vec::from_iter(visible.map(|entry| entry.name.as_str()));
+            let names: Vec<_> = visible.map(|entry| entry.name.as_str()).collect();
             advice = match name.value.as_str() {
                 "window_start" | "window_end" | "window_time" => {
                     "; it needs a window in FROM, such as TUMBLE".to_owned()
@@ -135,26 +143,30 @@ impl Names {
         )
     }
 
+    /// Makes all columns those of one relation with this name.
     pub fn set_table(&mut self, table: &str) {
         self.entries.retain(|entry| entry.role != Role::Replaced);
-        self.entries.iter_mut().for_each(|entry| entry.table = Some(table.to_owned()));
+        for entry in &mut self.entries {
+            entry.table = Some(table.to_owned());
+        }
     }
 
     /// Applies `AS name (columns)`.
     pub fn rename(&mut self, alias: Option<&TableAlias>) -> Result<(), SqlError> {
         let Some(TableAlias { name, columns, at, explicit: _ }) = alias else { return Ok(()) };
-        super::refuse(name.span, &[(at.is_some(), "AT after an alias")])?;
+        refuse_if(name.span, at.is_some(), "AT after an alias")?;
         self.set_table(&name.value);
         let mut entries = self.entries.iter_mut().filter(|entry| entry.role != Role::Pseudo);
         for TableAliasColumnDef { name, data_type } in columns {
-            super::refuse(name.span, &[(data_type.is_some(), "a type in an alias")])?;
+            refuse_if(name.span, data_type.is_some(), "a type in an alias")?;
             let Some(entry) = entries.next().filter(|entry| !entry.is_undeclared()) else {
                 return Err(SqlError::at(
                     name.span,
                     format!("no declared column is left for the name `{}`", name.value),
                 ));
             };
-            (entry.name, entry.role) = (name.value.clone(), Role::Plain);
+            entry.name = name.value.clone();
+            entry.role = Role::Plain;
         }
         Ok(())
     }

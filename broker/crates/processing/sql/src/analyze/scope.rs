@@ -21,13 +21,20 @@ pub(super) struct Frame<'a> {
     /// The results that `AS` names.
     pub aliases: Vec<(String, Typed)>,
     pub named_windows: &'a [ast::NamedWindowDefinition],
-    /// The window in `GROUP BY`, with the name and the arguments of its function.
-    pub group_window: Option<(Rc<Window>, String, Vec<Expr>)>,
+    pub group_window: Option<GroupWindow>,
+    /// The calls that need an operator of their own, by the columns that stand for them.
     pub deferred: BTreeMap<Id, Deferred>,
     /// Where each column is first written outside of an aggregate.
     pub mentions: BTreeMap<Id, Ident>,
     /// Whether `WHERE` can use the columns of the query around it.
     pub is_correlated: bool,
+}
+
+/// The call of a window function in `GROUP BY`. `TUMBLE_START` and its like must repeat its arguments.
+pub(super) struct GroupWindow {
+    pub window: Rc<Window>,
+    pub function: String,
+    pub arguments: Vec<Expr>,
 }
 
 impl Frame<'_> {
@@ -36,6 +43,7 @@ impl Frame<'_> {
     }
 }
 
+/// Where an expression is written, which decides what it may contain.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Clause {
     From,
@@ -50,6 +58,7 @@ pub(super) enum Clause {
     InOver,
 }
 
+/// The [`Scope`] of one clause.
 pub(super) struct Resolver<'p, 'a> {
     pub planner: &'p mut Planner<'a>,
     pub frame: &'p mut Frame<'a>,
@@ -64,12 +73,14 @@ impl<'a> Planner<'a> {
         Resolver { planner: self, frame, clause, sees_aliases }
     }
 
+    /// Binds an expression, and counts it against the limits on the size of the query.
     pub(super) fn bind(&mut self, frame: &mut Frame<'a>, clause: Clause, expr: &ast::Expr) -> Result<Typed, SqlError> {
         let bound = bind::bind(expr, &mut self.resolver(frame, clause))?;
         self.spend(1, bound.expr.size(), span_of(expr))?;
         Ok(bound)
     }
 
+    /// Like [`Self::bind`], for an expression that must be a `BOOLEAN`.
     pub(super) fn condition(
         &mut self,
         frame: &mut Frame<'a>,
@@ -109,6 +120,7 @@ fn find_declared(names: &Names, first: &Ident, second: Option<&Ident>) -> Result
     match (names.find(Some(first), name)?, names.objects(Some(first), name)) {
         (Some(entry), _) => Ok(Some(Found::Column(entry.id, 2))),
         (None, objects) if !objects.is_empty() => Ok(Some(Found::Field(objects, 2))),
+        // The relation has no such column, but a column can have the name of the relation, and that field.
         _ => find_declared(names, first, None)?.map(Some).ok_or_else(|| names.unknown_column(Some(first), name)),
     }
 }
@@ -136,6 +148,7 @@ impl Resolver<'_, '_> {
         Ok(None)
     }
 
+    /// Returns a column that `name` refers to, and remembers the place for errors about grouping.
     fn known_column(&mut self, id: Id, name: &Ident) -> Result<Typed, SqlError> {
         if let Place::Attached { stage: Stage::Produce | Stage::Fetch, .. } = self.planner.request.place
             && let Some((_, RecordPart::Offset | RecordPart::Partition)) = self.planner.columns[id].source
@@ -148,6 +161,7 @@ impl Resolver<'_, '_> {
         Ok(self.planner.columns.typed(id))
     }
 
+    /// Returns the field `name` of the values of topics without declared columns.
     fn undeclared_field(&mut self, objects: &[Entry], name: &Ident) -> Result<Typed, SqlError> {
         let mut values = Vec::new();
         for object in objects {
@@ -157,8 +171,8 @@ impl Resolver<'_, '_> {
         let expr = match <[Expr; 1]>::try_from(values) {
             Ok([only]) => only,
             Err(several) => {
-                let (field, table) =
-                    (&name.value, objects.iter().find_map(|it| it.table.as_deref()).unwrap_or("topic"));
+                let field = &name.value;
+                let table = objects.iter().find_map(|object| object.table.as_deref()).unwrap_or("topic");
                 let problem = format!("`{field}` can be a field of several topics without declared columns");
                 let advice = format!("name its topic, as in `{table}.{field}`");
                 if self.clause == Clause::On {
@@ -169,6 +183,37 @@ impl Resolver<'_, '_> {
             }
         };
         Ok(Typed { expr, ty: Type::Any, tags: Tags::new() })
+    }
+
+    /// Returns the result of `SELECT` that a name refers to, if this clause can see it. Warns or fails where the name
+    /// could be taken for the wrong one of a result and a field. `can_be_field` says that an undeclared field can have
+    /// it.
+    fn alias(&mut self, written: &Ident, can_be_field: bool) -> Result<Option<Typed>, SqlError> {
+        let Some((name, value)) = self.frame.aliases.iter().find(|(name, _)| means(written, name)) else {
+            return Ok(None);
+        };
+        let span = written.span;
+        self.planner.spend(0, value.expr.size(), span)?;
+        let inputs = self.frame.inputs(&value.expr);
+        // This is true for `price * 2 AS price`.
+        let is_from_field = inputs.iter().any(|id| self.planner.columns[*id].name == *name);
+        if self.sees_aliases {
+            let is_scalar = inputs.iter().all(|id| !self.frame.deferred.contains_key(id));
+            if is_from_field && is_scalar && matches!(without_implicit_cast(&value.expr), Expr::Call(..)) {
+                let advice = "for the field of the record, give the result another name";
+                self.planner.warn(span, format!("`{name}` is the result of SELECT here; {advice}"));
+            }
+            return Ok(Some(value.clone()));
+        }
+        let advice = "repeat its expression, or use a subquery";
+        if !can_be_field && self.planner.outer.is_empty() {
+            return Err(SqlError::at(span, format!("`{name}` is a result of SELECT, and not known here; {advice}")));
+        }
+        if can_be_field && !is_from_field {
+            self.planner
+                .warn(span, format!("`{name}` is a field of the record here; for the result of SELECT, {advice}"));
+        }
+        Ok(None)
     }
 
     /// Returns the bytes of `_key` or `_value`, which need not be text.
@@ -207,40 +252,24 @@ impl Scope for Resolver<'_, '_> {
 
     fn column(&mut self, path: &[Ident]) -> Result<(Typed, usize), SqlError> {
         let first = path.first().ok_or_else(|| SqlError::at(Span::empty(), "a name is missing"))?;
-        let (second, objects) = (path.get(1), self.frame.names.objects(None, first));
-        let declared = find_declared(&self.frame.names, first, second)?;
-        let alias = self.frame.aliases.iter().find(|(name, _)| declared.is_none() && means(first, name));
-        if let Some((name, value)) = alias {
-            self.planner.spend(0, value.expr.size(), first.span)?;
-            let inputs = self.frame.inputs(&value.expr);
-            let is_from_field = inputs.iter().any(|id| self.planner.columns[*id].name == *name);
-            if self.sees_aliases {
-                let is_scalar = inputs.iter().all(|id| !self.frame.deferred.contains_key(id));
-                if is_from_field && is_scalar && matches!(without_implicit_cast(&value.expr), Expr::Call(..)) {
-                    let advice = "for the field of the record, give the result another name";
-                    self.planner.warn(first.span, format!("`{name}` is the result of SELECT here; {advice}"));
-                }
-                return Ok((value.clone(), 1));
+        let second = path.get(1);
+        let objects = self.frame.names.objects(None, first);
+        let can_be_field = !objects.is_empty();
+
+        // A name refers to a declared column, a result of SELECT, an outer column or an undeclared field, in this
+        // order.
+        let mut found = find_declared(&self.frame.names, first, second)?;
+        if found.is_none() {
+            if let Some(value) = self.alias(first, can_be_field)? {
+                return Ok((value, 1));
             }
-            let advice = "repeat its expression, or use a subquery";
-            if objects.is_empty() && self.planner.outer.is_empty() {
-                return Err(SqlError::at(
-                    first.span,
-                    format!("`{name}` is a result of SELECT, and not known here; {advice}"),
-                ));
-            } else if !objects.is_empty() && !is_from_field {
-                self.planner.warn(
-                    first.span,
-                    format!("`{name}` is a field of the record here; for the result of SELECT, {advice}"),
-                );
-            }
+            found = self.find_outside(first, second, can_be_field)?;
         }
-        let found = if declared.is_some() { declared } else { self.find_outside(first, second, !objects.is_empty())? };
         let name = |taken: usize| path.get(taken - 1).unwrap_or(first);
         match found {
             Some(Found::Column(id, taken)) => Ok((self.known_column(id, name(taken))?, taken)),
             Some(Found::Field(objects, taken)) => Ok((self.undeclared_field(&objects, name(taken))?, taken)),
-            None if !objects.is_empty() => Ok((self.undeclared_field(&objects, first)?, 1)),
+            None if can_be_field => Ok((self.undeclared_field(&objects, first)?, 1)),
             None if second.is_some() => Err(self.frame.names.unknown_table(first)),
             None => Err(self.frame.names.unknown_column(None, first)),
         }

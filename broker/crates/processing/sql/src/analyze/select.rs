@@ -3,9 +3,10 @@
 
 use super::deferred::{DeferredKind, Groups};
 use super::items::{Item, sort_key};
-use super::scope::{Clause, Frame};
+use super::names::PSEUDO_COLUMNS;
+use super::scope::{Clause, Frame, GroupWindow};
 use super::windows::{WindowCall, group_window_call};
-use super::{Entry, Names, Purpose, Relation, Role, refuse, span_of, start_of};
+use super::{Entry, Names, Purpose, Relation, Role, refuse, refuse_if, span_of, start_of, tuple_items};
 use crate::bind::{self, Typed};
 use crate::exprs::{TRUE, used};
 use crate::syntax::{SubqueryTest, conjuncts};
@@ -33,7 +34,7 @@ impl Outputs {
 }
 
 /// Refuses the clauses that are not supported, and returns the keys of `GROUP BY`.
-fn check(select: &ast::Select) -> Result<&[ast::Expr], SqlError> {
+fn check_clauses(select: &ast::Select) -> Result<&[ast::Expr], SqlError> {
     let ast::Select {
         select_token,
         optimizer_hints,
@@ -91,13 +92,15 @@ fn check(select: &ast::Select) -> Result<&[ast::Expr], SqlError> {
 }
 
 impl<'a> Planner<'a> {
+    /// Builds the tree of one `SELECT`. `order` is the `ORDER BY` that follows it.
     pub(super) fn select(
         &mut self,
         select: &'a ast::Select,
         order: &[ast::OrderByExpr],
         purpose: Purpose,
     ) -> Result<Relation, SqlError> {
-        let (group_by, span) = (check(select)?, select.select_token.0.span);
+        let group_by = check_clauses(select)?;
+        let span = select.select_token.0.span;
         self.spend(OPERATOR_COST, 0, span)?;
         let Relation { mut node, names, .. } = self.from(&select.from, span)?;
         let mut frame =
@@ -105,11 +108,10 @@ impl<'a> Planner<'a> {
         let mut correlated = Vec::new();
         let mut selection = select.selection.as_ref();
         let mut groups = Groups::default();
-        let mut keys = Vec::from_iter(group_by.iter().flat_map(|key| match key {
-            ast::Expr::Tuple(keys) => keys.as_slice(),
-            key => std::slice::from_ref(key),
-        }));
-        // The list can name the bounds of a window in GROUP BY, which in turn follows WHERE.
+        let mut keys: Vec<_> = group_by.iter().flat_map(tuple_items).collect();
+
+        // The list is bound first, because the other clauses must know its names. But it can name the bounds of a
+        // window in GROUP BY, which in turn follows WHERE, so with such a window those two clauses come first.
         if let Some(call) = group_window_call(&mut keys)? {
             correlated = self.selection(&mut frame, &mut node, selection.take())?;
             self.add_keys(&mut frame, &mut node, &mut groups, &std::mem::take(&mut keys), &[])?;
@@ -119,13 +121,18 @@ impl<'a> Planner<'a> {
         correlated.extend(self.selection(&mut frame, &mut node, selection)?);
         self.add_keys(&mut frame, &mut node, &mut groups, &keys, &outputs.items)?;
 
-        let aggregate =
-            frame.deferred.values().find(|it| matches!(it.kind, DeferredKind::Aggregate(_))).map(|it| it.span);
-        let grouping = group_by.first().map(span_of).or(aggregate).or(select.having.as_ref().map(span_of));
-        let has_over = frame.deferred.values().any(|it| matches!(it.kind, DeferredKind::Over { .. }));
-        let is_plain = correlated.is_empty() || (grouping.is_none() && !has_over);
-        refuse(span, &[(!is_plain, "an aggregate or OVER in a subquery that uses outer columns")])?;
-        if let Some(span) = grouping {
+        // The rows are grouped if there is GROUP BY, an aggregate or HAVING.
+        let first_aggregate = frame.deferred.values().find(|call| matches!(call.kind, DeferredKind::Aggregate(_)));
+        let grouping_span = group_by
+            .first()
+            .map(span_of)
+            .or(first_aggregate.map(|call| call.span))
+            .or(select.having.as_ref().map(span_of));
+        let has_over = frame.deferred.values().any(|call| matches!(call.kind, DeferredKind::Over { .. }));
+        if !correlated.is_empty() && (grouping_span.is_some() || has_over) {
+            return Err(SqlError::unsupported(span, "an aggregate or OVER in a subquery that uses outer columns"));
+        }
+        if let Some(span) = grouping_span {
             self.aggregate(&mut frame, &mut node, groups, &mut outputs, span)?;
         }
         let mut relation = Relation { correlated, ..self.project(frame, node, outputs) };
@@ -136,6 +143,7 @@ impl<'a> Planner<'a> {
         Ok(relation)
     }
 
+    /// Binds the list, `HAVING`, `QUALIFY` and `ORDER BY`. It adds no operator yet.
     fn outputs(
         &mut self,
         frame: &mut Frame<'a>,
@@ -143,16 +151,18 @@ impl<'a> Planner<'a> {
         order: &[ast::OrderByExpr],
     ) -> Result<Outputs, SqlError> {
         let items = self.items(frame, &select.projection, select.select_token.0.span)?;
-        let mut conditions = |clause, it: Option<_>| {
-            it.into_iter()
+        let mut conditions = |clause, written: Option<_>| {
+            written
+                .into_iter()
                 .flat_map(conjuncts)
-                .map(|it| self.condition(frame, clause, it))
+                .map(|part| self.condition(frame, clause, part))
                 .collect::<Result<Vec<_>, _>>()
         };
         let having = conditions(Clause::Having, select.having.as_ref())?;
         let qualify = conditions(Clause::AfterSelect, select.qualify.as_ref())?;
-        let calls = having.iter().flat_map(|it| frame.inputs(it)).filter_map(|id| frame.deferred.get(&id));
-        if let Some(call) = { calls }.find(|it| matches!(it.kind, DeferredKind::Over { .. } | DeferredKind::Unnest)) {
+        // HAVING runs before the operators for OVER and unnest.
+        let mut calls = having.iter().flat_map(|expr| frame.inputs(expr)).filter_map(|id| frame.deferred.get(&id));
+        if let Some(call) = calls.find(|call| matches!(call.kind, DeferredKind::Over { .. } | DeferredKind::Unnest)) {
             return Err(SqlError::at(call.span, "HAVING cannot use the result of this function; use QUALIFY"));
         }
         let order =
@@ -167,7 +177,8 @@ impl<'a> Planner<'a> {
         node: &mut Node,
         selection: Option<&'a ast::Expr>,
     ) -> Result<Vec<Expr>, SqlError> {
-        let (mut correlated, mut tests) = (Vec::new(), Vec::new());
+        let mut correlated = Vec::new();
+        let mut tests = Vec::new();
         for written in selection.into_iter().flat_map(conjuncts) {
             if let Some(test) = SubqueryTest::of(written) {
                 tests.push(test);
@@ -178,35 +189,33 @@ impl<'a> Planner<'a> {
                     frame.filter(node, condition, &mut self.columns);
                 } else {
                     let has_call = used(&condition).iter().any(|id| frame.deferred.contains_key(id));
-                    refuse(
-                        span_of(written),
-                        &[(has_call, "a function plugin in a condition that uses outer columns")],
-                    )?;
+                    refuse_if(span_of(written), has_call, "a function plugin in a condition that uses outer columns")?;
                     correlated.push(condition);
                 }
             }
         }
+        // The subqueries come last, so that their joins get only the rows that the other conditions accept.
         frame.is_correlated = false;
-        tests.iter().try_for_each(|test| self.semi_join(frame, node, test))?;
+        for test in &tests {
+            self.semi_join(frame, node, test)?;
+        }
         Ok(correlated)
     }
 
+    /// Applies `[NOT] EXISTS` or `[NOT] IN` as a join with the subquery.
     fn semi_join(&mut self, frame: &mut Frame<'a>, node: &mut Node, test: &SubqueryTest<'a>) -> Result<(), SqlError> {
         let span = start_of(&test.query.body);
         self.refuse_if_attached(span, "a subquery in WHERE")?;
         self.outer.push(frame.names.clone());
         let Relation { node: right, names, correlated: mut conditions, .. } = self.query(test.query, Purpose::Test)?;
         self.outer.pop();
-        let operands = match test.operand {
-            Some(ast::Expr::Tuple(operands)) => operands.iter().collect(),
-            operand => Vec::from_iter(operand),
-        };
+        let operands = test.operand.map_or(&[][..], tuple_items);
         if test.operand.is_some()
             && (names.visible().count() != operands.len() || names.visible().any(Entry::is_undeclared))
         {
             return Err(SqlError::at(span, "the subquery must name one column for each value before IN"));
         }
-        for (operand, column) in operands.into_iter().zip(names.visible()) {
+        for (operand, column) in operands.iter().zip(names.visible()) {
             let value = bind::bind_guarded(operand, &[], &mut self.resolver(frame, Clause::Where))?;
             frame.prepare(node, &value.expr, &mut self.columns);
             let equal = self.call("=", vec![value, self.columns.typed(column.id)], span_of(operand))?.expr;
@@ -214,12 +223,15 @@ impl<'a> Planner<'a> {
             conditions.push(if test.is_negated { Expr::Call(Operation::Coalesce, vec![equal, TRUE]) } else { equal });
         }
         let kind = if test.is_negated { JoinKind::Anti } else { JoinKind::Semi };
-        let mut join = Join::new([std::mem::take(node), right], kind, Method::Regular, span);
-        conditions.into_iter().for_each(|condition| join.add_condition(condition, &self.columns));
+        let mut join = Join::new(std::mem::take(node), right, kind, Method::Regular, span);
+        for condition in conditions {
+            join.add_condition(condition, &self.columns);
+        }
         *node = join.into_node();
         Ok(())
     }
 
+    /// Computes the keys of `GROUP BY`, which can refer to the `items` of the list.
     fn add_keys(
         &mut self,
         frame: &mut Frame<'a>,
@@ -241,6 +253,7 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
+    /// Applies a window function in `GROUP BY`. The bounds of its windows become keys.
     fn group_window(
         &mut self,
         frame: &mut Frame<'a>,
@@ -248,14 +261,15 @@ impl<'a> Planner<'a> {
         groups: &mut Groups,
         call: WindowCall,
     ) -> Result<(), SqlError> {
-        let arguments = call.arguments.iter().map(|it| Ok(self.bind(frame, Clause::GroupBy, it)?.expr));
+        let arguments = call.arguments.iter().map(|argument| Ok(self.bind(frame, Clause::GroupBy, argument)?.expr));
         let arguments = arguments.collect::<Result<_, SqlError>>()?;
         let window = self.add_windows(frame, node, &call, groups.ids())?;
         groups.keys.extend([window.start, window.end].map(|id| (Expr::Column(id), id)));
-        frame.group_window = Some((window, call.function, arguments));
+        frame.group_window = Some(GroupWindow { window, function: call.function, arguments });
         Ok(())
     }
 
+    /// Adds the aggregate, and rewrites `outputs` to read its results.
     fn aggregate(
         &mut self,
         frame: &mut Frame<'a>,
@@ -271,54 +285,61 @@ impl<'a> Planner<'a> {
                 "`*` cannot be selected from groups; name the keys and the aggregates",
             ));
         }
-        outputs.exprs().try_for_each(|expr| frame.regroup(expr, &mut groups, span, &mut self.columns))?;
+        for expr in outputs.exprs() {
+            frame.regroup(expr, &mut groups, span, &mut self.columns)?;
+        }
         let calls = frame.aggregate_calls(node, &mut self.columns);
         // `window_time` is computed for each group instead of each row.
-        let (mut keys, mut later) = (groups.ids(), Vec::new());
+        let mut keys = groups.ids();
+        let mut later_ops = Vec::new();
         for key in &mut keys {
             if let Some(window) = &self.columns[*key].window
                 && *key == window.last
                 && node.has(window.end, &self.columns)
             {
-                later.push(Op::Compute(std::mem::replace(key, window.end), window.last_value.clone()));
+                later_ops.push(Op::Compute(window.last, window.last_value.clone()));
+                *key = window.end;
             }
         }
         node.add_keyed(keys, KeyedKind::Aggregate(calls), span);
-        node.ops = later;
+        node.ops = later_ops;
+        // A group has no record, so `_key` and the other pseudo-columns end here.
         frame.names = Names::default();
         Ok(())
     }
 
+    /// Adds the operators from `HAVING` to the list.
     fn project(&mut self, frame: Frame<'a>, mut node: Node, mut outputs: Outputs) -> Relation {
         let columns = &mut self.columns;
         let inputs = outputs.exprs().flat_map(|expr| frame.inputs(expr)).into_set();
-        outputs.having.into_iter().for_each(|condition| frame.filter(&mut node, condition, columns));
+        for condition in outputs.having {
+            frame.filter(&mut node, condition, columns);
+        }
         frame.add_over(&mut node, &inputs, columns);
-        outputs
-            .qualify
-            .into_iter()
-            .flat_map(Expr::conjuncts)
-            .for_each(|condition| frame.filter(&mut node, condition, columns));
+        for condition in outputs.qualify.into_iter().flat_map(Expr::conjuncts) {
+            frame.filter(&mut node, condition, columns);
+        }
+
         let mut names = Names { entries: Vec::new(), record: frame.names.record };
         for Item { name, value, role, span, .. } in outputs.items {
-            names.entries.push(Entry::new(&name, frame.compute(&mut node, &value, Some(&name), columns), role, span));
+            let id = frame.compute(&mut node, &value, Some(&name), columns);
+            names.entries.push(Entry::new(&name, id, role, span));
         }
-        let order = outputs
-            .order
-            .iter()
-            .map(|(value, key)| SortKey { column: frame.compute(&mut node, value, None, columns), ..*key });
-        let order = order.collect();
+        let mut order = Vec::new();
+        for (value, key) in outputs.order {
+            order.push(SortKey { column: frame.compute(&mut node, &value, None, columns), ..key });
+        }
+
         // The parts of the first topic's records stay available, under the meaning that their names have here.
-        for entry in
-            frame.names.entries.iter().filter(|entry| super::names::PSEUDO_COLUMNS.contains(&entry.name.as_str()))
-        {
-            if names.first(&entry.name).is_none() {
+        for entry in &frame.names.entries {
+            if PSEUDO_COLUMNS.contains(&entry.name.as_str()) && names.first(&entry.name).is_none() {
                 names.entries.push(Entry::new(&entry.name, entry.id, Role::Pseudo, entry.span));
             }
         }
-        Relation { node, names, order, ..Relation::default() }
+        Relation { order, ..Relation::new(node, names) }
     }
 
+    /// Removes duplicates by grouping the rows by all their columns.
     pub(super) fn distinct(&mut self, relation: &mut Relation, span: Span) -> Result<(), SqlError> {
         self.refuse_if_attached(span, "DISTINCT")?;
         if let Some(star) = relation.names.visible().find(|entry| entry.is_undeclared()) {
@@ -328,7 +349,7 @@ impl<'a> Planner<'a> {
             ));
         }
         relation.names = Names { entries: relation.names.visible().cloned().collect(), record: None };
-        let keys = Vec::from_iter(relation.names.visible().map(|entry| entry.id));
+        let keys: Vec<_> = relation.names.visible().map(|entry| entry.id).collect();
         if relation.order.iter().any(|key| !keys.contains(&key.column)) {
             return Err(SqlError::at(span, "with DISTINCT, each key of ORDER BY must be selected"));
         }

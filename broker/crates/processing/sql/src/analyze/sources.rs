@@ -1,7 +1,7 @@
 //! Topics, their undeclared fields, and the names that `WITH` defines.
 
 use super::names::ANY_FIELD;
-use super::{Entry, Names, Purpose, Relation, Role, refuse};
+use super::{Entry, Names, Purpose, Relation, Role, refuse, refuse_if};
 use crate::bind::Tags;
 use crate::columns::{Id, derived_tags, field_tags};
 use crate::error::suggestion;
@@ -14,13 +14,14 @@ use sql_expr::json::{Field, Shape};
 use sql_plan::{Encoding, RecordPart};
 use sqlparser::ast::{self, Ident};
 
-/// Maximum number of uses of topics, with each use of a `WITH` name written out
+/// Maximum number of uses of topics, with each use of a `WITH` name written out.
 const MAX_SCANS: usize = 48;
 
 impl<'a> Planner<'a> {
+    /// Makes the names of `WITH` visible. A definition is planned only where it is used.
     pub(super) fn define(&mut self, with: &'a ast::With) -> Result<(), SqlError> {
         let ast::With { with_token, recursive, cte_tables } = with;
-        refuse(with_token.0.span, &[(*recursive, "WITH RECURSIVE")])?;
+        refuse_if(with_token.0.span, *recursive, "WITH RECURSIVE")?;
         let outer = self.definitions.len();
         for definition in cte_tables {
             let ast::Cte { alias, from, materialized, query: _, closing_paren_token: _ } = definition;
@@ -38,12 +39,14 @@ impl<'a> Planner<'a> {
 
     /// Forgets the definitions after the first `outer`, and reports the errors in those that were not used.
     pub(super) fn check_unused(&mut self, outer: usize) -> Result<(), SqlError> {
-        let (scans, warnings) = (self.scans, self.warnings.len());
+        let scans = self.scans;
+        let warnings = self.warnings.len();
         for _ in outer..self.definitions.len() {
             if let Some((definition, false)) = self.definitions.pop() {
                 self.query(&definition.query, Purpose::Subquery)?;
             }
         }
+        // An unused definition is no part of the plan, so it must not change the numbers of scans or add warnings.
         self.scans = scans;
         self.warnings.truncate(warnings);
         Ok(())
@@ -56,13 +59,15 @@ impl<'a> Planner<'a> {
             return self.topic(name);
         }
         let mut latest_first = self.definitions.iter_mut().enumerate().rev();
-        let Some((at, (definition, is_used))) = latest_first.find(|(_, (it, _))| means(name, &it.alias.name.value))
+        let Some((at, (definition, is_used))) = latest_first.find(|(_, (cte, _))| means(name, &cte.alias.name.value))
         else {
             return self.topic(name);
         };
         *is_used = true;
         let definition = *definition;
-        let (later, outer) = (self.definitions.split_off(at), std::mem::take(&mut self.outer));
+        // A definition sees only the definitions before it, and no columns of the query that uses it.
+        let later = self.definitions.split_off(at);
+        let outer = std::mem::take(&mut self.outer);
         let mut relation = self.query(&definition.query, Purpose::Subquery)?;
         self.definitions.extend(later);
         self.outer = outer;
@@ -70,6 +75,7 @@ impl<'a> Planner<'a> {
         Ok(relation)
     }
 
+    /// Returns the rows of a topic of the catalog.
     pub(super) fn topic(&mut self, name: &Ident) -> Result<Relation, SqlError> {
         let catalog = self.request.catalog;
         let message = match (self.request.place, catalog.sources.get(&name.value)) {
@@ -87,7 +93,7 @@ impl<'a> Planner<'a> {
             (_, Some(source)) => return Ok(self.scan(name, source, source.is_table)),
             (Place::Attached { .. }, None) => return Ok(self.scan(name, &Source::default(), false)),
             (_, None) => {
-                let defined = self.definitions.iter().map(|(it, _)| &it.alias.name.value);
+                let defined = self.definitions.iter().map(|(cte, _)| &cte.alias.name.value);
                 let known = catalog.sources.keys().chain(&catalog.other_topics).chain(defined).map(String::as_str);
                 format!("the topic `{}` does not exist{}", name.value, suggestion(&name.value, known))
             }
@@ -118,6 +124,7 @@ impl<'a> Planner<'a> {
         Ok(Source { columns, is_table: true, ..events.clone() })
     }
 
+    /// Adds the columns of one use of a topic. Their order decides their ids, and so the order of names in summaries.
     fn scan(&mut self, topic: &Ident, source: &Source, is_compacted: bool) -> Relation {
         self.scans += 1;
         let number = self.scans;
@@ -127,11 +134,11 @@ impl<'a> Planner<'a> {
             None => (Type::Text, Encoding::Text, Tags::new()),
         };
         let mut part = |name: &str, ty, part, tags| self.part(number, name, ty, part, tags);
-        let declared = source.columns.as_ref().map(|columns| {
-            let fields = columns.iter().map(|it| (&it.field, it.tags.clone()));
-            Vec::from_iter(
-                fields.map(|(it, tags)| part(&it.name, it.shape.sql_type(), RecordPart::Field(it.clone()), tags)),
-            )
+        let declared: Option<Vec<_>> = source.columns.as_ref().map(|columns| {
+            let add = |Column { field, tags }: &Column| {
+                part(&field.name, field.shape.sql_type(), RecordPart::Field(field.clone()), tags.clone())
+            };
+            columns.iter().map(add).collect()
         });
         let key_bytes = part("_key", Type::Bytes, RecordPart::Key(Encoding::Bytes), derived_tags([&key_tags]));
         let key = part("_key", key_type, RecordPart::Key(key_encoding), key_tags);
@@ -141,7 +148,8 @@ impl<'a> Planner<'a> {
         let timestamp = part("_timestamp", Type::TimestampTz, RecordPart::Timestamp, Tags::new());
         let partition = part("_partition", Type::Integer, RecordPart::Partition, Tags::new());
         let offset = part("_offset", Type::BigInt, RecordPart::Offset, Tags::new());
-        (self.columns[key].bytes, self.columns[value].bytes) = (Some(key_bytes), Some(value_bytes));
+        self.columns[key].bytes = Some(key_bytes);
+        self.columns[value].bytes = Some(value_bytes);
 
         let entry = |id: Id, role| Entry::new(&self.columns[id].name, id, role, topic.span);
         let mut entries = match &declared {
@@ -161,7 +169,8 @@ impl<'a> Planner<'a> {
         names.set_table(&topic.value);
         let has_events = topic.quote_style == Some(EVENTS_QUOTE);
         let has_partitions = source.has_partitions || self.request.settings.repartitions;
-        let (topic, is_table) = (topic.value.clone(), source.is_table && !self.is_attached());
+        let topic = topic.value.clone();
+        let is_table = source.is_table && !self.is_attached();
         self.topics.insert(number, topic.clone());
         let scan = Scan {
             number,
@@ -177,9 +186,10 @@ impl<'a> Planner<'a> {
             declared,
             time: None,
         };
-        Relation { node: Node::new(Core::Scan(scan)), names, ..Relation::default() }
+        Relation::new(Node::new(Core::Scan(scan)), names)
     }
 
+    /// Adds a column that a scan reads from its records.
     fn part(&mut self, scan: usize, name: &str, ty: Type, part: RecordPart, tags: Tags) -> Id {
         let fingerprint = self.columns.fingerprint(&format!("{scan} {name} {ty}"), []);
         let id = self.columns.add(name, ty, tags, fingerprint);
@@ -206,9 +216,15 @@ impl<'a> Planner<'a> {
             return *id;
         }
         let id = if let Some(column) = self.columns.unions.iter().find(|column| column.id == sibling) {
-            let (union, branches) = (column.union, Vec::from_iter(column.values.iter().flat_map(used)));
-            let ids = Vec::from_iter(branches.into_iter().map(|branch| self.further_part(branch, name, ty, part)));
-            self.union_column(union, name, ids.into_iter().map(|id| self.columns.typed(id)).collect())
+            // Each branch of a union reads the part from its own records.
+            let union = column.union;
+            let branches: Vec<_> = column.values.iter().flat_map(used).collect();
+            let mut values = Vec::new();
+            for branch in branches {
+                let id = self.further_part(branch, name, ty, part);
+                values.push(self.columns.typed(id));
+            }
+            self.union_column(union, name, values)
         } else {
             let scan = self.columns[sibling].source.as_ref().map_or(0, |(scan, _)| *scan);
             self.part(scan, name, ty.clone(), part.clone(), Tags::new())

@@ -2,7 +2,7 @@
 
 use super::functions::{plain_arguments, positional};
 use super::scope::{Clause, Frame};
-use super::{Entry, Purpose, Relation, Role, refuse, span_of};
+use super::{Entry, Purpose, Relation, Role, refuse_if, span_of, tuple_items};
 use crate::bind::Typed;
 use crate::columns::{Id, Window, WindowKind};
 use crate::error::{Locate, suggestion};
@@ -15,7 +15,7 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, Ident};
 use sqlparser::tokenizer::Span;
 use std::rc::Rc;
 
-/// Maximum number of windows that contain one time
+/// Maximum number of windows that contain one time.
 const MAX_OVERLAP: i64 = 1500;
 
 const HOUR: i64 = 3_600_000;
@@ -63,6 +63,32 @@ pub(super) fn group_window_call<'q>(keys: &mut Vec<&'q ast::Expr>) -> Result<Opt
     Ok(None)
 }
 
+/// Divides the arguments after the topic into the keys of `PARTITION BY` and the others.
+fn split_partition_keys<'q>(
+    function: &str,
+    arguments: &'q [FunctionArg],
+    span: Span,
+) -> Result<(Vec<&'q ast::Expr>, Vec<&'q ast::Expr>), SqlError> {
+    let (mut keys, rest): (Vec<_>, _) = match arguments {
+        [FunctionArg::Named { name, arg: FunctionArgExpr::Expr(keys), .. }, rest @ ..]
+            if name.value == PARTITION_ARGUMENT =>
+        {
+            refuse_if(name.span, function != "SESSION", "PARTITION BY for other windows than sessions")?;
+            (tuple_items(keys).iter().collect(), rest)
+        }
+        _ => (Vec::new(), arguments),
+    };
+    let mut others = positional(rest, span)?;
+    // Before DESCRIPTOR, several keys need no parentheses.
+    if !keys.is_empty()
+        && let Some(descriptor) = others.iter().position(|other| matches!(call_of(other, &["DESCRIPTOR"]), Ok(Some(_))))
+    {
+        keys.extend(others.drain(..descriptor));
+    }
+    Ok((keys, others))
+}
+
+/// Returns the advice for a call with wrong arguments.
 fn usage(function: &str) -> String {
     let arguments = match function {
         "TUMBLE" => "topic, [time,] size [, offset or zone]",
@@ -84,51 +110,44 @@ impl<'a> Planner<'a> {
         name: &Ident,
         arguments: &'a ast::TableFunctionArgs,
     ) -> Result<Relation, SqlError> {
-        let (ast::TableFunctionArgs { args, settings }, function, span) =
-            (arguments, name.value.to_ascii_uppercase(), name.span);
-        refuse(span, &[(settings.is_some(), "SETTINGS")])?;
+        let ast::TableFunctionArgs { args, settings } = arguments;
+        let function = name.value.to_ascii_uppercase();
+        let span = name.span;
+        refuse_if(span, settings.is_some(), "SETTINGS")?;
         if function == APPLY_CHANGES {
             return Err(SqlError::at(
                 span,
                 format!("{APPLY_CHANGES} takes the name of one topic, as in {APPLY_CHANGES}(orders)"),
             ));
-        } else if !WINDOW_FUNCTIONS.contains(&function.as_str()) {
+        }
+        if !WINDOW_FUNCTIONS.contains(&function.as_str()) {
             let advice = suggestion(&function, WINDOW_FUNCTIONS.into_iter().chain(["UNNEST", APPLY_CHANGES]));
             return Err(SqlError::at(span, format!("the function `{}` is not supported in FROM{advice}", name.value)));
         }
+
         let (source, rest) = args.split_at(args.len().min(1));
         let Relation { mut node, names, .. } = match positional(source, span)?.as_slice() {
             [ast::Expr::Identifier(name)] => self.named(name)?,
             [ast::Expr::Subquery(query)] => self.query(query, Purpose::Subquery)?,
             _ => return Err(SqlError::at(span, usage(&function))),
         };
-        let (keys, rest) = match rest {
-            [FunctionArg::Named { name, arg: FunctionArgExpr::Expr(keys), .. }, rest @ ..]
-                if name.value == PARTITION_ARGUMENT =>
-            {
-                refuse(name.span, &[(function != "SESSION", "PARTITION BY for other windows than sessions")])?;
-                (if let ast::Expr::Tuple(keys) = keys { keys.iter().collect() } else { vec![keys] }, rest)
-            }
-            _ => (Vec::new(), rest),
-        };
-        let (mut keys, mut arguments) = (keys, positional(rest, span)?);
-        // Before DESCRIPTOR, several keys need no parentheses.
-        let descriptor =
-            arguments.iter().position(|argument| matches!(call_of(argument, &["DESCRIPTOR"]), Ok(Some(_))));
-        keys.extend(arguments.drain(..descriptor.filter(|_| !keys.is_empty()).unwrap_or(0)));
-        let (mut frame, mut partition) = (Frame::new(names), Vec::new());
+        let (keys, arguments) = split_partition_keys(&function, rest, span)?;
+        let mut frame = Frame::new(names);
+        let mut partition = Vec::new();
         for key in keys {
             let value = self.bind(&mut frame, Clause::From, key)?;
             partition.push(frame.compute(&mut node, &value, None, &mut self.columns));
         }
         let window = self.add_windows(&mut frame, &mut node, &WindowCall { function, arguments, span }, partition)?;
+
+        // The columns of this window replace those of an earlier one.
         let mut names = frame.names;
         let table = names.entries.first().and_then(|entry| entry.table.clone());
         names.entries.retain(|entry| !COLUMNS.contains(&entry.name.as_str()));
         for (name, id) in COLUMNS.into_iter().zip([window.start, window.end, window.last]) {
             names.entries.push(Entry { table: table.clone(), ..Entry::new(name, id, Role::Plain, span) });
         }
-        Ok(Relation { node, names, ..Relation::default() })
+        Ok(Relation::new(node, names))
     }
 
     /// Gives the rows of `node` their windows. `partition` has the keys of sessions.
@@ -143,18 +162,15 @@ impl<'a> Planner<'a> {
         let (kind, length, description) = layout.describe(&partition);
         let Typed { expr, ty, tags } = self.columns.typed(time);
         let [start, end, last] = COLUMNS.map(|name| {
-            self.columns.add(
-                name,
-                ty.clone(),
-                tags.clone(),
-                self.columns.fingerprint(&format!("{name} {length}"), [&expr]),
-            )
+            let fingerprint = self.columns.fingerprint(&format!("{name} {length}"), [&expr]);
+            self.columns.add(name, ty.clone(), tags.clone(), fingerprint)
         });
         let last_value = self.call("-", vec![self.columns.typed(end), interval(1)], call.span)?.expr;
         let window = Rc::new(Window { time, start, end, last, last_value, kind, length, description });
         for id in [start, end, last] {
             self.columns[id].window = Some(window.clone());
         }
+
         match layout {
             Layout::Regular(windows) => {
                 if windows.size > windows.step {
@@ -163,6 +179,7 @@ impl<'a> Planner<'a> {
                 node.ops.push(Op::Windows(window.clone(), windows));
             }
             Layout::Calendar { unit, length, zone } => {
+                // The start is the truncated time. The end is a time within the next window, truncated as well.
                 let later = self.call("+", vec![self.columns.typed(start), interval(length)], call.span)?;
                 for (id, within) in [(start, self.columns.typed(time)), (end, later)] {
                     let arguments =
@@ -179,13 +196,16 @@ impl<'a> Planner<'a> {
         Ok(window)
     }
 
+    /// Returns the column with the time of the rows, and the layout of the windows.
     fn window_arguments(
         &mut self,
         frame: &mut Frame<'a>,
         node: &mut Node,
         call: &WindowCall,
     ) -> Result<(Id, Layout), SqlError> {
-        let (mut time, mut lengths, mut zone) = (None, Vec::new(), None);
+        let mut time = None;
+        let mut lengths = Vec::new();
+        let mut zone = None;
         for (at, argument) in call.arguments.iter().enumerate() {
             let described =
                 call_of(argument, &["DESCRIPTOR"])?.map_or(vec![*argument], |descriptor| descriptor.arguments);
@@ -195,6 +215,7 @@ impl<'a> Planner<'a> {
             let value = self.bind(frame, Clause::From, argument)?;
             match &value.expr {
                 Expr::Constant(Value::Interval(length)) => lengths.push(*length),
+                // A text after the lengths is a time zone.
                 Expr::Constant(Value::Text(name)) if at + 1 == call.arguments.len() && !lengths.is_empty() => {
                     sql_expr::time::Zone::named(name)
                         .map_err(|error| SqlError::at(span_of(argument), error.to_string()))?;
@@ -204,48 +225,44 @@ impl<'a> Planner<'a> {
                 _ => return Err(SqlError::at(span_of(argument), usage(&call.function))),
             }
         }
+
         let default = || self.default_time(frame).map(|id| (self.columns.typed(id), call.span));
         let message = "these rows have no _timestamp; name their time as the second argument";
         let (time, span) = time.or_else(default).ok_or_else(|| SqlError::at(call.span, message))?;
         frame.prepare(node, &time.expr, &mut self.columns);
         let time = self.time_column(node, time, span)?;
-        let is_instant = self.columns[time].ty == Type::TimestampTz;
-        let has_days = lengths.iter().any(|length| (length.months, length.days) != (0, 0));
-        if zone.is_some() && !(is_instant && has_days) {
+
+        let has_days = lengths.iter().any(|length| length.months != 0 || length.days != 0);
+        let depends_on_zone = has_days && self.columns[time].ty == Type::TimestampTz;
+        if zone.is_some() && !depends_on_zone {
             return Err(SqlError::at(
                 call.span,
                 "a zone applies only to windows of days, weeks or months over a TIMESTAMPTZ",
             ));
         }
-        let zone = zone.as_deref().or(self.zone()).filter(|_| is_instant && has_days);
+        let zone = zone.as_deref().or(self.zone()).filter(|_| depends_on_zone);
         Ok((time, Layout::new(&call.function, &lengths, zone).at(call.span)?))
     }
 
     /// Returns `_timestamp`, or for the results of other windows a time within those.
     fn default_time(&self, frame: &Frame) -> Option<Id> {
-        let find = |is_it: fn(&Window, Id) -> bool| {
-            frame
-                .names
-                .visible()
-                .map(|entry| entry.id)
-                .find(|id| self.columns[*id].window.as_ref().is_some_and(|it| is_it(it, *id)))
+        let find = |bound: fn(&Window) -> Id| {
+            let mut ids = frame.names.visible().map(|entry| entry.id);
+            ids.find(|id| self.columns[*id].window.as_deref().map(bound) == Some(*id))
         };
-        frame
-            .names
-            .first("_timestamp")
-            .or(find(|window, id| id == window.last))
-            .or(find(|window, id| id == window.start))
+        frame.names.first("_timestamp").or(find(|window| window.last)).or(find(|window| window.start))
     }
 }
 
 impl Layout {
+    /// Checks the lengths in a call of `function`, and returns the windows that they describe.
     fn new(function: &str, lengths: &[Interval], zone: Option<&str>) -> Result<Self, String> {
         let is_local = function != "SESSION" && zone.is_some_and(|zone| !zone.eq_ignore_ascii_case("UTC"));
         if is_local || lengths.iter().any(|length| length.months != 0) {
             return Self::calendar(function, lengths, zone);
         }
-        let milliseconds =
-            Vec::from_iter(lengths.iter().map(|length| i64::from(length.days) * DAY + length.micros / 1000));
+        let milliseconds: Vec<_> =
+            lengths.iter().map(|length| i64::from(length.days) * DAY + length.micros / 1000).collect();
         let (step, size, offset) = match (function, milliseconds.as_slice()) {
             // 1970 began on a Thursday, and a week begins on a Monday.
             ("TUMBLE", &[size]) if lengths.iter().all(|it| it.days % 7 == 0 && it.micros == 0) => (size, size, 4 * DAY),
@@ -279,6 +296,7 @@ impl Layout {
         }
     }
 
+    /// Returns windows of months or of local days.
     fn calendar(function: &str, lengths: &[Interval], zone: Option<&str>) -> Result<Self, String> {
         let (unit, days) = match (function, lengths) {
             ("TUMBLE", [Interval { months: 0, days: 1, micros: 0 }]) => ("day", 1),
@@ -294,6 +312,7 @@ impl Layout {
                 );
             }
         };
+        // Half a day more covers a change of the clocks.
         Ok(Self::Calendar { unit, length: days * DAY + 12 * HOUR, zone: zone.map(str::to_owned) })
     }
 
@@ -310,11 +329,14 @@ impl Layout {
                 (WindowKind::Fixed, *length, format!("windows of a {unit}{zone}"))
             }
             Self::Regular(windows) => {
-                let (size, step) = (duration_text(windows.size), duration_text(windows.step));
-                match windows.cumulates {
-                    true => (WindowKind::Cumulating, windows.size, format!("windows of up to {size}, every {step}")),
-                    false if size == step => (WindowKind::Fixed, windows.size, format!("windows of {size}")),
-                    false => (WindowKind::Fixed, windows.size, format!("windows of {size}, every {step}")),
+                let size = duration_text(windows.size);
+                let step = duration_text(windows.step);
+                if windows.cumulates {
+                    (WindowKind::Cumulating, windows.size, format!("windows of up to {size}, every {step}"))
+                } else if size == step {
+                    (WindowKind::Fixed, windows.size, format!("windows of {size}"))
+                } else {
+                    (WindowKind::Fixed, windows.size, format!("windows of {size}, every {step}"))
                 }
             }
         }

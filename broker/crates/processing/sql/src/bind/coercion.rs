@@ -21,11 +21,12 @@ pub(super) fn is_implicit(from: &Type, to: &Type) -> bool {
     }
 }
 
-/// Returns the type that values of these types get in one column, as in `CASE` or `UNION`.
-pub(crate) fn common_type(types: &[Type]) -> Result<Type, String> {
+/// Returns the type that these values get in one column, as in `CASE` or `UNION`.
+pub(crate) fn common_type(values: &[Typed]) -> Result<Type, String> {
+    let types = values.iter().map(|value| &value.ty);
     let mut common = Type::Unknown;
     // `ANY` comes last, so that it adapts to the common type of all others.
-    for ty in types.iter().filter(|ty| **ty != Type::Any).chain(types.iter().find(|ty| **ty == Type::Any)) {
+    for ty in types.clone().filter(|ty| **ty != Type::Any).chain(types.clone().find(|ty| **ty == Type::Any)) {
         common = wider(&common, ty).ok_or_else(|| format!("the types {common} and {ty} do not match; add a cast"))?;
     }
     Ok(if common == Type::Unknown { Type::Text } else { common })
@@ -54,7 +55,7 @@ fn wider(a: &Type, b: &Type) -> Option<Type> {
 /// Like [`common_type`], but a string literal keeps all its digits, and makes an `ANY` a `TEXT`.
 pub(super) fn common_type_of(values: &[Typed]) -> Result<Type, String> {
     let has_string = values.iter().any(|value| value.ty == Type::Unknown && !value.is_null());
-    Ok(match common_type(&Vec::from_iter(values.iter().map(|value| value.ty.clone())))? {
+    Ok(match common_type(values)? {
         Type::Any if has_string => Type::Text,
         common if has_string => common.unconstrained(),
         common => common,
