@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 use sql_expr::json::Shape;
 use sql_expr::{Expr, Type};
 use sql_plan::RecordPart;
+use std::collections::BTreeSet;
 use std::ops::{Index, IndexMut};
 use std::rc::Rc;
 
@@ -40,10 +41,11 @@ pub(crate) struct ColumnInfo {
 /// The windows of one call of `TUMBLE`, `HOP`, `CUMULATE` or `SESSION`.
 #[derive(Debug)]
 pub(crate) struct Window {
+    /// The column from which the windows are assigned.
     pub time: Id,
     pub start: Id,
     pub end: Id,
-    /// `window_time`
+    /// The column `window_time`, which is the last millisecond of the window.
     pub last: Id,
     /// The value of `last`, from `end`.
     pub last_value: Expr,
@@ -56,13 +58,16 @@ pub(crate) struct Window {
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum WindowKind {
+    /// Each window has one start and one end, as those of `TUMBLE` and `HOP`.
     Fixed,
+    /// Several windows share a start, so only the end identifies one.
     Cumulating,
     /// Sessions for each value of these columns.
     Sessions(Vec<Id>),
 }
 
 impl Window {
+    /// Returns true if the column is one of its bounds.
     pub fn has(&self, id: Id) -> bool {
         [self.start, self.end, self.last].contains(&id)
     }
@@ -100,18 +105,17 @@ impl Columns {
         self.all.len()
     }
 
+    /// Adds a column, and returns its id.
     pub fn add(&mut self, name: &str, ty: Type, tags: Tags, fingerprint: usize) -> Id {
-        let name = name.to_owned();
-        let (shape, source, bytes, window) = (None, None, None, None);
         self.all.push(ColumnInfo {
-            name,
+            name: name.to_owned(),
             ty,
             tags,
             fingerprint,
-            shape,
-            source,
-            bytes,
-            window,
+            shape: None,
+            source: None,
+            bytes: None,
+            window: None,
             is_processing_time: false,
         });
         self.all.len() - 1
@@ -127,19 +131,21 @@ impl Columns {
         let mut hash = Sha256::new_with_prefix(operation);
         for input in inputs {
             let mut input = input.clone();
+            // Ids depend on the order in which the query names its columns, and fingerprints do not.
             input.substitute(&mut |id| Expr::Column(self[id].fingerprint));
             hash.update(serde_json::to_vec(&input).unwrap_or_default());
         }
         hash.finalize().first_chunk().copied().map_or(0, usize::from_le_bytes)
     }
 
+    /// Returns the expression that reads a column.
     pub fn typed(&self, id: Id) -> Typed {
         Typed { expr: Expr::Column(id), ty: self[id].ty.clone(), tags: self[id].tags.clone() }
     }
 
     /// Returns the columns in the order in which rows store them, each once.
     pub fn sorted(&self, ids: impl IntoIterator<Item = Id>) -> Vec<Id> {
-        let mut ids = Vec::from_iter(ids);
+        let mut ids: Vec<_> = ids.into_iter().collect();
         ids.shared_sort_by_key(|id| (self[*id].fingerprint, *id));
         ids.dedup();
         ids
@@ -147,12 +153,12 @@ impl Columns {
 
     /// Returns the first few names, for a summary.
     pub fn names(&self, ids: &[Id]) -> String {
-        const SHOWN: usize = 8;
+        const MAX_NAMES: usize = 8;
         let mut ids = ids.to_vec();
         ids.shared_sort();
-        let mut names = Vec::from_iter(ids.iter().map(|id| self[*id].name.replace(char::is_control, " ")));
+        let mut names: Vec<_> = ids.iter().map(|id| self[*id].name.replace(char::is_control, " ")).collect();
         names.dedup();
-        let more = names.split_off(names.len().min(SHOWN)).len();
+        let more = names.split_off(names.len().min(MAX_NAMES)).len();
         if more == 0 { names.join(", ") } else { format!("{} and {more} more", names.join(", ")) }
     }
 
@@ -181,6 +187,12 @@ impl IndexMut<Id> for Columns {
     fn index_mut(&mut self, id: Id) -> &mut ColumnInfo {
         &mut self.all[id]
     }
+}
+
+/// Returns each column once, in the order of its first occurrence.
+pub(crate) fn without_repeats(ids: impl IntoIterator<Item = Id>) -> Vec<Id> {
+    let mut seen = BTreeSet::new();
+    ids.into_iter().filter(|id| seen.insert(*id)).collect()
 }
 
 /// Returns the tags of a value that is computed from values with these tags.

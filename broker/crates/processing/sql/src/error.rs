@@ -3,7 +3,7 @@
 use sqlparser::tokenizer::Span;
 
 /// Maximum number of characters in a message, which can quote the query.
-const MAX_MESSAGE: usize = 600;
+const MAX_MESSAGE_CHARS: usize = 600;
 
 /// Why a query is refused, and where in its text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -21,7 +21,7 @@ impl SqlError {
     /// Returns an error at the start of `span`, or of the text if the span is empty.
     pub(crate) fn at(span: Span, message: impl AsRef<str>) -> Self {
         let mut characters = message.as_ref().chars().map(|c| if c.is_control() { ' ' } else { c });
-        let mut message: String = characters.by_ref().take(MAX_MESSAGE).collect();
+        let mut message: String = characters.by_ref().take(MAX_MESSAGE_CHARS).collect();
         if characters.next().is_some() {
             message.push('…');
         }
@@ -55,6 +55,7 @@ pub(crate) fn position(span: Span) -> (usize, usize) {
 /// Returns "; did you mean `x`?" with the candidate that is nearest to `name`, or nothing if none is near.
 pub(crate) fn suggestion<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> String {
     let name: String = name.to_lowercase().chars().take(256).collect();
+    // About a third of the characters may be wrong. The test of the lengths only saves computing the distance.
     let limit = (name.chars().count() / 3).max(1) + 1;
     candidates
         .into_iter()

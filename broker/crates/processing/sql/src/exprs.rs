@@ -34,6 +34,7 @@ pub(crate) fn is_not_null(operand: Expr) -> Expr {
     Expr::Call(Operation::Not, vec![Expr::Call(Operation::IsNull, vec![operand])])
 }
 
+/// Returns the parts of an expression that is a comparison.
 pub(crate) fn comparison(expr: &Expr) -> Option<(&Expr, Comparison, &Expr)> {
     match (expr, expr.operands()) {
         (Expr::Call(Operation::Compare(how), _), [left, right]) => Some((left, *how, right)),
@@ -64,7 +65,9 @@ pub(crate) fn row_limit(condition: &Expr, number: Id) -> Option<(usize, bool)> {
         Comparison::LessOrEqual | Comparison::Equal => bound,
         _ => return None,
     };
-    Some((usize::try_from(rows.max(1)).ok()?, rows == 1 || (rows > 1 && how != Comparison::Equal)))
+    // A top-N keeps at least one row, so a bound below 1 still needs its filter, and so does `= 3`.
+    let is_exact = rows == 1 || (rows > 1 && how != Comparison::Equal);
+    Some((usize::try_from(rows.max(1)).ok()?, is_exact))
 }
 
 /// Returns the time and the constant interval of a sum or a difference of the two.
@@ -79,6 +82,7 @@ pub(crate) fn shifted(expr: &Expr) -> Option<(&Expr, Interval)> {
     }
 }
 
+/// Returns an undeclared field without the conversion that its context has added, or else the expression itself.
 pub(crate) fn without_implicit_cast(expr: &Expr) -> &Expr {
     match (expr, expr.operands()) {
         (Expr::Call(Operation::Cast(cast), _), [operand]) if cast.from == Type::Any => operand,
@@ -92,6 +96,7 @@ pub(crate) fn is_timestamp(expr: &Expr, columns: &Columns) -> bool {
     type_of(expr, columns).is_some_and(Type::is_timestamp)
 }
 
+/// Returns the type of an expression as far as [`is_timestamp`] needs it. An [`Expr`] does not store its type.
 fn type_of<'a>(expr: &'a Expr, columns: &'a Columns) -> Option<&'a Type> {
     let operand = || expr.operands().iter().rev().find_map(|operand| type_of(operand, columns));
     match expr {

@@ -59,8 +59,9 @@ pub fn plan(request: Request<'_>) -> Result<Plan, SqlError> {
     on_large_stack(|| {
         let query = syntax::query(request.text)?;
         let mut planner = Planner::new(request);
-        let zone = planner.zone().map(sql_expr::time::Zone::named).transpose();
-        zone.map_err(|error| SqlError::at(Span::empty(), format!("the setting `zone`: {error}")))?;
+        if let Some(Err(error)) = planner.zone().map(sql_expr::time::Zone::named) {
+            return Err(SqlError::at(Span::empty(), format!("the setting `zone`: {error}")));
+        }
         let relation = planner.query(&query, analyze::Purpose::Results)?;
         planner.results(relation)
     })
@@ -77,8 +78,10 @@ pub fn parse_columns(text: &str) -> Result<Vec<Column>, SqlError> {
         let field = Field { name: name.value, shape: Shape::plain(&bind::parse_type(parser)?) };
         Ok(Column { field, tags: bind::Tags::new() })
     })?;
-    let none = || SqlError::at(Span::empty(), "no column is declared; write a list such as `name TEXT, age INT`");
-    if columns.is_empty() { Err(none()) } else { Ok(columns) }
+    if columns.is_empty() {
+        return Err(SqlError::at(Span::empty(), "no column is declared; write a list such as `name TEXT, age INT`"));
+    }
+    Ok(columns)
 }
 
 /// Parses a declaration like [`parse_columns`], for crates that do not know the types of the planner.
@@ -92,6 +95,7 @@ pub fn parse_types(text: &str) -> Result<Vec<Type>, SqlError> {
     parse_list(text, bind::parse_type)
 }
 
+/// Parses a list with commas, which may end with a comma.
 fn parse_list<T: Send>(
     text: &str,
     mut parse: impl FnMut(&mut Parser) -> Result<T, SqlError> + Send,

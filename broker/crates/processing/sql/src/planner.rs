@@ -16,18 +16,19 @@ const MAX_EXPRESSIONS: usize = 4000;
 /// The number of expressions that a `SELECT`, a join or an `OVER` counts as.
 pub(crate) const OPERATOR_COST: usize = 15;
 
-/// Maximum number of operands and operations in all expressions
+/// Maximum number of operands and operations in all expressions.
 const MAX_TERMS: usize = 200_000;
 
-/// Maximum number of columns, including those of the topics
+/// Maximum number of columns, including those of the topics.
 const MAX_COLUMNS: usize = 10_000;
 
-/// Maximum number of warnings
+/// Maximum number of warnings.
 const MAX_WARNINGS: usize = 20;
 
-/// Maximum length of a window or of an interval in milliseconds, which is 100 years
+/// Maximum length of a window or of an interval in milliseconds, which is 100 years.
 pub(crate) const MAX_DURATION: i64 = 36_525 * 86_400_000;
 
+/// The state of planning one query. The modules `analyze`, `choose` and `results` each add their methods to it.
 pub(crate) struct Planner<'a> {
     pub request: Request<'a>,
     pub columns: Columns,
@@ -42,22 +43,22 @@ pub(crate) struct Planner<'a> {
     /// The undeclared fields and the parts of the caller that are read, by another column of their scan and their name.
     pub further_parts: BTreeMap<(Id, String), Id>,
     pub warnings: Vec<String>,
+    /// The sizes that count against [`MAX_EXPRESSIONS`] and [`MAX_TERMS`].
     expressions: usize,
     terms: usize,
 }
 
 impl<'a> Planner<'a> {
     pub fn new(request: Request<'a>) -> Self {
-        let (columns, definitions, outer, topics, further_parts, warnings) = Default::default();
         Self {
             request,
-            columns,
-            definitions,
-            outer,
+            columns: Columns::default(),
+            definitions: Vec::new(),
+            outer: Vec::new(),
             scans: 0,
-            topics,
-            further_parts,
-            warnings,
+            topics: BTreeMap::new(),
+            further_parts: BTreeMap::new(),
+            warnings: Vec::new(),
             expressions: 0,
             terms: 0,
         }
@@ -71,6 +72,7 @@ impl<'a> Planner<'a> {
         matches!(self.request.place, Place::Attached { .. })
     }
 
+    /// Returns true if the input has an end, so that no record is late and all windows close.
     pub fn reads_stored_records(&self) -> bool {
         *self.request.place == Place::AdHoc { follows: false }
     }
@@ -80,6 +82,7 @@ impl<'a> Planner<'a> {
         bind::call(name, arguments, self.zone()).at(span)
     }
 
+    /// Adds a warning, unless the plan has the same message for another place, or too many warnings.
     pub fn warn(&mut self, span: Span, message: String) {
         let warning = SqlError::at(span, message);
         if self.warnings.len() < MAX_WARNINGS && !self.warnings.iter().any(|other| other.ends_with(&warning.message)) {
@@ -100,6 +103,7 @@ impl<'a> Planner<'a> {
     }
 }
 
+/// Converts a duration to at most [`MAX_DURATION`] milliseconds.
 pub(crate) fn milliseconds(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX).min(MAX_DURATION)
 }

@@ -2,10 +2,10 @@
 
 use crate::analyze::{Entry, Relation, Role};
 use crate::bind::{self, Tags};
-use crate::columns::{Id, derived_tags};
+use crate::columns::{Id, derived_tags, without_repeats};
 use crate::exprs::tagged_input;
 use crate::lower::{self, Sink, output_columns};
-use crate::tree::{Core, KeyedKind, Node, Op, Scan};
+use crate::tree::{Core, KeyedKind, Node, Op, Scan, Traits};
 use crate::{Column, Place, Plan, Planner, ResultKey, SqlError};
 use millrace_model::IntoOrdered as _;
 use sql_expr::json::{Field, Shape};
@@ -31,32 +31,39 @@ fn unique_name(name: &str, taken: &mut BTreeSet<String>) -> String {
 }
 
 impl Planner<'_> {
+    /// Plans the outermost query, whose tree is `relation`.
     pub(crate) fn results(mut self, relation: Relation) -> Result<Plan, SqlError> {
         let Relation { mut node, names, mut order, offset, limit, correlated: _ } = relation;
         self.choose(&mut node, false)?;
         self.use_sort_values(&mut node, &mut order);
+
+        // The key comes last, because a result without a unique key is identified by all its other parts.
         let parts = self.parts(names.visible().cloned().collect())?;
         let (value, columns, is_open) = self.value(&mut node, &parts)?;
         let headers = self.metadata(&mut node, parts.headers.as_ref(), &Type::Json)?;
         let timestamp = self.metadata(&mut node, parts.timestamp.as_ref(), &Type::TimestampTz)?;
-        let (is_updating, is_ordered, is_attached) = (node.traits.retracts, !order.is_empty(), self.is_attached());
-        let mut results = Results { key: ResultPart::Null, value, headers, timestamp, order, is_attached };
+        let is_updating = node.traits.retracts;
+        let is_ordered = !order.is_empty();
+        let mut results =
+            Results { key: ResultPart::Null, value, headers, timestamp, order, is_attached: self.is_attached() };
         let (key_part, key) = self.result_key(&mut node, &parts, &columns_of(&results))?;
         results.key = key_part;
+        // A time that an operator waits for can become the timestamp of the results, where tags protect nothing.
         if let Some((name, tags)) = node.times().into_iter().find_map(|time| tagged_input(time, &self.columns))
             && (timestamp.is_none() || is_updating)
         {
             self.refuse_tags(&name, &tags, "timestamp", Span::empty())?;
         }
 
-        let keys = if is_updating { self.key_identity(&node, &results.key) } else { String::new() };
+        let key_identity = if is_updating { self.key_identity(&node, &results.key) } else { String::new() };
         let can_fail = headers.or(timestamp).is_some() || can_fail(&results.value);
         let sink =
             Sink { columns: self.columns.sorted(columns_of(&results)), output: Output::Results(results), can_fail };
         let upserts = matches!(&node.core, Core::Keyed(last) if matches!(last.kind, KeyedKind::Upsert));
         let keys_may_repeat = parts.key.is_some() && (upserts || !is_updating);
         let tasks = lower::tasks(self.request, &self.columns, node, &sink, keys_may_repeat)?;
-        let (state_id, warnings) = (lower::state_id(&tasks, &keys), self.warnings);
+        let state_id = lower::state_id(&tasks, &key_identity);
+        let warnings = self.warnings;
         Ok(Plan { tasks, columns, is_open, key, is_updating, is_ordered, offset, limit, state_id, warnings })
     }
 
@@ -64,8 +71,10 @@ impl Planner<'_> {
         matches!(self.request.place, Place::AdHoc { .. })
     }
 
+    /// Sorts the results by the parts of a record, and gives the fields different names.
     fn parts(&self, entries: Vec<Entry>) -> Result<Parts, SqlError> {
-        let (mut parts, mut taken) = (Parts::default(), BTreeSet::new());
+        let mut parts = Parts::default();
+        let mut taken = BTreeSet::new();
         for entry in entries {
             let is_aliased = entry.role == Role::Aliased;
             if is_aliased && !taken.insert(entry.name.clone()) {
@@ -86,24 +95,26 @@ impl Planner<'_> {
                 _ => parts.fields.push(entry),
             }
         }
-        // A number must not take the name of a later column.
-        let repeated = Vec::from_iter(
-            parts
-                .fields
-                .iter_mut()
-                .filter(|it| matches!(it.role, Role::Plain | Role::Declared) && !taken.insert(it.name.clone())),
-        );
+        // All names are reserved first, so that a numbered name cannot take that of a later column.
+        let mut repeated = Vec::new();
+        for entry in &mut parts.fields {
+            if matches!(entry.role, Role::Plain | Role::Declared) && !taken.insert(entry.name.clone()) {
+                repeated.push(entry);
+            }
+        }
         for entry in repeated {
             entry.name = unique_name(&entry.name, &mut taken);
         }
         Ok(parts)
     }
 
+    /// Returns the form in JSON in which a column is written.
     fn shape(&self, id: Id) -> Shape {
         let column = &self.columns[id];
-        match self.request.settings.has_typed_results {
-            true => column.shape.clone().filter(|_| column.ty != Type::Any).unwrap_or_else(|| Shape::typed(&column.ty)),
-            false => Shape::plain(&column.ty),
+        match &column.shape {
+            _ if !self.request.settings.has_typed_results => Shape::plain(&column.ty),
+            Some(shape) if column.ty != Type::Any => shape.clone(),
+            _ => Shape::typed(&column.ty),
         }
     }
 
@@ -122,20 +133,25 @@ impl Planner<'_> {
             }
             (Some(whole), None) => return self.whole_value(node, whole),
         };
-        let (mut members, mut columns) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut columns = Vec::new();
         let is_open = fields.iter().any(Entry::is_undeclared);
         for Entry { name, id, role, .. } in fields {
             if let Role::Undeclared(except) = role {
                 members.push(Member::All { column: id, except });
             } else {
                 let field = Field { name, shape: self.shape(id) };
+                // In a plugin, the member for all other fields copies the declared ones too.
                 let is_copied = is_open && self.is_attached() && role == Role::Declared;
-                members.extend((!is_copied).then(|| Member::Field(id, field.clone())));
+                if !is_copied {
+                    members.push(Member::Field(id, field.clone()));
+                }
                 columns.push(Column { field, tags: self.columns[id].tags.clone() });
             }
         }
 
-        // A list that happens to name all declared columns must still drop the other fields.
+        // The bytes of the record are kept where they have the same content. That needs `*`, because a list that
+        // happens to name all declared columns must still drop the other fields.
         let is_star = parts.fields.iter().all(|field| matches!(field.role, Role::Declared | Role::Undeclared(_)));
         let value = match &node.core {
             Core::Scan(scan) if is_star && self.is_whole_record(scan, &members) => {
@@ -163,14 +179,16 @@ impl Planner<'_> {
         let Some(declared) = &scan.declared else { return false };
         let is_same = |(member, id): (&Member, &Id)| {
             let column = &self.columns[*id];
-            matches!(member, Member::Field(it, field) if it == id && field.name == column.name
+            matches!(member, Member::Field(written, field) if written == id && field.name == column.name
                 && (self.is_attached() || column.shape.as_ref() == Some(&field.shape)))
         };
         members.len() == declared.len() && members.iter().zip(declared).all(is_same)
     }
 
+    /// Like [`Self::value`], for a value that `AS _value` sets.
     fn whole_value(&mut self, node: &mut Node, value: &Entry) -> Result<(ResultPart, Vec<Column>, bool), SqlError> {
-        let (id, shape) = (value.id, self.shape(value.id));
+        let id = value.id;
+        let shape = self.shape(value.id);
         if let Shape::Row(fields) = &shape {
             let columns = self.row_columns(node, id, fields);
             return Ok((ResultPart::Column(id, Encoding::Json(shape)), columns, false));
@@ -184,6 +202,7 @@ impl Planner<'_> {
         Ok((self.encoded(node, id), Vec::new(), true))
     }
 
+    /// Returns the fields of a key or a value that is a row, with their tags.
     fn row_columns(&mut self, node: &mut Node, row: Id, fields: &[Field]) -> Vec<Column> {
         let ids = self.fields_of(node, row).into_iter();
         ids.zip(fields)
@@ -200,6 +219,7 @@ impl Planner<'_> {
             (_, Type::Bytes) => Encoding::Bytes,
             (_, ty) => Encoding::Json(Shape::plain(ty)),
         };
+        // Directly after a scan, `_key` and `_value` keep their bytes, which need not be valid text.
         let bytes = column.bytes.filter(|_| matches!(node.core, Core::Scan(_)));
         bytes.map_or(ResultPart::Column(id, encoding), |bytes| ResultPart::Column(bytes, Encoding::Bytes))
     }
@@ -213,6 +233,8 @@ impl Planner<'_> {
         Ok(Some(node.compute(value, Some(name), &mut self.columns)))
     }
 
+    /// Fails if a column with tags would be in this `part` of the results. A key that stays the key reveals nothing
+    /// new.
     fn check_tags(&self, id: Id, part: &str, span: Span) -> Result<(), SqlError> {
         let is_kept = part == "key" && self.key_topic(id).is_some();
         if is_kept { Ok(()) } else { self.refuse_tags(&self.columns[id].name, &self.columns[id].tags, part, span) }
@@ -244,39 +266,45 @@ impl Planner<'_> {
         if let Some(entry) = &parts.key {
             return self.named_key(node, entry);
         }
-        let traits = node.traits.clone();
-        let ids = match (traits.retracts, traits.unique_key, traits.record_key, node.scans()) {
-            (false, _, _, Some(scans)) => {
-                let topics = scans.iter().map(|scan| scan.topic.clone()).into_set();
-                return Ok((ResultPart::Unchanged, ResultKey::Source(topics.into_iter().collect())));
-            }
-            (false, _, Some(ids), _) if !self.is_ad_hoc() => ids,
+        let Traits { retracts, unique_key, is_racy, record_key } = node.traits.clone();
+        if !retracts && let Some(scans) = node.scans() {
+            // Without state, each result keeps the key of its record.
+            let topics = scans.iter().map(|scan| scan.topic.clone()).into_set();
+            return Ok((ResultPart::Unchanged, ResultKey::Source(topics.into_iter().collect())));
+        }
+        let ids = match (retracts, unique_key, record_key) {
+            (false, _, Some(ids)) if !self.is_ad_hoc() => ids,
             (false, ..) => return Ok((ResultPart::Null, ResultKey::None)),
-            (true, Some(ids), ..) => ids,
-            (true, None, ..) => {
-                others.iter().try_for_each(|id| self.check_tags(*id, "hash that is the key", parts.span_of(*id)))?;
+            (true, Some(ids), _) => ids,
+            (true, None, _) => {
+                // A tombstone needs a key, so a last operator makes one from the content of each result.
+                for id in others {
+                    self.check_tags(*id, "hash that is the key", parts.span_of(*id))?;
+                }
                 let id = self.columns.add("_key", Type::Text, Tags::new(), 0);
                 add_last(node, others.to_vec(), KeyedKind::Identify(id));
                 return Ok((ResultPart::Column(id, Encoding::Text), ResultKey::Plain));
             }
         };
-        if traits.retracts && traits.is_racy {
+        // A retraction that arrives late must not delete the result that has replaced its row.
+        if retracts && is_racy {
             add_last(node, ids.clone(), KeyedKind::Upsert);
         }
         match (ids.as_slice(), ids.first().and_then(|id| self.key_topic(*id))) {
             // A compacted topic takes no null as a key.
-            ([id], Some(topic)) if !(traits.retracts && node.may_lack(*id, &self.columns)) => {
+            ([id], Some(topic)) if !(retracts && node.may_lack(*id, &self.columns)) => {
                 Ok((self.encoded(node, *id), ResultKey::Source(vec![topic])))
             }
             _ => self.object_key(ids, parts),
         }
     }
 
-    fn object_key(&self, mut ids: Vec<Id>, parts: &Parts) -> Result<(ResultPart, ResultKey), SqlError> {
-        let (mut members, mut columns, mut taken, mut seen) =
-            (Vec::new(), Vec::new(), BTreeSet::new(), BTreeSet::new());
-        ids.retain(|id| seen.insert(*id));
-        for id in ids {
+    /// Returns a key that is a JSON object with a field for each of these columns.
+    fn object_key(&self, ids: Vec<Id>, parts: &Parts) -> Result<(ResultPart, ResultKey), SqlError> {
+        let mut members = Vec::new();
+        let mut columns = Vec::new();
+        let mut taken = BTreeSet::new();
+        for id in without_repeats(ids) {
             self.check_tags(id, "key", parts.span_of(id))?;
             let column = &self.columns[id];
             let name = parts.fields.iter().find(|field| field.id == id).map_or(&column.name, |field| &field.name);
@@ -289,26 +317,32 @@ impl Planner<'_> {
 
     /// Returns the key that `AS _key` sets.
     fn named_key(&mut self, node: &mut Node, entry: &Entry) -> Result<(ResultPart, ResultKey), SqlError> {
-        let (ty, topic) = (self.columns[entry.id].ty.clone(), self.key_topic(entry.id));
-        let is_kept =
+        let ty = self.columns[entry.id].ty.clone();
+        let topic = self.key_topic(entry.id);
+        // Scalars are written as text, unless they are the key of a topic already.
+        let keeps_type =
             topic.is_some() || matches!(ty, Type::Bytes | Type::Json | Type::Array(_) | Type::Row(_) | Type::Map(_));
-        let id = self.metadata(node, Some(entry), if is_kept { &ty } else { &Type::Text })?.unwrap_or(entry.id);
+        let id = self.metadata(node, Some(entry), if keeps_type { &ty } else { &Type::Text })?.unwrap_or(entry.id);
         if node.traits.retracts {
+            // A cast to text keeps different values different, so the column before the cast decides on uniqueness.
             let uncast = node.ops.iter().find_map(|op| match op {
-                Op::Compute(it, cast @ Expr::Call(Operation::Cast(_), _)) if *it == entry.id && ty == Type::Text => {
-                    cast.operands().first()
+                Op::Compute(result, Expr::Call(Operation::Cast(_), operands))
+                    if *result == entry.id && ty == Type::Text =>
+                {
+                    operands.first()
                 }
                 _ => None,
             });
-            let source = [if let Some(Expr::Column(uncast)) = uncast { *uncast } else { entry.id }];
-            let unique = node.traits.unique_key.as_ref().filter(|unique| self.columns.determine(&source, unique));
-            if unique.is_none() {
+            let source = if let Some(Expr::Column(uncast)) = uncast { *uncast } else { entry.id };
+            let is_unique =
+                node.traits.unique_key.as_ref().is_some_and(|unique| self.columns.determine(&[source], unique));
+            if !is_unique {
                 self.warn(
                     entry.span,
                     "several results may have the same `_key`, and the topic then has the latest".to_owned(),
                 );
             }
-            if unique.is_none() || node.traits.is_racy {
+            if !is_unique || node.traits.is_racy {
                 add_last(node, vec![id], KeyedKind::Upsert);
             }
         }
@@ -323,7 +357,9 @@ impl Planner<'_> {
     /// Describes which keys updating results have. If that changes, no tombstone would remove the old ones.
     fn key_identity(&self, node: &Node, key: &ResultPart) -> String {
         let mut key = key.clone();
-        lower::part_columns(&mut key).into_iter().for_each(|id| *id = self.columns[*id].fingerprint);
+        for id in lower::part_columns(&mut key) {
+            *id = self.columns[*id].fingerprint;
+        }
         let conditions = node.ops.iter().filter_map(|op| match op {
             Op::Filter(expr) | Op::Unnest { array: expr, is_outer: false, .. } => Some(expr),
             _ => None,
@@ -333,6 +369,7 @@ impl Planner<'_> {
 }
 
 impl Parts {
+    /// Returns the place for an error about a column, which is the first result if the column is not selected.
     fn span_of(&self, id: Id) -> Span {
         self.fields
             .iter()
@@ -342,6 +379,7 @@ impl Parts {
     }
 }
 
+/// Puts an operator that keys the updates of the results after `node`.
 fn add_last(node: &mut Node, keys: Vec<Id>, kind: KeyedKind) {
     node.add_keyed(keys, kind, Span::empty());
     node.traits.retracts = true;
@@ -355,9 +393,10 @@ fn columns_of(results: &Results) -> Vec<Id> {
 fn can_fail(value: &ResultPart) -> bool {
     let is_typed = |shape: &Shape| *shape != Shape::plain(&shape.sql_type());
     match value {
-        ResultPart::Object(members) => {
-            members.iter().any(|it| !matches!(it, Member::Field(_, field) if !is_typed(&field.shape)))
-        }
+        ResultPart::Object(members) => members.iter().any(|member| match member {
+            Member::Field(_, field) => is_typed(&field.shape),
+            Member::All { .. } => true,
+        }),
         ResultPart::Column(_, Encoding::Json(shape)) => is_typed(shape),
         ResultPart::Unchanged | ResultPart::Null | ResultPart::Column(..) => false,
     }

@@ -21,8 +21,10 @@ pub(crate) struct Node {
     pub traits: Traits,
 }
 
+/// The properties of a node's rows that decide how later operators run, and which key the results get.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Traits {
+    /// Whether a row can be taken back later, as that of an aggregate without a window is when it changes.
     pub retracts: bool,
     /// Columns in which no two rows agree.
     pub unique_key: Option<Vec<Id>>,
@@ -32,6 +34,7 @@ pub(crate) struct Traits {
     pub record_key: Option<Vec<Id>>,
 }
 
+/// Where the rows of a node come from.
 #[derive(Clone, Debug)]
 pub(crate) enum Core {
     Scan(Scan),
@@ -41,16 +44,19 @@ pub(crate) enum Core {
     Join(Box<Join>),
 }
 
+/// A union without branches has no rows. It stands in while a node is taken out of its place.
 impl Default for Core {
     fn default() -> Self {
         Self::Union(0, Vec::new())
     }
 }
 
+/// One use of a topic.
 #[derive(Clone, Debug)]
 pub(crate) struct Scan {
     pub number: usize,
     pub topic: String,
+    /// Whether a record replaces the earlier one of its key.
     pub is_table: bool,
     /// Whether the records are change events, and the columns those of their rows. It is a table then.
     pub has_events: bool,
@@ -82,6 +88,7 @@ pub(crate) struct Keyed {
 #[derive(Clone, Debug)]
 pub(crate) enum KeyedKind {
     Aggregate(Vec<(Id, AggregateCall)>),
+    /// With calls, it aggregates each session itself. Without them, it yields the rows with their sessions.
     Sessions(Rc<Window>, Option<Vec<(Id, AggregateCall)>>),
     /// With `can_wait`, the first row by time is final after the grace period, and earlier ones are then late.
     Rank {
@@ -95,11 +102,15 @@ pub(crate) enum KeyedKind {
         calls: Vec<(Id, OverCall)>,
         keeps_first: bool,
     },
+    /// Gathers the rows of each key for the table of a look-up.
     Collect,
+    /// Keeps one result for each key.
     Upsert,
+    /// Computes a key, in this column, for results that have no unique one.
     Identify(Id),
 }
 
+/// A time column that is tied to the stream time, so that an operator can wait for it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     pub time: Id,
@@ -129,19 +140,16 @@ pub(crate) struct Join {
     pub span: Span,
 }
 
+/// How a join runs, which decides what its state holds.
 #[derive(Clone, Debug)]
 pub(crate) enum Method {
+    /// It keeps all rows of both sides.
     Regular,
-    Interval {
-        clocks: [Clock; 2],
-        lower: i64,
-        upper: i64,
-    },
-    /// `version` is the `_timestamp` of the right side.
-    Temporal {
-        clock: Clock,
-        version: Option<Id>,
-    },
+    /// The right time minus the left one is from `lower` to `upper` milliseconds, so old rows can be dropped.
+    Interval { clocks: [Clock; 2], lower: i64, upper: i64 },
+    /// A left row gets the right rows that were current at its time. `version` is the `_timestamp` of the right side.
+    Temporal { clock: Clock, version: Option<Id> },
+    /// A left row gets the right rows that are current when it is read. It becomes an [`Op::LookUp`].
     LookUp,
 }
 
@@ -162,11 +170,13 @@ pub(crate) enum Op {
 pub(crate) struct Call {
     pub function: String,
     pub arguments: Vec<(Id, Shape)>,
+    /// The column that says for which rows it is called, unless it is called for all.
     pub guard: Option<Id>,
     pub result: Id,
     pub shape: Shape,
 }
 
+/// A join that finds the partners of each row in a table, by the columns `key`.
 #[derive(Clone, Debug)]
 pub(crate) struct LookUp {
     /// The rows of the table. The branches of a union share them.
@@ -181,6 +191,7 @@ pub(crate) struct LookUp {
 }
 
 impl Op {
+    /// Returns true if it adds this column.
     pub fn defines(&self, id: Id, columns: &Columns) -> bool {
         match self {
             Self::Filter(_) | Self::SetTime(_) => false,
@@ -191,6 +202,7 @@ impl Op {
         }
     }
 
+    /// Returns the columns that it reads.
     pub fn uses(&self) -> Vec<Id> {
         match self {
             Self::Filter(expr) | Self::Compute(_, expr) | Self::Unnest { array: expr, .. } => used(expr),
@@ -263,25 +275,30 @@ impl Node {
         {
             return id;
         }
+        // Equal expressions share a column.
         let existing = self.ops.iter().find_map(|op| match op {
             Op::Compute(id, expr) if *expr == value.expr && columns[*id].ty == value.ty => Some(*id),
             _ => None,
         });
-        existing.unwrap_or_else(|| {
-            let first = used(&value.expr).first().map_or("value", |id| &columns[*id].name).to_owned();
-            let fingerprint = columns.fingerprint("", [&value.expr]);
-            let id = columns.add(name.unwrap_or(&first), value.ty, value.tags, fingerprint);
-            self.ops.push(Op::Compute(id, value.expr));
-            id
-        })
+        if let Some(id) = existing {
+            return id;
+        }
+        // A column without a name is called after the first one that it is computed from.
+        let default_name = used(&value.expr).first().map_or("value", |id| &columns[*id].name).to_owned();
+        let fingerprint = columns.fingerprint("", [&value.expr]);
+        let id = columns.add(name.unwrap_or(&default_name), value.ty, value.tags, fingerprint);
+        self.ops.push(Op::Compute(id, value.expr));
+        id
     }
 
     /// Adds a filter as early as possible. One that can fail stays behind earlier filters, which may guard it.
     pub fn filter(&mut self, condition: Expr, columns: &Columns) {
-        let (ids, can_fail) = (used(&condition), condition.can_fail());
+        let ids = used(&condition);
+        let can_fail = condition.can_fail();
         let is_filter = |op: &Op| matches!(op, Op::Filter(_));
         let blocks = |op: &Op| (can_fail && is_filter(op)) || ids.iter().any(|id| op.defines(*id, columns));
         let earliest = self.ops.iter().rposition(blocks).map_or(0, |at| at + 1);
+        // A filter that can come first is offered to the core. Among filters, the written order stays.
         if earliest > 0 || !self.core.absorbs(&condition, columns) {
             let filters = self.ops.iter().skip(earliest).take_while(|op| is_filter(op)).count();
             self.ops.insert(earliest + filters, Op::Filter(condition));
@@ -292,7 +309,9 @@ impl Node {
     pub fn distribute(&mut self) {
         if let Core::Union(_, branches) = &mut self.core {
             let ops = std::mem::take(&mut self.ops);
-            branches.iter_mut().for_each(|branch| branch.ops.extend(ops.iter().cloned()));
+            for branch in branches {
+                branch.ops.extend_from_slice(&ops);
+            }
         }
     }
 
@@ -333,6 +352,7 @@ impl Core {
         match self {
             Self::Join(join) => join.absorbs(condition, columns),
             Self::Keyed(keyed) => {
+                // A bound on a row number makes a top-N.
                 let KeyedKind::Rank { number, limit, .. } = &mut keyed.kind else { return false };
                 let Some((rows, is_exact)) = row_limit(condition, *number) else { return false };
                 *limit = Some(limit.map_or(rows, |limit| limit.min(rows)));
@@ -382,7 +402,7 @@ impl Join {
         Node::new(Core::Join(Box::new(self)))
     }
 
-    /// Adds a condition of `ON`.
+    /// Adds a condition of `ON`. One that reads a single side filters that side, unless the join must keep its rows.
     pub fn add_condition(&mut self, condition: Expr, columns: &Columns) {
         let [keeps_left, keeps_right] = self.preserves();
         // A version that fails the condition must still replace the one before it.
@@ -396,6 +416,7 @@ impl Join {
         }
     }
 
+    /// Like [`Core::absorbs`]. A filter moves only to a side whose columns the join cannot make null.
     fn absorbs(&mut self, condition: &Expr, columns: &Columns) -> bool {
         if !preserves_right(self.kind) && self.left.covers(condition, columns) {
             self.left.filter(condition.clone(), columns);

@@ -6,7 +6,7 @@
 use super::scope::Frame;
 use crate::SqlError;
 use crate::bind::{Tags, Typed};
-use crate::columns::{Columns, Id};
+use crate::columns::{Columns, Id, without_repeats};
 use crate::exprs::{NULL, TRUE, used};
 use crate::tree::{Call, KeyedKind, Node, Op};
 use millrace_model::SharedSort as _;
@@ -88,8 +88,7 @@ pub(super) struct Groups {
 impl Groups {
     /// Returns the columns of the keys, each once.
     pub fn ids(&self) -> Vec<Id> {
-        let mut seen = BTreeSet::new();
-        self.keys.iter().map(|(_, id)| *id).filter(|id| seen.insert(*id)).collect()
+        without_repeats(self.keys.iter().map(|(_, id)| *id))
     }
 }
 
