@@ -11,8 +11,8 @@ use sqlparser::ast::{AccessExpr, Expr as Ast, Ident, Subscript};
 impl Binder<'_> {
     /// Binds a column and its fields, such as `o.address.city`.
     pub fn path(&mut self, names: &[Ident]) -> Result<Typed, BindError> {
-        let (column, used) = self.scope.column(names)?;
-        names.iter().skip(used).try_fold(column, |value, name| self.field(value, name))
+        let (column, consumed) = self.scope.column(names)?;
+        names.iter().skip(consumed).try_fold(column, |value, name| self.field(value, name))
     }
 
     pub fn access(&mut self, root: &Ast, chain: &[AccessExpr]) -> Result<Typed, BindError> {
@@ -21,9 +21,9 @@ impl Binder<'_> {
         if let Ast::Identifier(first) = root {
             path.extend([first].into_iter().chain(chain.iter().map_while(field_name)).cloned());
         }
-        let used = path.len().saturating_sub(1);
-        let start = if used == 0 { self.bind(root)? } else { self.bind(&Ast::CompoundIdentifier(path))? };
-        chain.iter().skip(used).try_fold(start, |value, step| self.step(value, step))
+        let consumed = path.len().saturating_sub(1);
+        let start = if consumed == 0 { self.bind(root)? } else { self.bind(&Ast::CompoundIdentifier(path))? };
+        chain.iter().skip(consumed).try_fold(start, |value, step| self.step(value, step))
     }
 
     fn step(&mut self, value: Typed, step: &AccessExpr) -> Result<Typed, BindError> {
@@ -46,7 +46,8 @@ impl Binder<'_> {
         Ok(self.builder().field(value, name).at(name.span)?)
     }
 
-    /// Binds `a -> name`, where `name` is a column. In ksqlDB it is a field, and an undeclared column would be null silently.
+    /// Binds `a -> name`, where `name` is a column. In ksqlDB it is a field, and an undeclared column would be null
+    /// silently.
     pub fn arrow(&mut self, left: &Ast, name: &Ident) -> Result<Typed, BindError> {
         let value = self.bind(left)?;
         match self.bind(&Ast::Identifier(name.clone())) {
@@ -72,7 +73,9 @@ impl Builder<'_> {
             Type::Any | Type::Json | Type::Map(_) => return self.subscript(value, Typed::text(&name.value)),
             other => return Err(format!("a value of the type {other} has no field `{}`", name.value)),
         };
-        let mut found = Vec::from_iter(fields.iter().enumerate().filter(|(_, it)| crate::syntax::means(name, &it.0)));
+        let mut found: Vec<_> =
+            fields.iter().enumerate().filter(|(_, field)| crate::syntax::means(name, &field.0)).collect();
+        // Among fields that differ only in case, the exact spelling decides.
         if found.len() > 1 {
             found.retain(|(_, field)| field.0 == name.value);
         }
@@ -113,6 +116,7 @@ impl Builder<'_> {
         Ok(Typed { tags, ..self.apply(operation, operands.collect::<Result<_, _>>()?, ty)? })
     }
 
+    /// Converts a subscript to an `INTEGER`. Any number will do, although no implicit cast narrows one.
     fn position(self, value: Typed) -> Result<Typed, String> {
         if value.ty.is_number() { self.cast(value, &Type::Integer) } else { self.coerce(value, &Type::Integer) }
     }

@@ -5,7 +5,7 @@ use super::walk::BindError;
 use super::{Binder, Scope, Tags, Typed, result_tags};
 use crate::SqlError;
 use sql_expr::aggregate::{AggregateFunction, Spread};
-use sql_expr::{Type, Value};
+use sql_expr::{Operation, Type, Value};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, Spanned};
 
 /// The names of the aggregate functions.
@@ -52,8 +52,10 @@ pub(crate) fn aggregate(call: &ast::Function, scope: &mut dyn Scope) -> Result<B
 
 impl Binder<'_> {
     fn aggregate(&mut self, call: &ast::Function) -> Result<BoundAggregate, BindError> {
-        let (name, (arguments, is_distinct)) = (name(call), argument_list(call)?);
+        let name = name(call);
+        let (arguments, is_distinct) = argument_list(call)?;
         let filter = call.filter.as_deref().map(|filter| self.bind_as(filter, &Type::Boolean)).transpose()?;
+        // The argument is evaluated only for the rows that the filter accepts.
         if let Some(filter) = &filter {
             let is_skipped = self.builder().is_not(true, filter.clone())?;
             self.guard.push(self.builder().negate_if(true, is_skipped)?.expr);
@@ -83,16 +85,13 @@ impl Binder<'_> {
             && let Some(value) = argument.take_if(|value| value.expr.can_fail())
         {
             let ty = value.ty.clone();
-            argument = Some(self.builder().apply(
-                sql_expr::Operation::Case,
-                vec![filter.clone(), value, Typed::null()],
-                ty,
-            )?);
+            argument = Some(self.builder().apply(Operation::Case, vec![filter.clone(), value, Typed::null()], ty)?);
         }
         let tags = result_tags(argument.iter().chain(&filter));
         Ok(BoundAggregate { function, argument, filter, is_distinct, ty, tags })
     }
 
+    /// Returns the fraction of a percentile, in parts of [`AggregateFunction::WHOLE`].
     fn fraction(&mut self, written: &ast::Expr) -> Result<u32, SqlError> {
         match self.bind_as(written, &Type::Double)?.expr.as_constant() {
             Some(Value::Double(fraction @ 0.0..=1.0)) => {

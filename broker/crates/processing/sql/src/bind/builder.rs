@@ -7,16 +7,17 @@ use sql_expr::{Expr, Operation, Type, Value, codec};
 use std::cell::Cell;
 use std::time::Duration;
 
-/// Maximum [`weight`] of an expression. `BETWEEN` and others repeat an operand, so the length of the text does not bound it.
+/// Maximum [`weight`] of an expression. `BETWEEN` and others repeat an operand, so the length of the text does not
+/// bound it.
 const MAX_WEIGHT: usize = 30_000;
 
 const TOO_COMPLEX: &str = "this expression is too complex; divide it with WITH";
 
 /// Maximum number of bytes by which a computed constant exceeds its operands. A larger one is computed for each record.
-const MAX_GROWTH: usize = 1024;
+const MAX_GROWTH_BYTES: usize = 1024;
 
 /// Maximum number of bytes in the arguments of a function that the planner calls. Nothing can interrupt such a call.
-const MAX_ARGUMENTS: usize = 1024;
+const MAX_ARGUMENT_BYTES: usize = 1024;
 
 /// Maximum CPU time for all constants and patterns of a query. A busy machine does not use it up.
 const MAX_TIME: Duration = Duration::from_secs(2);
@@ -53,25 +54,24 @@ impl<'a> Builder<'a> {
     /// Applies an operation to operands that have the types it needs.
     pub fn apply(self, operation: Operation, operands: Vec<Typed>, ty: Type) -> Result<Typed, String> {
         let tags = result_tags(&operands);
-        let expr = simplify(operation, operands.into_iter().map(|operand| operand.expr).collect());
+        let mut expr = simplify(operation, operands.into_iter().map(|operand| operand.expr).collect());
         if expr.depth() > Expr::MAX_DEPTH || weight(&expr) > MAX_WEIGHT {
             return Err(TOO_COMPLEX.to_owned());
         }
-        if expr.as_constant().is_some() || matches!(expr, Expr::Column(_)) {
-            return Ok(Typed { expr, ty, tags });
+
+        // A call of constants is computed now, unless that could take long or make the plan much larger.
+        if let Expr::Call(operation, operands) = &expr
+            && let Some(constants) = operands.iter().map(Expr::as_constant).collect::<Option<Vec<_>>>()
+        {
+            let size: usize = constants.into_iter().map(stored_size).sum();
+            if size <= MAX_ARGUMENT_BYTES || !matches!(operation, Operation::Function(..)) {
+                match within_time_limit(|| expr.compile()?.eval(&[]))? {
+                    Ok(value) if stored_size(&value) <= size + MAX_GROWTH_BYTES => expr = Expr::Constant(value),
+                    Ok(_) => {}
+                    Err(error) => return self.failure(error, ty),
+                }
+            }
         }
-        let Some(constants) = expr.operands().iter().map(Expr::as_constant).collect::<Option<Vec<_>>>() else {
-            return Ok(Typed { expr, ty, tags });
-        };
-        let size = constants.into_iter().map(stored_size).sum::<usize>();
-        if size > MAX_ARGUMENTS && matches!(expr, Expr::Call(Operation::Function(..), _)) {
-            return Ok(Typed { expr, ty, tags });
-        }
-        let expr = match within_time_limit(|| expr.compile()?.eval(&[]))? {
-            Ok(value) if stored_size(&value) <= size + MAX_GROWTH => Expr::Constant(value),
-            Ok(_) => expr,
-            Err(error) => return self.failure(error, ty),
-        };
         Ok(Typed { expr, ty, tags })
     }
 
@@ -129,6 +129,7 @@ fn simplify(operation: Operation, mut operands: Vec<Expr>) -> Expr {
             operands = operands.into_iter().flat_map(flatten).collect();
         }
         Operation::Coalesce => {
+            // A null is never the result, and no operand after another constant is reached.
             operands.retain(|operand| *operand != NULL);
             operands.truncate(operands.iter().take_while(|operand| operand.as_constant().is_none()).count() + 1);
         }
@@ -136,11 +137,14 @@ fn simplify(operation: Operation, mut operands: Vec<Expr>) -> Expr {
         Operation::Compare(_) | Operation::Arithmetic(..) if operands.contains(&NULL) => return NULL,
         _ => return Expr::Call(operation, operands),
     }
+    // A call that has only one operand left is that operand.
     <[Expr; 1]>::try_from(operands).map_or_else(|operands| Expr::Call(operation, operands), |[only]| only)
 }
 
+/// Drops the branches of `CASE` that constant conditions rule out. The operands are pairs, and then the `ELSE`.
 fn reachable_branches(operands: Vec<Expr>) -> Vec<Expr> {
-    let (mut kept, mut rest) = (Vec::new(), operands.into_iter());
+    let mut kept = Vec::new();
+    let mut rest = operands.into_iter();
     while let Some(condition) = rest.next() {
         match (condition, rest.next()) {
             (Expr::Constant(Value::Boolean(true)), Some(otherwise)) | (otherwise, None) => {

@@ -9,14 +9,16 @@ static WIDENINGS: [&[Type]; 2] = [
     &[Type::Date, Type::Timestamp, Type::TimestampTz],
 ];
 
+/// Returns true if a value is converted from one type to the other without a written cast.
 pub(super) fn is_implicit(from: &Type, to: &Type) -> bool {
     match (from, to) {
         (Type::Unknown | Type::Any, _) | (_, Type::Any) | (Type::Time, Type::Interval) => true,
         (Type::Array(from), Type::Array(to)) | (Type::Map(from), Type::Map(to)) => is_implicit(from, to),
         (Type::Row(a), Type::Row(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_implicit(&a.1, &b.1)),
         _ => {
-            let (from, to) = (from.unconstrained(), to.unconstrained());
-            from == to || WIDENINGS.iter().any(|list| list.iter().skip_while(|it| **it != from).any(|it| *it == to))
+            let from = from.unconstrained();
+            let to = to.unconstrained();
+            from == to || WIDENINGS.iter().any(|list| list.iter().skip_while(|ty| **ty != from).any(|ty| *ty == to))
         }
     }
 }
@@ -32,6 +34,7 @@ pub(crate) fn common_type(values: &[Typed]) -> Result<Type, String> {
     Ok(if common == Type::Unknown { Type::Text } else { common })
 }
 
+/// Returns the common type of two, if there is one.
 fn wider(a: &Type, b: &Type) -> Option<Type> {
     Some(match (a, b) {
         _ if a == b => a.clone(),
@@ -66,13 +69,14 @@ pub(super) fn common_type_of(values: &[Typed]) -> Result<Type, String> {
 pub(super) fn operand_type(operands: &[Typed]) -> Option<Type> {
     let has = |ty: Type| operands.iter().any(|operand| operand.ty == ty);
     Some(match common_type_of(operands).ok()? {
-        Type::Real if operands.iter().any(|it| it.ty.is_number() && it.ty != Type::Real) => Type::Double,
+        Type::Real if operands.iter().any(|operand| operand.ty.is_number() && operand.ty != Type::Real) => Type::Double,
         // An undeclared field can have a time of day, which a cast to a date would cut off.
         Type::Date if has(Type::Any) => Type::TimestampTz,
         common => common.unconstrained(),
     })
 }
 
+/// Returns true if a cast from or to this type can depend on the time zone.
 fn has_instant(ty: &Type) -> bool {
     match ty {
         Type::Array(part) | Type::Map(part) => has_instant(part),
@@ -82,6 +86,7 @@ fn has_instant(ty: &Type) -> bool {
 }
 
 impl Builder<'_> {
+    /// Applies an implicit cast, and fails if there is none.
     pub fn coerce(self, value: Typed, to: &Type) -> Result<Typed, String> {
         if !is_implicit(&value.ty, to) {
             return Err(format!("this must have the type {to}, but it has the type {}", value.ty));
@@ -107,7 +112,7 @@ impl Builder<'_> {
         let cast = |value: Typed| {
             let is_beside_date = has_date && value.ty == Type::Any;
             let mut value = self.cast(value, to)?;
-            if let (Expr::Call(Operation::Cast(cast), _), true) = (&mut value.expr, is_beside_date) {
+            if is_beside_date && let Expr::Call(Operation::Cast(cast), _) = &mut value.expr {
                 cast.is_beside_date = true;
             }
             Ok(value)

@@ -50,21 +50,25 @@ impl Binder<'_> {
     }
 
     pub fn comparison(&mut self, comparison: Comparison, left: &Ast, right: &Ast) -> Result<Typed, BindError> {
+        // Two written rows are compared value by value. Any other operands are lists of one value.
         let (left, right) = row_values(left).zip(row_values(right)).unwrap_or((vec![left], vec![right]));
-        let (left, right) = (self.bind_all(&left)?, self.bind_all(&right)?);
+        let left = self.bind_all(left)?;
+        let right = self.bind_all(right)?;
         Ok(self.builder().compare_lists(comparison, left, right)?)
     }
 
     fn between(&mut self, value: &Ast, low: &Ast, high: &Ast) -> Result<Typed, BindError> {
-        let (value, low) = (self.bind(value)?, self.bind(low)?);
+        let value = self.bind(value)?;
+        let low = self.bind(low)?;
+        // The upper bound is evaluated only if the value is not below the lower one.
         if low.ty != Type::Any {
             let is_above = self.builder().compare(Comparison::GreaterOrEqual, value.clone(), low.clone())?;
             self.guard.push(self.builder().is_not(false, is_above)?.expr);
         }
         let bounds = [low, self.bind(high)?];
         // A bound with a type shows that of the other one. A string literal has none.
-        let common =
-            operand_type(&bounds).filter(|_| value.ty == Type::Any && bounds.iter().all(|it| it.ty != Type::Unknown));
+        let common = operand_type(&bounds)
+            .filter(|_| value.ty == Type::Any && bounds.iter().all(|bound| bound.ty != Type::Unknown));
         let [low, high] = bounds.map(|bound| match &common {
             Some(ty) if bound.ty == Type::Any => self.builder().cast(bound, ty),
             _ => Ok(bound),
@@ -74,16 +78,19 @@ impl Binder<'_> {
         Ok(self.builder().test(Operation::And, vec![is_above, is_below])?)
     }
 
+    /// Binds `value IN (list)`, where the value and the items can be rows.
     fn is_in(&mut self, value: &Ast, list: &[Ast]) -> Result<Typed, BindError> {
         let Some((values, rows)) = row_values(value).zip(list.iter().map(row_values).collect::<Option<Vec<_>>>())
         else {
-            let (value, list) = (self.bind(value)?, self.bind_all(&Vec::from_iter(list))?);
+            let value = self.bind(value)?;
+            let list = self.bind_all(list)?;
             return Ok(self.builder().is_in(&value, list)?);
         };
-        let (values, mut tests) = (self.bind_all(&values)?, Vec::new());
+        let values = self.bind_all(values)?;
+        let mut tests = Vec::new();
         check_repeats(&values, rows.len())?;
         for row in rows {
-            let row = self.bind_all(&row)?;
+            let row = self.bind_all(row)?;
             tests.push(self.builder().compare_lists(Comparison::Equal, values.clone(), row)?);
         }
         Ok(self.builder().test(Operation::Or, tests)?)
@@ -99,7 +106,8 @@ impl Binder<'_> {
     ) -> Result<Typed, BindError> {
         let comparison = operator::comparison(&symbol.to_string())
             .ok_or_else(|| BindError::unsupported(&format!("the operator {symbol} with ANY or ALL")))?;
-        let (value, array) = (self.bind(value)?, self.bind(array)?);
+        let value = self.bind(value)?;
+        let array = self.bind(array)?;
         Ok(self.builder().compare_any(if is_opposite { comparison.negated() } else { comparison }, value, array)?)
     }
 
@@ -117,11 +125,13 @@ impl Binder<'_> {
     /// Binds `AND` or `OR`.
     pub fn junction(&mut self, operation: Operation, left: &Ast, right: &Ast) -> Result<Typed, BindError> {
         let left = self.bind_as(left, &Type::Boolean)?;
+        // The right operand is evaluated only if the left one has not decided the result.
         self.guard.push(self.builder().is_not(operation == Operation::Or, left.clone())?.expr);
         let right = self.bind_as(right, &Type::Boolean)?;
         Ok(self.builder().test(operation, vec![left, right])?)
     }
 
+    /// Binds `CASE` or `if`. Each branch is a condition, or a value of `operand`, and its result.
     pub fn case(
         &mut self,
         operand: Option<&Ast>,
@@ -130,7 +140,9 @@ impl Binder<'_> {
     ) -> Result<Typed, BindError> {
         let operand = operand.map(|operand| self.bind(operand)).transpose()?.map(Typed::resolved);
         check_repeats(operand.as_slice(), branches.len())?;
-        let (outer, mut conditions, mut results) = (self.guard.len(), Vec::new(), Vec::new());
+        let outer_guards = self.guard.len();
+        let mut conditions = Vec::new();
+        let mut results = Vec::new();
         for (condition, result) in branches {
             let condition = match &operand {
                 Some(operand) => {
@@ -148,8 +160,9 @@ impl Binder<'_> {
             conditions.push(condition);
         }
         results.push(otherwise.map_or(Ok(Typed::null()), |result| self.bind(result))?);
-        self.guard.truncate(outer);
+        self.guard.truncate(outer_guards);
         let (results, ty) = self.builder().unify(results)?;
+        // Each result follows its condition. The last one has none.
         let mut conditions = conditions.into_iter();
         let operands = results.into_iter().flat_map(|result| conditions.next().into_iter().chain([result]));
         Ok(self.builder().apply(Operation::Case, operands.collect(), ty)?)
@@ -157,13 +170,14 @@ impl Binder<'_> {
 
     /// Binds `coalesce` or `ifnull`.
     pub fn coalesce(&mut self, name: &str, arguments: &[&Ast]) -> Result<Typed, BindError> {
-        let (outer, mut values) = (self.guard.len(), Vec::new());
+        let outer_guards = self.guard.len();
+        let mut values = Vec::new();
         for argument in arguments {
             let value = self.bind(argument)?;
             self.guard.push(self.builder().test(Operation::IsNull, vec![value.clone()])?.expr);
             values.push(value);
         }
-        self.guard.truncate(outer);
+        self.guard.truncate(outer_guards);
         Ok(self.builder().call(name, values)?)
     }
 }

@@ -59,6 +59,7 @@ pub(super) fn positional(argument: &FunctionArg) -> Result<&Ast, BindError> {
     }
 }
 
+/// Returns the arguments of a call, and refuses the clauses that only an aggregate can have.
 pub(super) fn scalar_arguments(call: &ast::Function) -> Result<Vec<&Ast>, BindError> {
     let (arguments, is_distinct) = argument_list(call)?;
     let clauses = [("DISTINCT", is_distinct), ("FILTER", call.filter.is_some()), ("OVER", call.over.is_some())];
@@ -86,28 +87,37 @@ impl Binder<'_> {
         }
         let is_known = BUILT_IN.contains(&name.as_str()) || functions::overloads(&name).next().is_some();
         if !is_known || overload::is_operator(&name) {
-            let of_scope = self.scope.function_names();
-            let mut names = Vec::from_iter(of_scope.iter().map(String::as_str));
-            names.extend(functions::all().map(|function| function.name));
-            names.extend(functions::ALIASES.iter().map(|(alias, _)| *alias).chain(BUILT_IN).chain(aggregate::NAMES));
-            if UNSUPPORTED_AGGREGATES.contains(&name.as_str()) {
-                return Err(format!("the aggregate `{name}` is not supported; keep one row for each value").into());
-            }
-            let advice = match OF_OTHER_DIALECTS.iter().find(|(foreign, _)| foreign.contains(&name.as_str())) {
-                Some((_, ours)) => format!("; the functions are PostgreSQL's, so write {ours}"),
-                None if matches!(name.as_str(), "median" | "percentile" | "percentile_cont" | "percentile_disc") => {
-                    "; for an estimate, write approx_percentile(value, 0.5)".to_owned()
-                }
-                None => suggestion(&name, names),
-            };
-            return Err(format!("there is no function `{name}`{advice}").into());
+            return Err(self.unknown_function(&name).into());
         }
         match (name.as_str(), scalar_arguments(call)?.as_slice()) {
+            // These evaluate only some of their arguments, so the others need guards.
             ("coalesce" | "ifnull", arguments) => self.coalesce(&name, arguments),
             ("if", [condition, result, otherwise]) => self.case(None, &[(condition, result)], Some(otherwise)),
             ("if", _) => Err("if needs three arguments: a condition and two results".to_owned().into()),
             (_, arguments) => self.call(&name, arguments),
         }
+    }
+
+    /// Returns the message for a function that does not exist, with what to write instead.
+    fn unknown_function(&self, name: &str) -> String {
+        if UNSUPPORTED_AGGREGATES.contains(&name) {
+            return format!("the aggregate `{name}` is not supported; keep one row for each value");
+        }
+        let advice = match OF_OTHER_DIALECTS.iter().find(|(foreign, _)| foreign.contains(&name)) {
+            Some((_, ours)) => format!("; the functions are PostgreSQL's, so write {ours}"),
+            None if matches!(name, "median" | "percentile" | "percentile_cont" | "percentile_disc") => {
+                "; for an estimate, write approx_percentile(value, 0.5)".to_owned()
+            }
+            None => {
+                let of_scope = self.scope.function_names();
+                let mut names: Vec<_> = of_scope.iter().map(String::as_str).collect();
+                names.extend(functions::all().map(|function| function.name));
+                names
+                    .extend(functions::ALIASES.iter().map(|(alias, _)| *alias).chain(BUILT_IN).chain(aggregate::NAMES));
+                suggestion(name, names)
+            }
+        };
+        format!("there is no function `{name}`{advice}")
     }
 
     /// Binds a call whose last argument is optional.
@@ -131,9 +141,10 @@ impl Binder<'_> {
             }
             Ast::Position { expr, r#in } => self.call("strpos", &[r#in, expr]),
             Ast::Substring { expr, substring_from, substring_for, shorthand, .. } => {
+                // `substring(text FOR n)` begins at the first character.
                 let start = Ast::value(ast::Value::Number("1".to_owned(), false));
                 let from = substring_from.as_deref().or(substring_for.as_ref().map(|_| &start));
-                let arguments = Vec::from_iter([Some(&**expr), from, substring_for.as_deref()].into_iter().flatten());
+                let arguments: Vec<_> = [Some(&**expr), from, substring_for.as_deref()].into_iter().flatten().collect();
                 self.call(if *shorthand { "substr" } else { "substring" }, &arguments)
             }
             Ast::Overlay { expr, overlay_what, overlay_from, overlay_for } => {
@@ -145,7 +156,8 @@ impl Binder<'_> {
                     Some(TrimWhereField::Trailing) => "rtrim",
                     Some(TrimWhereField::Both) | None => "btrim",
                 };
-                let arguments = Vec::from_iter([&**expr].into_iter().chain(trim_characters.iter().flatten()));
+                let mut arguments = vec![&**expr];
+                arguments.extend(trim_characters.iter().flatten());
                 self.call_with(name, &arguments, trim_what.as_deref())
             }
             _ => Err(unsupported(whole)),

@@ -1,4 +1,4 @@
-//! Literals.
+//! Binds literals: numbers, strings and intervals.
 
 use super::function::unit_name;
 use super::walk::BindError;
@@ -22,6 +22,7 @@ pub(super) fn literal(literal: &ast::Value) -> Result<Typed, BindError> {
     }
 }
 
+/// Returns a string literal, whose context decides its type.
 fn string(text: &str) -> Typed {
     Typed::constant(Value::text(text), Type::Unknown)
 }
@@ -32,7 +33,10 @@ pub(super) fn negated_number(mut operand: &Ast) -> Option<Result<Typed, String>>
     loop {
         match operand {
             Ast::Nested(inner) => operand = inner,
-            Ast::UnaryOp { op: ast::UnaryOperator::Minus, expr } => (operand, is_negative) = (expr, !is_negative),
+            Ast::UnaryOp { op: ast::UnaryOperator::Minus, expr } => {
+                operand = expr;
+                is_negative = !is_negative;
+            }
             Ast::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, false), .. }) => {
                 return Some(number(digits, is_negative));
             }
@@ -41,6 +45,7 @@ pub(super) fn negated_number(mut operand: &Ast) -> Option<Result<Typed, String>>
     }
 }
 
+/// Returns a number in the first of `INTEGER`, `BIGINT` and `NUMERIC` that can hold it.
 fn number(written: &str, is_negative: bool) -> Result<Typed, String> {
     let text = format!("{}{written}", if is_negative { "-" } else { "" });
     let read = |ty| cast::parse(&text, &ty, &Zone::UTC).map(|value| Typed::constant(value, ty));
@@ -57,9 +62,11 @@ impl Binder<'_> {
         };
         let last = interval.last_field.as_ref().map_or_else(|| first.clone(), unit_name);
         let Some(written) = value.expr.as_constant().and_then(Value::as_text).map(str::trim) else {
+            // A value that is no text, such as a column, is a number of units.
             let unit = builder.cast(string(&format!("1 {last}")), &Type::Interval)?;
             return Ok(builder.call("*", vec![unit, value])?);
         };
+        // The units move into the text, so that the cast from a text reads all forms.
         let text = match (first.as_str(), last.as_str(), written.split_once(' ')) {
             _ if Decimal::parse(written).is_ok() => format!("{written} {last}"),
             ("day", "hour", Some((days, hours))) if Decimal::parse(hours).is_ok() => format!("{days} day {hours} hour"),

@@ -37,6 +37,7 @@ fn number_type(operands: &[Typed]) -> Option<Type> {
     if is_open && has_any { Some(Type::NUMERIC) } else { operand_type(operands).filter(Type::is_number) }
 }
 
+/// Returns the type in which two values are compared.
 fn compared_type(operands: &[Typed; 2]) -> Result<Type, String> {
     let [a, b] = operands;
     operand_type(operands).ok_or_else(|| format!("{} cannot be compared with {}; add a cast", a.ty, b.ty))
@@ -68,6 +69,7 @@ impl Builder<'_> {
         }
     }
 
+    /// Applies arithmetic to one or two numbers, in the type `ty`.
     fn calculate(self, operator: Arithmetic, operands: Vec<Typed>, ty: Type) -> Result<Typed, String> {
         let operation = match (operator, operands.as_slice()) {
             (Arithmetic::Add, [only]) => return self.cast(only.clone(), &ty),
@@ -93,6 +95,7 @@ impl Builder<'_> {
 
     /// Compares two lists of the same length, such as `(a, b) < (1, 2)`.
     pub fn compare_lists(self, comparison: Comparison, a: Vec<Typed>, b: Vec<Typed>) -> Result<Typed, String> {
+        // The result is built from the last pair to the first: `(a, b) < (c, d)` is `a < c OR (a <= c AND b < d)`.
         let is_same_length = a.len() == b.len();
         let mut pairs = a.into_iter().zip(b).rev();
         let (a, b) = pairs.next().filter(|_| is_same_length).ok_or("the rows have different numbers of values")?;
@@ -126,7 +129,7 @@ impl Builder<'_> {
     /// Returns `value IN (list)`. The constants become one array, which a program can search quickly.
     pub fn is_in(self, value: &Typed, list: Vec<Typed>) -> Result<Typed, String> {
         let (mut constants, others): (Vec<_>, Vec<_>) =
-            list.into_iter().partition(|it| it.expr.as_constant().is_some());
+            list.into_iter().partition(|item| item.expr.as_constant().is_some());
         let mut tests = Vec::new();
         if constants.len() > 1
             && let Ok(ty) = common_type_of(&[std::slice::from_ref(value), &constants].concat())
@@ -163,15 +166,16 @@ impl Builder<'_> {
     }
 
     fn row(self, fields: Vec<Typed>) -> Result<Typed, String> {
-        let fields = Vec::from_iter(fields.into_iter().map(Typed::resolved));
-        let ty =
-            Type::Row(fields.iter().zip(1..).map(|(field, number)| (format!("f{number}"), field.ty.clone())).collect());
+        let fields: Vec<_> = fields.into_iter().map(Typed::resolved).collect();
+        let named_types = fields.iter().zip(1..).map(|(field, number)| (format!("f{number}"), field.ty.clone()));
+        let ty = Type::Row(named_types.collect());
         self.apply(Operation::Row, fields, check_size(ty)?)
     }
 
     /// Returns whether a text is JSON of one of these kinds.
     pub fn is_json(self, value: Typed, kinds: &[&str]) -> Result<Typed, String> {
         let text = if value.ty == Type::Json { value } else { self.coerce(value, &Type::Text)? };
+        // A text that is no JSON has no kind, which gives false. Only a null text gives null.
         let kind = self.call("jsonb_typeof", vec![self.convert(text.clone(), &Type::Json, true)?])?;
         let has_kind = self.is_in(&kind, kinds.iter().copied().map(Typed::text).collect())?;
         let is_json =

@@ -32,10 +32,11 @@ pub(super) fn is_inequality(operation: &Operation) -> bool {
 /// Returns true if an `ANY` is among some values, and the others are string literals that hold times.
 pub(super) fn are_undeclared_times(values: &[Typed]) -> bool {
     let is_time = |text: &str| text.contains('-') && time::parse_timestamp(text).is_ok();
-    let is_literal =
-        |it: &Typed| it.ty == Type::Unknown && it.expr.as_constant().and_then(Value::as_text).is_some_and(is_time);
-    let undeclared = values.iter().filter(|it| it.ty == Type::Any).count();
-    (1..values.len()).contains(&undeclared) && values.iter().all(|it| it.ty == Type::Any || is_literal(it))
+    let is_literal = |value: &Typed| {
+        value.ty == Type::Unknown && value.expr.as_constant().and_then(Value::as_text).is_some_and(is_time)
+    };
+    let undeclared = values.iter().filter(|value| value.ty == Type::Any).count();
+    (1..values.len()).contains(&undeclared) && values.iter().all(|value| value.ty == Type::Any || is_literal(value))
 }
 
 impl Builder<'_> {
@@ -46,6 +47,7 @@ impl Builder<'_> {
         }
         let pair =
             self.apply(Operation::Row, vec![sort_value(value.clone(), self.zone), value.clone()], pair_type())?;
+        // A row with null fields is not null itself, so a null value must stay outside of one.
         self.apply(Operation::Case, vec![self.test(Operation::IsNull, vec![value])?, Typed::null(), pair], pair_type())
     }
 

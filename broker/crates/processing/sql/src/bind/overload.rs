@@ -35,6 +35,7 @@ struct Score {
 }
 
 impl Builder<'_> {
+    /// Applies the overload of a function that fits the arguments best.
     pub fn call_overload(self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed, String> {
         if name == "substring" && has_pattern_and_escape(&arguments) {
             return Err("substring with a pattern of SIMILAR TO and an escape character is not supported; write \
@@ -46,15 +47,18 @@ impl Builder<'_> {
                 *argument = self.cast(argument.clone(), &ty)?;
             }
         }
+        // Among overloads with the same score, the first one in the registry wins.
         let candidates = functions::overloads(name).filter_map(|function| Candidate::new(function, &arguments));
         let best = candidates.min_by_key(|candidate| std::cmp::Reverse(candidate.score));
         let Candidate { function, parameters, result, .. } = best.ok_or_else(|| no_overload(name, &arguments))?;
         let arguments = arguments.into_iter().zip(&parameters).map(|(argument, ty)| self.cast(argument, ty));
         let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
+
         if function.strict && arguments.iter().any(Typed::is_null) {
             return Ok(Typed { ty: result, tags: result_tags(&arguments), ..Typed::null() });
         }
-        let constants = Vec::from_iter(arguments.iter().map(|argument| argument.expr.as_constant()));
+        // Preparing the call reports a wrong constant, such as a pattern, before any record is read.
+        let constants: Vec<_> = arguments.iter().map(|argument| argument.expr.as_constant()).collect();
         let zone = self.zone.filter(|_| function.zoned);
         match within_time_limit(|| function.prepare(&constants, zone.map_or(Ok(Zone::UTC), Zone::named)?))? {
             Ok(_) => self.apply(Operation::Function(function.id(), zone.map(str::to_owned)), arguments, result),
@@ -64,13 +68,15 @@ impl Builder<'_> {
 }
 
 impl Candidate {
+    /// Returns the candidate for an overload, if that accepts the arguments.
     fn new(function: &'static Function, arguments: &[Typed]) -> Option<Self> {
         let mut kinds = function.parameters.to_vec();
         if function.variadic && arguments.len() > kinds.len() {
             kinds.resize(arguments.len(), *kinds.last()?);
         }
         let element = element_type(&kinds, arguments).filter(|_| kinds.len() == arguments.len())?;
-        let (mut parameters, mut score) = (Vec::new(), Score::default());
+        let mut parameters = Vec::new();
+        let mut score = Score::default();
         for (kind, Typed { ty, .. }) in kinds.iter().copied().zip(arguments) {
             let parameter = match (kind, ty) {
                 (Kind::Anything, Type::Array(_)) if is_operator(function.name) => return None,
@@ -91,6 +97,7 @@ impl Candidate {
 }
 
 impl Score {
+    /// Adds the points for one argument.
     fn add(&mut self, function: &Function, kind: Kind, argument: &Type, parameter: &Type) {
         let is_preferred = matches!(kind, Kind::Double | Kind::TimestampTz | Kind::Interval);
         match (argument, kind) {
@@ -108,7 +115,7 @@ impl Score {
 
 /// Returns true if PostgreSQL takes these arguments of `substring` for a text, a pattern and its escape character.
 fn has_pattern_and_escape(arguments: &[Typed]) -> bool {
-    let is_text = |it: &Typed| matches!(it.ty, Type::Text | Type::Unknown) && !it.is_null();
+    let is_text = |value: &Typed| matches!(value.ty, Type::Text | Type::Unknown) && !value.is_null();
     matches!(arguments, [text, pattern, escape] if text.ty != Type::Bytes && is_text(pattern) && is_text(escape))
 }
 
@@ -133,12 +140,14 @@ fn element_type(kinds: &[Kind], arguments: &[Typed]) -> Option<Type> {
         (Kind::Array, Type::Any) | (Kind::Element, _) => Some(argument.clone()),
         _ => None,
     });
-    let common = common_type_of(&Vec::from_iter(elements)).ok()?;
+    let common = common_type_of(&elements.collect::<Vec<_>>()).ok()?;
     // The elements of a literal keep all their digits.
-    let has_literal = kinds.iter().zip(arguments).any(|(kind, it)| *kind == Kind::Array && it.ty == Type::Unknown);
+    let has_literal =
+        kinds.iter().zip(arguments).any(|(kind, value)| *kind == Kind::Array && value.ty == Type::Unknown);
     Some(if has_literal { common.unconstrained() } else { common })
 }
 
+/// Returns the type of a parameter or a result. `element` is the type `T` of the call.
 fn type_of(kind: Kind, element: &Type) -> Type {
     match kind {
         Kind::Boolean => Type::Boolean,
@@ -168,9 +177,10 @@ pub(super) fn is_operator(name: &str) -> bool {
     !name.starts_with(|first: char| first.is_ascii_lowercase())
 }
 
+/// Returns the message for a call that no overload accepts.
 fn no_overload(name: &str, arguments: &[Typed]) -> String {
-    let types = Vec::from_iter(arguments.iter().map(|argument| argument.clone().resolved().ty.to_string()));
-    let forms = Vec::from_iter(functions::overloads(name).map(Function::id));
+    let types: Vec<_> = arguments.iter().map(|argument| argument.clone().resolved().ty.to_string()).collect();
+    let forms: Vec<_> = functions::overloads(name).map(Function::id).collect();
     if forms.is_empty() && name != "%" {
         format!("the operator {name} is not supported")
     } else if is_operator(name) {

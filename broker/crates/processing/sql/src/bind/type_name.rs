@@ -9,10 +9,10 @@ use sql_expr::{Operation, Type};
 use sqlparser::ast::{self, ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, Expr as Ast, TimezoneInfo};
 use sqlparser::parser::Parser;
 
-/// Maximum depth of a type that a query writes or builds
+/// Maximum depth of a type that a query writes or builds.
 const MAX_DEPTH: usize = 16;
 
-/// Maximum number of types within one that a query writes or builds
+/// Maximum number of types within one that a query writes or builds.
 const MAX_PARTS: usize = 5000;
 
 /// The names that errors suggest.
@@ -85,8 +85,10 @@ fn row(written: &[ast::StructField]) -> Result<Type, String> {
     Ok(Type::Row(fields))
 }
 
+/// Returns the type, unless it is nested too deeply or has too many parts.
 pub(super) fn check_size(whole: Type) -> Result<Type, String> {
-    let (mut parts, mut rest) = (0, vec![(&whole, 0)]);
+    let mut parts = 0;
+    let mut rest = vec![(&whole, 0)];
     while let Some((ty, depth)) = rest.pop() {
         parts += 1;
         match ty {
@@ -122,6 +124,7 @@ impl Binder<'_> {
     pub fn cast(&mut self, operand: &Ast, written: &DataType, is_try: bool) -> Result<Typed, BindError> {
         let ty = data_type(written)?;
         let value = self.cast_to(operand, &ty, is_try)?;
+        // The type has no length or precision, so a further operation applies it.
         let Some(limit) = limit(written) else { return Ok(value) };
         Ok(match ty {
             Type::Text if limit == 0 => return Err("the length of a VARCHAR must be at least 1".to_owned().into()),
@@ -135,7 +138,8 @@ impl Binder<'_> {
         })
     }
 
-    /// Binds the operand of a cast. The parts of `ARRAY[…]` and `ROW(…)` are cast one by one, and need no types of their own.
+    /// Binds the operand of a cast. The parts of `ARRAY[…]` and `ROW(…)` are cast one by one, and need no types of
+    /// their own.
     fn cast_to(&mut self, operand: &Ast, ty: &Type, is_try: bool) -> Result<Typed, BindError> {
         let (operation, parts): (_, Vec<_>) = match (operand, row_values(operand), ty) {
             (Ast::Nested(inner), _, Type::Array(_)) => return self.cast_to(inner, ty, is_try),

@@ -6,12 +6,14 @@ use sql_expr::{Expr, Operation, Type};
 use sqlparser::ast::{self, BinaryOperator, Expr as Ast, Spanned, UnaryOperator};
 use sqlparser::tokenizer::{Location, Span};
 
+/// Binds the parts of one expression.
 pub(super) struct Binder<'a> {
     pub scope: &'a mut dyn Scope,
     /// The conditions under which the current subexpression is evaluated.
     pub guard: Vec<Expr>,
 }
 
+/// An error that may still lack its place. Finding a place walks the expression, so it is done only on failure.
 pub(super) enum BindError {
     Placed(SqlError),
     /// An error of the expression that is being bound, which gets the place of that.
@@ -61,9 +63,10 @@ impl<'a> Binder<'a> {
         if let Some(bound) = self.scope.intercept(expr, &self.guard)? {
             return Ok(bound);
         }
-        let outer = self.guard.len();
+        // The guards that an expression adds apply only to its own operands.
+        let outer_guards = self.guard.len();
         let bound = self.dispatch(expr);
-        self.guard.truncate(outer);
+        self.guard.truncate(outer_guards);
         bound.map_err(|error| match error {
             BindError::Placed(error) => error,
             unplaced => unplaced.at(location(expr)),
@@ -75,12 +78,12 @@ impl<'a> Binder<'a> {
         self.builder().coerce(value, ty).map_err(|message| SqlError::at(expr.span(), message))
     }
 
-    pub fn bind_all(&mut self, exprs: &[&Ast]) -> Result<Vec<Typed>, SqlError> {
-        exprs.iter().map(|expr| self.bind(expr)).collect()
+    pub fn bind_all<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Ast>) -> Result<Vec<Typed>, SqlError> {
+        exprs.into_iter().map(|expr| self.bind(expr)).collect()
     }
 
     pub fn call(&mut self, name: &str, arguments: &[&Ast]) -> Result<Typed, BindError> {
-        let arguments = self.bind_all(arguments)?;
+        let arguments = self.bind_all(arguments.iter().copied())?;
         Ok(self.builder().call(name, arguments)?)
     }
 
@@ -100,14 +103,15 @@ impl<'a> Binder<'a> {
             Ast::BinaryOp { left, op, right } => self.binary(left, op, right),
             Ast::Function(function) => self.function(function),
             Ast::Case { operand, conditions, else_result, .. } => {
-                let branches = Vec::from_iter(conditions.iter().map(|branch| (&branch.condition, &branch.result)));
+                let branches: Vec<_> = conditions.iter().map(|branch| (&branch.condition, &branch.result)).collect();
                 self.case(operand.as_deref(), &branches, else_result.as_deref())
             }
-            Ast::Tuple(fields) => self.call("row", &Vec::from_iter(fields)),
+            Ast::Tuple(fields) => self.call("row", &fields.iter().collect::<Vec<_>>()),
             Ast::Array(array) => {
-                let elements = self.bind_all(&Vec::from_iter(&array.elem))?;
+                let elements = self.bind_all(&array.elem)?;
                 Ok(self.builder().array(elements)?)
             }
+            // Texts are always compared by their bytes, which is what this collation asks for.
             Ast::Collate { expr, collation } if collation.to_string() == "\"C\"" => {
                 Ok(self.bind_as(expr, &Type::Text)?)
             }
@@ -138,6 +142,7 @@ impl<'a> Binder<'a> {
         match symbol.as_str() {
             "AND" => self.junction(Operation::And, left, right),
             "OR" => self.junction(Operation::Or, left, right),
+            // These are PostgreSQL's operators for LIKE, NOT LIKE, ILIKE and NOT ILIKE.
             "~~" | "!~~" | "~~*" | "!~~*" => {
                 let matches = self.call(if symbol.ends_with('*') { "ilike" } else { "like" }, &[left, right])?;
                 Ok(self.builder().negate_if(symbol.starts_with('!'), matches)?)

@@ -13,10 +13,10 @@ use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, Whit
 pub(crate) use tokens::{APPLY_CHANGES, EVENTS_QUOTE, PARTITION_ARGUMENT, WINDOW_FUNCTIONS};
 pub(crate) use topics::topics;
 
-/// Maximum length of a query in bytes
+/// Maximum length of a query in bytes.
 const MAX_LENGTH: usize = 64 << 10;
 
-/// Maximum depth of the parser's recursion
+/// Maximum depth of the parser's recursion.
 const MAX_RECURSION: usize = 200;
 
 /// Parses a query.
@@ -39,6 +39,7 @@ pub(crate) fn parser<T>(text: &str, parse: impl FnOnce(&mut Parser) -> Result<T,
     parse_all(&QueryDialect::default(), &tokenize(text)?, parse)
 }
 
+/// Returns the tokens without whitespace and comments, if the text is within the limits.
 fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     if text.len() > MAX_LENGTH {
         let message = format!("the text has {} bytes, and the limit is {MAX_LENGTH}", text.len());
@@ -57,6 +58,7 @@ fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     Ok(tokens)
 }
 
+/// Calls `parse` with a parser of `tokens`, and fails if any are left.
 fn parse_all<T>(
     dialect: &QueryDialect,
     tokens: &[TokenWithSpan],
@@ -88,6 +90,7 @@ pub(crate) fn parser_error(parser: &Parser, error: ParserError) -> SqlError {
     SqlError::at(span, reworded(message))
 }
 
+/// Gives a message of the parser the form of the planner's own messages.
 fn reworded(message: &str) -> String {
     match message.strip_prefix("Expected: ").and_then(|rest| rest.split_once(", found: ")) {
         Some((expected, "EOF")) => format!("expected {expected}, but the text ends"),
@@ -98,7 +101,8 @@ fn reworded(message: &str) -> String {
 
 /// Returns the operands of `AND`, in their order.
 pub(crate) fn conjuncts(condition: &ast::Expr) -> Vec<&ast::Expr> {
-    let (mut found, mut rest) = (Vec::new(), vec![condition]);
+    let mut found = Vec::new();
+    let mut rest = vec![condition];
     while let Some(next) = rest.pop() {
         match next {
             ast::Expr::Nested(inner) => rest.push(inner),

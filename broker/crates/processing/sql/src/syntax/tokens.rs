@@ -13,30 +13,35 @@ use crate::SqlError;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Span, Token, TokenWithSpan, Word};
 
-/// The functions in `FROM` whose first argument is a topic.
+/// The function in `FROM` that reads a topic of change events as a table.
 pub(crate) const APPLY_CHANGES: &str = "APPLY_CHANGES";
 /// The quote of a topic whose change events are applied. No text can have it, and a name can stand where a call cannot.
 pub(crate) const EVENTS_QUOTE: char = '[';
+/// The window functions, whose first argument in `FROM` is a topic.
 pub(crate) const WINDOW_FUNCTIONS: [&str; 4] = ["TUMBLE", "HOP", "CUMULATE", "SESSION"];
 
 /// The name of the argument that has the partition of a session window.
 pub(crate) const PARTITION_ARGUMENT: &str = "PARTITION BY";
 
-/// Maximum depth of parentheses and brackets
+/// Maximum depth of parentheses and brackets.
 const MAX_NESTING: usize = 48;
 
 /// Maximum number of tokens between two commas. A chain such as `a + a + …` is a tree as deep as it is long.
 const MAX_CHAIN: usize = 2000;
 
+/// Refuses tokens whose syntax tree could be deep enough to overflow the stack.
 pub(super) fn check_nesting(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
     // A level has the length of its current chain, and the longest chain that has ended in or below it.
-    let (mut outer, mut chain, mut longest) = (Vec::new(), 0, 0);
+    let mut outer = Vec::new();
+    let mut chain = 0;
+    let mut longest = 0;
     for token in tokens {
         match token.token {
             Token::LParen | Token::LBracket => outer.push((std::mem::take(&mut chain), std::mem::take(&mut longest))),
             Token::RParen | Token::RBracket => {
                 let (outer_chain, outer_longest) = outer.pop().unwrap_or_default();
-                (chain, longest) = (outer_chain + 1, (chain + longest).max(outer_longest));
+                longest = (chain + longest).max(outer_longest);
+                chain = outer_chain + 1;
             }
             Token::Comma => longest = longest.max(std::mem::take(&mut chain)),
             _ => chain += 1,
@@ -52,12 +57,13 @@ pub(super) fn check_nesting(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
     Ok(())
 }
 
+/// Returns true if the token is one of these words, in any case and without quotes.
 fn is_word(token: Option<&TokenWithSpan>, words: &[&str]) -> bool {
     matches!(token.map(|token| &token.token), Some(Token::Word(Word { value, quote_style: None, .. }))
         if words.iter().any(|word| value.eq_ignore_ascii_case(word)))
 }
 
-fn is(token: Option<&TokenWithSpan>, expected: &Token) -> bool {
+fn is_token(token: Option<&TokenWithSpan>, expected: &Token) -> bool {
     token.is_some_and(|token| token.token == *expected)
 }
 
@@ -76,53 +82,60 @@ enum Context {
     Wrapper,
 }
 
+/// Copies tokens one by one, and tracks just enough of the grammar to know where a topic can stand.
 struct Rewriter<'a> {
     text: &'a str,
+    /// The rewritten tokens so far.
     written: Vec<TokenWithSpan>,
     context: Context,
+    /// The contexts outside of the parentheses that are open.
     outer: Vec<Context>,
+    /// Whether the next token is where a topic can stand.
     expects_topic: bool,
 }
 
+/// Returns the tokens of the one query in `text`, in the forms that the parser knows.
 pub(super) fn rewrite(text: &str, tokens: &[TokenWithSpan]) -> Result<Vec<TokenWithSpan>, SqlError> {
     let mut rest = one_query(tokens)?;
     let mut rewriter =
         Rewriter { text, written: Vec::new(), context: Context::Expression, outer: Vec::new(), expects_topic: false };
     while let Some((token, following)) = rest.split_first() {
-        let skipped = match std::mem::take(&mut rewriter.expects_topic) {
-            true => rewriter.at_topic(token, following),
-            false => rewriter.elsewhere(token, following),
+        let skipped = if std::mem::take(&mut rewriter.expects_topic) {
+            rewriter.at_topic(token, following)
+        } else {
+            rewriter.elsewhere(token, following)
         };
         rest = following.get(skipped..).unwrap_or_default();
     }
     Ok(rewriter.written)
 }
 
-/// Both methods for a token return how many of the following ones they have also consumed.
 impl Rewriter<'_> {
     fn enter(&mut self, context: Context) {
         self.outer.push(std::mem::replace(&mut self.context, context));
         self.expects_topic = context != Context::Expression;
     }
 
+    /// Rewrites a token where a topic can stand. Returns how many of the `following` ones it has also consumed.
     fn at_topic(&mut self, token: &TokenWithSpan, following: &[TokenWithSpan]) -> usize {
-        let is_call = is(following.first(), &Token::LParen);
+        let is_call = is_token(following.first(), &Token::LParen);
         let joined = joined_tokens(token, following);
         let has = |words: &[&str]| joined.is_empty() && is_word(Some(token), words);
         if has(&["TABLE"]) && is_call && self.context != Context::WindowArguments {
             self.enter(Context::Wrapper);
             return 1;
         } else if has(&[APPLY_CHANGES])
-            && let Some((name, count)) = self.only_argument(following)
+            && let Some((value, span, count)) = self.only_argument(following)
         {
-            let word = Word { value: name.0, quote_style: Some(EVENTS_QUOTE), keyword: Keyword::NoKeyword };
-            self.written.push(TokenWithSpan::new(Token::Word(word), name.1));
+            let word = Word { value, quote_style: Some(EVENTS_QUOTE), keyword: Keyword::NoKeyword };
+            self.written.push(TokenWithSpan::new(Token::Word(word), span));
             return count;
         } else if has(&WINDOW_FUNCTIONS) && is_call {
             self.written.extend([token].into_iter().chain(following.first()).cloned());
             self.enter(Context::WindowArguments);
             return 1;
         } else if has(&["TABLE"]) || (has(&["LATERAL"]) && !is_call) {
+            // The word is dropped, and the topic follows it.
             self.expects_topic = true;
         } else if token.token == Token::LParen {
             self.written.push(token.clone());
@@ -130,6 +143,7 @@ impl Rewriter<'_> {
         } else if is_call || has(&["SELECT", "WITH", "WHERE", "ON"]) || !is_in_topic(token) {
             return self.elsewhere(token, following);
         } else {
+            // This is the name of a topic, which becomes one identifier even if it is a keyword.
             let span = joined.last().map_or(token.span, |last| token.span.union(&last.span));
             let name = if joined.is_empty() { token.token.to_string() } else { self.source(span) };
             self.written.push(identifier(name, span));
@@ -139,7 +153,7 @@ impl Rewriter<'_> {
     }
 
     /// Returns the name of a topic in parentheses with its place, and the number of these tokens.
-    fn only_argument(&self, tokens: &[TokenWithSpan]) -> Option<((String, Span), usize)> {
+    fn only_argument(&self, tokens: &[TokenWithSpan]) -> Option<(String, Span, usize)> {
         let [open, first, following @ ..] = tokens else { return None };
         let joined = joined_tokens(first, following);
         let span = joined.last().map_or(first.span, |last| first.span.union(&last.span));
@@ -148,16 +162,18 @@ impl Rewriter<'_> {
             _ if is_in_topic(first) => self.source(span),
             _ => return None,
         };
-        let is_enclosed = open.token == Token::LParen && is(following.get(joined.len()), &Token::RParen);
-        is_enclosed.then_some(((name, span), joined.len() + 3))
+        let is_enclosed = open.token == Token::LParen && is_token(following.get(joined.len()), &Token::RParen);
+        is_enclosed.then_some((name, span, joined.len() + 3))
     }
 
+    /// Like [`Self::at_topic`], for a token at any other place.
     fn elsewhere(&mut self, token: &TokenWithSpan, following: &[TokenWithSpan]) -> usize {
         let has = |words: &[&str]| is_word(Some(token), words);
         let precedes_by = is_word(following.first(), &["BY"]);
         let precedes_count =
             following.first().is_some_and(|next| matches!(next.token, Token::Number(..) | Token::LParen));
-        let is_field = is(self.written.last(), &Token::Period) || (has(&["TOP"]) && !precedes_count);
+        // A keyword after a dot is a field, and so is `top` unless it limits the number of rows.
+        let is_field = is_token(self.written.last(), &Token::Period) || (has(&["TOP"]) && !precedes_count);
         match &token.token {
             // In PostgreSQL, `user` is the caller. In records, it is a common field.
             Token::Word(word) if word.quote_style.is_none() && (is_field || has(&["USER"])) => {
@@ -179,13 +195,15 @@ impl Rewriter<'_> {
                 return 1;
             }
             _ if has(&["SELECT"]) => self.context = Context::Select,
+            // The FROM of `IS DISTINCT FROM` does not begin the clause.
             _ if has(&["FROM"]) && self.context == Context::Select && !is_word(self.written.last(), &["DISTINCT"]) => {
-                (self.context, self.expects_topic) = (Context::From, true);
+                self.context = Context::From;
+                self.expects_topic = true;
             }
             _ if self.context == Context::From && (precedes_by || has(&["WHERE", "WINDOW", "LIMIT"])) => {
                 self.context = Context::Expression;
             }
-            _ if has(&["WITH"]) && is(self.written.last(), &Token::LParen) => self.context = Context::Expression,
+            _ if has(&["WITH"]) && is_token(self.written.last(), &Token::LParen) => self.context = Context::Expression,
             _ => {}
         }
         self.written.push(token.clone());
@@ -200,6 +218,7 @@ impl Rewriter<'_> {
     }
 }
 
+/// Returns true if the token can be a part of a topic's name without quotes.
 fn is_in_topic(token: &TokenWithSpan) -> bool {
     matches!(
         token.token,
@@ -265,7 +284,8 @@ pub(super) fn hint(tokens: &[TokenWithSpan]) -> Option<SqlError> {
 
 /// Returns the subqueries with their parentheses, inner ones first. The last ones may lack the closing parenthesis.
 pub(super) fn subqueries(tokens: &[TokenWithSpan]) -> Vec<&[TokenWithSpan]> {
-    let (mut open, mut found) = (Vec::new(), Vec::new());
+    let mut open = Vec::new();
+    let mut found = Vec::new();
     for (at, token) in tokens.iter().enumerate() {
         match token.token {
             Token::LParen => open.push(at),

@@ -4,6 +4,7 @@ use super::{EVENTS_QUOTE, SubqueryTest, conjuncts, means, single};
 use crate::NamedTopic;
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, SetExpr, TableFactor};
 
+/// Returns the topics of a query in the order of their first mention.
 pub(crate) fn topics(query: &ast::Query) -> Vec<NamedTopic> {
     let mut finder = Finder::default();
     finder.query(query);
@@ -36,7 +37,9 @@ impl Finder {
                 self.body(right);
             }
             SetExpr::Select(select) => {
-                select.from.iter().for_each(|from| self.joins(from));
+                for from in &select.from {
+                    self.joins(from);
+                }
                 for test in select.selection.iter().flat_map(conjuncts).filter_map(SubqueryTest::of) {
                     self.query(test.query);
                 }
@@ -48,9 +51,7 @@ impl Finder {
     fn joins(&mut self, from: &ast::TableWithJoins) {
         for factor in [&from.relation].into_iter().chain(from.joins.iter().map(|join| &join.relation)) {
             match factor {
-                TableFactor::Table { name, args: None, .. } => {
-                    single(name).into_iter().for_each(|name| self.name(name))
-                }
+                TableFactor::Table { name, args: None, .. } if let Some(name) = single(name) => self.name(name),
                 TableFactor::Table { args: Some(arguments), .. } => match arguments.args.first() {
                     Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::Identifier(name)))) => self.name(name),
                     Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::Subquery(query)))) => self.query(query),
@@ -63,6 +64,7 @@ impl Finder {
         }
     }
 
+    /// Records a name, unless `WITH` has defined it. The argument of `APPLY_CHANGES` is always a topic.
     fn name(&mut self, name: &ast::Ident) {
         let is_defined =
             name.quote_style != Some(EVENTS_QUOTE) && self.defined.iter().any(|defined| means(name, defined));

@@ -1,4 +1,5 @@
-//! Parses the types that PostgreSQL's grammar lacks: `ANY`, `TIMESTAMP_LTZ`, `ARRAY<…>`, `MAP<…>`, `ROW<…>` and `STRUCT<…>`.
+//! Parses the types that PostgreSQL's grammar lacks: `ANY`, `TIMESTAMP_LTZ`, `ARRAY<…>`, `MAP<…>`, `ROW<…>` and
+//! `STRUCT<…>`.
 
 use sqlparser::ast::{ArrayElemTypeDef, DataType, MapBracketKind, StructBracketKind, StructField, TimezoneInfo};
 use sqlparser::parser::{Parser, ParserError};
@@ -38,6 +39,7 @@ impl TypeParser {
         Ok(Some(parsed))
     }
 
+    /// Parses an array, a map or a row, from its name to its closing bracket.
     fn composite(&self, name: &str, parser: &mut Parser) -> Result<DataType, ParserError> {
         parser.advance_token();
         let close = if parser.next_token().token == Token::Lt { Token::Gt } else { Token::RParen };
@@ -50,6 +52,7 @@ impl TypeParser {
             }
             _ => DataType::Struct(parser.parse_comma_separated(field)?, StructBracketKind::AngleBrackets),
         };
+        // The token `>>` closes two types. The inner one only notes it, and the outer one consumes it.
         if close != Token::Gt || parser.peek_token_ref().token != Token::ShiftRight {
             parser.expect_token(&close)?;
         } else if self.half_closed.replace(Some(parser.index())) == Some(parser.index()) {
