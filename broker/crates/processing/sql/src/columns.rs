@@ -163,7 +163,7 @@ impl Columns {
     }
 
     /// Returns true if rows that agree in `known` also agree in `asked`.
-    pub fn determine(&self, known: &[Id], asked: &[Id]) -> bool {
+    pub fn determines(&self, known: &[Id], asked: &[Id]) -> bool {
         // Different bytes can be equal JSON, so only other keys stand for their bytes.
         let plain = |id: Id| self[id].bytes.filter(|_| !matches!(self[id].ty, Type::Any | Type::Json)).unwrap_or(id);
         asked.iter().all(|&id| {

@@ -9,7 +9,7 @@ pub(crate) const NULL: Expr = Expr::Constant(Value::Null);
 pub(crate) const TRUE: Expr = Expr::Constant(Value::Boolean(true));
 
 /// Returns the columns of an expression, each once.
-pub(crate) fn used(expr: &Expr) -> Vec<Id> {
+pub(crate) fn used_columns(expr: &Expr) -> Vec<Id> {
     let mut ids = Vec::new();
     expr.columns(&mut |id| ids.push(id));
     ids.sort_unstable();

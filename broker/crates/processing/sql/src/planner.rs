@@ -91,7 +91,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Counts a part of the query against the limits on its size.
-    pub fn spend(&mut self, expressions: usize, terms: usize, span: Span) -> Result<(), SqlError> {
+    pub fn count_size(&mut self, expressions: usize, terms: usize, span: Span) -> Result<(), SqlError> {
         self.expressions += expressions;
         self.terms += terms;
         if self.expressions > MAX_EXPRESSIONS || self.terms > MAX_TERMS || self.columns.count() > MAX_COLUMNS {

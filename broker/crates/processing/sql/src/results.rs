@@ -292,7 +292,7 @@ impl Planner<'_> {
         }
         match (ids.as_slice(), ids.first().and_then(|id| self.key_topic(*id))) {
             // A compacted topic takes no null as a key.
-            ([id], Some(topic)) if !(retracts && node.may_lack(*id, &self.columns)) => {
+            ([id], Some(topic)) if !(retracts && node.may_be_padded(*id, &self.columns)) => {
                 Ok((self.encoded(node, *id), ResultKey::Source(vec![topic])))
             }
             _ => self.object_key(ids, parts),
@@ -335,7 +335,7 @@ impl Planner<'_> {
             });
             let source = if let Some(Expr::Column(uncast)) = uncast { *uncast } else { entry.id };
             let is_unique =
-                node.traits.unique_key.as_ref().is_some_and(|unique| self.columns.determine(&[source], unique));
+                node.traits.unique_key.as_ref().is_some_and(|unique| self.columns.determines(&[source], unique));
             if !is_unique {
                 self.warn(
                     entry.span,

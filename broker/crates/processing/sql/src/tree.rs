@@ -5,7 +5,7 @@
 
 use crate::bind::Typed;
 use crate::columns::{Columns, Id, Window};
-use crate::exprs::{row_limit, used};
+use crate::exprs::{row_limit, used_columns};
 use sql_expr::Expr;
 use sql_expr::json::Shape;
 use sql_plan::{AggregateCall, JoinKind, OverCall, SortKey, Windows};
@@ -205,11 +205,13 @@ impl Op {
     /// Returns the columns that it reads.
     pub fn uses(&self) -> Vec<Id> {
         match self {
-            Self::Filter(expr) | Self::Compute(_, expr) | Self::Unnest { array: expr, .. } => used(expr),
+            Self::Filter(expr) | Self::Compute(_, expr) | Self::Unnest { array: expr, .. } => used_columns(expr),
             Self::Windows(window, _) => vec![window.time],
             Self::SetTime(time) => vec![*time],
             Self::Call(call) => call.arguments.iter().map(|(id, _)| *id).chain(call.guard).collect(),
-            Self::LookUp(look_up) => look_up.conditions.iter().flat_map(used).chain(look_up.key.clone()).collect(),
+            Self::LookUp(look_up) => {
+                look_up.conditions.iter().flat_map(used_columns).chain(look_up.key.clone()).collect()
+            }
         }
     }
 
@@ -221,12 +223,13 @@ impl Op {
 
 impl Node {
     /// Returns true if an outer join can make a column null.
-    pub fn may_lack(&self, id: Id, columns: &Columns) -> bool {
-        let in_side = |side: &Self, is_optional| is_optional && side.has(id, columns) || side.may_lack(id, columns);
+    pub fn may_be_padded(&self, id: Id, columns: &Columns) -> bool {
+        let in_side =
+            |side: &Self, is_optional| is_optional && side.has(id, columns) || side.may_be_padded(id, columns);
         self.ops.iter().any(|op| matches!(op, Op::LookUp(it) if in_side(&it.table, it.kind == JoinKind::Left)))
             || match &self.core {
                 Core::Scan(_) | Core::Union(..) => false,
-                Core::Keyed(keyed) => keyed.input.may_lack(id, columns),
+                Core::Keyed(keyed) => keyed.input.may_be_padded(id, columns),
                 Core::Join(join) => {
                     in_side(&join.left, preserves_right(join.kind))
                         || in_side(&join.right, matches!(join.kind, JoinKind::Left | JoinKind::Full))
@@ -265,7 +268,7 @@ impl Node {
 
     /// Returns true if its rows have all columns of `expr`.
     pub fn covers(&self, expr: &Expr, columns: &Columns) -> bool {
-        used(expr).into_iter().all(|id| self.has(id, columns))
+        used_columns(expr).into_iter().all(|id| self.has(id, columns))
     }
 
     /// Returns a column with this value, which it adds unless there is one.
@@ -284,7 +287,7 @@ impl Node {
             return id;
         }
         // A column without a name is called after the first one that it is computed from.
-        let default_name = used(&value.expr).first().map_or("value", |id| &columns[*id].name).to_owned();
+        let default_name = used_columns(&value.expr).first().map_or("value", |id| &columns[*id].name).to_owned();
         let fingerprint = columns.fingerprint("", [&value.expr]);
         let id = columns.add(name.unwrap_or(&default_name), value.ty, value.tags, fingerprint);
         self.ops.push(Op::Compute(id, value.expr));
@@ -293,7 +296,7 @@ impl Node {
 
     /// Adds a filter as early as possible. One that can fail stays behind earlier filters, which may guard it.
     pub fn filter(&mut self, condition: Expr, columns: &Columns) {
-        let ids = used(&condition);
+        let ids = used_columns(&condition);
         let can_fail = condition.can_fail();
         let is_filter = |op: &Op| matches!(op, Op::Filter(_));
         let blocks = |op: &Op| (can_fail && is_filter(op)) || ids.iter().any(|id| op.defines(*id, columns));

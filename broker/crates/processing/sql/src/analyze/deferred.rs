@@ -7,7 +7,7 @@ use super::scope::Frame;
 use crate::SqlError;
 use crate::bind::{Tags, Typed};
 use crate::columns::{Columns, Id, without_repeats};
-use crate::exprs::{NULL, TRUE, used};
+use crate::exprs::{NULL, TRUE, used_columns};
 use crate::tree::{Call, KeyedKind, Node, Op};
 use millrace_model::SharedSort as _;
 use serde_json::to_string;
@@ -108,10 +108,10 @@ impl Frame<'_> {
     /// Returns the columns of an expression, and those of its calls.
     pub fn inputs(&self, expr: &Expr) -> BTreeSet<Id> {
         let mut found = BTreeSet::new();
-        let mut unvisited = used(expr);
+        let mut unvisited = used_columns(expr);
         while let Some(id) = unvisited.pop() {
             if found.insert(id) {
-                unvisited.extend(self.deferred.get(&id).into_iter().flat_map(Deferred::exprs).flat_map(used));
+                unvisited.extend(self.deferred.get(&id).into_iter().flat_map(Deferred::exprs).flat_map(used_columns));
             }
         }
         found
@@ -124,7 +124,7 @@ impl Frame<'_> {
 
     /// Adds the operators for the calls in an expression, except for aggregates and `OVER`.
     pub fn prepare(&self, node: &mut Node, expr: &Expr, columns: &mut Columns) {
-        for id in used(expr) {
+        for id in used_columns(expr) {
             let Some(Deferred { kind, inputs, .. }) = self.deferred.get(&id).filter(|_| !node.has(id, columns)) else {
                 continue;
             };
@@ -224,7 +224,7 @@ impl Frame<'_> {
                 *id = moved;
             }
             // A column that the keys determine, such as the end of a window, can be one more key.
-            (None, None) if columns.determine(&groups.ids(), &[*id]) => groups.keys.push((Expr::Column(*id), *id)),
+            (None, None) if columns.determines(&groups.ids(), &[*id]) => groups.keys.push((Expr::Column(*id), *id)),
             (None, None) => {
                 let (name, span) =
                     self.mentions.get(id).map_or((&columns[*id].name, span), |ident| (&ident.value, ident.span));

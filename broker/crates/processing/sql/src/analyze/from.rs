@@ -5,8 +5,8 @@ use super::{Entry, Names, Purpose, Relation, Role, refuse, refuse_if, span_of, s
 use crate::bind::{self, Scope, Typed};
 use crate::columns::{Id, derived_tags, merged_tags};
 use crate::error::Locate;
-use crate::exprs::{row_fields, used};
-use crate::syntax::single;
+use crate::exprs::{row_fields, used_columns};
+use crate::syntax::single_ident;
 use crate::tree::{Clock, Join, Method, Node, Op, Timing, preserves_right};
 use crate::{OPERATOR_COST, Place, Planner, SqlError};
 use sql_expr::{Expr, Operation, Type};
@@ -107,7 +107,7 @@ impl<'a> Planner<'a> {
                         (inheritance.is_some(), "ONLY"),
                     ],
                 )?;
-                let name = single(name)
+                let name = single_ident(name)
                     .ok_or_else(|| SqlError::at(span, "put the whole name of the topic in one pair of quotes"))?;
                 match args {
                     Some(arguments) => (self.windowed(name, arguments)?, alias),
@@ -143,7 +143,7 @@ impl<'a> Planner<'a> {
         constraint: Option<&JoinConstraint>,
         span: Span,
     ) -> Result<Relation, SqlError> {
-        self.spend(OPERATOR_COST, 0, span)?;
+        self.count_size(OPERATOR_COST, 0, span)?;
         if let TableFactor::UNNEST { alias, array_exprs, with_offset, with_ordinality, with_offset_alias: _ } = factor {
             refuse(span, &[(*with_offset, "WITH OFFSET"), (preserves_right(kind), "RIGHT or FULL JOIN with UNNEST")])?;
             let [array] = array_exprs.as_slice() else {
@@ -164,18 +164,19 @@ impl<'a> Planner<'a> {
             return Err(SqlError::at(span, format!("FROM has `{table}` twice; give one of them another name with AS")));
         }
 
-        let method = self.method(&mut left, &right, factor, kind, span)?;
+        let method = self.written_method(&mut left, &right, factor, kind, span)?;
         let mut join = Join::new(left.node, right.node, kind, method, span);
         let mut frame = Frame::new(left.names.joined(&right.names));
         let mut later_filters = Vec::new();
         let mut merged_columns = Vec::new();
         match constraint {
             None => {}
-            Some(JoinConstraint::On(condition)) => later_filters = self.on(&mut frame, &mut join, condition)?,
+            Some(JoinConstraint::On(condition)) => later_filters = self.apply_on(&mut frame, &mut join, condition)?,
             Some(JoinConstraint::Using(names)) => {
                 for name in names {
-                    let name = single(name).ok_or_else(|| SqlError::unsupported(span, "a name with a dot in USING"))?;
-                    merged_columns.push(self.using(&mut join, &mut left.names, &mut right.names, name)?);
+                    let name =
+                        single_ident(name).ok_or_else(|| SqlError::unsupported(span, "a name with a dot in USING"))?;
+                    merged_columns.push(self.apply_using(&mut join, &mut left.names, &mut right.names, name)?);
                 }
             }
             Some(JoinConstraint::None) => return Err(SqlError::at(span, "this JOIN needs ON or USING")),
@@ -199,7 +200,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns the method that `FOR SYSTEM_TIME AS OF` asks for. [`crate::choose`] can still improve a regular join.
-    fn method(
+    fn written_method(
         &mut self,
         left: &mut Relation,
         right: &Relation,
@@ -229,13 +230,14 @@ impl<'a> Planner<'a> {
     }
 
     /// Applies `ON`, and returns the conditions that must follow the join because a plugin needs both sides.
-    fn on(&mut self, frame: &mut Frame<'a>, join: &mut Join, written: &ast::Expr) -> Result<Vec<Expr>, SqlError> {
+    fn apply_on(&mut self, frame: &mut Frame<'a>, join: &mut Join, written: &ast::Expr) -> Result<Vec<Expr>, SqlError> {
         let mut later = Vec::new();
         for written in crate::syntax::conjuncts(written) {
             for condition in self.conditions(frame, Clause::On, written)? {
                 // Each function plugin is called on the side that has its arguments.
                 let mut is_prepared = true;
-                for call in used(&condition).into_iter().filter(|id| frame.deferred.contains_key(id)).map(Expr::Column)
+                for call in
+                    used_columns(&condition).into_iter().filter(|id| frame.deferred.contains_key(id)).map(Expr::Column)
                 {
                     let sides = [&mut join.left, &mut join.right];
                     let Some(side) = sides.into_iter().find(|side| frame.can_prepare(side, &call, &self.columns))
@@ -254,14 +256,14 @@ impl<'a> Planner<'a> {
     }
 
     /// Applies one name of `USING`, and returns the column that replaces the two.
-    fn using(
+    fn apply_using(
         &mut self,
         join: &mut Join,
         left: &mut Names,
         right: &mut Names,
         name: &Ident,
     ) -> Result<(String, Typed), SqlError> {
-        self.spend(1, 0, name.span)?;
+        self.count_size(1, 0, name.span)?;
         let mut values = Vec::new();
         let mut declared_name = None;
         for names in [left, right] {

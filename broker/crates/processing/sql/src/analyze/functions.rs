@@ -8,7 +8,7 @@ use crate::bind::{self, Tags, Typed};
 use crate::columns::merged_tags;
 use crate::error::Locate;
 use crate::exprs::{TRUE, untyped};
-use crate::syntax::{WINDOW_FUNCTIONS, means, single};
+use crate::syntax::{WINDOW_FUNCTIONS, refers_to, single_ident};
 use crate::{Place, Signature, SqlError, Stage};
 use sql_expr::{Expr, Type, Value};
 use sql_plan::{AggregateCall, RecordPart};
@@ -55,7 +55,7 @@ pub(super) fn positional(arguments: &[FunctionArg], span: Span) -> Result<Vec<&a
 impl<'a> Resolver<'_, 'a> {
     /// Binds a call, unless it is of an ordinary function.
     pub(super) fn function(&mut self, function: &ast::Function, guard: &[Expr]) -> Result<Option<Typed>, SqlError> {
-        let Some(written) = single(&function.name) else { return Ok(None) };
+        let Some(written) = single_ident(&function.name) else { return Ok(None) };
         let name = written.value.to_ascii_lowercase();
         let span = written.span;
         if let Some(window) = &function.over {
@@ -63,7 +63,7 @@ impl<'a> Resolver<'_, 'a> {
         }
         // A function plugin hides a built-in function with the same name.
         let plugins = &self.planner.request.catalog.functions;
-        if let Some((name, signature)) = plugins.iter().find(|(name, _)| means(written, name)) {
+        if let Some((name, signature)) = plugins.iter().find(|(name, _)| refers_to(written, name)) {
             return self.plugin(name, signature, &plain_arguments(function, span)?, guard, span).map(Some);
         }
         let value = match name.as_str() {
@@ -174,7 +174,7 @@ impl<'a> Resolver<'_, 'a> {
             let located = |error| SqlError::at(span_of(argument), format!("an argument of {name}: {error}"));
             inputs.push(bind::coerce(value, ty, self.planner.zone()).map_err(located)?);
         }
-        self.planner.spend(1, inputs.iter().map(|input| input.expr.size()).sum(), span)?;
+        self.planner.count_size(1, inputs.iter().map(|input| input.expr.size()).sum(), span)?;
         let tags = bind::result_tags(&inputs);
         let kind = DeferredKind::Plugin(name.to_owned(), signature.result.clone());
         Ok(self.defer(name, signature.result.sql_type(), tags, Deferred { kind, inputs, span }))
@@ -218,7 +218,7 @@ impl<'a> Resolver<'_, 'a> {
         let bound = bind::aggregate(function, self)?;
         let mut inputs = vec![bound.filter.unwrap_or(untyped(TRUE))];
         inputs.extend(bound.argument);
-        self.planner.spend(1, inputs.iter().map(|input| input.expr.size()).sum(), span)?;
+        self.planner.count_size(1, inputs.iter().map(|input| input.expr.size()).sum(), span)?;
         let call =
             AggregateCall { function: bound.function, argument: None, filter: None, is_distinct: bound.is_distinct };
         Ok((call, inputs, bound.ty, bound.tags))
@@ -233,14 +233,14 @@ impl<'a> Resolver<'_, 'a> {
         span: Span,
     ) -> Result<Typed, SqlError> {
         self.planner.refuse_if_attached(span, "OVER")?;
-        self.planner.spend(crate::OPERATOR_COST, 0, span)?;
+        self.planner.count_size(crate::OPERATOR_COST, 0, span)?;
         if !matches!(self.clause, Clause::Select | Clause::AfterSelect) {
             return Err(SqlError::at(span, "a function with OVER cannot be here; use QUALIFY, or a subquery"));
         }
         let ast::WindowSpec { window_name, partition_by, order_by, window_frame } = match window {
             ast::WindowType::WindowSpec(written) => written,
             ast::WindowType::NamedWindow(name) => {
-                match self.frame.named_windows.iter().find(|it| means(name, &it.0.value)) {
+                match self.frame.named_windows.iter().find(|it| refers_to(name, &it.0.value)) {
                     Some(ast::NamedWindowDefinition(_, ast::NamedWindowExpr::WindowSpec(defined))) => defined,
                     _ => return Err(SqlError::at(name.span, format!("no WINDOW clause defines `{}`", name.value))),
                 }

@@ -3,7 +3,7 @@
 use super::scope::{Clause, Frame};
 use super::{Entry, Relation, Role, refuse, refuse_if, span_of};
 use crate::bind::Typed;
-use crate::syntax::{means, single};
+use crate::syntax::{refers_to, single_ident};
 use crate::{Planner, SqlError};
 use sql_plan::SortKey;
 use sqlparser::ast::{self, ExcludeSelectItem, Ident, OrderBySort, SelectItem, SelectItemQualifiedWildcardKind};
@@ -48,14 +48,14 @@ fn implied_name(expr: &ast::Expr, frame: &Frame) -> Option<String> {
             field.or_else(|| implied_name(root, frame))
         }
         ast::Expr::Nested(expr) | ast::Expr::Cast { expr, .. } => implied_name(expr, frame),
-        ast::Expr::Function(function) => Some(single(&function.name)?.value.to_lowercase()),
+        ast::Expr::Function(function) => Some(single_ident(&function.name)?.value.to_lowercase()),
         _ => None,
     }
 }
 
 /// Gives a named result the place and the spelling of the column of `*` that its name means.
 fn replace_in_star(items: &mut Vec<Item>, alias: &Ident) {
-    let meant = items.iter().enumerate().filter(|(_, item)| item.is_from_star && means(alias, &item.name));
+    let meant = items.iter().enumerate().filter(|(_, item)| item.is_from_star && refers_to(alias, &item.name));
     let Some((replaced, column)) = meant.min_by_key(|(_, item)| item.name != alias.value) else { return };
     let name = column.name.clone();
     let is_named = |item: &Item| item.role == Role::Aliased && item.name == alias.value;
@@ -69,7 +69,7 @@ fn replace_in_star(items: &mut Vec<Item>, alias: &Ident) {
 /// Returns a test for the items that `name` refers to. If one has exactly its spelling, the others do not count.
 fn name_matcher<'n>(items: &[Item], name: &'n Ident) -> impl Fn(&Item) -> bool + use<'n> {
     let has_exact = items.iter().any(|item| item.name == name.value);
-    move |item| if has_exact { item.name == name.value } else { means(name, &item.name) }
+    move |item| if has_exact { item.name == name.value } else { refers_to(name, &item.name) }
 }
 
 /// Returns the item with this name. Fails if the name refers to items with different values.
@@ -114,9 +114,9 @@ impl<'a> Planner<'a> {
                 }
                 SelectItem::Wildcard(options) => items.extend(self.star(frame, None, options)?),
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(table), options)
-                    if single(table).is_some() =>
+                    if single_ident(table).is_some() =>
                 {
-                    items.extend(self.star(frame, single(table), options)?);
+                    items.extend(self.star(frame, single_ident(table), options)?);
                 }
                 SelectItem::QualifiedWildcard(_, options) => {
                     return Err(SqlError::unsupported(options.wildcard_token.0.span, "`*` for the fields of a column"));
@@ -134,7 +134,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns the item that `*` has for a column.
-    fn item(&self, entry: &Entry, span: Span) -> Item {
+    fn star_item(&self, entry: &Entry, span: Span) -> Item {
         let role = if entry.is_undeclared() || entry.role == Role::Declared { entry.role.clone() } else { Role::Plain };
         Item { name: entry.name.clone(), value: self.columns.typed(entry.id), role, span, is_from_star: true }
     }
@@ -178,12 +178,12 @@ impl<'a> Planner<'a> {
             Some(ExcludeSelectItem::Multiple(names)) => names.as_slice(),
         };
         let excepted = opt_except.iter().flat_map(|it| [&it.first_element].into_iter().chain(&it.additional_elements));
-        let entries = frame.names.of(table).filter(|entry| entry.role != Role::Pseudo);
-        let mut items: Vec<_> = entries.map(|entry| self.item(entry, span)).collect();
-        self.spend(1, items.len() * 10, span)?;
-        for name in excepted.map(Some).chain(excluded.iter().map(single)) {
+        let entries = frame.names.entries_of(table).filter(|entry| entry.role != Role::Pseudo);
+        let mut items: Vec<_> = entries.map(|entry| self.star_item(entry, span)).collect();
+        self.count_size(1, items.len() * 10, span)?;
+        for name in excepted.map(Some).chain(excluded.iter().map(single_ident)) {
             let name = name.ok_or_else(|| SqlError::unsupported(span, "a name with a dot in EXCLUDE"))?;
-            self.spend(1, 0, name.span)?;
+            self.count_size(1, 0, name.span)?;
             let is_named = name_matcher(&items, name);
             let mut removed: Vec<_> = items.extract_if(.., |item| is_named(item)).map(|item| item.name).collect();
             if removed.is_empty() && items.iter().all(|item| item.name != super::names::ANY_FIELD) {
@@ -202,7 +202,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Binds a key of `GROUP BY` or `ORDER BY`, which can also be the name or the number of an item.
-    pub(super) fn key(
+    pub(super) fn bind_key(
         &mut self,
         frame: &mut Frame<'a>,
         items: &[Item],
@@ -220,16 +220,20 @@ impl<'a> Planner<'a> {
             _ => None,
         };
         let Some(item) = item else { return self.bind(frame, clause, key) };
-        self.spend(1, item.value.expr.size(), span_of(key))?;
+        self.count_size(1, item.value.expr.size(), span_of(key))?;
         Ok(item.value.clone())
     }
 
     /// Binds the `ORDER BY` that follows a union or parentheses.
-    pub(super) fn sorted(&mut self, mut relation: Relation, order: &[ast::OrderByExpr]) -> Result<Relation, SqlError> {
-        let items: Vec<_> = relation.names.visible().map(|entry| self.item(entry, entry.span)).collect();
+    pub(super) fn apply_order(
+        &mut self,
+        mut relation: Relation,
+        order: &[ast::OrderByExpr],
+    ) -> Result<Relation, SqlError> {
+        let items: Vec<_> = relation.names.visible().map(|entry| self.star_item(entry, entry.span)).collect();
         let mut frame = Frame::new(relation.names.clone());
         for key in order {
-            let value = self.key(&mut frame, &items, Clause::From, &key.expr)?;
+            let value = self.bind_key(&mut frame, &items, Clause::From, &key.expr)?;
             let column = frame.compute(&mut relation.node, &value, None, &mut self.columns);
             relation.order.push(SortKey { column, ..sort_key(key)? });
         }

@@ -131,14 +131,14 @@ impl<'a> Planner<'a> {
             }
             other => {
                 let relation = self.body(other)?;
-                self.sorted(relation, order)?
+                self.apply_order(relation, order)?
             }
         };
         self.check_unused(outer_definitions)?;
 
         let limit_span = self.read_limit(&mut relation, limit_clause.as_ref(), fetch.as_ref(), span)?;
         if let Some(span) = order.first().map(|first| span_of(&first.expr)).or(limit_span) {
-            self.limit(&mut relation, purpose, span)?;
+            self.apply_limit(&mut relation, purpose, span)?;
         }
         Ok(relation)
     }
@@ -276,7 +276,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Makes a top-N of an order and a limit, unless the runner of an ad hoc query applies them.
-    fn limit(&mut self, relation: &mut Relation, purpose: Purpose, span: Span) -> Result<(), SqlError> {
+    fn apply_limit(&mut self, relation: &mut Relation, purpose: Purpose, span: Span) -> Result<(), SqlError> {
         self.refuse_if_attached(span, "ORDER BY or LIMIT")?;
         refuse_if(span, !relation.correlated.is_empty(), "ORDER BY or LIMIT in a subquery that uses outer columns")?;
         let is_stored = self.reads_stored_records();

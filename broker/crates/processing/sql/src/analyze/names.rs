@@ -4,7 +4,7 @@ use super::refuse_if;
 use crate::SqlError;
 use crate::columns::Id;
 use crate::error::suggestion;
-use crate::syntax::means;
+use crate::syntax::refers_to;
 use sqlparser::ast::{Ident, TableAlias, TableAliasColumnDef};
 use sqlparser::tokenizer::Span;
 
@@ -65,31 +65,31 @@ impl Names {
     }
 
     /// Returns the entries of one relation, or of all.
-    pub fn of<'a>(&'a self, table: Option<&'a Ident>) -> impl Iterator<Item = &'a Entry> {
+    pub fn entries_of<'a>(&'a self, table: Option<&'a Ident>) -> impl Iterator<Item = &'a Entry> {
         self.entries.iter().filter(move |entry| match table {
-            Some(table) => entry.table.as_ref().is_some_and(|name| means(table, name)),
+            Some(table) => entry.table.as_ref().is_some_and(|name| refers_to(table, name)),
             None => entry.role != Role::Replaced,
         })
     }
 
     /// Returns the entries of `*`.
     pub fn visible(&self) -> impl Iterator<Item = &Entry> {
-        self.of(None).filter(|entry| entry.role != Role::Pseudo)
+        self.entries_of(None).filter(|entry| entry.role != Role::Pseudo)
     }
 
     pub fn has_table(&self, table: &Ident) -> bool {
-        self.of(Some(table)).next().is_some()
+        self.entries_of(Some(table)).next().is_some()
     }
 
     /// Returns the first column with exactly this name.
     pub fn first(&self, name: &str) -> Option<Id> {
-        self.of(None).find(|entry| entry.name == name).map(|entry| entry.id)
+        self.entries_of(None).find(|entry| entry.name == name).map(|entry| entry.id)
     }
 
     /// Returns the column with this name, unless it is undeclared.
     pub fn find(&self, table: Option<&Ident>, name: &Ident) -> Result<Option<Entry>, SqlError> {
         let matches: Vec<_> =
-            self.of(table).filter(|entry| !entry.is_undeclared() && means(name, &entry.name)).collect();
+            self.entries_of(table).filter(|entry| !entry.is_undeclared() && refers_to(name, &entry.name)).collect();
         // The exact spelling is better than another case, and a real column is better than a pseudo-column.
         let distance = |entry: &Entry| (entry.name != name.value, entry.role == Role::Pseudo);
         let Some(best) = matches.iter().copied().min_by_key(|entry| distance(entry)) else { return Ok(None) };
@@ -108,18 +108,22 @@ impl Names {
     }
 
     /// Returns the objects that can have an undeclared field with this name.
-    pub fn objects(&self, table: Option<&Ident>, name: &Ident) -> Vec<Entry> {
+    pub fn open_objects(&self, table: Option<&Ident>, name: &Ident) -> Vec<Entry> {
         let can_have = |entry: &&Entry| {
             entry.name == ANY_FIELD && matches!(&entry.role, Role::Undeclared(except) if !except.contains(&name.value))
         };
-        self.of(table).filter(can_have).filter(|_| !PSEUDO_COLUMNS.contains(&name.value.as_str())).cloned().collect()
+        self.entries_of(table)
+            .filter(can_have)
+            .filter(|_| !PSEUDO_COLUMNS.contains(&name.value.as_str()))
+            .cloned()
+            .collect()
     }
 
     /// Returns the error for a name that no column has, with the most specific advice that applies.
     pub fn unknown_column(&self, table: Option<&Ident>, name: &Ident) -> SqlError {
-        let mut advice = suggestion(&name.value, self.of(table).map(|entry| entry.name.as_str()));
+        let mut advice = suggestion(&name.value, self.entries_of(table).map(|entry| entry.name.as_str()));
         if advice.is_empty() {
-            let visible = self.of(table).filter(|entry| entry.role != Role::Pseudo && !entry.is_undeclared());
+            let visible = self.entries_of(table).filter(|entry| entry.role != Role::Pseudo && !entry.is_undeclared());
             let names: Vec<_> = visible.map(|entry| entry.name.as_str()).collect();
             advice = match name.value.as_str() {
                 "window_start" | "window_end" | "window_time" => {

@@ -5,7 +5,7 @@ use super::{Entry, Names, span_of};
 use crate::bind::{self, Scope, Tags, Typed};
 use crate::columns::{Id, Window};
 use crate::exprs::without_implicit_cast;
-use crate::syntax::means;
+use crate::syntax::refers_to;
 use crate::{Place, Planner, SqlError, Stage};
 use sql_expr::{Expr, Operation, Type};
 use sql_plan::RecordPart;
@@ -76,7 +76,7 @@ impl<'a> Planner<'a> {
     /// Binds an expression, and counts it against the limits on the size of the query.
     pub(super) fn bind(&mut self, frame: &mut Frame<'a>, clause: Clause, expr: &ast::Expr) -> Result<Typed, SqlError> {
         let bound = bind::bind(expr, &mut self.resolver(frame, clause))?;
-        self.spend(1, bound.expr.size(), span_of(expr))?;
+        self.count_size(1, bound.expr.size(), span_of(expr))?;
         Ok(bound)
     }
 
@@ -88,7 +88,7 @@ impl<'a> Planner<'a> {
         expr: &ast::Expr,
     ) -> Result<Expr, SqlError> {
         let bound = bind::bind_as(expr, &Type::Boolean, &mut self.resolver(frame, clause))?.expr;
-        self.spend(bound.clone().conjuncts().len(), bound.size(), span_of(expr))?;
+        self.count_size(bound.clone().conjuncts().len(), bound.size(), span_of(expr))?;
         Ok(bound)
     }
 
@@ -117,7 +117,7 @@ fn find_declared(names: &Names, first: &Ident, second: Option<&Ident>) -> Result
     let Some(name) = second.filter(|_| names.has_table(first)) else {
         return Ok(names.find(None, first)?.map(|entry| Found::Column(entry.id, 1)));
     };
-    match (names.find(Some(first), name)?, names.objects(Some(first), name)) {
+    match (names.find(Some(first), name)?, names.open_objects(Some(first), name)) {
         (Some(entry), _) => Ok(Some(Found::Column(entry.id, 2))),
         (None, objects) if !objects.is_empty() => Ok(Some(Found::Field(objects, 2))),
         // The relation has no such column, but a column can have the name of the relation, and that field.
@@ -189,11 +189,11 @@ impl Resolver<'_, '_> {
     /// could be taken for the wrong one of a result and a field. `can_be_field` says that an undeclared field can have
     /// it.
     fn alias(&mut self, written: &Ident, can_be_field: bool) -> Result<Option<Typed>, SqlError> {
-        let Some((name, value)) = self.frame.aliases.iter().find(|(name, _)| means(written, name)) else {
+        let Some((name, value)) = self.frame.aliases.iter().find(|(name, _)| refers_to(written, name)) else {
             return Ok(None);
         };
         let span = written.span;
-        self.planner.spend(0, value.expr.size(), span)?;
+        self.planner.count_size(0, value.expr.size(), span)?;
         let inputs = self.frame.inputs(&value.expr);
         // This is true for `price * 2 AS price`.
         let is_from_field = inputs.iter().any(|id| self.planner.columns[*id].name == *name);
@@ -230,7 +230,7 @@ impl Resolver<'_, '_> {
 
 impl Scope for Resolver<'_, '_> {
     fn intercept(&mut self, expr: &ast::Expr, guard: &[Expr]) -> Result<Option<Typed>, SqlError> {
-        self.planner.spend(0, 1, Span::empty())?;
+        self.planner.count_size(0, 1, Span::empty())?;
         match expr {
             ast::Expr::Function(function) => self.function(function, guard),
             ast::Expr::Cast { expr, data_type, format: None, kind: _ }
@@ -253,7 +253,7 @@ impl Scope for Resolver<'_, '_> {
     fn column(&mut self, path: &[Ident]) -> Result<(Typed, usize), SqlError> {
         let first = path.first().ok_or_else(|| SqlError::at(Span::empty(), "a name is missing"))?;
         let second = path.get(1);
-        let objects = self.frame.names.objects(None, first);
+        let objects = self.frame.names.open_objects(None, first);
         let can_be_field = !objects.is_empty();
 
         // A name refers to a declared column, a result of SELECT, an outer column or an undeclared field, in this

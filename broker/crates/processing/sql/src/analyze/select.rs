@@ -8,7 +8,7 @@ use super::scope::{Clause, Frame, GroupWindow};
 use super::windows::{WindowCall, group_window_call};
 use super::{Entry, Names, Purpose, Relation, Role, refuse, refuse_if, span_of, start_of, tuple_items};
 use crate::bind::{self, Typed};
-use crate::exprs::{TRUE, used};
+use crate::exprs::{TRUE, used_columns};
 use crate::syntax::{SubqueryTest, conjuncts};
 use crate::tree::{Join, KeyedKind, Method, Node, Op};
 use crate::{OPERATOR_COST, Planner, SqlError};
@@ -101,7 +101,7 @@ impl<'a> Planner<'a> {
     ) -> Result<Relation, SqlError> {
         let group_by = check_clauses(select)?;
         let span = select.select_token.0.span;
-        self.spend(OPERATOR_COST, 0, span)?;
+        self.count_size(OPERATOR_COST, 0, span)?;
         let Relation { mut node, names, .. } = self.from(&select.from, span)?;
         let mut frame =
             Frame { named_windows: &select.named_window, is_correlated: purpose == Purpose::Test, ..Frame::new(names) };
@@ -113,12 +113,12 @@ impl<'a> Planner<'a> {
         // The list is bound first, because the other clauses must know its names. But it can name the bounds of a
         // window in GROUP BY, which in turn follows WHERE, so with such a window those two clauses come first.
         if let Some(call) = group_window_call(&mut keys)? {
-            correlated = self.selection(&mut frame, &mut node, selection.take())?;
+            correlated = self.apply_where(&mut frame, &mut node, selection.take())?;
             self.add_keys(&mut frame, &mut node, &mut groups, &std::mem::take(&mut keys), &[])?;
             self.group_window(&mut frame, &mut node, &mut groups, call)?;
         }
         let mut outputs = self.outputs(&mut frame, select, order)?;
-        correlated.extend(self.selection(&mut frame, &mut node, selection)?);
+        correlated.extend(self.apply_where(&mut frame, &mut node, selection)?);
         self.add_keys(&mut frame, &mut node, &mut groups, &keys, &outputs.items)?;
 
         // The rows are grouped if there is GROUP BY, an aggregate or HAVING.
@@ -166,12 +166,12 @@ impl<'a> Planner<'a> {
             return Err(SqlError::at(call.span, "HAVING cannot use the result of this function; use QUALIFY"));
         }
         let order =
-            order.iter().map(|key| Ok((self.key(frame, &items, Clause::AfterSelect, &key.expr)?, sort_key(key)?)));
+            order.iter().map(|key| Ok((self.bind_key(frame, &items, Clause::AfterSelect, &key.expr)?, sort_key(key)?)));
         Ok(Outputs { order: order.collect::<Result<_, SqlError>>()?, items, having, qualify })
     }
 
     /// Applies `WHERE`, and returns the conditions that use columns of an outer query.
-    fn selection(
+    fn apply_where(
         &mut self,
         frame: &mut Frame<'a>,
         node: &mut Node,
@@ -188,7 +188,7 @@ impl<'a> Planner<'a> {
                 if !frame.is_correlated || frame.can_prepare(node, &condition, &self.columns) {
                     frame.filter(node, condition, &mut self.columns);
                 } else {
-                    let has_call = used(&condition).iter().any(|id| frame.deferred.contains_key(id));
+                    let has_call = used_columns(&condition).iter().any(|id| frame.deferred.contains_key(id));
                     refuse_if(span_of(written), has_call, "a function plugin in a condition that uses outer columns")?;
                     correlated.push(condition);
                 }
@@ -241,7 +241,7 @@ impl<'a> Planner<'a> {
         items: &[Item],
     ) -> Result<(), SqlError> {
         for key in keys {
-            let value = self.key(frame, items, Clause::GroupBy, key)?;
+            let value = self.bind_key(frame, items, Clause::GroupBy, key)?;
             let mut calls = frame.inputs(&value.expr).into_iter().filter_map(|id| frame.deferred.get(&id));
             if calls.any(|call| matches!(call.kind, DeferredKind::Aggregate(_) | DeferredKind::Over { .. })) {
                 return Err(SqlError::at(span_of(key), "GROUP BY cannot use the result of an aggregate or of OVER"));

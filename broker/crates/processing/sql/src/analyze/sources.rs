@@ -5,8 +5,8 @@ use super::{Entry, Names, Purpose, Relation, Role, refuse, refuse_if};
 use crate::bind::Tags;
 use crate::columns::{Id, derived_tags, field_tags};
 use crate::error::suggestion;
-use crate::exprs::used;
-use crate::syntax::{APPLY_CHANGES, EVENTS_QUOTE, means};
+use crate::exprs::used_columns;
+use crate::syntax::{APPLY_CHANGES, EVENTS_QUOTE, refers_to};
 use crate::tree::{Core, Node, Scan};
 use crate::{Column, Place, Planner, Source, SqlError};
 use sql_expr::Type;
@@ -29,7 +29,7 @@ impl<'a> Planner<'a> {
                 alias.name.span,
                 &[(from.is_some(), "FROM before SELECT"), (materialized.is_some(), "MATERIALIZED")],
             )?;
-            if self.definitions.iter().skip(outer).any(|(other, _)| means(&alias.name, &other.alias.name.value)) {
+            if self.definitions.iter().skip(outer).any(|(other, _)| refers_to(&alias.name, &other.alias.name.value)) {
                 return Err(SqlError::at(alias.name.span, format!("WITH defines `{}` twice", alias.name.value)));
             }
             self.definitions.push((definition, false));
@@ -59,7 +59,8 @@ impl<'a> Planner<'a> {
             return self.topic(name);
         }
         let mut latest_first = self.definitions.iter_mut().enumerate().rev();
-        let Some((at, (definition, is_used))) = latest_first.find(|(_, (cte, _))| means(name, &cte.alias.name.value))
+        let Some((at, (definition, is_used))) =
+            latest_first.find(|(_, (cte, _))| refers_to(name, &cte.alias.name.value))
         else {
             return self.topic(name);
         };
@@ -218,7 +219,7 @@ impl<'a> Planner<'a> {
         let id = if let Some(column) = self.columns.unions.iter().find(|column| column.id == sibling) {
             // Each branch of a union reads the part from its own records.
             let union = column.union;
-            let branches: Vec<_> = column.values.iter().flat_map(used).collect();
+            let branches: Vec<_> = column.values.iter().flat_map(used_columns).collect();
             let mut values = Vec::new();
             for branch in branches {
                 let id = self.further_part(branch, name, ty, part);

@@ -6,7 +6,7 @@ use super::{Entry, Purpose, Relation, Role, refuse_if, span_of, tuple_items};
 use crate::bind::Typed;
 use crate::columns::{Id, Window, WindowKind};
 use crate::error::{Locate, suggestion};
-use crate::syntax::{APPLY_CHANGES, PARTITION_ARGUMENT, WINDOW_FUNCTIONS, single};
+use crate::syntax::{APPLY_CHANGES, PARTITION_ARGUMENT, WINDOW_FUNCTIONS, single_ident};
 use crate::tree::{KeyedKind, Node, Op};
 use crate::{MAX_DURATION, Planner, SqlError, duration_text};
 use sql_expr::{Expr, Interval, Type, Value};
@@ -47,7 +47,7 @@ enum Layout {
 /// Returns the call that `expr` is, if it is of one of these functions.
 pub(super) fn call_of<'q>(expr: &'q ast::Expr, functions: &[&str]) -> Result<Option<WindowCall<'q>>, SqlError> {
     let ast::Expr::Function(call @ ast::Function { over: None, .. }) = expr else { return Ok(None) };
-    let name = single(&call.name).map(|name| (name.value.to_ascii_uppercase(), name.span));
+    let name = single_ident(&call.name).map(|name| (name.value.to_ascii_uppercase(), name.span));
     let Some((function, span)) = name.filter(|(name, _)| functions.contains(&name.as_str())) else { return Ok(None) };
     Ok(Some(WindowCall { function, arguments: plain_arguments(call, span)?, span }))
 }

@@ -74,7 +74,7 @@ impl Builder<'_> {
             other => return Err(format!("a value of the type {other} has no field `{}`", name.value)),
         };
         let mut found: Vec<_> =
-            fields.iter().enumerate().filter(|(_, field)| crate::syntax::means(name, &field.0)).collect();
+            fields.iter().enumerate().filter(|(_, field)| crate::syntax::refers_to(name, &field.0)).collect();
         // Among fields that differ only in case, the exact spelling decides.
         if found.len() > 1 {
             found.retain(|(_, field)| field.0 == name.value);

@@ -29,7 +29,7 @@ const OF_OTHER_DIALECTS: [(&[&str], &str); 10] = [
 
 /// Returns the name of a called function in lower case.
 pub(super) fn name(call: &ast::Function) -> String {
-    crate::syntax::single(&call.name).map_or_else(|| call.name.to_string(), |name| name.value.to_lowercase())
+    crate::syntax::single_ident(&call.name).map_or_else(|| call.name.to_string(), |name| name.value.to_lowercase())
 }
 
 /// Returns the arguments of a call, and whether it has `DISTINCT`. Refuses the clauses that no function has.

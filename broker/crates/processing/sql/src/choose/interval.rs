@@ -2,7 +2,9 @@
 
 use crate::Planner;
 use crate::columns::WindowKind;
-use crate::exprs::{comparison, flipped, is_not_null, is_timestamp, shifted, untyped, used, without_implicit_cast};
+use crate::exprs::{
+    comparison, flipped, is_not_null, is_timestamp, shifted, untyped, used_columns, without_implicit_cast,
+};
 use crate::tree::{Clock, Join, Method, Node, Op};
 use millrace_model::SharedSort as _;
 use sql_expr::{Comparison, Expr, Interval, Operation};
@@ -113,9 +115,13 @@ impl Planner<'_> {
     }
 
     /// Returns a condition as `right operand, comparison, left operand`, if each operand is from one side.
-    pub(super) fn across<'a>(&self, join: &Join, condition: &'a Expr) -> Option<(&'a Expr, Comparison, &'a Expr)> {
+    pub(super) fn compared_sides<'a>(
+        &self,
+        join: &Join,
+        condition: &'a Expr,
+    ) -> Option<(&'a Expr, Comparison, &'a Expr)> {
         let (one, how, other) = comparison(condition)?;
-        let is_from = |side: &Node, expr| !used(expr).is_empty() && side.covers(expr, &self.columns);
+        let is_from = |side: &Node, expr| !used_columns(expr).is_empty() && side.covers(expr, &self.columns);
         [(one, how, other), (other, flipped(how), one)]
             .into_iter()
             .find(|(right, _, left)| is_from(&join.right, *right) && is_from(&join.left, *left))
@@ -123,7 +129,7 @@ impl Planner<'_> {
 
     /// Returns the bounds that one condition sets, if it compares a time of each side.
     fn bounds(&self, join: &Join, condition: &Expr) -> Option<Bounds> {
-        let (right, how, left) = self.across(join, condition)?;
+        let (right, how, left) = self.compared_sides(join, condition)?;
         let left = self.shifted_time(left)?;
         let right = self.shifted_time(right)?;
         let lower = Some(left.min - right.max);

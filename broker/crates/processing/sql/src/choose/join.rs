@@ -1,7 +1,7 @@
 //! Chooses the method of a join, and derives the unique key of its results.
 
 use crate::columns::Id;
-use crate::exprs::{untyped, used};
+use crate::exprs::{untyped, used_columns};
 use crate::tree::{Core, Join, KeyedKind, LookUp, Method, Node, Op, Traits, preserves_right};
 use crate::{Place, Planner, SqlError};
 use sql_expr::{Comparison, Expr, Operation};
@@ -63,7 +63,7 @@ impl Planner<'_> {
     /// Moves the equalities between the two sides from the conditions of a join to its keys.
     fn extract_keys(&mut self, join: &mut Join) {
         for condition in std::mem::take(&mut join.conditions) {
-            if let Some((right, Comparison::Equal, left)) = self.across(join, &condition) {
+            if let Some((right, Comparison::Equal, left)) = self.compared_sides(join, &condition) {
                 let left = join.left.compute(untyped(left.clone()), None, &mut self.columns);
                 let right = join.right.compute(untyped(right.clone()), None, &mut self.columns);
                 join.keys.push((left, right));
@@ -142,7 +142,7 @@ impl Planner<'_> {
 
     /// Moves the operands that can fail, and that need only one side, to that side.
     fn compute_before(&mut self, join: &mut Join, expr: &mut Expr) {
-        if !expr.can_fail() || used(expr).is_empty() {
+        if !expr.can_fail() || used_columns(expr).is_empty() {
             return;
         }
         if let Some(side) = [&mut join.left, &mut join.right].into_iter().find(|side| side.covers(expr, &self.columns))
@@ -168,7 +168,7 @@ impl Planner<'_> {
         let (left_keys, right_keys): (Vec<Id>, Vec<Id>) = join.keys.iter().copied().unzip();
         // If a row has at most one partner, the unique key of its own side is unique in the results too.
         let matches_once =
-            |side: &Traits, keys| side.unique_key.as_ref().is_some_and(|unique| self.columns.determine(keys, unique));
+            |side: &Traits, keys| side.unique_key.as_ref().is_some_and(|unique| self.columns.determines(keys, unique));
         let unique_key = match join.kind {
             Semi | Anti => left.unique_key.clone(),
             Inner | Left if matches_once(right, &right_keys) => left.unique_key.clone(),
@@ -178,7 +178,7 @@ impl Planner<'_> {
             Inner | Left | Right => left.unique_key.clone().zip(right.unique_key.clone()).map(|(a, b)| [a, b].concat()),
         };
         // If the unique key determines the join key, all changes of a result come from one partition, and so in order.
-        let is_determined = |keys| unique_key.as_ref().is_some_and(|unique| self.columns.determine(unique, keys));
+        let is_determined = |keys| unique_key.as_ref().is_some_and(|unique| self.columns.determines(unique, keys));
         let stays_in_partition = (join.kind != Right && is_determined(&left_keys))
             || (matches!(join.kind, Inner | Right) && is_determined(&right_keys));
         Traits {

@@ -7,7 +7,7 @@
 use crate::bind::{self, Typed};
 use crate::columns::Id;
 use crate::error::Locate;
-use crate::exprs::{is_not_null, or_epoch, untyped, used};
+use crate::exprs::{is_not_null, or_epoch, untyped, used_columns};
 use crate::tree::{Clock, Core, Join, Keyed, KeyedKind, Method, Node, Op, Timing};
 use crate::{Planner, SqlError, milliseconds};
 use sql_expr::{Expr, Type};
@@ -89,7 +89,7 @@ impl Planner<'_> {
             return Err(DERIVED);
         }
         node.distribute();
-        let source = self.written_out(&node.ops, time)?;
+        let source = self.inlined(&node.ops, time)?;
         // The bounds of a window follow the time from which the window was assigned, within the window's length.
         if let Expr::Column(id) = source
             && let Some(window) = self.columns[id].window.clone()
@@ -130,12 +130,12 @@ impl Planner<'_> {
     fn set_time(&mut self, node: &mut Node, time: &Expr, source: &Expr) {
         // A record that is filtered out should advance the time too, unless a filter may be there to keep wrong times
         // out.
-        let fields = used(source);
+        let fields = used_columns(source);
         let tests_time = |op: &Op| {
             let Op::Filter(condition) = op else { return false };
             let is_harmless =
-                |it: Expr| it == is_not_null(source.clone()) || !used(&it).iter().any(|id| fields.contains(id));
-            !self.written_out(&node.ops, condition).is_ok_and(is_harmless)
+                |it: Expr| it == is_not_null(source.clone()) || !used_columns(&it).iter().any(|id| fields.contains(id));
+            !self.inlined(&node.ops, condition).is_ok_and(is_harmless)
         };
         let drops_rows = |op: &Op| match op {
             Op::Filter(condition) => *condition != is_not_null(time.clone()),
@@ -155,12 +155,12 @@ impl Planner<'_> {
     }
 
     /// Replaces the columns that `ops` compute, except those of windows, by their expressions.
-    fn written_out(&self, ops: &[Op], time: &Expr) -> Result<Expr, Reason> {
+    fn inlined(&self, ops: &[Op], time: &Expr) -> Result<Expr, Reason> {
         let mut time = time.clone();
         for op in ops.iter().rev() {
             if let Op::Compute(computed, value) = op
                 && self.columns[*computed].window.is_none()
-                && used(&time).contains(computed)
+                && used_columns(&time).contains(computed)
             {
                 time.substitute(&mut |id| if id == *computed { value.clone() } else { Expr::Column(id) });
                 if time.size() > MAX_TIME_SIZE {

@@ -43,7 +43,7 @@ impl Lowering<'_> {
 
 impl OpenTask {
     /// Returns true if it can write mini-batches. Where the time matters, each row must have that of its record.
-    pub(super) fn can_gather(&self) -> bool {
+    pub(super) fn can_write_mini_batches(&self) -> bool {
         let reads_stream = matches!(self.head, Head::Scan(Scan { is_table: false, .. }));
         !self.is_timed || reads_stream && !self.ops.iter().any(|op| matches!(op, Op::Unnest { .. } | Op::Windows(..)))
     }

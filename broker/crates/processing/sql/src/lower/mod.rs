@@ -93,7 +93,7 @@ pub(crate) fn tasks(
 ) -> Result<Vec<Task>, SqlError> {
     let mut lowering =
         Lowering { request, columns, tasks: Vec::new(), counts: BTreeMap::new(), tables: Vec::new(), keys_may_repeat };
-    for task in lowering.node(node, &sink.columns, false)? {
+    for task in lowering.lower_node(node, &sink.columns, false)? {
         lowering.finish(task, sink, TaskOutput::Results)?;
     }
     Ok(lowering.tasks)
@@ -101,7 +101,7 @@ pub(crate) fn tasks(
 
 impl Lowering<'_> {
     /// Returns the tasks that together yield the rows of `node` with at least the `wanted` columns.
-    fn node(&mut self, mut node: Node, wanted: &[Id], is_timed: bool) -> Result<Vec<OpenTask>, SqlError> {
+    fn lower_node(&mut self, mut node: Node, wanted: &[Id], is_timed: bool) -> Result<Vec<OpenTask>, SqlError> {
         node.distribute();
 
         // Going backwards shows which columns each operator must yield, and which computed columns nothing reads.
@@ -131,7 +131,7 @@ impl Lowering<'_> {
             Core::Union(_, branches) => {
                 let mut tasks = Vec::new();
                 for branch in branches {
-                    tasks.extend(self.node(branch, &needed, is_timed)?);
+                    tasks.extend(self.lower_node(branch, &needed, is_timed)?);
                 }
                 return Ok(tasks);
             }
@@ -148,7 +148,7 @@ impl Lowering<'_> {
             look_up.name.clone_from(&filled.name);
             return Ok(());
         }
-        let tasks = self.node(Node::clone(&look_up.table), &look_up.stored, false)?;
+        let tasks = self.lower_node(Node::clone(&look_up.table), &look_up.stored, false)?;
         look_up.name = format!("table-{}", self.tables.len() + 1);
         self.tables.push(look_up.clone());
         let sink = Sink { columns: Vec::new(), output: Output::Table, can_fail: false };
@@ -169,7 +169,7 @@ impl Lowering<'_> {
 
     /// Returns the columns from which `ops` yield the `wanted` ones. Those that pass through come first, in their
     /// order.
-    fn needs(&self, ops: &[Op], wanted: &[Id]) -> Vec<Id> {
+    fn required_columns(&self, ops: &[Op], wanted: &[Id]) -> Vec<Id> {
         let mut needed = wanted.iter().copied().into_set();
         for op in ops.iter().rev() {
             needed.extend(op.uses());
@@ -180,7 +180,7 @@ impl Lowering<'_> {
     }
 
     /// Names a step. Each kind has its own numbers, so that a new step without state renames none with state.
-    fn name(&mut self, kind: &'static str) -> Result<String, SqlError> {
+    fn next_step_name(&mut self, kind: &'static str) -> Result<String, SqlError> {
         if self.counts.values().sum::<usize>() >= MAX_STEPS {
             let message = format!("the query needs more than {MAX_STEPS} steps; give a part of it a topic of its own");
             return Err(SqlError::at(Span::empty(), message));

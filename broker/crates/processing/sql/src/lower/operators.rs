@@ -28,7 +28,7 @@ impl Lowering<'_> {
             // A column is computed before an operator reads it, and before its row is repeated.
             let repeats_rows = matches!(op, Op::Unnest { .. } | Op::Windows(..));
             if op.uses().iter().any(|id| uncomputed.contains_key(id)) || (repeats_rows && !uncomputed.is_empty()) {
-                operators.extend(project(row, &std::mem::take(&mut uncomputed), self.needs(ops, wanted))?);
+                operators.extend(project(row, &std::mem::take(&mut uncomputed), self.required_columns(ops, wanted))?);
             }
             match op {
                 Op::Compute(id, value) => _ = uncomputed.insert(*id, value),
@@ -81,11 +81,11 @@ impl Lowering<'_> {
 /// Returns the operator for rows with the columns `row`, and appends the columns that it adds.
 fn operator(op: &Op, row: &mut Vec<Id>) -> Result<Operator, SqlError> {
     Ok(match op {
-        Op::Filter(condition) => Operator::Filter(placed(row, condition)?),
+        Op::Filter(condition) => Operator::Filter(with_positions(row, condition)?),
         Op::SetTime(time) => Operator::SetTime(position(row, *time)?),
         Op::Unnest { array, element, number, is_outer } => {
             row.extend([element, number]);
-            Operator::Unnest { array: placed(row, array)?, is_outer: *is_outer }
+            Operator::Unnest { array: with_positions(row, array)?, is_outer: *is_outer }
         }
         Op::Windows(window, windows) => {
             row.extend([window.start, window.end]);
@@ -101,13 +101,13 @@ fn operator(op: &Op, row: &mut Vec<Id>) -> Result<Operator, SqlError> {
             Operator::LookUp { key, condition, width: look_up.stored.len(), kind: look_up.kind }
         }
         // These become a projection and a step of their own.
-        Op::Compute(..) | Op::Call(_) => return Err(bug()),
+        Op::Compute(..) | Op::Call(_) => return Err(lost_column()),
     })
 }
 
 /// Returns the projection of `row` to `next`, unless it would change nothing.
 fn project(row: &mut Vec<Id>, computed: &BTreeMap<Id, &Expr>, next: Vec<Id>) -> Result<Option<Operator>, SqlError> {
-    let value = |id: &Id| placed(row, computed.get(id).copied().unwrap_or(&Expr::Column(*id)));
+    let value = |id: &Id| with_positions(row, computed.get(id).copied().unwrap_or(&Expr::Column(*id)));
     let values = next.iter().map(value).collect::<Result<Vec<_>, _>>()?;
     let is_identity = *row == next || values == (0..row.len()).map(Expr::Column).collect::<Vec<_>>();
     *row = next;
@@ -115,16 +115,16 @@ fn project(row: &mut Vec<Id>, computed: &BTreeMap<Id, &Expr>, next: Vec<Id>) -> 
 }
 
 /// Returns the error for a tree that breaks an invariant of the planner.
-pub(super) fn bug() -> SqlError {
+pub(super) fn lost_column() -> SqlError {
     SqlError::at(Span::empty(), "the planner has lost a column of this query; please report this bug")
 }
 
 pub(super) fn position(row: &[Id], id: Id) -> Result<usize, SqlError> {
-    row.iter().position(|other| *other == id).ok_or_else(bug)
+    row.iter().position(|other| *other == id).ok_or_else(lost_column)
 }
 
 /// Replaces ids by their positions in `row`.
-pub(super) fn place<'a>(row: &[Id], ids: impl IntoIterator<Item = &'a mut Id>) -> Result<(), SqlError> {
+pub(super) fn replace_by_positions<'a>(row: &[Id], ids: impl IntoIterator<Item = &'a mut Id>) -> Result<(), SqlError> {
     for id in ids {
         *id = position(row, *id)?;
     }
@@ -132,19 +132,19 @@ pub(super) fn place<'a>(row: &[Id], ids: impl IntoIterator<Item = &'a mut Id>) -
 }
 
 /// Returns an expression whose ids are replaced by their positions in `row`.
-fn placed(row: &[Id], expr: &Expr) -> Result<Expr, SqlError> {
+fn with_positions(row: &[Id], expr: &Expr) -> Result<Expr, SqlError> {
     let mut expr = expr.clone();
     let mut is_complete = true;
     expr.substitute(&mut |id| Expr::Column(position(row, id).inspect_err(|_| is_complete = false).unwrap_or(0)));
     if expr.depth() > Expr::MAX_DEPTH {
         return Err(SqlError::at(Span::empty(), "an expression is nested too deeply; divide it with WITH"));
     }
-    if is_complete { Ok(expr) } else { Err(bug()) }
+    if is_complete { Ok(expr) } else { Err(lost_column()) }
 }
 
 /// Returns the conjunction of the conditions of a join, for rows with the columns `row`.
 pub(super) fn condition(row: &[Id], conditions: &[Expr]) -> Result<Option<Expr>, SqlError> {
-    (!conditions.is_empty()).then(|| placed(row, &Expr::and(conditions.to_vec()))).transpose()
+    (!conditions.is_empty()).then(|| with_positions(row, &Expr::and(conditions.to_vec()))).transpose()
 }
 
 /// Returns the columns of a key or a value.

@@ -26,7 +26,7 @@ pub(crate) fn state_id(tasks: &[Task], keys: &str) -> String {
         let steps: Vec<_> = lasting_steps
             .map(|step| match &step.program {
                 Program::Function(name) => json!(name),
-                Program::Sql(config) => essence(StepConfig::clone(config), output.is_none()),
+                Program::Sql(config) => state_relevant_config(StepConfig::clone(config), output.is_none()),
             })
             .collect();
         hash.update(json!([task.name, input, output, steps]).to_string());
@@ -35,7 +35,7 @@ pub(crate) fn state_id(tasks: &[Task], keys: &str) -> String {
 }
 
 /// Returns a config without the settings that can change while its state stays.
-fn essence(config: StepConfig, is_last: bool) -> serde_json::Value {
+fn state_relevant_config(config: StepConfig, is_last: bool) -> serde_json::Value {
     let StepConfig {
         mut input,
         mut before,

@@ -1,10 +1,10 @@
 //! Begins a task for each operator with state, and ends the tasks of its inputs.
 
 use super::expiry::{expires, lasting_sides};
-use super::operators::{bug, condition, place, position};
+use super::operators::{condition, lost_column, position, replace_by_positions};
 use super::{Head, Lowering, OpenTask, Sink, StatefulHead};
 use crate::columns::{Id, Window};
-use crate::exprs::used;
+use crate::exprs::used_columns;
 use crate::tree::{Core, Join, Keyed, KeyedKind, Method, Node, Op, only_filters};
 use crate::{Place, SqlError, StateBound, StepState, TaskInput, TaskOutput, duration_text};
 use millrace_model::SharedSort as _;
@@ -34,28 +34,31 @@ impl Lowering<'_> {
         }
         let (step_kind, phrase, state) = self.describe_keyed(&keyed, &partition_key, window);
 
-        let mut input_columns =
-            if leading_ops.is_empty() { operator_columns.clone() } else { self.needs(&leading_ops, &operator_columns) };
+        let mut input_columns = if leading_ops.is_empty() {
+            operator_columns.clone()
+        } else {
+            self.required_columns(&leading_ops, &operator_columns)
+        };
         let grace = keyed.clock.map_or(0, |clock| clock.timing.lag);
         let batch_period = self.mini_batch(&stateful, &leading_ops, grace, is_timed);
         let input_rows = self.step_rows(&[&input_columns], keyed.input.traits.retracts);
 
         // Steps are numbered from the sources on, so the input must be lowered before this step gets its name.
-        let mut upstream = self.node(keyed.input, &input_columns, is_timed || keyed.clock.is_some())?;
-        let name = self.name(step_kind)?;
+        let mut upstream = self.lower_node(keyed.input, &input_columns, is_timed || keyed.clock.is_some())?;
+        let name = self.next_step_name(step_kind)?;
 
         let mut summary = Vec::new();
         let (task_input, input, rows) = if upstream.len() == 1
-            && let Some(scan_task) = upstream.pop_if(|task| self.is_divided(task, &partition_key))
+            && let Some(scan_task) = upstream.pop_if(|task| self.is_partitioned_by(task, &partition_key))
         {
             // The source topic is partitioned by the key already, so this step reads it without an internal topic.
             leading_ops.splice(..0, scan_task.ops);
-            input_columns = self.needs(&leading_ops, &operator_columns);
+            input_columns = self.required_columns(&leading_ops, &operator_columns);
             let (input, read_phrase) = self.read(&input_columns)?;
             summary.push(read_phrase);
             (scan_task.input, input, None)
         } else {
-            self.send(upstream, &keyed_sink(&input_columns, &partition_key, 0, false), &name, batch_period)?;
+            self.finish_inputs(upstream, &keyed_sink(&input_columns, &partition_key, 0, false), &name, batch_period)?;
             (TaskInput::Merged { is_single: partition_key.is_empty() }, Input::Rows, Some(input_rows))
         };
         let before = self.operators(&mut input_columns, &leading_ops, &operator_columns, true)?;
@@ -93,19 +96,25 @@ impl Lowering<'_> {
     }
 
     /// Returns true if the topic of `task` has the rows of each key in one partition already, with their times.
-    fn is_divided(&self, task: &OpenTask, partition: &[Id]) -> bool {
+    fn is_partitioned_by(&self, task: &OpenTask, partition: &[Id]) -> bool {
         let Head::Scan(scan) = &task.head else { return false };
         (*self.request.place == Place::Topic && !scan.has_partitions && !scan.is_table)
-            && self.columns.determine(partition, &[scan.key_bytes])
+            && self.columns.determines(partition, &[scan.key_bytes])
             && !task.ops.iter().any(|op| matches!(op, Op::SetTime(_) | Op::Call(_) | Op::LookUp(_)))
     }
 
     /// Ends tasks that write to another one, which takes mini-batches if it has a period for them.
-    fn send(&mut self, tasks: Vec<OpenTask>, sink: &Sink, to: &str, period: Option<i64>) -> Result<(), SqlError> {
+    fn finish_inputs(
+        &mut self,
+        tasks: Vec<OpenTask>,
+        sink: &Sink,
+        to: &str,
+        period: Option<i64>,
+    ) -> Result<(), SqlError> {
         for task in tasks {
             let mut sink = sink.clone();
             if let Output::Rows { mini_batch, .. } = &mut sink.output {
-                *mini_batch = period.filter(|_| task.can_gather());
+                *mini_batch = period.filter(|_| task.can_write_mini_batches());
             }
             self.finish(task, &sink, TaskOutput::Task(to.to_owned()))?;
         }
@@ -176,7 +185,7 @@ impl Lowering<'_> {
 
         // Each side sends its keys, and its share of the columns that the join reads or passes on.
         let mut wanted = needed.to_vec();
-        wanted.extend(join.conditions.iter().flat_map(used));
+        wanted.extend(join.conditions.iter().flat_map(used_columns));
         wanted.extend(clocks.iter().map(|clock| clock.time));
         let (left_keys, right_keys): (Vec<Id>, Vec<Id>) = join.keys.iter().copied().unzip();
         let side_columns =
@@ -193,12 +202,12 @@ impl Lowering<'_> {
         let is_timed = is_timed || state.uses_time;
         let input_rows = self.step_rows(&[&left, &right], join.left.traits.retracts || join.right.traits.retracts);
 
-        let left_tasks = self.node(join.left, &left, is_timed)?;
-        let right_tasks = self.node(join.right, &right, is_timed)?;
-        let name = self.name("join")?;
+        let left_tasks = self.lower_node(join.left, &left, is_timed)?;
+        let right_tasks = self.lower_node(join.right, &right, is_timed)?;
+        let name = self.next_step_name("join")?;
         let period = self.mini_batch(&stateful, &[], 0, is_timed);
-        self.send(left_tasks, &left_sink, &name, period)?;
-        self.send(right_tasks, &right_sink, &name, period)?;
+        self.finish_inputs(left_tasks, &left_sink, &name, period)?;
+        self.finish_inputs(right_tasks, &right_sink, &name, period)?;
 
         let result_columns = if only_filters(join.kind) { left } else { [left, right].concat() };
         let grace = clocks.iter().map(|clock| clock.timing.lag).max().unwrap_or(0);
@@ -310,7 +319,7 @@ fn keyed_operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful,
         calls.into_iter().map(|(_, call)| call).collect()
     }
     let mut kind = keyed.kind.clone();
-    place(row, arguments(&mut kind))?;
+    replace_by_positions(row, arguments(&mut kind))?;
     let keys = keyed.keys.len();
     let retracts = keyed.input.traits.retracts;
     let time = keyed.clock.map(|clock| position(row, clock.time)).transpose()?;
@@ -329,18 +338,18 @@ fn keyed_operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful,
         }),
         KeyedKind::Sessions(window, calls) => Stateful::Sessions(plan::Sessions {
             keys,
-            time: time.ok_or_else(bug)?,
+            time: time.ok_or_else(lost_column)?,
             gap: window.length,
             calls: calls.map(without_ids),
         }),
         KeyedKind::Rank { order, number, limit, .. } => {
-            let limit = limit.ok_or_else(bug)?;
+            let limit = limit.ok_or_else(lost_column)?;
             let numbers = needed.contains(&number);
             Stateful::Rank(plan::Rank { keys, order, limit, numbers, retracts, window_end: time })
         }
         KeyedKind::Over { order, calls, keeps_first } => Stateful::Over(plan::Over {
             keys,
-            time: time.ok_or_else(bug)?,
+            time: time.ok_or_else(lost_column)?,
             order,
             calls: without_ids(calls),
             keeps_first,

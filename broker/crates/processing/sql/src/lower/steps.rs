@@ -3,7 +3,7 @@
 //! A step ends at a function plugin, before a second table, and before anything that can fail after an operator with
 //! state.
 
-use super::operators::{bug, output_columns, place};
+use super::operators::{lost_column, output_columns, replace_by_positions};
 use super::table::latest_rows;
 use super::{Head, Lowering, OpenTask, Sink};
 use crate::columns::Id;
@@ -23,7 +23,7 @@ impl Head {
     }
 
     /// Returns the number of operators that can be in its step.
-    pub(super) fn capacity(&self, ops: &[Op]) -> usize {
+    pub(super) fn fitting_ops(&self, ops: &[Op]) -> usize {
         let follows_state = matches!(self, Self::Stateful(..));
         // A step has either a state or one table.
         let mut can_have_table = !self.has_state();
@@ -46,7 +46,7 @@ impl Lowering<'_> {
         let mut steps = Vec::new();
         let mut ops = ops.as_slice();
         loop {
-            let (taken, rest) = ops.split_at(head.capacity(ops));
+            let (taken, rest) = ops.split_at(head.fitting_ops(ops));
             let rows = match &head {
                 Head::Scan(_) => None,
                 Head::Stateless(Input::Returned(_), row) => {
@@ -62,7 +62,7 @@ impl Lowering<'_> {
             }
 
             // Another step follows, which gets the columns that the remaining operators need.
-            let mut carried = self.needs(rest, &sink.columns);
+            let mut carried = self.required_columns(rest, &sink.columns);
             if let [Op::Call(call), after_call @ ..] = rest
                 && !head.has_state()
             {
@@ -81,7 +81,7 @@ impl Lowering<'_> {
                 ops = rest;
             }
         }
-        let name = steps.first().ok_or_else(bug)?.name.clone();
+        let name = steps.first().ok_or_else(lost_column)?.name.clone();
         self.tasks.push(Task { name, input, steps, output });
         Ok(())
     }
@@ -97,12 +97,19 @@ impl Lowering<'_> {
     fn function_step(&mut self, call: &Call, rows: StepRows) -> Result<Step, SqlError> {
         let program = Program::Function(call.function.clone());
         let summary = format!("calls {}", call.function);
-        Ok(Step { name: self.name("function")?, program, table: None, summary, state: None, rows: Some(rows) })
+        Ok(Step {
+            name: self.next_step_name("function")?,
+            program,
+            table: None,
+            summary,
+            state: None,
+            rows: Some(rows),
+        })
     }
 
     /// Returns the input that reads these columns, and its summary.
     pub(super) fn read(&self, row: &[Id]) -> Result<(Input, String), SqlError> {
-        let parts = row.iter().map(|id| self.columns[*id].source.clone().map(|(_, part)| part).ok_or_else(bug));
+        let parts = row.iter().map(|id| self.columns[*id].source.clone().map(|(_, part)| part).ok_or_else(lost_column));
         let names = if row.is_empty() { "no fields".to_owned() } else { self.columns.names(row) };
         Ok((Input::Record(parts.collect::<Result<_, _>>()?), format!("reads {names}")))
     }
@@ -117,14 +124,14 @@ impl Lowering<'_> {
         is_timed: bool,
     ) -> Result<Step, SqlError> {
         let (mut row, is_stored) = match &head {
-            Head::Scan(scan) => (self.needs(ops, wanted), scan.is_table),
+            Head::Scan(scan) => (self.required_columns(ops, wanted), scan.is_table),
             Head::Stateless(_, row) | Head::Stateful(_, row) => (row.clone(), false),
         };
         let first_row = row.clone();
         // Rows that are stored or passed on as they are must have no further columns.
         let is_exact = is_stored || matches!(output, Output::Rows { .. } | Output::Call { .. } | Output::Versions);
         let before = self.operators(&mut row, ops, wanted, is_exact)?;
-        place(&row, output_columns(&mut output))?;
+        replace_by_positions(&row, output_columns(&mut output))?;
 
         let has_events = matches!(head, Head::Scan(Scan { has_events: true, .. }));
         let has_compacted_events = has_events && matches!(head, Head::Scan(Scan { is_compacted: true, .. }));
@@ -140,7 +147,7 @@ impl Lowering<'_> {
             has_events,
             has_compacted_events,
         };
-        let (name, mut summary, state) = self.begin(head, &first_row, &mut config)?;
+        let (name, mut summary, state) = self.add_head(head, &first_row, &mut config)?;
         summary.extend(self.describe(ops));
         if summary.is_empty() {
             let is_last = matches!(config.output, Output::Results(_));
@@ -159,7 +166,7 @@ impl Lowering<'_> {
     }
 
     /// Adds `head` to the config of a step. Returns the step's name, the beginning of its summary, and its state.
-    fn begin(
+    fn add_head(
         &mut self,
         head: Head,
         row: &[Id],
@@ -171,11 +178,11 @@ impl Lowering<'_> {
                 config.input = input;
                 config.stateful = scan.is_table.then_some(Stateful::Latest);
                 let state = scan.is_table.then(|| latest_rows(&scan.topic));
-                Ok((self.name(if scan.is_table { "latest" } else { "scan" })?, vec![summary], state))
+                Ok((self.next_step_name(if scan.is_table { "latest" } else { "scan" })?, vec![summary], state))
             }
             Head::Stateless(input, _) => {
                 config.input = input;
-                Ok((self.name("compute")?, Vec::new(), None))
+                Ok((self.next_step_name("compute")?, Vec::new(), None))
             }
             Head::Stateful(head, _) => {
                 // The operators that the config has so far follow the one with state.

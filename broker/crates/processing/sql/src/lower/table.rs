@@ -22,10 +22,10 @@ impl Lowering<'_> {
         let state = latest_rows(&scan.topic);
         // The first task runs as many operators as it can, so that less is stored. For change events it runs none,
         // because an event can lack a value that only the earlier row has.
-        let early_count = if has_events { 0 } else { Head::Scan(scan.clone()).capacity(&ops) };
+        let early_count = if has_events { 0 } else { Head::Scan(scan.clone()).fitting_ops(&ops) };
         let later_ops = ops.split_off(early_count);
-        let row = self.needs(&later_ops, wanted);
-        let name = self.name("latest")?;
+        let row = self.required_columns(&later_ops, wanted);
+        let name = self.next_step_name("latest")?;
         let head = Head::Scan(Scan { is_table: false, ..scan });
         let sink = Sink { columns: row.clone(), output: Output::Versions, can_fail: false };
         self.finish(OpenTask { input, head, ops, retracts: false, is_timed }, &sink, TaskOutput::Task(name.clone()))?;

@@ -139,7 +139,7 @@ impl<'a> SubqueryTest<'a> {
 }
 
 /// Returns the identifier of a name that has only one part.
-pub(crate) fn single(name: &ast::ObjectName) -> Option<&ast::Ident> {
+pub(crate) fn single_ident(name: &ast::ObjectName) -> Option<&ast::Ident> {
     match name.0.as_slice() {
         [part] => part.as_ident(),
         _ => None,
@@ -147,6 +147,6 @@ pub(crate) fn single(name: &ast::ObjectName) -> Option<&ast::Ident> {
 }
 
 /// Returns true if `written` can mean `name`. Only a quoted identifier must have the same case.
-pub(crate) fn means(written: &ast::Ident, name: &str) -> bool {
+pub(crate) fn refers_to(written: &ast::Ident, name: &str) -> bool {
     written.value == name || (written.quote_style.is_none() && written.value.eq_ignore_ascii_case(name))
 }

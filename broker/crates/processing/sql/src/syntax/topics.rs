@@ -1,6 +1,6 @@
 //! Finds the topics that a query names. It skips the forms that planning refuses.
 
-use super::{EVENTS_QUOTE, SubqueryTest, conjuncts, means, single};
+use super::{EVENTS_QUOTE, SubqueryTest, conjuncts, refers_to, single_ident};
 use crate::NamedTopic;
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, SetExpr, TableFactor};
 
@@ -51,7 +51,7 @@ impl Finder {
     fn joins(&mut self, from: &ast::TableWithJoins) {
         for factor in [&from.relation].into_iter().chain(from.joins.iter().map(|join| &join.relation)) {
             match factor {
-                TableFactor::Table { name, args: None, .. } if let Some(name) = single(name) => self.name(name),
+                TableFactor::Table { name, args: None, .. } if let Some(name) = single_ident(name) => self.name(name),
                 TableFactor::Table { args: Some(arguments), .. } => match arguments.args.first() {
                     Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::Identifier(name)))) => self.name(name),
                     Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::Subquery(query)))) => self.query(query),
@@ -67,7 +67,7 @@ impl Finder {
     /// Records a name, unless `WITH` has defined it. The argument of `APPLY_CHANGES` is always a topic.
     fn name(&mut self, name: &ast::Ident) {
         let is_defined =
-            name.quote_style != Some(EVENTS_QUOTE) && self.defined.iter().any(|defined| means(name, defined));
+            name.quote_style != Some(EVENTS_QUOTE) && self.defined.iter().any(|defined| refers_to(name, defined));
         if !is_defined && self.found.iter().all(|topic| topic.name != name.value) {
             let (line, column) = crate::error::position(name.span);
             self.found.push(NamedTopic { name: name.value.clone(), line, column });
