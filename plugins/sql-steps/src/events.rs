@@ -38,6 +38,7 @@ impl Key {
         }
         let mut key = Self { bytes: Vec::new(), layout: Vec::new() };
         for (name, value) in fields {
+            key.bytes.extend(serde_json::Value::from(name.as_str()).to_string().bytes());
             key.bytes.extend(key::without_spaces(value).into_iter().chain([b',']));
             key.layout.extend(name.bytes().chain([b',']));
         }

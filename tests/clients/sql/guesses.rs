@@ -33,5 +33,6 @@ fn a_number_is_no_time_in_1970_and_two_times_are_not_compared_as_text() {
         assert_eq!(ask(&broker, &query, &[]).0, [json!({"day": "2026-01-31"})], "{field}");
     }
     has(&ask(&broker, "SELECT seconds::date FROM invoices", &[]).1, &["seems to count seconds; write to_timestamp"]);
+    has(&ask(&broker, "SELECT days::timestamptz FROM invoices", &[]).1, &["seems to count days; write FIELD::DATE"]);
     has(&ask(&broker, "SELECT paid = due FROM invoices", &[]).1, &["two spellings of one time"]);
 }

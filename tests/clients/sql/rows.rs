@@ -144,6 +144,16 @@ fn applied_events_find_their_rows_through_new_spellings_new_keys_and_repetitions
 }
 
 #[test]
+fn applied_events_whose_keys_differ_only_in_their_names_are_two_rows() {
+    let Some(broker) = start() else { return };
+    apply(&broker, &[("events", "partitions = 1")]);
+    for key in [r#"{"id":1}"#, r#"{"no":1}"#] {
+        done(&broker, &["produce", "events", "--key", key], "{\"op\": \"c\", \"after\": {\"n\": 1}}\n");
+    }
+    assert_eq!(ask(&broker, "SELECT count(n) AS n FROM APPLY_CHANGES(events)", &[]).0, [json!({"n": 2})]);
+}
+
+#[test]
 fn applied_events_report_a_new_primary_key_a_doubtful_null_and_a_lost_column() {
     let Some(broker) = start() else { return };
     let first = (r#"{"id":1}"#, "c", 1, json!({"a": Vec::from_iter(0..2000)}), "");

@@ -140,14 +140,18 @@ fn check_milliseconds(number: &Decimal) -> Result<(), Error> {
     const SECONDS: Range<i64> = 315_532_800..4_102_444_800;
     /// The microseconds of the years 1980 to 2099. Nanoseconds are out of range anyway.
     const MICROSECONDS: Range<i64> = SECONDS.start * 1_000_000..SECONDS.end * 1_000_000;
+    /// The days of the years 2000 to 2049, which as milliseconds are in the first minute of 1970.
+    const DAYS: Range<i64> = 10_957..29_220;
     let is_midnight = |count: i64| count % (DAY / 1000) == 0;
-    let (unit, divisor) = match number.to_i64() {
-        Some(count) if SECONDS.contains(&count) && !is_midnight(count) => ("seconds", ""),
-        Some(count) if MICROSECONDS.contains(&count) => ("microseconds", " / 1000000"),
+    let (unit, conversion) = match number.to_i64() {
+        // Examples and tests often have small, round times such as 15000.
+        Some(count) if DAYS.contains(&count) && count % 100 != 0 => ("days", "FIELD::DATE"),
+        Some(count) if SECONDS.contains(&count) && !is_midnight(count) => ("seconds", "to_timestamp(FIELD)"),
+        Some(count) if MICROSECONDS.contains(&count) => ("microseconds", "to_timestamp(FIELD / 1000000)"),
         _ => return Ok(()),
     };
     Err(Error::new(format!(
-        "the number seems to count {unit}; write to_timestamp(FIELD{divisor}), or declare the field as TIMESTAMPTZ if it counts milliseconds"
+        "the number seems to count {unit}; write {conversion}, or declare the field as TIMESTAMPTZ if it counts milliseconds"
     )))
 }
 
