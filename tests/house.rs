@@ -320,16 +320,6 @@ fn only_the_binary_depends_on_the_built_in_components() {
 const MAY_NAME_PLUGINS: [&str; 5] =
     ["builtins/", "config/src/builtin.rs", "config/src/optional.rs", "metadata/src/earlier_plugins.rs", "sql/src/"];
 
-/// The files that know connectors and Kafka Connect's classes by name. No file may join them.
-const NAME_CONNECTORS: [&str; 6] = [
-    "connect/src/needed_grants.rs",
-    "connector-config/src/classes.rs",
-    "connector-config/src/foreign/debezium.rs",
-    "connector-config/src/transforms.rs",
-    "connector-config/src/typed.rs",
-    "cli-deploy/src/connector/mod.rs",
-];
-
 /// Returns the names of the first-party plugins and connectors.
 fn first_party_plugins() -> Vec<String> {
     let crates = ["plugins", "plugins/connectors", "plugins/optional"].map(|folder| root().join(folder));
@@ -363,11 +353,7 @@ fn the_broker_knows_no_plugin_by_name() {
         };
         naming.extend(lines.filter(|line| names_one(line)).map(|_| short.to_owned()));
     }
-    assert_eq!(
-        naming,
-        NAME_CONNECTORS.map(str::to_owned).into(),
-        "a plugin says what it does through wit/describe.wit"
-    );
+    assert!(naming.is_empty(), "{naming:?} name a plugin; a plugin says what it does through its description");
 }
 
 #[test]

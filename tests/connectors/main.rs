@@ -19,6 +19,7 @@ mod commands;
 mod connect_classes;
 mod converters;
 mod cost;
+mod descriptions;
 mod failover;
 mod files;
 mod granted;

@@ -8317,6 +8317,785 @@ pub mod exports {
                         * ::core::mem::size_of::<*const u8>()],
                 );
             }
+            /// What a source or a sink needs and does with a config, and which keys of Kafka Connect's Java connectors it understands.
+            ///
+            /// The export is optional. The broker calls both functions on an instance without grants, before it stores a config and before it opens
+            /// a task. Their results must depend only on their arguments.
+            #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+            pub mod describe_connector {
+                #[used]
+                #[doc(hidden)]
+                static __FORCE_SECTION_REF: fn() = super::super::super::super::__link_custom_section_describing_imports;
+                use super::super::super::super::_rt;
+                pub type Settings = super::super::super::super::millrace::plugin::connector_types::Settings;
+                pub type Problem = super::super::super::super::millrace::plugin::connector_types::Problem;
+                /// Something outside of the broker that a connector reaches.
+                #[derive(Clone)]
+                pub enum Access {
+                    /// A directory that it reads.
+                    Read(_rt::String),
+                    /// A directory that it changes.
+                    Write(_rt::String),
+                    /// A server to which it connects, as HOST:PORT or as a URL. There is none if the config does not show it.
+                    Connect(::core::option::Option<_rt::String>),
+                    /// An address on which it listens, as IP:PORT.
+                    Listen(::core::option::Option<_rt::String>),
+                }
+                impl ::core::fmt::Debug for Access {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        match self {
+                            Access::Read(e) => {
+                                f.debug_tuple("Access::Read").field(e).finish()
+                            }
+                            Access::Write(e) => {
+                                f.debug_tuple("Access::Write").field(e).finish()
+                            }
+                            Access::Connect(e) => {
+                                f.debug_tuple("Access::Connect").field(e).finish()
+                            }
+                            Access::Listen(e) => {
+                                f.debug_tuple("Access::Listen").field(e).finish()
+                            }
+                        }
+                    }
+                }
+                /// An access that needs a grant.
+                #[derive(Clone)]
+                pub struct Need {
+                    /// The setting that asks for it.
+                    pub setting: _rt::String,
+                    /// What the connector reaches.
+                    pub access: Access,
+                }
+                impl ::core::fmt::Debug for Need {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Need")
+                            .field("setting", &self.setting)
+                            .field("access", &self.access)
+                            .finish()
+                    }
+                }
+                /// The description of a connector with one config.
+                #[derive(Clone)]
+                pub struct Description {
+                    /// All that it must reach. `millrace plan` refuses a config that lacks one of these grants. Without this list, the broker guesses
+                    /// from the names of the settings, and only warns.
+                    pub needs: ::core::option::Option<_rt::Vec<Need>>,
+                    /// A sink: it reads JSON, so the broker decodes the records of a typed topic even without a converter.
+                    pub reads_json: bool,
+                    /// Its JSON objects stand for the structs of Kafka Connect, and not for maps. Connect's transforms treat the two differently.
+                    pub has_structs: bool,
+                    /// A sink: it reads the envelopes of change events and of Kafka's JsonConverter itself, and uses only the row in them.
+                    pub reads_envelopes: bool,
+                }
+                impl ::core::fmt::Debug for Description {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Description")
+                            .field("needs", &self.needs)
+                            .field("reads-json", &self.reads_json)
+                            .field("has-structs", &self.has_structs)
+                            .field("reads-envelopes", &self.reads_envelopes)
+                            .finish()
+                    }
+                }
+                /// A config with the connector's own keys in place of foreign ones.
+                #[derive(Clone)]
+                pub struct Translation {
+                    /// The settings. Those of the broker, such as `topic.prefix` or the grants, are ignored.
+                    pub config: Settings,
+                    /// The keys that were made from others, each with the key that the operator has written.
+                    pub origins: Settings,
+                    /// The settings that the connector cannot honour. The reasons are shown as they are, so they must not quote a value.
+                    pub refused: _rt::Vec<Problem>,
+                }
+                impl ::core::fmt::Debug for Translation {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Translation")
+                            .field("config", &self.config)
+                            .field("origins", &self.origins)
+                            .field("refused", &self.refused)
+                            .finish()
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_translate_cabi<T_: Guest>(
+                    arg0: i32,
+                    arg1: *mut u8,
+                    arg2: usize,
+                    arg3: i32,
+                    arg4: *mut u8,
+                    arg5: usize,
+                ) -> *mut u8 {
+                    unsafe {
+                        #[cfg(target_arch = "wasm32")] _rt::run_ctors_once();
+                        let result8 = {
+                            let base7 = arg4;
+                            let len7 = arg5;
+                            let mut result7 = _rt::Vec::with_capacity(len7);
+                            for i in 0..len7 {
+                                let base = base7
+                                    .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                                let e7 = {
+                                    let l1 = *base.add(0).cast::<*mut u8>();
+                                    let l2 = *base
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len3 = l2;
+                                    let bytes3 = _rt::Vec::from_raw_parts(
+                                        l1.cast(),
+                                        len3,
+                                        len3,
+                                    );
+                                    let l4 = *base
+                                        .add(2 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<*mut u8>();
+                                    let l5 = *base
+                                        .add(3 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len6 = l5;
+                                    let bytes6 = _rt::Vec::from_raw_parts(
+                                        l4.cast(),
+                                        len6,
+                                        len6,
+                                    );
+                                    (_rt::string_lift(bytes3), _rt::string_lift(bytes6))
+                                };
+                                result7.push(e7);
+                            }
+                            _rt::cabi_dealloc(
+                                base7,
+                                len7 * (4 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            );
+                            T_::translate(
+                                match arg0 {
+                                    0 => None,
+                                    1 => {
+                                        let e = {
+                                            let len0 = arg2;
+                                            let bytes0 = _rt::Vec::from_raw_parts(
+                                                arg1.cast(),
+                                                len0,
+                                                len0,
+                                            );
+                                            _rt::string_lift(bytes0)
+                                        };
+                                        Some(e)
+                                    }
+                                    _ => _rt::invalid_enum_discriminant(),
+                                },
+                                _rt::bool_lift(arg3 as u8),
+                                result7,
+                            )
+                        };
+                        let ptr9 = (&raw mut _RET_AREA.0).cast::<u8>();
+                        let Translation {
+                            config: config10,
+                            origins: origins10,
+                            refused: refused10,
+                        } = result8;
+                        let vec14 = config10;
+                        let len14 = vec14.len();
+                        let layout14 = _rt::alloc::Layout::from_size_align(
+                                vec14.len() * (4 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result14, _cleanup14) = wit_bindgen::rt::Cleanup::new(
+                            layout14,
+                        );
+                        if let Some(cleanup) = _cleanup14 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec14.into_iter().enumerate() {
+                            let base = result14
+                                .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let (t11_0, t11_1) = e;
+                                let vec12 = (t11_0.into_bytes()).into_boxed_slice();
+                                let ptr12 = vec12.as_ptr().cast::<u8>();
+                                let len12 = vec12.len();
+                                ::core::mem::forget(vec12);
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len12;
+                                *base.add(0).cast::<*mut u8>() = ptr12.cast_mut();
+                                let vec13 = (t11_1.into_bytes()).into_boxed_slice();
+                                let ptr13 = vec13.as_ptr().cast::<u8>();
+                                let len13 = vec13.len();
+                                ::core::mem::forget(vec13);
+                                *base
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len13;
+                                *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr13.cast_mut();
+                            }
+                        }
+                        *ptr9.add(::core::mem::size_of::<*const u8>()).cast::<usize>() = len14;
+                        *ptr9.add(0).cast::<*mut u8>() = result14;
+                        let vec18 = origins10;
+                        let len18 = vec18.len();
+                        let layout18 = _rt::alloc::Layout::from_size_align(
+                                vec18.len() * (4 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result18, _cleanup18) = wit_bindgen::rt::Cleanup::new(
+                            layout18,
+                        );
+                        if let Some(cleanup) = _cleanup18 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec18.into_iter().enumerate() {
+                            let base = result18
+                                .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let (t15_0, t15_1) = e;
+                                let vec16 = (t15_0.into_bytes()).into_boxed_slice();
+                                let ptr16 = vec16.as_ptr().cast::<u8>();
+                                let len16 = vec16.len();
+                                ::core::mem::forget(vec16);
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len16;
+                                *base.add(0).cast::<*mut u8>() = ptr16.cast_mut();
+                                let vec17 = (t15_1.into_bytes()).into_boxed_slice();
+                                let ptr17 = vec17.as_ptr().cast::<u8>();
+                                let len17 = vec17.len();
+                                ::core::mem::forget(vec17);
+                                *base
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len17;
+                                *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr17.cast_mut();
+                            }
+                        }
+                        *ptr9
+                            .add(3 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len18;
+                        *ptr9
+                            .add(2 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = result18;
+                        let vec22 = refused10;
+                        let len22 = vec22.len();
+                        let layout22 = _rt::alloc::Layout::from_size_align(
+                                vec22.len() * (4 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result22, _cleanup22) = wit_bindgen::rt::Cleanup::new(
+                            layout22,
+                        );
+                        if let Some(cleanup) = _cleanup22 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec22.into_iter().enumerate() {
+                            let base = result22
+                                .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let super::super::super::super::millrace::plugin::connector_types::Problem {
+                                    field: field19,
+                                    reason: reason19,
+                                } = e;
+                                let vec20 = (field19.into_bytes()).into_boxed_slice();
+                                let ptr20 = vec20.as_ptr().cast::<u8>();
+                                let len20 = vec20.len();
+                                ::core::mem::forget(vec20);
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len20;
+                                *base.add(0).cast::<*mut u8>() = ptr20.cast_mut();
+                                let vec21 = (reason19.into_bytes()).into_boxed_slice();
+                                let ptr21 = vec21.as_ptr().cast::<u8>();
+                                let len21 = vec21.len();
+                                ::core::mem::forget(vec21);
+                                *base
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len21;
+                                *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr21.cast_mut();
+                            }
+                        }
+                        *ptr9
+                            .add(5 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len22;
+                        *ptr9
+                            .add(4 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = result22;
+                        ptr9
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case)]
+                pub unsafe fn __post_return_translate<T_: Guest>(arg0: *mut u8) {
+                    unsafe {
+                        let l0 = *arg0.add(0).cast::<*mut u8>();
+                        let l1 = *arg0
+                            .add(::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base6 = l0;
+                        let len6 = l1;
+                        for i in 0..len6 {
+                            let base = base6
+                                .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l2 = *base.add(0).cast::<*mut u8>();
+                                let l3 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l2, l3, 1);
+                                let l4 = *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l5 = *base
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l4, l5, 1);
+                            }
+                        }
+                        _rt::cabi_dealloc(
+                            base6,
+                            len6 * (4 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        );
+                        let l7 = *arg0
+                            .add(2 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>();
+                        let l8 = *arg0
+                            .add(3 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base13 = l7;
+                        let len13 = l8;
+                        for i in 0..len13 {
+                            let base = base13
+                                .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l9 = *base.add(0).cast::<*mut u8>();
+                                let l10 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l9, l10, 1);
+                                let l11 = *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l12 = *base
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l11, l12, 1);
+                            }
+                        }
+                        _rt::cabi_dealloc(
+                            base13,
+                            len13 * (4 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        );
+                        let l14 = *arg0
+                            .add(4 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>();
+                        let l15 = *arg0
+                            .add(5 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base20 = l14;
+                        let len20 = l15;
+                        for i in 0..len20 {
+                            let base = base20
+                                .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l16 = *base.add(0).cast::<*mut u8>();
+                                let l17 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l16, l17, 1);
+                                let l18 = *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l19 = *base
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l18, l19, 1);
+                            }
+                        }
+                        _rt::cabi_dealloc(
+                            base20,
+                            len20 * (4 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        );
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_describe_cabi<T_: Guest>(
+                    arg0: *mut u8,
+                    arg1: usize,
+                ) -> *mut u8 {
+                    unsafe {
+                        #[cfg(target_arch = "wasm32")] _rt::run_ctors_once();
+                        let result7 = {
+                            let base6 = arg0;
+                            let len6 = arg1;
+                            let mut result6 = _rt::Vec::with_capacity(len6);
+                            for i in 0..len6 {
+                                let base = base6
+                                    .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                                let e6 = {
+                                    let l0 = *base.add(0).cast::<*mut u8>();
+                                    let l1 = *base
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len2 = l1;
+                                    let bytes2 = _rt::Vec::from_raw_parts(
+                                        l0.cast(),
+                                        len2,
+                                        len2,
+                                    );
+                                    let l3 = *base
+                                        .add(2 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<*mut u8>();
+                                    let l4 = *base
+                                        .add(3 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len5 = l4;
+                                    let bytes5 = _rt::Vec::from_raw_parts(
+                                        l3.cast(),
+                                        len5,
+                                        len5,
+                                    );
+                                    (_rt::string_lift(bytes2), _rt::string_lift(bytes5))
+                                };
+                                result6.push(e6);
+                            }
+                            _rt::cabi_dealloc(
+                                base6,
+                                len6 * (4 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            );
+                            T_::describe(result6)
+                        };
+                        let ptr8 = (&raw mut _RET_AREA.0).cast::<u8>();
+                        let Description {
+                            needs: needs9,
+                            reads_json: reads_json9,
+                            has_structs: has_structs9,
+                            reads_envelopes: reads_envelopes9,
+                        } = result7;
+                        match needs9 {
+                            Some(e) => {
+                                *ptr8.add(0).cast::<u8>() = (1i32) as u8;
+                                let vec16 = e;
+                                let len16 = vec16.len();
+                                let layout16 = _rt::alloc::Layout::from_size_align(
+                                        vec16.len() * (6 * ::core::mem::size_of::<*const u8>()),
+                                        ::core::mem::size_of::<*const u8>(),
+                                    )
+                                    .unwrap();
+                                let (result16, _cleanup16) = wit_bindgen::rt::Cleanup::new(
+                                    layout16,
+                                );
+                                if let Some(cleanup) = _cleanup16 {
+                                    cleanup.forget();
+                                }
+                                for (i, e) in vec16.into_iter().enumerate() {
+                                    let base = result16
+                                        .add(i * (6 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let Need { setting: setting10, access: access10 } = e;
+                                        let vec11 = (setting10.into_bytes()).into_boxed_slice();
+                                        let ptr11 = vec11.as_ptr().cast::<u8>();
+                                        let len11 = vec11.len();
+                                        ::core::mem::forget(vec11);
+                                        *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len11;
+                                        *base.add(0).cast::<*mut u8>() = ptr11.cast_mut();
+                                        match access10 {
+                                            Access::Read(e) => {
+                                                *base
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (0i32) as u8;
+                                                let vec12 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr12 = vec12.as_ptr().cast::<u8>();
+                                                let len12 = vec12.len();
+                                                ::core::mem::forget(vec12);
+                                                *base
+                                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len12;
+                                                *base
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>() = ptr12.cast_mut();
+                                            }
+                                            Access::Write(e) => {
+                                                *base
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (1i32) as u8;
+                                                let vec13 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr13 = vec13.as_ptr().cast::<u8>();
+                                                let len13 = vec13.len();
+                                                ::core::mem::forget(vec13);
+                                                *base
+                                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len13;
+                                                *base
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>() = ptr13.cast_mut();
+                                            }
+                                            Access::Connect(e) => {
+                                                *base
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (2i32) as u8;
+                                                match e {
+                                                    Some(e) => {
+                                                        *base
+                                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<u8>() = (1i32) as u8;
+                                                        let vec14 = (e.into_bytes()).into_boxed_slice();
+                                                        let ptr14 = vec14.as_ptr().cast::<u8>();
+                                                        let len14 = vec14.len();
+                                                        ::core::mem::forget(vec14);
+                                                        *base
+                                                            .add(5 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>() = len14;
+                                                        *base
+                                                            .add(4 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>() = ptr14.cast_mut();
+                                                    }
+                                                    None => {
+                                                        *base
+                                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<u8>() = (0i32) as u8;
+                                                    }
+                                                };
+                                            }
+                                            Access::Listen(e) => {
+                                                *base
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (3i32) as u8;
+                                                match e {
+                                                    Some(e) => {
+                                                        *base
+                                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<u8>() = (1i32) as u8;
+                                                        let vec15 = (e.into_bytes()).into_boxed_slice();
+                                                        let ptr15 = vec15.as_ptr().cast::<u8>();
+                                                        let len15 = vec15.len();
+                                                        ::core::mem::forget(vec15);
+                                                        *base
+                                                            .add(5 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>() = len15;
+                                                        *base
+                                                            .add(4 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>() = ptr15.cast_mut();
+                                                    }
+                                                    None => {
+                                                        *base
+                                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<u8>() = (0i32) as u8;
+                                                    }
+                                                };
+                                            }
+                                        }
+                                    }
+                                }
+                                *ptr8
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len16;
+                                *ptr8
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = result16;
+                            }
+                            None => {
+                                *ptr8.add(0).cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        *ptr8
+                            .add(3 * ::core::mem::size_of::<*const u8>())
+                            .cast::<u8>() = (match reads_json9 {
+                            true => 1,
+                            false => 0,
+                        }) as u8;
+                        *ptr8
+                            .add(1 + 3 * ::core::mem::size_of::<*const u8>())
+                            .cast::<u8>() = (match has_structs9 {
+                            true => 1,
+                            false => 0,
+                        }) as u8;
+                        *ptr8
+                            .add(2 + 3 * ::core::mem::size_of::<*const u8>())
+                            .cast::<u8>() = (match reads_envelopes9 {
+                            true => 1,
+                            false => 0,
+                        }) as u8;
+                        ptr8
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case)]
+                pub unsafe fn __post_return_describe<T_: Guest>(arg0: *mut u8) {
+                    unsafe {
+                        let l0 = i32::from(*arg0.add(0).cast::<u8>());
+                        match l0 {
+                            0 => {}
+                            _ => {
+                                let l1 = *arg0
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l2 = *arg0
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let base16 = l1;
+                                let len16 = l2;
+                                for i in 0..len16 {
+                                    let base = base16
+                                        .add(i * (6 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let l3 = *base.add(0).cast::<*mut u8>();
+                                        let l4 = *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        _rt::cabi_dealloc(l3, l4, 1);
+                                        let l5 = i32::from(
+                                            *base
+                                                .add(2 * ::core::mem::size_of::<*const u8>())
+                                                .cast::<u8>(),
+                                        );
+                                        match l5 {
+                                            0 => {
+                                                let l6 = *base
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l7 = *base
+                                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l6, l7, 1);
+                                            }
+                                            1 => {
+                                                let l8 = *base
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l9 = *base
+                                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l8, l9, 1);
+                                            }
+                                            2 => {
+                                                let l10 = i32::from(
+                                                    *base
+                                                        .add(3 * ::core::mem::size_of::<*const u8>())
+                                                        .cast::<u8>(),
+                                                );
+                                                match l10 {
+                                                    0 => {}
+                                                    _ => {
+                                                        let l11 = *base
+                                                            .add(4 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>();
+                                                        let l12 = *base
+                                                            .add(5 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>();
+                                                        _rt::cabi_dealloc(l11, l12, 1);
+                                                    }
+                                                }
+                                            }
+                                            _ => {
+                                                let l13 = i32::from(
+                                                    *base
+                                                        .add(3 * ::core::mem::size_of::<*const u8>())
+                                                        .cast::<u8>(),
+                                                );
+                                                match l13 {
+                                                    0 => {}
+                                                    _ => {
+                                                        let l14 = *base
+                                                            .add(4 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>();
+                                                        let l15 = *base
+                                                            .add(5 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>();
+                                                        _rt::cabi_dealloc(l14, l15, 1);
+                                                    }
+                                                }
+                                            }
+                                        }
+                                    }
+                                }
+                                _rt::cabi_dealloc(
+                                    base16,
+                                    len16 * (6 * ::core::mem::size_of::<*const u8>()),
+                                    ::core::mem::size_of::<*const u8>(),
+                                );
+                            }
+                        }
+                    }
+                }
+                pub trait Guest {
+                    /// Translates a config. The stored one stays as the operator has written it.
+                    ///
+                    /// `config` has all settings but the broker's, also those that `fields` does not define. `java-class` is the class that the config
+                    /// names in place of the plugin. `typed` is true if a converter uses a schema registry.
+                    #[allow(async_fn_in_trait)]
+                    fn translate(
+                        java_class: ::core::option::Option<_rt::String>,
+                        typed: bool,
+                        config: Settings,
+                    ) -> Translation;
+                    /// Describes the connector. `config` is translated and has its defaults, but may be invalid.
+                    #[allow(async_fn_in_trait)]
+                    fn describe(config: Settings) -> Description;
+                }
+                #[doc(hidden)]
+                #[macro_export]
+                macro_rules! __export_millrace_plugin_describe_connector_0_1_0_cabi {
+                    ($ty:ident with_types_in $($path_to_types:tt)*) => {
+                        const _ : () = { #[unsafe (export_name =
+                        "millrace:plugin/describe-connector@0.1.0#translate")] unsafe
+                        extern "C" fn export_translate(arg0 : i32, arg1 : * mut u8, arg2
+                        : usize, arg3 : i32, arg4 : * mut u8, arg5 : usize,) -> * mut u8
+                        { unsafe { $($path_to_types)*:: _export_translate_cabi::<$ty >
+                        (arg0, arg1, arg2, arg3, arg4, arg5) } } #[unsafe (export_name =
+                        "cabi_post_millrace:plugin/describe-connector@0.1.0#translate")]
+                        unsafe extern "C" fn _post_return_translate(arg0 : * mut u8,) {
+                        unsafe { $($path_to_types)*:: __post_return_translate::<$ty >
+                        (arg0) } } #[unsafe (export_name =
+                        "millrace:plugin/describe-connector@0.1.0#describe")] unsafe
+                        extern "C" fn export_describe(arg0 : * mut u8, arg1 : usize,) ->
+                        * mut u8 { unsafe { $($path_to_types)*::
+                        _export_describe_cabi::<$ty > (arg0, arg1) } } #[unsafe
+                        (export_name =
+                        "cabi_post_millrace:plugin/describe-connector@0.1.0#describe")]
+                        unsafe extern "C" fn _post_return_describe(arg0 : * mut u8,) {
+                        unsafe { $($path_to_types)*:: __post_return_describe::<$ty >
+                        (arg0) } } };
+                    };
+                }
+                #[doc(hidden)]
+                pub use __export_millrace_plugin_describe_connector_0_1_0_cabi;
+                #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                struct _RetArea(
+                    [::core::mem::MaybeUninit<
+                        u8,
+                    >; 6 * ::core::mem::size_of::<*const u8>()],
+                );
+                static mut _RET_AREA: _RetArea = _RetArea(
+                    [::core::mem::MaybeUninit::uninit(); 6
+                        * ::core::mem::size_of::<*const u8>()],
+                );
+            }
         }
     }
 }

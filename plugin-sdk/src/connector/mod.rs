@@ -50,6 +50,7 @@
 //! `Socket`, a TCP connection with timeouts and [`tls`].
 
 mod config;
+mod description;
 #[cfg(feature = "socket")]
 mod encryption;
 #[cfg(feature = "http")]
@@ -59,12 +60,15 @@ mod sink;
 mod socket;
 mod source;
 pub mod tls;
+mod translation;
 
 pub use config::{Field, Problem, Settings, read_config};
+pub use description::{Access, Description};
 pub use sink::{Position, Sink, SinkRecords, Unconfirmed};
 #[cfg(feature = "socket")]
 pub use socket::Socket;
 pub use source::{Offsets, Polled, Source, SourceRecord};
+pub use translation::{Limit, Translation};
 #[doc(hidden)]
 pub use {sink::SinkCell, source::SourceCell};
 
@@ -170,7 +174,27 @@ macro_rules! __connector {
             }
         }
 
+        impl exports::describe_connector::Guest for Exports {
+            fn translate(
+                java_class: Option<String>,
+                typed: bool,
+                config: wit::Settings,
+            ) -> exports::describe_connector::Translation {
+                let mut translation = $crate::connector::Translation::new(java_class, typed, config);
+                <$connector as $kind>::translate(&mut translation);
+                translation.into()
+            }
+
+            fn describe(config: wit::Settings) -> exports::describe_connector::Description {
+                let mut description = $crate::connector::Description::new(config);
+                <$connector as $kind>::describe(&mut description);
+                description.into()
+            }
+        }
+
         #[cfg(target_arch = "wasm32")]
         $crate::bindings::$world::export!(Exports);
+        #[cfg(target_arch = "wasm32")]
+        $crate::bindings::self_describing_connector::export!(Exports);
     };
 }

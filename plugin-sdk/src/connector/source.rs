@@ -27,6 +27,12 @@ pub trait Source: Sized {
     /// The definitions of the settings. A source writes to the topic `topic`, or to topics that begin with `topic.prefix`.
     const FIELDS: &[Field];
 
+    /// Translates the keys of a Java connector that it stands for. By default, the config stays as it is.
+    fn translate(_config: &mut super::Translation) {}
+
+    /// Says which grants the config needs, and how the connector treats records. By default it says nothing.
+    fn describe(_description: &mut super::Description) {}
+
     /// Returns the problems that the types of the config do not reveal. It has no access to the network or to files.
     fn validate(_config: &Self::Config) -> Vec<Problem> {
         Vec::new()

@@ -12,7 +12,9 @@ mod staging;
 mod tests;
 
 use config::{Config, Target};
-use millrace::connector::{Error, Field, Position, Problem, Settings, Sink, SinkRecords, Task, Unconfirmed};
+use millrace::connector::{
+    Access, Description, Error, Field, Position, Problem, Settings, Sink, SinkRecords, Task, Unconfirmed,
+};
 use rolling::RollingFiles;
 use single::SingleFile;
 
@@ -24,6 +26,13 @@ enum FileSink {
 impl Sink for FileSink {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
+
+    fn describe(description: &mut Description) {
+        description.reads_json = description.get("format") != Some("envelope");
+        if !description.needs_file("file", Access::Write) {
+            description.needs_directory("directory", Access::Write);
+        }
+    }
 
     fn validate(config: &Config) -> Vec<Problem> {
         config.problems()

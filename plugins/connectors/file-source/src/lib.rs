@@ -24,7 +24,7 @@ mod text;
 use config::Config;
 use files::Files;
 use format::Decoder;
-use millrace::connector::{Error, Field, Offsets, Polled, Problem, Source, Task};
+use millrace::connector::{Access, Description, Error, Field, Offsets, Polled, Problem, Source, Task};
 use std::time::Duration;
 
 /// The pause after a round with new bytes. It doubles with each round without, up to `poll.interval.ms`.
@@ -42,6 +42,12 @@ struct FileSource {
 impl Source for FileSource {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
+
+    fn describe(description: &mut Description) {
+        if !description.needs_file("file", Access::Read) {
+            description.needs_file("file.pattern", Access::Read);
+        }
+    }
 
     fn validate(config: &Config) -> Vec<Problem> {
         config.problems()

@@ -3,7 +3,7 @@
 use crate::Url;
 use millrace::connector::http::{HttpError, Request, Response};
 use millrace::connector::tls::{Config, Store, Stores, Verification};
-use millrace::connector::{Error, Field, Problem};
+use millrace::connector::{Description, Error, Field, Problem};
 
 /// The definition of `http.ssl.ca`.
 pub const CA: Field = Field::text("http.ssl.ca", "The trusted certificates. By default those of the system.");
@@ -82,5 +82,13 @@ fn advice(error: &HttpError) -> Option<&'static str> {
         Some("check `http.ssl.certificate` and `http.ssl.key`")
     } else {
         None
+    }
+}
+
+/// Declares the server of the URL in a setting, and the files that HTTPS needs.
+pub fn describe(description: &mut Description, url: &str) {
+    description.needs_url(url);
+    if description.get(url).is_some_and(|url| url.starts_with("https:")) {
+        description.needs_tls_files(&["http.ssl.ca", "http.ssl.certificate", "http.ssl.key"]);
     }
 }

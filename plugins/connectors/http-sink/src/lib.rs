@@ -12,7 +12,7 @@ mod webhook;
 use config::{Config, Format, NullValues};
 use http_client::{Transport, tls, within};
 use millrace::connector::http::Request;
-use millrace::connector::{Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
+use millrace::connector::{Description, Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -53,6 +53,15 @@ struct Interruption {
 impl Sink for HttpSink {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
+
+    fn describe(description: &mut Description) {
+        let headers = description.config().iter();
+        let mut content_types = headers.filter(|(key, _)| key.eq_ignore_ascii_case("http.header.content-type"));
+        let sends_json = content_types.all(|(_, text)| text.contains("json"));
+        let wraps_values = description.get("request.body.format").is_some_and(|format| format != "value");
+        description.reads_json = sends_json || wraps_values;
+        http_client::tls::describe(description, "http.api.url");
+    }
 
     fn validate(config: &Config) -> Vec<Problem> {
         Self::new(config, "").err().into_iter().collect()

@@ -18,7 +18,7 @@ use cursor::fingerprint;
 use http_client::{Headers, Transport, Url, add_default, describe, is_transient, retry_after};
 use millrace::Level;
 use millrace::connector::http::{Request, Response};
-use millrace::connector::{Error, Field, Offsets, Polled, Problem, Source, Task};
+use millrace::connector::{Description, Error, Field, Offsets, Polled, Problem, Source, Task};
 use page::Page;
 use position::{Position, Round};
 use serde_json::{Value, json};
@@ -44,6 +44,10 @@ struct HttpSource {
 impl Source for HttpSource {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
+
+    fn describe(description: &mut Description) {
+        http_client::tls::describe(description, "url");
+    }
 
     fn validate(config: &Config) -> Vec<Problem> {
         config.problems()

@@ -1,7 +1,7 @@
 //! The settings of TLS.
 
 use millrace::connector::tls::{Config, Store, Stores, Verification};
-use millrace::connector::{Error, Field, Problem};
+use millrace::connector::{Description, Error, Field, Problem};
 
 /// The definition of `mqtt.ssl.ca`.
 pub const CA: Field =
@@ -69,5 +69,14 @@ impl TlsSettings {
     /// Reads the files.
     pub(crate) fn config(&self) -> Result<Config, Error> {
         Config::client(&self.stores(), self.verification()?, &self.mqtt_ssl_alpn)
+    }
+}
+
+/// Declares the server, and the files that TLS needs.
+pub fn describe(description: &mut Description) {
+    const URI: &str = "mqtt.server.uri";
+    description.needs_url(URI);
+    if description.get(URI).is_some_and(|uri| uri.starts_with("ssl:") || uri.starts_with("mqtts:")) {
+        description.needs_tls_files(&["mqtt.ssl.ca", "mqtt.ssl.certificate", "mqtt.ssl.key"]);
     }
 }

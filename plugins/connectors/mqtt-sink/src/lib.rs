@@ -9,7 +9,7 @@ mod template;
 mod tests;
 
 use millrace::Record;
-use millrace::connector::{Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
+use millrace::connector::{Description, Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
 use mqtt_client::packet::{Incoming, PacketId, Qos};
 use mqtt_client::{ClientConfig, Connection, Options, Session, within};
 use std::collections::VecDeque;
@@ -88,6 +88,10 @@ impl Sink for MqttSink {
             "The setting of the broker. Unless it is `all`, nothing is sent after a rejected record.",
         ),
     ];
+
+    fn describe(description: &mut Description) {
+        mqtt_client::tls::describe(description);
+    }
 
     fn validate(config: &Config) -> Vec<Problem> {
         [config.client.options("").err(), config.most_in_flight().err()].into_iter().flatten().collect()

@@ -5,7 +5,7 @@
 //! which the config no longer has can be ended.
 
 use millrace::Level;
-use millrace::connector::{Error, Field, Offsets, Polled, Problem, Source, SourceRecord, Task};
+use millrace::connector::{Description, Error, Field, Offsets, Polled, Problem, Source, SourceRecord, Task};
 use mqtt_client::packet::{Incoming, Message, PacketId, Qos};
 use mqtt_client::{ClientConfig, Connection, Options, Session, check_topic};
 use serde_json::{Value, json};
@@ -54,6 +54,10 @@ impl Source for MqttSource {
         mqtt_client::TIMEOUT,
         mqtt_client::MAX_BYTES,
     ];
+
+    fn describe(description: &mut Description) {
+        mqtt_client::tls::describe(description);
+    }
 
     fn validate(config: &Config) -> Vec<Problem> {
         let count = (!(1..=MOST_FILTERS).contains(&config.mqtt_topics.len()))

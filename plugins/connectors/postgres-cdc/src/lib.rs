@@ -16,6 +16,7 @@ mod catalog;
 mod change;
 mod columns;
 mod config;
+mod debezium;
 mod definition;
 mod description;
 mod domain;
@@ -48,7 +49,7 @@ use catalog::Catalog;
 use config::{Config, SnapshotMode};
 use description::Table;
 use event::EventWriter;
-use millrace::connector::{Error, Field, Offsets, Polled, Problem, Source, Task};
+use millrace::connector::{Access, Description, Error, Field, Offsets, Polled, Problem, Source, Task, Translation};
 use postgres_client::Connection;
 use progress::{Lsn, Progress, StreamOffset};
 use retrofit::Retrofit;
@@ -182,6 +183,17 @@ struct PostgresCdc {
 impl Source for PostgresCdc {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
+
+    fn translate(config: &mut Translation) {
+        debezium::translate(config);
+    }
+
+    fn describe(description: &mut Description) {
+        description.has_structs = true;
+        let server = description.address("database.hostname", "database.port");
+        description.needs("database.hostname", Access::Connect(server));
+        postgres_client::tls::describe(description, "database.");
+    }
 
     fn validate(config: &Config) -> Vec<Problem> {
         config.problems()

@@ -3,6 +3,7 @@
 
 mod authentication;
 mod connection;
+pub mod driver;
 mod error;
 mod message;
 mod negotiation;

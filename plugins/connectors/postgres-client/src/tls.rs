@@ -1,7 +1,7 @@
 //! The settings of TLS. They have the names of the JDBC driver after `database.` or `connection.`, and the meanings of libpq.
 
 use millrace::connector::tls::{Config, Store, Stores, Verification};
-use millrace::connector::{Error, Problem};
+use millrace::connector::{Description, Error, Problem};
 use serde::Deserialize;
 
 /// The documentation of `sslmode`.
@@ -133,6 +133,14 @@ impl TlsSettings {
             _ => Verification::None,
         };
         Config::client(&stores, verification, &["postgresql".to_owned()])
+    }
+}
+
+/// Declares the files that TLS needs. The names of the settings begin with `prefix`.
+pub fn describe(description: &mut Description, prefix: &str) {
+    if description.get(&format!("{prefix}sslmode")).is_some_and(|mode| !["disable", "allow"].contains(&mode)) {
+        let settings = ["sslrootcert", "sslcert", "sslkey"].map(|name| format!("{prefix}{name}"));
+        description.needs_tls_files(&settings.each_ref().map(String::as_str));
     }
 }
 

@@ -11,6 +11,7 @@ mod encoding;
 mod evolution;
 mod guard;
 mod history;
+mod jdbc;
 mod json;
 mod mapping;
 mod overlap;
@@ -28,7 +29,9 @@ mod writer;
 use config::Config;
 use decoder::Decoder;
 use history::{Journal, digest};
-use millrace::connector::{Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
+use millrace::connector::{
+    Description, Error, Field, Position, Problem, Sink, SinkRecords, Task, Translation, Unconfirmed,
+};
 use overlap::Watch;
 use postgres_client::{Connection, Protocol};
 use std::collections::BTreeMap;
@@ -52,6 +55,18 @@ struct PostgresSink {
 impl Sink for PostgresSink {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
+
+    fn translate(config: &mut Translation) {
+        jdbc::translate(config);
+    }
+
+    fn describe(description: &mut Description) {
+        description.reads_json = true;
+        description.has_structs = true;
+        description.reads_envelopes = description.get("value.format") != Some("plain");
+        description.needs_url("connection.url");
+        postgres_client::tls::describe(description, "connection.");
+    }
 
     fn validate(config: &Config) -> Vec<Problem> {
         config.problems()

@@ -20,7 +20,7 @@ mod uri;
 use commands::Commands;
 use config::{Config, DataType};
 use connection::{Connection, Failure};
-use millrace::connector::{Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
+use millrace::connector::{Access, Description, Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
 use position::{Progress, StoredPosition};
 use resp::{Pipeline, Reply};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +39,22 @@ struct RedisSink {
 impl Sink for RedisSink {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
+
+    fn describe(description: &mut Description) {
+        description.reads_json = description.is("redis.type", "HASH");
+        let mut has_tls = description.is("redis.tls", "true");
+        if let Some(text) = description.get("redis.uri") {
+            let uri = uri::Uri::try_from(text.to_owned()).ok();
+            has_tls |= uri.as_ref().is_some_and(|uri| uri.is_tls);
+            let server = uri.and_then(|uri| uri.server(description.get("redis.port")?));
+            description.needs("redis.uri", Access::Connect(server));
+        } else {
+            description.needs("redis.host", Access::Connect(description.address("redis.host", "redis.port")));
+        }
+        if has_tls {
+            description.needs_tls_files(&["redis.cacert", "redis.key.cert", "redis.key.file"]);
+        }
+    }
 
     fn validate(config: &Config) -> Vec<Problem> {
         config.problems()

@@ -14,6 +14,15 @@ pub struct Uri {
     pub database: Option<u32>,
 }
 
+impl Uri {
+    /// Returns HOST:PORT, or `None` if it needs the default port and that is no number.
+    pub fn server(&self, default_port: &str) -> Option<String> {
+        let port = self.port.or_else(|| default_port.parse().ok())?;
+        let host = &self.host;
+        Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+    }
+}
+
 impl TryFrom<String> for Uri {
     type Error = &'static str;
 

@@ -11,7 +11,7 @@ mod tls;
 use config::{Config, Protocol};
 use framing::{Frame, Framer};
 use message::Message;
-use millrace::connector::{Error, Field, Offsets, Polled, Problem, Source, SourceRecord, Task};
+use millrace::connector::{Access, Description, Error, Field, Offsets, Polled, Problem, Source, SourceRecord, Task};
 use millrace::{Level, log};
 use sockets::{Datagrams, Listener, Stream};
 use std::collections::VecDeque;
@@ -87,6 +87,14 @@ struct SyslogSource {
 impl Source for SyslogSource {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
+
+    fn describe(description: &mut Description) {
+        let address = description.address("syslog.listen.address", "syslog.port");
+        description.needs("syslog.port", Access::Listen(address));
+        if description.get("syslog.listener").is_some_and(|listener| listener.to_uppercase().contains("TLS")) {
+            description.needs_tls_files(&["syslog.ssl.ca", "syslog.ssl.certificate", "syslog.ssl.key"]);
+        }
+    }
 
     fn validate(config: &Config) -> Vec<Problem> {
         config.problems()

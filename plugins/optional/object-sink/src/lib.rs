@@ -13,7 +13,7 @@ mod tests;
 
 use columns::Columns;
 use config::{Config, Options};
-use millrace::connector::{Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
+use millrace::connector::{Access, Description, Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
 use object_storage::Storage;
 use partition::Partition;
 use std::collections::BTreeMap;
@@ -75,6 +75,11 @@ impl ObjectSink {
 impl Sink for ObjectSink {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
+
+    fn describe(description: &mut Description) {
+        description.reads_json = true;
+        object_storage::describe(description, Access::Write);
+    }
 
     fn validate(config: &Config) -> Vec<Problem> {
         config.storage.storage(GRANT).err().into_iter().chain(config.options().err()).collect()

@@ -11,7 +11,7 @@ mod tests;
 
 use config::{Config, Options};
 use history::{History, Progress};
-use millrace::connector::{Error, Field, Offsets, Polled, Problem, Source, Task};
+use millrace::connector::{Access, Description, Error, Field, Offsets, Polled, Problem, Source, Task};
 use object_storage::{Object, Storage, is_hidden};
 use reader::{Interruption, Reader};
 use std::collections::BTreeSet;
@@ -94,6 +94,10 @@ impl ObjectSource {
 impl Source for ObjectSource {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
+
+    fn describe(description: &mut Description) {
+        object_storage::describe(description, Access::Read);
+    }
 
     fn validate(config: &Config) -> Vec<Problem> {
         config.storage.storage(GRANT).err().into_iter().chain(config.options().err()).collect()

@@ -5,7 +5,7 @@ mod s3;
 #[cfg(feature = "testing")]
 pub mod testing;
 
-use millrace::connector::{Error, Field, Problem};
+use millrace::connector::{Access, Description, Error, Field, Problem};
 use serde::Deserialize;
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Range;
@@ -136,6 +136,20 @@ pub fn is_hidden(name: &str) -> bool {
 /// Returns a random text for the name of an object.
 pub fn unique_name() -> String {
     format!("{:016x}", RandomState::new().hash_one(SystemTime::now()))
+}
+
+/// Declares what a connector must reach. `access` is that to a directory which takes the place of a bucket.
+pub fn describe(description: &mut Description, access: fn(String) -> Access) {
+    if description.needs_directory("directory", access) {
+        return;
+    }
+    // With virtual hosts, the name of the server begins with that of the bucket.
+    let has_virtual_host = description.is("s3.path.style.access.enabled", "false");
+    if !has_virtual_host && description.get("store.url").is_some() {
+        description.needs_url("store.url");
+    } else if description.get("s3.bucket.name").is_some() {
+        description.needs("s3.bucket.name", Access::Connect(None));
+    }
 }
 
 #[cfg(test)]

@@ -21,6 +21,36 @@ pub const CONDITION: &str = "filter-fields";
 /// The plugin that converts Avro and Protobuf with the schemas in the config of a connector.
 pub const SCHEMA_CONVERTER: &str = "convert-schema";
 
+/// The plugin that runs the transforms of Kafka Connect and Debezium.
+pub const JAVA_TRANSFORMS: &str = "connect-transforms";
+
+/// The classes of Java connectors that a config can name in place of a first-party plugin. A plugin cannot claim a class itself,
+/// because it would get the passwords of all configs with that class.
+pub const JAVA_CONNECTORS: [(&str, &str); 7] = [
+    ("FileStreamSource", "file-source"),
+    ("FileStreamSink", "file-sink"),
+    ("io.debezium.connector.postgresql.PostgresConnector", "postgres-cdc"),
+    ("PostgresConnector", "postgres-cdc"),
+    // These have the same simple name, so they need their packages.
+    ("io.debezium.connector.jdbc.JdbcSinkConnector", "postgres-sink"),
+    ("io.confluent.connect.jdbc.JdbcSinkConnector", "postgres-sink"),
+    ("io.aiven.connect.jdbc.JdbcSinkConnector", "postgres-sink"),
+];
+
+/// Parts of the names of other Java classes, each with what to use instead.
+pub const SIMILAR_PLUGINS: [(&str, &str); 10] = [
+    ("JdbcSink", "write the class with its package, or postgres-sink"),
+    ("IcebergSink", "the connector iceberg is similar"),
+    ("MirrorCheckpoint", "the plugin mirror is similar"),
+    ("Flatten", "the plugin flatten is similar"),
+    ("Header", "the plugin add-headers is similar"),
+    ("HoistField", "the plugin jq can do the same"),
+    ("SetSchemaMetadata", "remove it, because nothing here reads the name of a schema"),
+    ("LogicalTableRouter", "RegexRouter changes the topic, and InsertField$Key before it keeps the keys distinct"),
+    ("Router", "RegexRouter and the plugin route-by-field choose topics"),
+    ("Filter", "the plugin filter-fields is similar"),
+];
+
 /// A first-party plugin.
 #[derive(Clone, Copy)]
 pub struct Builtin {

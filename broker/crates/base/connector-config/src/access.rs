@@ -1,7 +1,7 @@
 //! What the connectors and the plugins of a node may be granted, and the secrets that their configs refer to.
 
 use super::classes::plugin_of;
-use super::foreign::{Translation, translate};
+use super::foreign::{ConnectorTraits, Translation};
 use super::{CLASS, items, typed};
 use millrace_config::bucket::{Credentials, WORKLOAD_VARIABLES};
 use millrace_metadata::{ICEBERG, Settings};
@@ -59,7 +59,7 @@ impl Default for ConnectorPolicy {
 /// The config of a connector on one node.
 #[derive(Clone, Debug, Default)]
 pub struct Resolved {
-    /// The settings, with secrets instead of the references to them, and with the keys of the plugin instead of foreign ones.
+    /// The settings, with secrets instead of the references to them.
     pub settings: Settings,
     /// These secrets.
     pub secrets: Vec<String>,
@@ -69,6 +69,8 @@ pub struct Resolved {
     pub problems: Vec<FieldProblem>,
     /// What has become of the foreign keys.
     pub translation: Translation,
+    /// What the plugin has said about its records.
+    pub traits: ConnectorTraits,
 }
 
 /// Reads a path of a grant or of the policy.
@@ -120,7 +122,10 @@ impl ConnectorPolicy {
             resolved.secrets.extend(super::fields::secrets_of(key, &text));
             resolved.settings.insert(key.clone(), text);
         }
-        translate(stored, &mut resolved);
+        let plugin = plugin_of(stored.get(CLASS).map_or("", String::as_str)).0;
+        if plugin != millrace_metadata::MIRROR {
+            resolved.limit_client_keys();
+        }
         // Grants are read as they are stored, so that `plan` shows all of them.
         fn granted<T>(
             (stored, problems): (&Settings, &mut Vec<FieldProblem>),
@@ -137,7 +142,7 @@ impl ConnectorPolicy {
         let writable = self.write.as_ref().or(self.read.is_some().then_some(const { &Vec::new() }));
         let variable = |name: &str| self.variable(name).map(|value| value.map(|value| (name.to_owned(), value)));
         // The Iceberg sink creates the directory of its warehouse.
-        let is_writable: fn(&Path) -> bool = match stored.get(CLASS).is_some_and(|it| plugin_of(it).0 == ICEBERG) {
+        let is_writable: fn(&Path) -> bool = match plugin == ICEBERG {
             true => |path| path.is_dir() || is_missing(path),
             false => Path::is_dir,
         };

@@ -2,33 +2,23 @@
 
 use super::CLASS;
 use super::fields::is_of_step;
+use millrace_config::builtin::{JAVA_CONNECTORS, JAVA_TRANSFORMS, SIMILAR_PLUGINS};
 use millrace_config::component;
 use millrace_metadata::{ICEBERG, Image, MIRROR, Plugin, PluginReference, Settings};
 
-pub(super) const POSTGRES_SOURCE: &str = "postgres-cdc";
-pub(super) const POSTGRES_SINK: &str = "postgres-sink";
-const TRANSFORMS: &str = "connect-transforms";
-
-/// A connector for Kafka Connect whose configs run here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum JavaConnector {
-    DebeziumSource,
-    DebeziumSink,
-    ConfluentSink,
+/// Returns the plugin that stands for the class of a Java connector.
+fn plugin_for_connector(class: &str) -> Option<&'static str> {
+    JAVA_CONNECTORS.iter().find(|(known, _)| *known == class.trim()).map(|(_, plugin)| *plugin)
 }
 
-impl JavaConnector {
-    /// The two sinks have the same simple name, so they need their packages.
-    pub fn of(class: &str) -> Option<Self> {
-        match class.trim() {
-            "io.debezium.connector.postgresql.PostgresConnector" | "PostgresConnector" => Some(Self::DebeziumSource),
-            "io.debezium.connector.jdbc.JdbcSinkConnector" => Some(Self::DebeziumSink),
-            "io.confluent.connect.jdbc.JdbcSinkConnector" | "io.aiven.connect.jdbc.JdbcSinkConnector" => {
-                Some(Self::ConfluentSink)
-            }
-            _ => None,
-        }
-    }
+/// Returns true for a class of Debezium or a JDBC sink that a plugin stands for.
+pub fn is_database_class(class: &str) -> bool {
+    plugin_for_connector(class).is_some() && !class.contains("FileStream")
+}
+
+/// Returns true for such a class that captures changes.
+pub(super) fn is_debezium_source(class: &str) -> bool {
+    is_database_class(class) && !class.contains("Sink")
 }
 
 /// Returns the name of one of Kafka's transforms or predicates without its package, and any other class as it is.
@@ -56,7 +46,7 @@ pub(super) fn is_outbox_router(class: &str) -> bool {
 /// Returns the key of a Java class that the brokers of earlier releases would run wrongly, if the config has one.
 pub fn key_of_java_class(settings: &Settings) -> Option<&String> {
     let is_java = |key: &str, class: &str| match key {
-        CLASS => JavaConnector::of(class).is_some(),
+        CLASS => is_database_class(class),
         _ => is_of_step(key) && key.ends_with(".type") && (is_java_transform(class) || is_native(class)),
     };
     settings.iter().find(|(key, class)| is_java(key, class)).map(|(key, _)| key)
@@ -69,15 +59,13 @@ pub(super) fn is_native(class: &str) -> bool {
 
 /// Returns the name of the plugin for a class, and the version that it asks for.
 pub(super) fn plugin_of(class: &str) -> (&str, Option<&str>) {
-    let simple = class.trim().trim_start_matches("org.apache.kafka.connect.file.").trim_end_matches("Connector");
-    match (simple, JavaConnector::of(class)) {
-        ("FileStreamSource", _) => ("file-source", None),
-        ("FileStreamSink", _) => ("file-sink", None),
-        (_, Some(JavaConnector::DebeziumSource)) => (POSTGRES_SOURCE, None),
-        (_, Some(_)) => (POSTGRES_SINK, None),
-        _ if simple.ends_with("MirrorSource") => (MIRROR, None),
-        _ if is_java_transform(class) => (TRANSFORMS, None),
-        _ => class.trim().split_once('@').map_or((class.trim(), None), |(name, version)| (name, Some(version))),
+    let class = class.trim();
+    let simple = class.trim_start_matches("org.apache.kafka.connect.file.").trim_end_matches("Connector");
+    match plugin_for_connector(class).or_else(|| plugin_for_connector(simple)) {
+        Some(plugin) => (plugin, None),
+        None if simple.ends_with("MirrorSource") => (MIRROR, None),
+        None if is_java_transform(class) => (JAVA_TRANSFORMS, None),
+        None => class.split_once('@').map_or((class, None), |(name, version)| (name, Some(version))),
     }
 }
 
@@ -109,19 +97,7 @@ pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, String
 
 /// Returns what to use instead of a Java class.
 fn instead_of(class: &str) -> String {
-    let similar = [
-        ("JdbcSink", "write the class with its package, or postgres-sink"),
-        ("IcebergSink", "the connector iceberg is similar"),
-        ("MirrorCheckpoint", "the plugin mirror is similar"),
-        ("Flatten", "the plugin flatten is similar"),
-        ("Header", "the plugin add-headers is similar"),
-        ("HoistField", "the plugin jq can do the same"),
-        ("SetSchemaMetadata", "remove it, because nothing here reads the name of a schema"),
-        ("LogicalTableRouter", "RegexRouter changes the topic, and InsertField$Key before it keeps the keys distinct"),
-        ("Router", "RegexRouter and the plugin route-by-field choose topics"),
-        ("Filter", "the plugin filter-fields is similar"),
-    ];
     let others = "`millrace connector plugins` and `millrace plugin list` show what there is";
-    let advice = similar.iter().find(|(java, _)| class.contains(java)).map_or(others, |(_, advice)| advice);
+    let advice = SIMILAR_PLUGINS.iter().find(|(java, _)| class.contains(java)).map_or(others, |(_, advice)| advice);
     format!("{class} is not the name of a plugin, and Java classes cannot run here; {advice}")
 }

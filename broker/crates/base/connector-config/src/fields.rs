@@ -1,6 +1,7 @@
 //! The definitions of settings: those of all connectors, the checks of their types, and which of them are shown.
 
-use super::foreign::hide_passwords;
+use super::database_url::hide_passwords;
+use super::foreign::OLD_PREFIX;
 use super::mirror_security::guards_password;
 use super::routed::{MOST_ROUTED_TOPICS, ROUTED_TOPICS};
 use super::transforms::is_run_by_broker;
@@ -174,21 +175,28 @@ pub(super) fn is_of_step(key: &str) -> bool {
     key.starts_with("transforms.") || key.starts_with("predicates.")
 }
 
+/// Returns true if the broker reads a setting, or if it is for the converters or the clients of Kafka Connect.
+pub(super) fn is_of_broker(key: &str) -> bool {
+    let prefixes = ["key.converter.", "value.converter.", "producer.override.", "consumer.override."];
+    is_common(key) || prefixes.iter().any(|prefix| key.starts_with(prefix))
+}
+
+fn is_common(key: &str) -> bool {
+    let mut names = COMMON.iter().chain(OF_SOURCES).chain(OF_SINKS).map(|(name, ..)| *name);
+    ["topic", "topic.prefix", OLD_PREFIX].contains(&key)
+        || key.starts_with("topic.creation.")
+        || names.any(|name| key == name || name.ends_with('.') && key.starts_with(name))
+}
+
 /// Removes the settings that refer to a secret although the broker reads them, and returns their problems. Their values become the names of
 /// topics and of other keys, or parts of errors, where they could not be hidden.
 pub fn take_misplaced_secrets(settings: &mut Settings) -> Vec<FieldProblem> {
     let all = settings.clone();
-    let is_of_broker = |key: &str| match is_of_step(key) {
+    let is_shown = |key: &str| match is_of_step(key) {
         true => [".type", ".predicate", ".negate"].iter().any(|end| key.ends_with(end)) || is_run_by_broker(&all, key),
-        false => {
-            let mut names = COMMON.iter().chain(OF_SOURCES).chain(OF_SINKS).map(|(name, ..)| *name);
-            ["topic", "topic.prefix", "database.server.name"].contains(&key)
-                || key.starts_with("topic.creation.")
-                || typed::fields().any(|field| field.name == key) && !typed::is_of_registry_access(key)
-                || names.any(|name| key == name || name.ends_with('.') && key.starts_with(name))
-        }
+        false => is_common(key) || typed::fields().any(|field| field.name == key) && !typed::is_of_registry_access(key),
     };
-    let misplaced = settings.extract_if(.., |key, text| millrace_secrets::has_references(text) && is_of_broker(key));
+    let misplaced = settings.extract_if(.., |key, text| millrace_secrets::has_references(text) && is_shown(key));
     let reason = "cannot refer to a secret, because its value is shown; only the settings of a plugin can";
     misplaced.map(|(field, _)| FieldProblem { field, reason: reason.to_owned() }).collect()
 }

@@ -1,13 +1,14 @@
 //! The configs of connectors: flat names and values, with the keys of Kafka Connect where it has one.
 //!
-//! This crate reads the settings that the broker itself uses, and translates the keys of Java connectors such as
-//! Debezium's. All other settings belong to the plugin, which defines them. It is in the group `base` because the
+//! This crate reads the settings that the broker itself uses. All other settings belong to the plugin, which defines
+//! them, and translates those of Java connectors such as Debezium's. It is in the group `base` because the
 //! authorizer decides by the topics that a config names. It runs no connector and does not know TOML.
 
 mod access;
 mod classes;
 mod converters;
 mod creation;
+mod database_url;
 mod fields;
 mod foreign;
 mod mirror;
@@ -20,14 +21,14 @@ mod typed;
 mod withheld;
 
 pub use access::{ConnectorPolicy, Resolved, absolute_path};
-pub use classes::{find_plugin, key_of_java_class};
+pub use classes::{find_plugin, is_database_class, key_of_java_class};
 pub use converters::{Converter, SCHEMA_PLUGIN};
 pub use creation::{TopicCreation, is_of_creation_group};
 pub use fields::{
     check_types, common_fields, for_plugin, has_password_in_url, keep_hidden, may_have_password, shown, shown_of,
     take_misplaced_secrets,
 };
-pub use foreign::Translation;
+pub use foreign::{ConnectorTraits, Translation};
 pub use mirror::{CopiedAccess, MirrorSettings, mirror_fields};
 pub use mirror_schemas::CopiedSchemas;
 pub use mirror_security::{granted_security, mirror_security};
@@ -136,10 +137,15 @@ fn whole_names(text: &str) -> Result<Regex, String> {
 /// Reads settings and collects their problems.
 struct Reader<'a> {
     settings: &'a Settings,
+    traits: ConnectorTraits,
     problems: Vec<FieldProblem>,
 }
 
 impl<'a> Reader<'a> {
+    fn new(settings: &'a Settings) -> Self {
+        Self { settings, traits: ConnectorTraits::default(), problems: Vec::new() }
+    }
+
     fn complain(&mut self, key: &str, reason: impl Into<String>) {
         self.problems.push(FieldProblem { field: key.to_owned(), reason: reason.into() });
     }
@@ -225,9 +231,18 @@ impl<'a> Reader<'a> {
 }
 
 impl ConnectorSettings {
-    /// Reads the settings whose references to secrets are resolved. Also returns their problems; an invalid setting has its default.
+    /// Reads the settings without asking the plugin, which is enough for all but the transforms and the converters. Also returns
+    /// their problems; an invalid setting has its default.
     pub fn read(kind: ConnectorKind, settings: &Settings) -> (Self, Vec<FieldProblem>) {
-        let mut reader = Reader { settings, problems: Vec::new() };
+        Self::read_with(kind, Reader::new(settings))
+    }
+
+    /// Does the same with a config that its plugin has described.
+    pub fn of(kind: ConnectorKind, config: &Resolved) -> (Self, Vec<FieldProblem>) {
+        Self::read_with(kind, Reader { traits: config.traits, ..Reader::new(&config.settings) })
+    }
+
+    fn read_with(kind: ConnectorKind, mut reader: Reader<'_>) -> (Self, Vec<FieldProblem>) {
         let codecs = [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
         let codecs: Vec<_> = ["none", "gzip", "snappy", "lz4", "zstd"].into_iter().zip(codecs).collect();
         let retry_timeout =

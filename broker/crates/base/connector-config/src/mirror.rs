@@ -189,7 +189,7 @@ impl MirrorSettings {
     pub fn read(settings: &Settings, common: &ConnectorSettings) -> (Self, Vec<FieldProblem>) {
         let mut all = settings.clone();
         all.extend(for_plugin(&mirror_fields(), settings));
-        let mut reader = Reader { settings: &all, problems: Vec::new() };
+        let mut reader = Reader::new(&all);
         let is_inbound = reader.text(SOURCE).is_some();
         if is_inbound == reader.text(TARGET).is_some() {
             let reason = format!("set either {SOURCE} or {TARGET}; the other side is this cluster");

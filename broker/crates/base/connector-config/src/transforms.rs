@@ -1,8 +1,6 @@
 //! The settings `transforms` and `predicates`. The broker itself runs those of Kafka Connect that read no key and no value.
 
-use super::classes::{
-    JavaConnector, POSTGRES_SINK, POSTGRES_SOURCE, is_java_transform, is_native, plugin_of, simple_name,
-};
+use super::classes::{is_debezium_source, is_java_transform, is_native, simple_name};
 use super::router::Router;
 use super::{CLASS, Converter, Reader, items, whole_names};
 use millrace_metadata::{ConnectorKind, Settings};
@@ -206,7 +204,7 @@ impl<'a> Reader<'a> {
     fn step(&mut self, prefix: &str) -> Step {
         let key = format!("{prefix}type");
         if self.text(&key).is_none() {
-            self.complain(&key, "missing: name a plugin, such as mask-fields");
+            self.complain(&key, "missing: name a plugin, or a class of Kafka Connect");
         }
         let object = |text: &str| serde_json::from_str(text).map_err(|error| format!("must be a JSON object: {error}"));
         let mut config: Map<_, _> = self.parsed(&format!("{prefix}config"), object).unwrap_or_default();
@@ -226,8 +224,7 @@ impl<'a> Reader<'a> {
             names.any(|(_, name)| added.split(':').next() == Some(name.trim().trim_end_matches(['!', '?'])))
         };
         let added = self.settings.iter().filter(|(key, _)| key.ends_with(".add.fields"));
-        plugin_of(self.text(CLASS).unwrap_or_default()).0 == POSTGRES_SINK
-            && self.text("value.format") != Some("plain")
+        self.traits.reads_envelopes
             && self.transforms_read_schemas()
             && !added.flat_map(|(_, list)| items(list)).any(is_inserted)
     }
@@ -236,11 +233,11 @@ impl<'a> Reader<'a> {
     fn java_step(&mut self, prefix: &str, class: &str, kind: ConnectorKind, later: [Converter; 2]) -> Step {
         let connector = self.text(CLASS).unwrap_or_default();
         // A worker of Kafka Connect has JsonConverter unless the connector names another.
-        let is_of_worker = JavaConnector::of(connector) == Some(JavaConnector::DebeziumSource);
+        let is_of_worker = is_debezium_source(connector);
         let is_json = |key: &str, converter| is_of_worker && self.text(key).is_none() || converter != Converter::Bytes;
         let (is_key_json, is_value_json) = (is_json("key.converter", later[0]), is_json("value.converter", later[1]));
         let context = [
-            ("structs", matches!(plugin_of(connector).0, POSTGRES_SOURCE | POSTGRES_SINK)),
+            ("structs", self.traits.has_structs),
             ("quoted.strings", if class.ends_with("$Key") { is_key_json } else { is_value_json }),
             ("iso.times", kind == ConnectorKind::Sink),
             ("rows.only", self.ignores_fields_beside_rows(prefix)),

@@ -1,7 +1,7 @@
 //! The settings of the converters that use a schema registry, with the keys of Confluent's.
 
-use super::classes::{is_outbox_router, plugin_of, simple_name};
-use super::{CLASS, Reader};
+use super::Reader;
+use super::classes::{is_outbox_router, simple_name};
 use millrace_config::client::SECRET_KEYS;
 use millrace_config::registries;
 use millrace_config::registries::RegistrySettings;
@@ -127,7 +127,7 @@ const LIMITS: [(&str, &[&str], &str); 7] = [
     ("use.schema.guid", &[], "name the schema with use.schema.id"),
     ("use.latest.with.metadata", &[], "name the schema with use.schema.id"),
     ("context.name.strategy", &["NullContextNameStrategy"], "give the topics confluent.schema.validation.context.name"),
-    ("rule.executors", &[], "rules do not run here; add a transform such as encrypt-fields"),
+    ("rule.executors", &[], "rules do not run here; add a transform that does the same"),
     (
         "PART.schema.id.serializer",
         &["PrefixSchemaIdSerializer"],
@@ -172,7 +172,7 @@ pub fn is_registry_secret(key: &str, text: &str) -> bool {
 
 /// Returns the files that the converters read for TLS.
 pub(super) fn registry_files(settings: &Settings) -> Vec<PathBuf> {
-    let mut reader = Reader { settings, problems: Vec::new() };
+    let mut reader = Reader::new(settings);
     let converters = ["key", "value"].map(|part| reader.converter(ConnectorKind::Sink, part).2);
     converters.iter().filter_map(|it| it.converter()?.registry.as_ref()).flat_map(|it| it.tls.files()).collect()
 }
@@ -213,20 +213,9 @@ impl Reader<'_> {
     }
 
     pub(super) fn typed_settings(&self, parts: [Typing; 2], has_plugins: bool) -> TypedSettings {
-        let reads_json = match plugin_of(self.text(CLASS).unwrap_or_default()).0 {
-            "postgres-sink" | "object-sink" => true,
-            "file-sink" => self.text("format") != Some("envelope"),
-            "redis-sink" => self.text("redis.type").is_some_and(|it| it.eq_ignore_ascii_case("HASH")),
-            "http-sink" => {
-                let mut types = self.settings.iter().filter(|it| it.0.eq_ignore_ascii_case("http.header.content-type"));
-                types.all(|(_, text)| text.contains("json"))
-                    || self.text("request.body.format").is_some_and(|it| it != "value")
-            }
-            _ => false,
-        };
         TypedSettings {
             parts,
-            reads_json: reads_json || has_plugins,
+            reads_json: self.traits.reads_json || has_plugins,
             transforms_keep_schemas: self.transforms_read_schemas(),
             makes_key: self
                 .transform_classes()

@@ -23,6 +23,11 @@ pub(crate) fn traits(name: &str, version: &str, config: &str) -> Traits {
     }
 }
 
+/// Returns true if a connector without a description reads JSON. A built-in one is not here, because its newest version describes it.
+pub fn connector_reads_json(name: &str) -> bool {
+    name == "object-sink"
+}
+
 fn properties(name: &str, version: &str, config: &dyn Fn() -> Value) -> Vec<Property> {
     // Before 1.0.5, a result had the time at which its window closed.
     let stamps_closing = || version.starts_with("0.") || (0..=4).any(|patch| version == format!("1.0.{patch}"));

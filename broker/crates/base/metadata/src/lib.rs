@@ -115,6 +115,7 @@ pub use connector::{
 };
 pub use control::{FollowAction, FollowControl};
 pub use delta::{Change, Delta};
+pub use earlier_plugins::connector_reads_json;
 pub use error::ApplyError;
 pub use features::Feature;
 pub use formats::VIEW_KEYS;

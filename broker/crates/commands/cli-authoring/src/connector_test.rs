@@ -84,16 +84,25 @@ impl ConnectorProject {
         };
 
         let stored: Settings = self.file.settings.iter().map(|(key, it)| (key.clone(), it.value.clone())).collect();
-        let Resolved { settings, secrets, grants, problems, .. } = ConnectorPolicy::default().resolve(&stored);
-        let (common, of_common) = ConnectorSettings::read(kind, &settings);
-        self.refuse(problems.into_iter().chain(of_common))?;
+        let mut resolved = ConnectorPolicy::default().resolve(&stored);
+        let (common, of_common) = ConnectorSettings::read(kind, &resolved.settings);
+        self.refuse(resolved.problems.iter().cloned().chain(of_common))?;
 
         let name = self.file.name.value.clone();
         let subject = millrace_plugins::connector_subject(&name).into();
-        let limits = common.limits;
-        let options =
-            ConnectorOptions { plugin: self.sources.component.as_str().into(), subject, limits, grants, secrets };
+        let options = ConnectorOptions {
+            plugin: self.sources.component.as_str().into(),
+            subject,
+            limits: common.limits,
+            grants: resolved.grants.clone(),
+            secrets: resolved.secrets.clone(),
+        };
         let mut instance = runtime.connect(&plugin, options.clone()).await.map_err(failed)?;
+        if plugin.describes_itself() {
+            millrace_plugins::describe_connector(&mut instance, &mut resolved).await.map_err(failed)?;
+        }
+        let Resolved { settings, translation, .. } = resolved;
+        self.refuse(translation.refused)?;
         let fields = instance.fields().await.map_err(failed)?;
         self.refuse(check_types(&fields, &settings))?;
         let mut config = for_plugin(&fields, &settings);

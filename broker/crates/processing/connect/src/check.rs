@@ -4,7 +4,7 @@ use crate::class::{Described, problem};
 use crate::classes;
 use crate::connectors::{Connectors, resolve};
 use crate::error::ConnectError;
-use crate::needed_grants::{MissingGrant, missing_grants, of_iceberg};
+use crate::needed_grants::{MissingGrant, Needs, absent_grants, missing_grants, of_iceberg};
 use crate::transforms::attachment;
 use crate::wasm::kind;
 use futures::future::BoxFuture;
@@ -12,13 +12,13 @@ use millrace_access::{Caller, rights};
 use millrace_config::units::show_bytes;
 use millrace_connector_config::{
     CLASS, ConnectorSettings, Resolved, SCHEMA_PLUGIN, Translation, check_connector_name, common_fields, find_plugin,
-    has_password_in_url, is_of_creation_group, is_registry_secret, key_of_java_class, may_have_password,
-    take_misplaced_secrets, unlisted_transforms,
+    has_password_in_url, is_database_class, is_of_creation_group, is_registry_secret, key_of_java_class,
+    may_have_password, take_misplaced_secrets, unlisted_transforms,
 };
 use millrace_metadata::{ConnectorKind, ConnectorSpec, Image, MetadataVersion, PluginReference, Settings};
 use millrace_plugin_host::{Interfaces, Kind};
 use millrace_plugin_types::{Field, FieldProblem, FieldType};
-use millrace_plugins::connector_subject;
+use millrace_plugins::{ConnectorDescription, connector_subject};
 use millrace_secrets::{UNKNOWN_PROVIDER, has_unknown_provider, without};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -104,18 +104,23 @@ impl Connectors {
             let mut config = resolve(&self.io, &self.plugins, &resolvable).await?;
             let plugin = plugin_of(image, &stored).map_err(ConnectError::Request)?;
             let class = classes::of(&plugin);
-            let ignored = config.fit_to(&plugin);
+            let described = self.plugins.describe_connector(&plugin, &mut config).await;
+            let ConnectorDescription { needs, ignored } =
+                described.map_err(|failure| ConnectError::Request(format!("{plugin}: {failure}")))?;
             let is_resolved = config.problems.iter().all(|it| it.field.starts_with("grants."));
             let usable = is_resolved.then_some((&stored, &config.settings));
             let (Described { plugin, kind, fields }, of_plugin) =
                 class.describe(self, plugin, config.secrets.clone(), usable).await?;
             self.io.authorizer.require(image, caller, &rights::of_named_topics(kind, &stored))?;
-            let Resolved { settings, mut secrets, problems: of_node, translation, grants } = config.clone();
-            let Translation { mut refused, origins, .. } = translation;
+            let Resolved { settings, mut secrets, problems: of_node, translation, grants, .. } = config.clone();
+            let Translation { mut refused, origins } = translation;
+            if stored.get(CLASS).is_some_and(|class| is_database_class(class)) {
+                refused.extend(absent_grants(needs.as_deref().unwrap_or_default(), &stored));
+            }
             let too_old = format!("{plugin} would ignore this key; remove it, or use the newest version of the plugin");
             refused.extend(ignored.iter().map(|key| problem(key, &too_old)));
             refused.retain(|refusal| of_node.iter().all(|it| it.field != refusal.field));
-            let (common, mut problems) = ConnectorSettings::read(kind, &settings);
+            let (common, mut problems) = ConnectorSettings::of(kind, &config);
             let name = stored.get("name").map_or("", String::as_str);
             problems.extend(check_connector_name(name).err().map(|reason| problem("name", reason)));
             problems.extend(self.check_placement(image, &common));
@@ -192,7 +197,8 @@ impl Connectors {
                 true if !plugin.is_native() => {
                     let compiled = self.plugins.components().plugin(plugin.hash).await;
                     let imports = compiled.map(|it| it.imports().to_vec()).unwrap_or_default();
-                    missing_grants((&plugin.name, kind, &imports), &fields, (&stored, &settings))
+                    let needs = needs.as_deref().map_or(Needs::Guessed(kind, &imports), Needs::Declared);
+                    missing_grants(needs, &fields, &stored, &settings)
                 }
                 _ => Vec::new(),
             };

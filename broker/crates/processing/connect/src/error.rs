@@ -66,6 +66,8 @@ pub enum TaskError {
     /// A schema is missing or refused, or its registry does not answer.
     #[error(transparent)]
     Schema(Failure),
+    #[error("the connector does not start: {0}")]
+    Start(Failure),
     #[error("a topic was deleted")]
     TopicDeleted,
     #[error("the topic of the offsets was deleted")]

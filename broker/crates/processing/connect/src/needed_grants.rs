@@ -1,48 +1,29 @@
 //! Finds the grants that the config of a connector lacks, without running the connector.
 //!
 //! A grant is reported only if the config shows that the connector needs it. No name is looked up, so a granted name may stand for any IP address.
-//! The settings of first-party connectors are known. For any other, see [`third_party`].
+//! A connector can declare what it needs. For one that does not, see [`guessed`].
 
 mod access;
-mod third_party;
+mod guessed;
 
 use crate::class::problem;
 use access::{Access, address_of};
 use millrace_connector_config::{CLASS, for_plugin};
 use millrace_metadata::{ConnectorKind, Settings};
 use millrace_model::IntoOrdered as _;
-use millrace_plugin_types::{Address, Field, FieldProblem, FieldType, Grants};
+use millrace_plugin_host::connector::description::Need;
+use millrace_plugin_types::{Field, FieldProblem, FieldType, Grants};
 use millrace_secrets::has_references;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::Path;
 
-/// The settings that have PEM text, or the path of a file for TLS, end with one of these.
-const TLS_FILES: [&str; 9] = [
-    ".sslrootcert",
-    ".sslcert",
-    ".sslkey",
-    ".ssl.ca",
-    ".ssl.certificate",
-    ".ssl.key",
-    ".cacert",
-    ".key.cert",
-    ".key.file",
-];
-
-/// The connectors whose settings [`needs`] knows.
-const FIRST_PARTY: [&str; 12] = [
-    "file-source",
-    "file-sink",
-    "object-source",
-    "object-sink",
-    "http-source",
-    "http-sink",
-    "mqtt-source",
-    "mqtt-sink",
-    "postgres-sink",
-    "postgres-cdc",
-    "redis-sink",
-    "syslog-source",
-];
+/// What shows the needs of a connector.
+#[derive(Clone, Copy)]
+pub(crate) enum Needs<'a> {
+    Declared(&'a [Need]),
+    /// Only its direction, its imports and the names of its settings.
+    Guessed(ConnectorKind, &'a [String]),
+}
 
 /// A grant that a config lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,9 +38,10 @@ pub struct MissingGrant {
 
 /// Returns the grants that a valid config lacks. `stored` has references to secrets, and `resolved` has their values.
 pub(crate) fn missing_grants(
-    (plugin, kind, imports): (&str, ConnectorKind, &[String]),
+    needs: Needs<'_>,
     fields: &[Field],
-    (stored, resolved): (&Settings, &Settings),
+    stored: &Settings,
+    resolved: &Settings,
 ) -> Vec<MissingGrant> {
     let config = for_plugin(fields, resolved).into_map();
     let is_password = |key: &str| fields.iter().any(|it| it.kind == FieldType::Password && it.defines(key));
@@ -68,12 +50,45 @@ pub(crate) fn missing_grants(
         Some(text) => has_references(text) || is_password(key),
         None => stored.values().any(|text| has_references(text)),
     };
-    let is_certain = FIRST_PARTY.contains(&plugin);
-    let needed = match is_certain {
-        true => needs(plugin, &config),
-        false => third_party::needs(kind, imports, &config, stored),
+    match needs {
+        Needs::Declared(needs) => {
+            let needed = needs.iter().map(|need| (need.setting.as_str(), Access::from(&need.access)));
+            ungranted(needed.collect(), stored, &is_secret, true)
+        }
+        Needs::Guessed(kind, imports) => {
+            ungranted(guessed::needs(kind, imports, &config, stored), stored, &is_secret, false)
+        }
+    }
+}
+
+/// Spells out the grants that a config for Kafka Connect lacks altogether, as JSON that can be pasted into it.
+pub(crate) fn absent_grants(needs: &[Need], stored: &Settings) -> Vec<FieldProblem> {
+    // What a reference to a secret has supplied is not shown.
+    let is_written = |text: &str| {
+        let has = |value: &String, part: &str| value.to_lowercase().contains(&part.to_lowercase());
+        let in_url = |value: &String| has(value, &format!("//{text}"));
+        stored.values().any(|value| has(value, text) && !has_references(value) || in_url(value))
     };
-    ungranted(needed, stored, &is_secret, is_certain)
+    let mut servers = BTreeSet::new();
+    let mut directories = BTreeSet::new();
+    for need in needs {
+        match Access::from(&need.access) {
+            Access::Connect(Some(server)) if is_written(&server.host) => drop(servers.insert(server.to_string())),
+            Access::Connect(Some(server)) => drop(servers.insert(format!("HOST:{}", server.port))),
+            Access::Read(path) => directories.extend(Some(path.display().to_string()).filter(|it| is_written(it))),
+            _ => {}
+        }
+    }
+    let mut problems = Vec::new();
+    for (key, needed) in [("grants.network", servers), ("grants.read", directories)] {
+        if !needed.is_empty() && stored.get(key).is_none_or(|granted| granted.trim().is_empty()) {
+            let value = needed.into_iter().collect::<Vec<_>>().join(",").escape_debug().to_string();
+            let reason =
+                format!("missing: a connector reaches only what it is granted; add \"{key}\": \"{value:.300}\"");
+            problems.push(problem(key, reason));
+        }
+    }
+    problems
 }
 
 /// Returns the settings `grants.*` that the config of an Iceberg sink needs, as far as it shows them.
@@ -95,7 +110,7 @@ pub(crate) fn of_iceberg(stored: &Settings) -> Vec<MissingGrant> {
 fn needs_of_iceberg(stored: &Settings) -> Vec<(&str, Access)> {
     let Grants { network, read, write, .. } = millrace_iceberg_catalog::needed_grants(stored);
     let setting = |names: &dyn Fn(&str) -> bool| stored.iter().find(|it| names(it.1)).map_or("warehouse", |it| it.0);
-    let connect = |it| (setting(&|url| address_of(url, None).as_ref() == Some(&it)), Access::Connect(Some(it)));
+    let connect = |it| (setting(&|url| address_of(url).as_ref() == Some(&it)), Access::Connect(Some(it)));
     let read = read.into_iter().map(|it| (setting(&|file| Path::new(file).parent() == Some(&it)), Access::Read(it)));
     let write = write.into_iter().map(|it| ("warehouse", Access::Write(it)));
     network.into_iter().map(connect).chain(read).chain(write).collect()
@@ -124,98 +139,61 @@ fn ungranted(
     missing
 }
 
-/// Returns what a plugin reaches with this config, each with the setting that names it.
-fn needs<'a>(plugin: &str, config: &'a Settings) -> Vec<(&'a str, Access)> {
-    let get = |key: &str| config.get(key).map(|text| text.trim()).filter(|text| !text.is_empty());
-    let directory = |key: &'static str| Some((key, PathBuf::from(get(key)?)));
-    let parent = |key: &'static str| Some((key, Path::new(get(key)?).parent()?.to_owned()));
-    let read = |(key, path): (&'static str, PathBuf)| (key, Access::Read(path));
-    let write = |(key, path): (&'static str, PathBuf)| (key, Access::Write(path));
-    let url = |key: &'static str, port: Option<&str>| Some((key, Access::Connect(address_of(get(key)?, port))));
-    let pair = |host: &str, port: &str| Some(Address::new(get(host)?, get(port)?.parse().ok()?));
-    let bucket = || match get("s3.path.style.access.enabled") {
-        Some(style) if style.eq_ignore_ascii_case("false") => None,
-        _ => url("store.url", None),
-    };
-    let any_bucket = || bucket().or(get("s3.bucket.name").map(|_| ("s3.bucket.name", Access::Connect(None))));
-    let target = match plugin {
-        "file-source" => parent("file").or_else(|| parent("file.pattern")).map(read),
-        "file-sink" => parent("file").or_else(|| directory("directory")).map(write),
-        "object-source" => directory("directory").map(read).or_else(any_bucket),
-        "object-sink" => directory("directory").map(write).or_else(any_bucket),
-        "http-source" => url("url", None),
-        "http-sink" => url("http.api.url", None),
-        "mqtt-source" | "mqtt-sink" => url("mqtt.server.uri", None),
-        "postgres-sink" => url("connection.url", None),
-        "postgres-cdc" => Some(("database.hostname", Access::Connect(pair("database.hostname", "database.port")))),
-        "redis-sink" => url("redis.uri", get("redis.port"))
-            .or_else(|| Some(("redis.host", Access::Connect(pair("redis.host", "redis.port"))))),
-        "syslog-source" => Some(("syslog.port", Access::Listen(pair("syslog.listen.address", "syslog.port")))),
-        _ => None,
-    };
-    let Some((setting, access)) = target else { return Vec::new() };
-    let has_tls = get(setting)
-        .is_some_and(|url| ["https:", "ssl:", "mqtts:", "rediss:"].iter().any(|it| url.starts_with(it)))
-        || get("redis.tls").is_some_and(|text| text.eq_ignore_ascii_case("true"))
-        || get("syslog.listener").is_some_and(|text| text.to_uppercase().contains("TLS"))
-        || get("database.sslmode").or(get("connection.sslmode")).is_some_and(|it| !["disable", "allow"].contains(&it));
-    let mut all: Vec<(&'a str, Access)> = vec![(setting, access)];
-    for (key, text) in config {
-        if has_tls && text.starts_with('/') && TLS_FILES.iter().any(|end| key.ends_with(end)) {
-            all.extend(Path::new(text).parent().map(|path| (key.as_str(), Access::Read(path.to_owned()))));
-        }
-    }
-    all
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millrace_plugin_host::connector::description::Access as Declared;
+
+    fn settings(text: &str) -> Settings {
+        let pairs = text.split(' ').filter_map(|it| it.split_once('='));
+        pairs.map(|(key, text)| (key.to_owned(), text.to_owned())).collect()
+    }
+
+    fn connect(server: &str) -> Declared {
+        Declared::Connect(Some(server.to_owned()))
+    }
 
     /// Returns what a config lacks, as `KEY VALUE`.
-    fn lacking(plugin: &str, config: &str) -> Vec<String> {
-        let pairs = config.split(' ').filter_map(|it| it.split_once('='));
-        let config: Settings = pairs.map(|(key, text)| (key.to_owned(), text.to_owned())).collect();
-        let found = needs(plugin, &config).into_iter().filter_map(|(_, access)| access.lacking_in(&config));
-        found.map(|(key, value)| format!("{key} {}", value.unwrap_or_default())).collect()
+    fn lacking(access: &Declared, grants: &str) -> Option<String> {
+        let (key, value) = Access::from(access).lacking_in(&settings(grants))?;
+        Some(format!("{key} {}", value.unwrap_or_default()))
     }
 
     #[test]
-    fn each_connector_names_the_grant_that_it_lacks_until_it_has_it() {
-        for (plugin, config, grant) in [
-            ("file-source", "file=/var/log/app.log grants.read=/var/lo", "grants.read /var/log"),
-            ("file-source", "file.pattern=/var/log/*.log", "grants.read /var/log"),
-            ("file-sink", "file=/out/all grants.read=/out", "grants.write /out"),
-            ("object-sink", "directory=/lake", "grants.write /lake"),
-            ("object-source", "s3.bucket.name=b store.url=http://s3:9000", "grants.network s3:9000"),
-            (
-                "http-source",
-                "url=https://API.example/a?b=c grants.network=api.example:80",
-                "grants.network api.example:443",
-            ),
-            ("http-sink", "http.api.url=http://u:p@[::1]:81 grants.network=10.0.0.1:81", "grants.network [::1]:81"),
-            ("mqtt-sink", "mqtt.server.uri=tcp://m grants.network=other:1883", "grants.network m:1883"),
-            ("postgres-sink", "connection.url=jdbc:postgresql://db/shop", "grants.network db:5432"),
-            ("postgres-cdc", "database.hostname=db database.port=5433", "grants.network db:5433"),
-            ("redis-sink", "redis.uri=redis://:secret@cache redis.port=7000", "grants.network cache:7000"),
-            ("syslog-source", "syslog.listen.address=0.0.0.0 syslog.port=5514", "grants.listen 0.0.0.0:5514"),
-            ("http-sink", "http.api.url=https://a grants.network=a:443 http.ssl.ca=/tls/ca.pem", "grants.read /tls"),
+    fn a_need_names_the_grant_that_it_lacks_until_it_has_it() {
+        for (access, granted, grant) in [
+            (Declared::Read("/var/log".into()), "grants.read=/var/lo", "grants.read /var/log"),
+            (Declared::Write("/out".into()), "grants.read=/out", "grants.write /out"),
+            (connect("https://API.example/a?b=c"), "grants.network=api.example:80", "grants.network api.example:443"),
+            (connect("http://u:p@[::1]:81"), "grants.network=10.0.0.1:81", "grants.network [::1]:81"),
+            (connect("tcp://m"), "grants.network=other:1883", "grants.network m:1883"),
+            (connect("db:5433"), "", "grants.network db:5433"),
+            (Declared::Listen(Some("0.0.0.0:5514".into())), "", "grants.listen 0.0.0.0:5514"),
         ] {
-            assert_eq!(lacking(plugin, config), [grant], "{config}");
-            assert_eq!(lacking(plugin, &format!("{config} {}", grant.replace(' ', "="))), [""; 0], "{config}");
+            assert_eq!(lacking(&access, granted).as_deref(), Some(grant));
+            assert_eq!(lacking(&access, &grant.replace(' ', "=")), None, "{grant}");
         }
     }
 
     #[test]
     fn a_config_that_may_work_lacks_nothing() {
-        for (plugin, config) in [
-            ("file-source", "file=/var/log/app/a.log grants.write=/srv,/var/log/"),
-            ("mqtt-sink", "mqtt.server.uri=tcp://127.0.0.1 grants.network=localhost:1883"),
-            ("http-sink", "http.api.url=http://a grants.network=a:80 http.ssl.ca=/tls/ca.pem"),
-            ("redis-sink", "redis.uri=redis://u:1/2@cache grants.network=cache:6379"),
-            ("another-sink", "file=/out/all"),
-        ] {
-            assert_eq!(lacking(plugin, config), [""; 0], "{config}");
-        }
+        assert_eq!(lacking(&Declared::Read("/var/log/app".into()), "grants.write=/srv,/var/log/"), None);
+        assert_eq!(lacking(&connect("tcp://127.0.0.1"), "grants.network=localhost:1883"), None);
+        assert_eq!(lacking(&connect("redis://u:1/2@cache"), "grants.network=cache:6379"), None);
+    }
+
+    #[test]
+    fn absent_grants_are_spelled_out_unless_a_secret_has_supplied_them() {
+        let needs = [connect("db:5432"), Declared::Read("/etc/db".into())]
+            .map(|access| Need { setting: String::new(), access });
+        let added = |stored: &str| -> Vec<String> {
+            let problems = absent_grants(&needs, &settings(stored)).into_iter();
+            problems.map(|problem| problem.reason.split_once("; add ").unwrap().1.to_owned()).collect()
+        };
+        assert_eq!(
+            added("host=db ca=/etc/db/ca.pem"),
+            [r#""grants.network": "db:5432""#, r#""grants.read": "/etc/db""#]
+        );
+        assert_eq!(added("host=${env:H} ca=${env:C}"), [r#""grants.network": "HOST:5432""#]);
     }
 }

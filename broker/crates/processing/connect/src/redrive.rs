@@ -87,8 +87,9 @@ impl Connectors {
     ) -> Result<Vec<(usize, OwnedRecord)>, TaskError> {
         let connector = self.io.cluster.image().connector(name).cloned();
         let spec = &connector.ok_or_else(|| TaskError::ConnectorDeleted(name.to_owned()))?.spec;
-        let resolved = resolve(&self.io, &self.plugins, &spec.settings).await?;
-        let (settings, invalid) = ConnectorSettings::read(spec.kind, &resolved.settings);
+        let mut resolved = resolve(&self.io, &self.plugins, &spec.settings).await?;
+        self.plugins.describe_connector(&spec.plugin, &mut resolved).await.map_err(TaskError::Start)?;
+        let (settings, invalid) = ConnectorSettings::of(spec.kind, &resolved);
         // The secrets and the grants of the source itself may exist only on its own node.
         let is_of_step =
             |key: &str| key.starts_with("transforms.") || key.starts_with("predicates.") || is_of_registry_access(key);

@@ -9,19 +9,15 @@ use crate::typed::{self, Converters, Registries};
 use crate::worker::Worker;
 use crate::{source, wasm_sink};
 use futures::future::BoxFuture;
-use millrace_connector_config::{CLASS, ConnectorSettings, DEFAULT_LIMITS, Resolved, check_types, for_plugin};
+use millrace_connector_config::{CLASS, ConnectorSettings, Resolved, check_types, for_plugin};
 use millrace_metadata::{Connector, ConnectorKind, PluginReference, Settings};
 use millrace_plugin_host::Direction;
 use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Failure, TaskSetup};
-use millrace_plugin_types::{ConnectorLimits, FieldProblem, Grants};
+use millrace_plugin_types::FieldProblem;
 use millrace_plugins::{Plugins, connector_subject};
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::Duration;
 
-/// The limits of an instance that is only asked about settings.
-const LIMITS: ConnectorLimits =
-    ConnectorLimits { time: Duration::from_secs(5), wait: Duration::from_secs(20), ..DEFAULT_LIMITS };
 /// The most settings that a plugin can define.
 const MOST_FIELDS: usize = 1000;
 /// The most bytes of the settings of all tasks of a connector, which are part of the metadata.
@@ -104,9 +100,8 @@ async fn start_without_grants(
     let refused = |reason: &dyn Display| ConnectError::Request(format!("{plugin}: {reason}"));
     let compiled = plugins.components().plugin(plugin.hash).await.map_err(|error| refused(&error))?;
     let kind = compiled.direction().map(kind).ok_or_else(|| refused(&"this plugin is neither a source nor a sink"))?;
-    let (name, subject) = (plugin.to_string().into(), connector_subject("").into());
-    let options = ConnectorOptions { plugin: name, subject, limits: LIMITS, grants: Grants::default(), secrets };
-    let mut instance = plugins.connect(plugin.hash, options).await.map_err(|error| refused(&error))?;
+    let mut instance =
+        plugins.connect_without_grants(&plugin, plugin.hash, secrets).await.map_err(|error| refused(&error))?;
     let fields = instance.fields().await.map_err(|error| refused(&error))?;
     if fields.len() > MOST_FIELDS {
         return Err(refused(&format!("it defines more than {MOST_FIELDS} settings")));

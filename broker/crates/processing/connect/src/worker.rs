@@ -272,7 +272,8 @@ impl Worker {
     pub async fn config(&self) -> Result<(Resolved, ConnectorSettings), Failure> {
         let spec = &self.connector.spec;
         let mut resolved = resolve(&self.io, &self.plugins, &spec.settings).await?;
-        let ignored = Vec::from_iter(resolved.fit_to(&spec.plugin)).join(", ");
+        let description = self.plugins.describe_connector(&spec.plugin, &mut resolved).await?;
+        let ignored = description.ignored.into_iter().collect::<Vec<_>>().join(", ");
         if !ignored.is_empty() && self.id.task.is_none() {
             self.ignored.report(
                 format!(
@@ -284,7 +285,7 @@ impl Worker {
                  version of the plugin either supports a key or rejects it",
             );
         }
-        let (common, invalid) = ConnectorSettings::read(spec.kind, &resolved.settings);
+        let (common, invalid) = ConnectorSettings::of(spec.kind, &resolved);
         match resolved.problems.iter().chain(&invalid).next() {
             Some(it) => Err(Failure::retriable(without(&resolved.secrets, &format!("{}: {}", it.field, it.reason)))),
             None => Ok((resolved, common)),

@@ -131,7 +131,7 @@ impl Plugin {
         self.0.direction
     }
 
-    /// Returns true if the plugin exports `wit/describe.wit`.
+    /// Returns true if the plugin exports `wit/describe.wit`, or `wit/describe-connector.wit` if it is a connector.
     pub fn describes_itself(&self) -> bool {
         self.0.describes_itself
     }
@@ -162,6 +162,8 @@ impl Plugin {
         let direction = Direction::of(component.component_type().exports(engine).map(|(name, _)| name));
         let imports: Vec<String> =
             component.component_type().imports(engine).map(|(name, _)| name.to_owned()).collect();
+        let exports =
+            |prefix: &str| component.component_type().exports(engine).any(|(name, _)| name.starts_with(prefix));
         if direction.is_some() {
             let pre = linker::link(engine)?.instantiate_pre(component);
             let linked = Linked::Connector(pre.map_err(|error| LoadError::Link(format!("{error:#}")))?);
@@ -169,7 +171,7 @@ impl Plugin {
                 hash,
                 direction,
                 uses_table: false,
-                describes_itself: false,
+                describes_itself: exports("millrace:plugin/describe-connector@"),
                 needs: [Need::None; 2],
                 can_close_windows: false,
                 imports,
@@ -203,7 +205,7 @@ impl Plugin {
             hash,
             direction,
             uses_table: imports.iter().any(|name| name.starts_with("millrace:plugin/table@")),
-            describes_itself: ty.exports(engine).any(|(name, _)| name.starts_with("millrace:plugin/describe@")),
+            describes_itself: exports("millrace:plugin/describe@"),
             needs: needs::of(&ty, engine),
             can_close_windows: needs::can_close_windows(&ty, engine),
             imports,

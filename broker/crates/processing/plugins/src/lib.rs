@@ -33,6 +33,7 @@
 mod absent_fields;
 mod caller;
 mod components;
+mod connector_descriptions;
 mod descriptions;
 mod error;
 mod job;
@@ -53,6 +54,7 @@ mod tests;
 pub mod typed;
 
 pub use components::{ComponentBackup, ComponentError, Components};
+pub use connector_descriptions::{ConnectorDescription, describe_connector};
 pub use descriptions::traits_of;
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
 pub use node_access::{NodeAccess, TopicAccess};

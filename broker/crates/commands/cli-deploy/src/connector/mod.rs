@@ -97,7 +97,7 @@ Example:
         preview: DryRun,
     },
     /// List the plugins that are sources or sinks, or show the settings of one.
-    #[command(after_help = "Examples:\n  millrace connector plugins\n  millrace connector plugins file-source")]
+    #[command(after_help = "Examples:\n  millrace connector plugins\n  millrace connector plugins my-source")]
     Plugins {
         /// The plugin whose settings are shown
         #[arg(value_name = "NAME[@VERSION]")]

@@ -1,6 +1,7 @@
 //! The directories and addresses that a connector must reach, and the grants that allow them.
 
 use millrace_metadata::Settings;
+use millrace_plugin_host::connector::description::Access as Declared;
 use millrace_plugin_types::Address;
 use std::path::{Path, PathBuf};
 
@@ -12,8 +13,20 @@ pub(super) enum Access {
     Listen(Option<Address>),
 }
 
-/// Returns the host and the port of a URL. `port` replaces the default port of its scheme.
-pub(super) fn address_of(url: &str, port: Option<&str>) -> Option<Address> {
+impl From<&Declared> for Access {
+    fn from(access: &Declared) -> Self {
+        let address = |text: &str| if text.contains("://") { address_of(text) } else { text.parse().ok() };
+        match access {
+            Declared::Read(path) => Self::Read(path.into()),
+            Declared::Write(path) => Self::Write(path.into()),
+            Declared::Connect(server) => Self::Connect(server.as_deref().and_then(address)),
+            Declared::Listen(own) => Self::Listen(own.as_deref().and_then(address)),
+        }
+    }
+}
+
+/// Returns the host and the port of a URL.
+pub(super) fn address_of(url: &str) -> Option<Address> {
     let (scheme, rest) = url.trim_start_matches("jdbc:").split_once("://")?;
     let authority = rest.split(['/', '?', '#']).next()?;
     // An `@` after the authority may belong to a password without escapes.
@@ -30,7 +43,7 @@ pub(super) fn address_of(url: &str, port: Option<&str>) -> Option<Address> {
         _ => return None,
     };
     let server = authority.rsplit('@').next()?;
-    server.parse().or_else(|_| format!("{server}:{}", port.unwrap_or(default)).parse()).ok()
+    server.parse().or_else(|_| format!("{server}:{default}").parse()).ok()
 }
 
 impl Access {

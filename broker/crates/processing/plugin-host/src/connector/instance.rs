@@ -1,5 +1,6 @@
 //! An instance of a source or a sink, and the limits of its calls.
 
+use super::description::{Description, Translation};
 use super::file_watch::FileWatch;
 use super::host::{ConnectorHost, Execution};
 use super::polled::{Polled, check_indexes};
@@ -26,6 +27,7 @@ use wasmtime::component::{ComponentNamedList, Instance, Lift, Lower};
 use wasmtime::{Store, UpdateDeadline};
 
 const CONNECTOR: &str = "millrace:plugin/connector@0.1.0";
+const DESCRIBE: &str = "millrace:plugin/describe-connector@0.1.1";
 const SOURCE: &str = "millrace:plugin/source@0.1.0";
 const FILE_WATCH: &str = "millrace:plugin/file-watch@0.1.0";
 const SINK: &str = "millrace:plugin/sink@0.1.0";
@@ -199,6 +201,29 @@ impl ConnectorInstance {
                 .await?;
             Ok(fields.into_iter().map(Field::from).collect())
         })
+    }
+
+    /// Translates the foreign keys of a config. The plugin must [describe itself](Plugin::describes_itself).
+    pub fn translate(
+        &mut self,
+        java_class: Option<String>,
+        is_typed: bool,
+        config: Settings,
+    ) -> BoxFuture<'_, Result<Translation, Failure>> {
+        let arguments = (java_class, is_typed, config);
+        Box::pin(self.run(|guest| {
+            Box::pin(async {
+                let (translation,): (wit::Translation,) = guest.call(DESCRIBE, "translate", arguments).await?;
+                Ok(Ok(translation.into()))
+            })
+        }))
+    }
+
+    /// Returns its description for a config, under the same condition.
+    pub fn describe(&mut self, config: Settings) -> BoxFuture<'_, Result<Description, Failure>> {
+        Box::pin(
+            self.run(|guest| Box::pin(async { guest.call(DESCRIBE, "describe", (config,)).await.map(|(it,)| Ok(it)) })),
+        )
     }
 
     /// Returns the problems of a config.

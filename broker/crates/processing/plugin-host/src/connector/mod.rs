@@ -10,6 +10,7 @@
 //! - The tasks of one connector cannot take all memory from the others.
 //! - Secrets are removed from what an instance logs, and from its errors.
 
+pub mod description;
 mod descriptors;
 mod file_watch;
 pub(crate) mod granted;

@@ -40,6 +40,14 @@ pub(super) struct FieldProblem {
 
 #[derive(ComponentType, Lift)]
 #[component(record)]
+pub(super) struct Translation {
+    config: Vec<(String, String)>,
+    origins: Vec<(String, String)>,
+    refused: Vec<FieldProblem>,
+}
+
+#[derive(ComponentType, Lift)]
+#[component(record)]
 pub(super) struct Store {
     pub setting: String,
     pub content: Option<Vec<u8>>,
@@ -93,6 +101,16 @@ impl From<FieldType> for millrace_plugin_types::FieldType {
 impl From<Field> for millrace_plugin_types::Field {
     fn from(Field { name, kind, required, default, documentation }: Field) -> Self {
         Self { name, kind: kind.into(), required, default, documentation }
+    }
+}
+
+impl From<Translation> for super::description::Translation {
+    fn from(Translation { config, origins, refused }: Translation) -> Self {
+        let shortened = |FieldProblem { field, reason }| millrace_plugin_types::FieldProblem {
+            field: format!("{field:.500}"),
+            reason: format!("{reason:.2000}"),
+        };
+        Self { config, origins, refused: refused.into_iter().take(100).map(shortened).collect() }
     }
 }
 

@@ -1,8 +1,7 @@
 //! The keys of Debezium's connector for PostgreSQL.
 
-use super::{Limit, NO_CLASSES, Translator};
-use crate::Reader;
-use millrace_metadata::ConnectorKind;
+use millrace::connector::{Limit, Translation};
+use postgres_client::driver;
 
 /// The names of Debezium before 2.0.
 const OLD_NAMES: &[(&str, &str)] = &[
@@ -23,6 +22,7 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("database.sslmode", "prefer"),
 ];
 
+const NO_CLASSES: &str = "Java classes cannot run here; remove the key";
 const AS_TEXT: &str = "such values are PostgreSQL's text; remove the key: the JDBC sinks here read that text, and other consumers must parse it";
 const TIMES: &str = "dates and times are PostgreSQL's text; remove the key: the JDBC sinks here store that text exactly, and for a \
     consumer that needs numbers, add ExtractNewRecordState and then for each field TimestampConverter$Value with the target.type \
@@ -110,70 +110,128 @@ const LIMITS: &[Limit] = &[
     ),
 ];
 
-impl Translator<'_> {
-    pub(super) fn debezium_source(&mut self, is_java_class: bool) {
-        // Configs for Debezium 2.0 and later often still have the old key, which it ignores.
-        if let Some(name) = self.take("database.server.name").filter(|_| self.get("topic.prefix").is_none()) {
-            self.replace("topic.prefix", &name, "database.server.name");
+pub fn translate(config: &mut Translation) {
+    config.rename(OLD_NAMES);
+    driver::translate_keys(config, &["database.", "driver."], "database.");
+    config.lower_case(&["snapshot.mode", "publication.autocreate.mode", "decimal.handling.mode", "database.sslmode"]);
+    config.limit(LIMITS);
+    limit_types(config);
+    translate_truncate_handling(config);
+    match config.get("snapshot.mode") {
+        // Where Debezium would read all tables again, the task stops and names the way to do that.
+        Some("when_needed" | "exported") => config.replace("snapshot.mode", "initial", "snapshot.mode"),
+        None | Some("initial" | "no_data" | "never") => {}
+        Some(_) => config.refuse("snapshot.mode", "not supported: write initial or no_data"),
+    }
+    if !matches!(config.get("decimal.handling.mode"), None | Some("string" | "double")) {
+        config.limit(&[("decimal.handling.mode", &["precise"], "write string, which keeps all digits, or double")]);
+    }
+    if config.java_class.is_some() {
+        config.add_defaults(DEFAULTS);
+        fit_tuning(config);
+    }
+}
+
+/// Debezium's types need a converter that uses a registry.
+fn limit_types(config: &mut Translation) {
+    if !config.is_typed {
+        return config.limit(WITHOUT_SCHEMAS);
+    }
+    config.lower_case(&["time.precision.mode", "interval.handling.mode"]);
+    config.limit(WITH_SCHEMAS);
+    if config.java_class.is_some() {
+        config.add_defaults(&[("interval.handling.mode", "numeric")]);
+    }
+}
+
+/// Before Debezium 2.0, truncations were left out unless `truncate.handling.mode` was `include`.
+fn translate_truncate_handling(config: &mut Translation) {
+    let Some(mode) = config.take("truncate.handling.mode") else { return };
+    let skipped = config.take("skipped.operations").unwrap_or_else(|| "none".to_owned());
+    let further = if mode.trim().eq_ignore_ascii_case("include") { "" } else { ",t" };
+    config.replace("skipped.operations", &format!("{skipped}{further}"), "skipped.operations");
+}
+
+/// Gives the keys that only tune the plugin its defaults, if their values are beyond its ranges.
+fn fit_tuning(config: &mut Translation) {
+    let ranges = [
+        ("heartbeat.interval.ms", 1..=i64::MAX),
+        ("database.query.timeout.ms", 1000..=280_000),
+        ("snapshot.max.threads", 1..=16),
+    ];
+    for (key, range) in ranges {
+        if config.get(key).and_then(|text| text.parse().ok()).is_some_and(|number| !range.contains(&number)) {
+            config.take(key);
         }
-        self.rename(OLD_NAMES);
-        self.driver_keys(&["database.", "driver."], "database.");
-        self.lower_case(&["snapshot.mode", "publication.autocreate.mode", "decimal.handling.mode", "database.sslmode"]);
-        self.limit(LIMITS);
-        self.limit_types(is_java_class);
-        if let Some(truncates) = self.take("truncate.handling.mode") {
-            self.truncate_handling(&truncates);
-        }
-        match self.get("snapshot.mode") {
-            // Where Debezium would read all tables again, the task stops and names the way to do that.
-            Some("when_needed" | "exported") => self.replace("snapshot.mode", "initial", "snapshot.mode"),
-            None | Some("initial" | "no_data" | "never") => {}
-            Some(_) => self.refuse("snapshot.mode", "not supported: write initial or no_data"),
-        }
-        if !matches!(self.get("decimal.handling.mode"), None | Some("string" | "double")) {
-            self.limit(&[("decimal.handling.mode", &["precise"], "write string, which keeps all digits, or double")]);
-        }
-        if is_java_class {
-            self.default(DEFAULTS);
-            self.fit_tuning();
-            if let Some(host) = self.get("database.hostname").map(str::to_owned) {
-                let port = self.get("database.port").unwrap_or("5432").to_owned();
-                self.require_grants(&host, &port, "database.");
-            }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Translates settings that are written as `key=value`, separated by spaces.
+    fn translated(class: Option<&str>, is_typed: bool, settings: &str) -> Translation {
+        let pairs = settings.split(' ').filter_map(|pair| pair.split_once('='));
+        let settings = pairs.map(|(key, text)| (key.to_owned(), text.to_owned())).collect();
+        let mut config = Translation::new(class.map(str::to_owned), is_typed, settings);
+        translate(&mut config);
+        config
+    }
+
+    #[track_caller]
+    fn check(config: &Translation, expected: &str) {
+        assert_eq!(config.refused(), []);
+        for (key, text) in expected.split(' ').filter_map(|pair| pair.split_once('=')) {
+            assert_eq!(config.get(key).unwrap_or_default(), text, "{key}");
         }
     }
 
-    /// Debezium's types need a converter that uses a registry.
-    fn limit_types(&mut self, is_java_class: bool) {
-        let mut reader = Reader { settings: self.settings, problems: Vec::new() };
-        if ["key", "value"].iter().all(|part| reader.converter(ConnectorKind::Source, part).2.converter().is_none()) {
-            return self.limit(WITHOUT_SCHEMAS);
-        }
-        self.lower_case(&["time.precision.mode", "interval.handling.mode"]);
-        self.limit(WITH_SCHEMAS);
-        if is_java_class {
-            self.default(&[("interval.handling.mode", "numeric")]);
+    /// Checks that only the first key is refused.
+    #[track_caller]
+    fn check_refused(class: Option<&str>, settings: &str) {
+        let config = translated(class, false, settings);
+        let keys: Vec<_> = config.refused().iter().map(|problem| problem.field.as_str()).collect();
+        assert_eq!(keys, [settings.split('=').next().unwrap()], "{settings}");
+    }
+
+    const CLASS: Option<&str> = Some("io.debezium.connector.postgresql.PostgresConnector");
+
+    #[test]
+    fn the_java_class_brings_its_defaults_and_the_name_of_the_plugin_does_not() {
+        check(
+            &translated(CLASS, false, ""),
+            "slot.name=debezium publication.name=dbz_publication skipped.operations=t",
+        );
+        check(&translated(CLASS, false, "slot.name=s heartbeat.interval.ms=0"), "slot.name=s heartbeat.interval.ms=");
+        check(&translated(None, false, ""), "slot.name= skipped.operations=");
+    }
+
+    #[test]
+    fn old_keys_become_those_of_the_plugin() {
+        for class in [CLASS, None] {
+            let old = translated(class, false, "table.whitelist=a.b snapshot.mode=WHEN_NEEDED driver.sslmode=require");
+            check(&old, "table.include.list=a.b snapshot.mode=initial database.sslmode=require");
+            check(&translated(class, false, "truncate.handling.mode=include"), "skipped.operations=none");
         }
     }
 
-    /// Before Debezium 2.0, truncations were left out unless this key was `include`.
-    fn truncate_handling(&mut self, mode: &str) {
-        let skipped = self.take("skipped.operations").unwrap_or_else(|| "none".to_owned());
-        let further = if mode.trim().eq_ignore_ascii_case("include") { "" } else { ",t" };
-        self.replace("skipped.operations", &format!("{skipped}{further}"), "skipped.operations");
+    #[test]
+    fn the_modes_of_debeziums_types_need_a_converter_with_a_registry() {
+        let modes = "time.precision.mode=CONNECT field.name.adjustment.mode=avro";
+        let expected = "time.precision.mode=connect interval.handling.mode=numeric field.name.adjustment.mode=";
+        check(&translated(CLASS, true, modes), expected);
+        assert_eq!(translated(None, false, modes).refused().len(), 2);
     }
 
-    /// Gives the keys that only tune the plugin its defaults, if their values are beyond its ranges.
-    fn fit_tuning(&mut self) {
-        let ranges = [
-            ("heartbeat.interval.ms", 1..=i64::MAX),
-            ("database.query.timeout.ms", 1000..=280_000),
-            ("snapshot.max.threads", 1..=16),
-        ];
-        for (key, range) in ranges {
-            if self.get(key).and_then(|text| text.parse().ok()).is_some_and(|number| !range.contains(&number)) {
-                self.take(key);
-            }
-        }
+    #[test]
+    fn what_cannot_be_honoured_is_refused_under_the_key_that_the_config_has() {
+        check_refused(None, "decimal.handling.mode=exact");
+        check_refused(None, "column.mask.hash.SHA-256.with.salt.x=a.b.c");
+        check_refused(None, "table.whitelist=a table.include.list=b");
+        check_refused(CLASS, "snapshot.mode=always");
+        check_refused(CLASS, "database.options=-cx");
+        let harmless = translated(CLASS, false, "provide.transaction.metadata=FALSE topic.delimiter=.");
+        check(&harmless, "provide.transaction.metadata=");
     }
 }

@@ -31,7 +31,7 @@ pub(super) fn needs<'a>(
         let (text, last) = (text.trim(), key.rsplit(['.', '_', '-']).next().unwrap_or_default());
         let connect = |address: Address| Access::Connect(Some(address));
         let access = match last {
-            "url" | "uri" | "endpoint" if is_client => address_of(text, None).map(connect),
+            "url" | "uri" | "endpoint" if is_client => address_of(text).map(connect),
             "host" | "hostname" if is_client && !key.contains("listen") && !key.contains("bind") => {
                 let port = key.strip_suffix(last).and_then(|prefix| config.get(&format!("{prefix}port")));
                 port.and_then(|port| format!("{text}:{}", port.trim()).parse::<Address>().ok()).map(connect)

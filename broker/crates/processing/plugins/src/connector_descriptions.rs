@@ -1,0 +1,111 @@
+//! Lets a connector translate and describe its config (`wit/describe-connector.wit`).
+//!
+//! The built-in connectors of earlier releases cannot do that. The version in this binary does it for them.
+
+use super::{Plugins, connector_subject};
+use futures::future::BoxFuture;
+use millrace_config::builtin::first_party;
+use millrace_config::component::numbers;
+use millrace_connector_config::{ConnectorTraits, DEFAULT_LIMITS, Resolved, Translation, for_plugin};
+use millrace_metadata::{ContentHash, PluginReference, connector_reads_json};
+use millrace_plugin_host::connector::description::{Description, Need};
+use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Failure};
+use millrace_plugin_types::{ConnectorLimits, Grants};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The limits of an instance that is only asked about settings.
+const LIMITS: ConnectorLimits =
+    ConnectorLimits { time: Duration::from_secs(5), wait: Duration::from_secs(20), ..DEFAULT_LIMITS };
+/// The first version of the built-in connectors whose configs are translated.
+const FIRST_TRANSLATED: [u64; 3] = [1, 0, 4];
+
+/// What the checks of a config need to know from its connector.
+#[derive(Debug, Default)]
+pub struct ConnectorDescription {
+    /// All that it must reach, if it says so.
+    pub needs: Option<Vec<Need>>,
+    /// The keys that this version ignores, and that the newest one would honour or refuse.
+    pub ignored: BTreeSet<String>,
+}
+
+/// Lets an instance translate a config, and adds its traits. Its plugin must describe itself.
+///
+/// # Errors
+/// Fails if a call fails.
+pub fn describe_connector<'a>(
+    instance: &'a mut ConnectorInstance,
+    config: &'a mut Resolved,
+) -> BoxFuture<'a, Result<Option<Vec<Need>>, Failure>> {
+    Box::pin(async move {
+        let fields = instance.fields().await?;
+        let java_class = config.java_class().map(str::to_owned);
+        let answer = instance.translate(java_class, config.is_typed(), config.translatable()).await?;
+        let translation = Translation { refused: answer.refused, origins: answer.origins.into_iter().collect() };
+        config.translate(answer.config.into_iter().collect(), translation, &fields);
+
+        let Description { needs, reads_json, has_structs, reads_envelopes } =
+            instance.describe(for_plugin(&fields, &config.settings)).await?;
+        config.traits = ConnectorTraits { reads_json, has_structs, reads_envelopes };
+        config.leave_envelopes();
+        Ok(needs)
+    })
+}
+
+impl Plugins {
+    /// Starts an instance of a connector that is only asked about settings. `hash` is that of its component.
+    ///
+    /// # Errors
+    /// Fails like [`Self::connect`].
+    pub fn connect_without_grants(
+        &self,
+        plugin: &PluginReference,
+        hash: ContentHash,
+        secrets: Vec<String>,
+    ) -> BoxFuture<'_, Result<ConnectorInstance, Failure>> {
+        let plugin = plugin.to_string().into();
+        let subject = connector_subject("").into();
+        self.connect(hash, ConnectorOptions { plugin, subject, limits: LIMITS, grants: Grants::default(), secrets })
+    }
+
+    /// Does [`describe_connector`] for any connector. One that says nothing leaves the config as it is.
+    ///
+    /// # Errors
+    /// Fails if the plugin cannot be loaded, or if a call fails.
+    pub fn describe_connector<'a>(
+        &'a self,
+        plugin: &'a PluginReference,
+        config: &'a mut Resolved,
+    ) -> BoxFuture<'a, Result<ConnectorDescription, Failure>> {
+        Box::pin(async move {
+            if plugin.is_native() {
+                return Ok(ConnectorDescription::default());
+            }
+            let compiled = self.0.components.plugin(plugin.hash).await.map_err(Failure::retriable)?;
+            let describer = match first_party(self.builtins(), &plugin.name, &plugin.version) {
+                _ if compiled.direction().is_none() => return Ok(ConnectorDescription::default()),
+                _ if compiled.describes_itself() => plugin.hash,
+                Some(builtin) => builtin.hash,
+                None => {
+                    config.traits.reads_json = connector_reads_json(&plugin.name);
+                    return Ok(ConnectorDescription::default());
+                }
+            };
+            let mut instance = self.connect_without_grants(plugin, describer, config.secrets.clone()).await?;
+            let mut translated = config.clone();
+            let needs = describe_connector(&mut instance, &mut translated).await?;
+
+            let is_older = numbers(&plugin.version).is_some_and(|version| version[..] < FIRST_TRANSLATED[..]);
+            if compiled.describes_itself() || !is_older {
+                *config = translated;
+                return Ok(ConnectorDescription { needs, ignored: BTreeSet::new() });
+            }
+            // This version has ignored foreign keys. To honour them now would send the rows of a running connector elsewhere.
+            config.traits = translated.traits;
+            let Translation { refused, origins } = translated.translation;
+            let keys = origins.into_values().chain(refused.into_iter().map(|refusal| refusal.field));
+            let is_ignored = |key: &String| config.settings.contains_key(key) && !translated.settings.contains_key(key);
+            Ok(ConnectorDescription { needs, ignored: keys.filter(is_ignored).collect() })
+        })
+    }
+}
