@@ -140,17 +140,31 @@ fn replay_and_shadow_say_that_they_leave_out_state_and_earlier_rows() {
 
 #[test]
 fn a_test_says_that_it_leaves_out_state_the_table_and_the_other_plugins() {
-    let own = "stage = 'follow'\noutputs = ['out']\nstate = '1MiB'\ntable = { topic = 'users' }\nconfig.within = '1h'";
-    let project = project_of(&plugin("dedupe"), own);
-    let write = |name: &str, text: &str| std::fs::write(project.path().join(name), text).unwrap();
-    write("topic.toml", &format!("[topic]\nname = 't'\n{REKEY}[[plugin]]\npath = 'plugin.wasm'\n{own}\n"));
-    write("test/input.jsonl", r#"{"key":"k","value":"v"}"#);
-    write("test/table.jsonl", "");
-    let (code, said) = run_in(&["plugin", "test", "--update", "--json"], project.path());
-    assert!(code == Some(0) && said.contains("\"left_out\""), "{said}");
-    for expected in ["an empty state", "not those of users", "the other plugins", "`repartition` has no effect"] {
-        assert_eq!(said.matches(expected).count(), 2, "a note and the JSON have {expected}: {said}");
+    let with_state =
+        ("dedupe", "state = '1MiB'\nconfig.within = '1h'", ["an empty state", "`repartition` has no effect"]);
+    let with_table =
+        ("enrich", "table = { topic = 'users' }\nconfig.into = 'user'", ["not those of users", "the other plugins"]);
+    for (name, keys, notes) in [with_state, with_table] {
+        let own = format!("stage = 'follow'\noutputs = ['out']\n{keys}");
+        let project = project_of(&plugin(name), &own);
+        let write = |name: &str, text: &str| std::fs::write(project.path().join(name), text).unwrap();
+        write("topic.toml", &format!("[topic]\nname = 't'\n{REKEY}[[plugin]]\npath = 'plugin.wasm'\n{own}\n"));
+        write("test/input.jsonl", r#"{"key":"k","value":"{}"}"#);
+        write("test/table.jsonl", "");
+        let (code, said) = run_in(&["plugin", "test", "--update", "--json"], project.path());
+        assert!(code == Some(0) && said.contains("\"left_out\""), "{said}");
+        for expected in notes {
+            assert_eq!(said.matches(expected).count(), 2, "a note and the JSON have {expected}: {said}");
+        }
     }
+}
+
+#[test]
+fn a_test_refuses_a_topic_file_that_a_broker_would_refuse() {
+    let project = project_of(&plugin("dedupe"), "stage = 'produce'\nconfig.within = '1h'");
+    std::fs::write(project.path().join("test/input.jsonl"), r#"{"key":"k","value":"v"}"#).unwrap();
+    let (code, said) = run_in(&["plugin", "test", "--update"], project.path());
+    assert!(code != Some(0) && said.contains("this plugin is an aggregate, which needs"), "{said}");
 }
 
 const FILTER: &str = "[[plugin]]\nuse = 'filter-fields'\nstage = 'follow'\nconfig = { where = 'n > 0' }\n";

@@ -197,6 +197,25 @@ pub struct Attachment {
 }
 
 impl Attachment {
+    /// Returns an attachment without outputs, grants and further options. Its config has no references to secrets.
+    pub fn new(plugin: PluginReference, stage: Stage, config: String, limits: Limits, on_fault: FaultPolicy) -> Self {
+        Self {
+            plugin,
+            stage,
+            config,
+            limits,
+            on_fault,
+            grants: Grants::default(),
+            outputs: Vec::new(),
+            follow: None,
+            dead_letter_topic: None,
+            table: None,
+            host_grants: None,
+            owner: None,
+            declared: Declared::default(),
+        }
+    }
+
     /// Returns the first metadata version that has its options, and the names of those. Older nodes would ignore them.
     pub(crate) fn version(&self) -> (MetadataVersion, &'static str) {
         let has = |option: fn(&Follow) -> bool| self.follow.as_ref().is_some_and(option);

@@ -87,7 +87,7 @@ impl ProjectChain {
         chain: &[FileStep],
         (dir, samples): (&Path, &str),
         caller: &CallerOptions,
-        builtins: &[Builtin],
+        builtins: &'static [Builtin],
     ) -> Result<Self, CliError> {
         let (mut started, mut unused) = (Self { plugins: Vec::new(), left_out: Vec::new() }, Vec::from_iter(file));
         for step in chain {

@@ -32,7 +32,8 @@ pub(crate) fn measure(
         return Err(CliError::new("test/input.jsonl has no records"));
     }
     // As in a broker, the plugin spends no time on the texts of exceptions.
-    let attached = attach_with(project, RuntimeOptions::default())?;
+    let step = attach_with(project, RuntimeOptions::default())?;
+    let attached = step.plugin();
     let (stores, cancel) = (stores(project)?, CancelToken::default());
     let call = |records: &Records, range: Range<usize>| {
         let answer = attached.call_with(&stores, attached.options().limits.time, &cancel, records, range);

@@ -1,4 +1,4 @@
-//! Compiles a plugin and calls it in this process, with the runtime of the broker.
+//! Compiles a plugin and runs it in this process, in the pipeline that a broker would run it in.
 
 use crate::caller::JsonCaller;
 use crate::exceptions;
@@ -6,22 +6,24 @@ use crate::project::Project;
 use crate::records::JsonRecord;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::progress::progress;
+use millrace_cli_base::runtime::wait_for;
 use millrace_config::Problems;
 use millrace_config::builtin::Builtin;
-use millrace_connector_config::ConnectorPolicy;
 use millrace_files::component::read_component;
-use millrace_metadata::Stage;
+use millrace_metadata::{Attachment, HostGrants, MetadataVersion, PluginReference};
+use millrace_metrics::Metrics;
 use millrace_model::record::Records as RecordViews;
 use millrace_model::{ContentHash, SystemClock, SystemRandom};
 use millrace_plugin_host::{
-    Applied, Attachment, CancelToken, Compiler, KeyedStore, Kind, LoadError, OnRejection, Plugin, RecordOrigin,
-    RecordOrigins, Records, Route, RoutePartition, Runtime, RuntimeOptions, Stores,
+    CancelToken, Compiler, KeyedStore, Kind, LoadError, OsThreads, Plugin, Records, Route, RoutePartition, Runtime,
+    RuntimeOptions, Stores,
 };
-use millrace_plugin_types::{AttachmentOptions, Fault, Limits};
+use millrace_plugins::{AttachmentError, ComponentError, Options, Plugins, Processed, SandboxStep, TracedRecords};
+use millrace_storage::io::sim::SimDisk;
 use millrace_toolchains::cache;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -63,48 +65,73 @@ pub(crate) fn load_with(
     Ok((runtime, plugin))
 }
 
+/// Returns the plugins of a node that keeps its components in memory.
+pub(crate) fn in_memory(builtins: &'static [Builtin], options: RuntimeOptions) -> Result<Plugins, CliError> {
+    let runtime = runtime(options)?;
+    let options = Options {
+        dir: "/components".into(),
+        // The records are in memory already.
+        decompressed_limit: usize::MAX,
+        cluster: None,
+        policy: Arc::default(),
+        host_grants: HostGrants::ALL,
+        problems: millrace_problems::Problems::default(),
+        node: None,
+        builtins,
+    };
+    let clock = Arc::new(SystemClock::default());
+    let opened =
+        Plugins::open(options, Arc::new(SimDisk::new(0)), clock, runtime, Arc::new(OsThreads::new(2)), Metrics::new());
+    opened.map_err(CliError::new)
+}
+
+/// Compiles a component for these plugins. `name` is shown meanwhile.
+pub(crate) fn compile(
+    plugins: &Plugins,
+    name: &str,
+    component: &[u8],
+) -> Result<Result<Plugin, ComponentError>, CliError> {
+    let hash = ContentHash::of(component);
+    let working = progress(format!("compiling {name}"));
+    let compiled = wait_for(async {
+        plugins.components().store(hash, component.to_vec().into()).await?;
+        plugins.components().plugin(hash).await
+    });
+    working.finish_and_clear();
+    compiled
+}
+
+/// Starts an attachment of a topic. Its component must be compiled.
+pub(crate) fn start(
+    plugins: &Plugins,
+    topic: &str,
+    attachment: &Attachment,
+) -> Result<Result<SandboxStep, AttachmentError>, CliError> {
+    retain_compiled(plugins.runtime(), &[attachment.plugin.hash], plugins.builtins());
+    let mut topics: Vec<Arc<str>> = vec![topic.into()];
+    topics.extend(attachment.follow.iter().flat_map(|follow| follow.input_names(topic).skip(1)).map(Arc::from));
+    wait_for(plugins.step_for_author(&topics, attachment))
+}
+
 /// Starts the plugin with the config and the limits of the topic file. Its results carry [`exceptions`], which the caller must take.
-pub(crate) fn attach(project: &Project) -> Result<Attachment, CliError> {
+pub(crate) fn attach(project: &Project) -> Result<SandboxStep, CliError> {
     attach_with(project, RuntimeOptions { shows_exceptions: true, ..RuntimeOptions::default() })
 }
 
 /// Like [`attach`], in a runtime with these options.
-pub(crate) fn attach_with(project: &Project, runtime: RuntimeOptions) -> Result<Attachment, CliError> {
-    let (path, use_of) = (project.sources.component_path(), &project.plugin);
+pub(crate) fn attach_with(project: &Project, runtime: RuntimeOptions) -> Result<SandboxStep, CliError> {
+    let path = project.sources.component_path();
     let bytes = read_component(&path)
         .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))?;
-    let refused = |reason: String| CliError::from(Problems::from(use_of.config_problem(reason)));
-    let (runtime, plugin) = load_with(&bytes, project.builtins, runtime)?;
-    let plugin = plugin.map_err(|error| refused(format!("{}: {error}", path.display())))?;
-    let others = use_of.follow.iter().flat_map(|follow| &follow.inputs.value);
-    let broadcast = others.clone().filter(|input| input.broadcast).map(|input| input.topic.clone()).collect();
-    let mut inputs: Vec<String> = others.map(|input| input.topic.clone()).collect();
-    if !inputs.is_empty() {
-        inputs.insert(0, project.topic.clone());
-    }
-    let mut options = AttachmentOptions {
-        name: project.sources.component.as_str().into(),
-        topic: project.topic.as_str().into(),
-        stage: use_of.stage.name(),
-        outputs: use_of.follow.as_ref().map(|follow| follow.outputs.value.clone()).unwrap_or_default(),
-        inputs,
-        broadcast,
-        config: use_of.config.value.clone(),
-        secrets: Vec::new(),
-        limits: Limits { memory: use_of.memory, time: use_of.time },
-        clock: use_of.host_grants.clock,
-        random: use_of.host_grants.random,
-    };
-    let policy = ConnectorPolicy::default();
-    policy.read_secrets(&mut options).map_err(refused)?;
-    let attached = match use_of.grants == millrace_metadata::Grants::default() {
-        true => runtime.attach(&plugin, options, &CancelToken::default()),
-        false => {
-            let granted = policy.grant(&use_of.grants, &mut options.secrets).map_err(refused)?;
-            runtime.attach_granted(&plugin, options, granted, &CancelToken::default())
-        }
-    };
-    attached.map_err(|error| refused(error.to_string()))
+    let refused = |reason: String| CliError::from(Problems::from(project.plugin.config_problem(reason)));
+    let plugins = in_memory(project.builtins, runtime)?;
+    let plugin =
+        compile(&plugins, "the plugin", &bytes)?.map_err(|error| refused(format!("{}: {error}", path.display())))?;
+    let name = project.plugin.component.value.name();
+    let reference = PluginReference { name, version: "0.0.0".to_owned(), hash: plugin.hash() };
+    let attachment =
+        millrace_control_plan::attachment(&project.topic, &project.plugin, reference, MetadataVersion::NEWEST);
+    start(&plugins, &project.topic, &attachment)?.map_err(|error| refused(error.cause.to_string()))
 }
 
 /// Returns an empty state and the table of the test, if the topic file grants them, and the caller.
@@ -137,100 +164,78 @@ pub(crate) fn read<T>(path: &Path, parse: impl Fn(&str) -> serde_json::Result<T>
         .collect()
 }
 
-/// Calls the plugin with all records, in batches as the broker does. If a call fails, each of its records gets a call of its own.
+/// Returns the result of each record, and the time that they have taken.
 pub(crate) fn run(
-    attached: &Attachment,
+    step: &SandboxStep,
     stores: &Stores,
     input: &[JsonRecord],
 ) -> Result<(Vec<Value>, Duration), CliError> {
-    run_in_calls(attached, stores, input, attached.call_bytes())
+    run_in_batches(step, stores, input, step.plugin().call_bytes())
 }
 
-/// Like [`run`], with at most `call_bytes` in a call that has several records.
-pub(crate) fn run_in_calls(
-    attached: &Attachment,
+/// Like [`run`], with at most `batch_bytes` in a batch that has several records.
+pub(crate) fn run_in_batches(
+    step: &SandboxStep,
     stores: &Stores,
     input: &[JsonRecord],
-    call_bytes: usize,
+    batch_bytes: usize,
 ) -> Result<(Vec<Value>, Duration), CliError> {
-    let (records, outputs) = (encode(input)?, &attached.options().outputs);
-    let stores = Stores { origins: origins(attached.options(), input)?, ..stores.clone() };
-    let mut results = vec![json!({"dropped": true}); input.len()];
-    let mut set = |at: usize, result: Value| {
-        if let Some(place) = results.get_mut(at) {
-            *place = result;
-        }
-    };
+    let mut results = Vec::with_capacity(input.len());
     let mut time = Duration::ZERO;
-    let mut ranges = Vec::new();
-    for chunk in records.chunks(call_bytes) {
-        let mut start = chunk.start;
-        for of_one_caller in input.get(chunk).unwrap_or_default().chunk_by(|one, next| one.caller == next.caller) {
-            ranges.push(start..start + of_one_caller.len());
-            start += of_one_caller.len();
+    let chunks: Vec<Range<usize>> = encode(input)?.chunks(batch_bytes).collect();
+    let chunks = chunks.into_iter().filter_map(|chunk| input.get(chunk));
+    // A batch has one caller.
+    for batch in chunks.flat_map(|chunk| chunk.chunk_by(|one, next| one.caller == next.caller)) {
+        let mut records = TracedRecords::default();
+        for (position, record) in (results.len()..).zip(batch) {
+            record.push_to(&mut records, topic_of(step, record, position)?, position)?;
         }
-    }
-    ranges.reverse();
-    while let Some(range) = ranges.pop() {
-        let mut applied = Applied::with_capacity(0);
-        applied.may_add = attached.options().stage != Stage::Fetch.name();
-        applied.outputs = outputs.len();
-        let own = input.get(range.start).and_then(|record| record.caller.as_ref()).map(JsonCaller::identity);
-        let stores = Stores { caller: own.or_else(|| stores.caller.clone()), ..stores.clone() };
+        let caller = batch.first().and_then(|record| record.caller.as_ref()).map(JsonCaller::identity);
+        let stores = Stores { caller: caller.or_else(|| stores.caller.clone()), ..stores.clone() };
         let began = Instant::now();
-        let called = attached.call_with(
-            &stores,
-            attached.options().limits.time,
-            &CancelToken::default(),
-            &records,
-            range.clone(),
-        );
+        let processed = step.process(records, &stores, &CancelToken::default()).map_err(CliError::new)?;
         time += began.elapsed();
-        let mut thrown = attached.take_exceptions();
-        // The timers of one record have the whole call for themselves.
-        if let Some(state) = stores.state.as_ref().filter(|state| range.len() > 1 && state.has_unfinished_timers()) {
-            state.undo_call();
-            ranges.extend(range.rev().map(|at| at..at + 1));
-            continue;
-        }
-        let called = called.and_then(|answer| {
-            records.apply(range.clone(), &answer, OnRejection::Drop, &mut applied)?;
-            stores.state.iter().for_each(KeyedStore::accept);
-            Ok::<_, Fault>(answer)
-        });
-        match called {
-            Ok(answer) => {
-                for rejection in answer.rejected() {
-                    let (at, result) = (rejection.index as usize, json!({"rejected": rejection.reason}));
-                    set(range.start + at, exceptions::add(result, thrown.remove(&at)));
-                }
-                let mut emitted = BTreeMap::<usize, Vec<Value>>::new();
-                for (at, result) in records_of(&applied, outputs) {
-                    emitted.entry(at).or_default().push(serde_json::to_value(result).map_err(CliError::new)?);
-                }
-                for (at, records) in emitted {
-                    match &records[..] {
-                        [only] if attached.kind() != Kind::Aggregate => set(at, only.clone()),
-                        _ => set(at, json!({"emitted": records})),
-                    }
-                }
-            }
-            Err(fault) if range.len() == 1 => {
-                set(range.start, exceptions::add(json!({"fault": fault.to_string()}), thrown.remove(&0)))
-            }
-            Err(_) => ranges.extend(range.rev().map(|at| at..at + 1)),
-        }
+        results.extend(results_of(step, processed, batch.len()));
     }
     Ok((results, time))
 }
 
-/// Returns the results of calls, each with the position of the record that has caused it.
-fn records_of(applied: &Applied, outputs: &[String]) -> Vec<(usize, JsonRecord)> {
+/// Returns the result of each record of a batch.
+fn results_of(step: &SandboxStep, mut processed: Processed, count: usize) -> Vec<Value> {
+    let mut emitted = vec![Vec::new(); count];
+    for (cause, record) in records_of(step, &processed) {
+        if let Some(of_cause) = emitted.get_mut(cause) {
+            of_cause.push(json!(record));
+        }
+    }
+    let show = |mut records: Vec<Value>| match records.len() {
+        0 => json!({"dropped": true}),
+        1 if step.plugin().kind() != Kind::Aggregate => records.remove(0),
+        _ => json!({"emitted": records}),
+    };
+    let mut results: Vec<Value> = emitted.into_iter().map(show).collect();
+    for refusal in processed.dead_letters {
+        let kind = if processed.diagnosis.failed.contains(&refusal.index) { "fault" } else { "rejected" };
+        let exception = processed.diagnosis.exceptions.remove(&refusal.index);
+        if let Some(result) = usize::try_from(refusal.index).ok().and_then(|at| results.get_mut(at)) {
+            *result = exceptions::add(json!({kind: refusal.reason}), exception);
+        }
+    }
+    results
+}
+
+/// Returns the records of a result, each with the position of the record that has caused it.
+fn records_of(step: &SandboxStep, processed: &Processed) -> Vec<(usize, JsonRecord)> {
+    let Some(batch) = &processed.batch else { return Vec::new() };
+    let section = batch.records_section();
+    let mut routes = processed.routes.iter().peekable();
     let mut all = Vec::new();
-    for (position, record) in RecordViews::new(applied.section(), applied.count).flatten().enumerate() {
-        let routes = applied.routes.iter().filter(|route| route.record == position);
+    for (position, record) in RecordViews::new(&section, batch.header().records_count).flatten().enumerate() {
         let mut result = JsonRecord::from(&record);
-        result.to = routes.filter_map(|route| destination(route, outputs)).collect();
+        result.timestamp = result.timestamp.saturating_add(batch.header().base_timestamp.get());
+        while let Some(route) = routes.next_if(|route| route.record == position) {
+            result.to.extend(destination(route, &step.plugin().options().outputs));
+        }
         all.push((usize::try_from(record.offset_delta()).unwrap_or_default(), result));
     }
     all
@@ -238,23 +243,16 @@ fn records_of(applied: &Applied, outputs: &[String]) -> Vec<(usize, JsonRecord)>
 
 /// Makes the calls without records that are due up to a time. Returns what an aggregate emits in them, and then why
 /// they have ended early.
-pub(crate) fn wake(attached: &Attachment, stores: &Stores, until: i64) -> Vec<Result<JsonRecord, Value>> {
+pub(crate) fn wake(step: &SandboxStep, stores: &Stores, until: i64) -> Vec<Result<JsonRecord, Value>> {
     let is_due = || stores.state.as_ref().is_some_and(|state| state.is_due(until));
     let mut all = Vec::new();
-    for _ in 0..WAKE_ROUNDS {
-        if !is_due() {
-            return all;
-        }
-        let woken = match attached.wake(stores, until, &CancelToken::default()) {
-            Ok(woken) => woken,
-            Err(fault) => {
-                all.push(Err(json!({"fault": fault.to_string()})));
+    for _ in (0..WAKE_ROUNDS).take_while(|_| is_due()) {
+        match step.process_timers(stores, until, &CancelToken::default()) {
+            Ok(woken) => all.extend(records_of(step, &woken).into_iter().map(|(_, record)| Ok(record))),
+            Err(error) => {
+                all.push(Err(json!({"fault": error.to_string()})));
                 return all;
             }
-        };
-        for (_, mut record) in records_of(&woken.emitted, &attached.options().outputs) {
-            record.timestamp = record.timestamp.saturating_add(woken.base_timestamp);
-            all.push(Ok(record));
         }
     }
     if is_due() {
@@ -263,24 +261,15 @@ pub(crate) fn wake(attached: &Attachment, stores: &Stores, until: i64) -> Vec<Re
     all
 }
 
-/// Returns the origins of records at the follow stage. Fails if a record names a topic that the plugin does not read.
-fn origins(options: &AttachmentOptions, input: &[JsonRecord]) -> Result<Option<Arc<RecordOrigins>>, CliError> {
-    let mut topics: Vec<Arc<str>> = options.inputs.iter().map(|topic| topic.as_str().into()).collect();
-    if topics.is_empty() {
-        topics.push(Arc::clone(&options.topic));
-    }
-    let mut records = Vec::with_capacity(input.len());
-    for (position, record) in (0_i64..).zip(input) {
-        let is_its = |name: &Arc<str>| record.topic.as_deref().is_none_or(|topic| *topic == **name);
-        let Some(topic) = topics.iter().position(is_its).and_then(|at| u32::try_from(at).ok()) else {
-            let (line, named) = (position + 1, record.topic.as_deref().unwrap_or_default());
-            let reason = format!("record {line} has the topic {named}, but the plugin reads {}", topics.join(", "));
-            return Err(CliError::new(reason).next("correct the record, or add its topic to `inputs` in topic.toml"));
-        };
-        let offset = record.offset.unwrap_or(position);
-        records.push(RecordOrigin { topic, partition: record.partition, offset, time: 0 });
-    }
-    Ok((options.stage == Stage::Follow.name()).then(|| Arc::new(RecordOrigins { topics, records })))
+/// Returns the position of a record's topic among the inputs of a plugin. Fails if the plugin does not read it.
+fn topic_of(step: &SandboxStep, record: &JsonRecord, position: usize) -> Result<u32, CliError> {
+    let Some(named) = record.topic.as_deref() else { return Ok(0) };
+    let found = (0..).zip(step.topics()).find(|(_, topic)| ***topic == *named);
+    found.map(|(at, _)| at).ok_or_else(|| {
+        let topics = step.topics().join(", ");
+        CliError::new(format!("record {} has the topic {named}, but the plugin reads {topics}", position + 1))
+            .next("correct the record, or add its topic to `inputs` in topic.toml")
+    })
 }
 
 fn destination(route: &Route, outputs: &[String]) -> Option<String> {

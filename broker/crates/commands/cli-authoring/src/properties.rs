@@ -4,7 +4,7 @@
 
 use crate::exceptions;
 use crate::left_out;
-use crate::local::{attach, run_in_calls, stores};
+use crate::local::{attach, run_in_batches, stores};
 use crate::project::Project;
 use crate::records::JsonRecord;
 use crate::shadow::last_records;
@@ -91,15 +91,16 @@ fn pass(
     partitions: &[Vec<Record>],
     call_bytes: Option<usize>,
 ) -> Result<Pass, CliError> {
-    let attached = attach(project)?;
-    Types::serve(types, [&attached]);
+    let step = attach(project)?;
+    let attached = step.plugin();
+    Types::serve(types, [attached]);
     let mut pass =
         Pass { results: Vec::new(), thrown: Vec::new(), time: Duration::ZERO, memory: attached.idle_memory() };
     for records in partitions {
         let input: Vec<_> = records.iter().cloned().map(JsonRecord::from).collect();
         let call_bytes = call_bytes.unwrap_or_else(|| attached.call_bytes());
         pass.results.extend(Types::run(types, &input, |input| {
-            let (results, time) = run_in_calls(&attached, &stores(project)?, input, call_bytes)?;
+            let (results, time) = run_in_batches(&step, &stores(project)?, input, call_bytes)?;
             pass.time += time;
             Ok(results)
         })?);

@@ -10,7 +10,7 @@ use crate::query_inputs::{NearbyFiles, SampleTopic};
 use crate::records::JsonRecord;
 use crate::shadow::all_pipelines;
 use crate::topic_query::LocalTopicQuery;
-use crate::trial::is_query_step;
+use crate::trial::{LocalPlugin, is_query_step};
 use crate::typed::{Shape, Types};
 use millrace_api::bundle::Bundle;
 use millrace_cli_base::error::CliError;
@@ -134,7 +134,7 @@ impl QueryTest {
             TestedQuery::OfTopic(query) => return std::mem::take(&mut query.absent_fields),
         };
         for plugin in plugins.iter().filter(|it| is_query_step(&it.step.plugin)) {
-            plugin.attached.field_reports().if_changed(|fields| all.extend(fields.iter().map(ToString::to_string)));
+            plugin.attached().field_reports().if_changed(|fields| all.extend(fields.iter().map(ToString::to_string)));
         }
         all
     }
@@ -156,7 +156,7 @@ impl AttachedQuery {
         bundle: &Bundle,
         input: SampleTopic,
         caller: &CallerOptions,
-        builtins: &[Builtin],
+        builtins: &'static [Builtin],
     ) -> Result<Self, CliError> {
         let (topic, resolved) = (&file.topic, resolve_locally(bundle, &input.columns, builtins)?);
         let all = all_pipelines(&Vec::from_iter(resolved.iter().map(|(step, _)| step.clone())), &topic.name.value);
@@ -167,13 +167,13 @@ impl AttachedQuery {
         if all.len() > 1 {
             chain.left_out.push("of the pipelines of the file, only the first one with a query runs".to_owned());
         }
-        if caller.identity().is_none() && chain.plugins.iter().any(|plugin| plugin.attached.uses_caller()) {
+        if caller.identity().is_none() && chain.plugins.iter().any(|plugin| plugin.attached().uses_caller()) {
             chain.left_out.push("without --caller, the query has a caller only for records with \"caller\"".to_owned());
         }
         let shape = Shape::of(&Vec::from_iter(steps.iter().map(|step| &step.plugin)));
         let types =
             input.typed.as_ref().zip(shape).and_then(|((source, schemas), shape)| schemas.types(source, topic, shape));
-        Types::serve(types.as_ref(), chain.plugins.iter().map(|plugin| &plugin.attached));
+        Types::serve(types.as_ref(), chain.plugins.iter().map(LocalPlugin::attached));
         Ok(Self { chain, source: topic.view_of.as_ref().unwrap_or(&topic.name).value.clone(), input, types })
     }
 

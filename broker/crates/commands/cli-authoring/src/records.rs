@@ -4,8 +4,10 @@ use crate::caller::JsonCaller;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::kafka::Record;
 use millrace_cli_topics::json::{Bytes, JsonHeader};
-use millrace_model::record::RecordView;
+use millrace_model::Timestamp;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
+use millrace_model::record::{NewRecord, RecordView};
+use millrace_plugins::{RecordOrigin, TracedRecords};
 use serde::{Deserialize, Serialize};
 
 /// A record. Parts that are missing are null, and the timestamp is 0.
@@ -52,15 +54,31 @@ impl JsonRecord {
         Self { topic: other.topic.clone(), partition: other.partition, offset: other.offset, ..self }
     }
 
+    /// Appends it to the records for a step. `topic` is the position of its topic among the inputs, and `position` its own among all.
+    pub(crate) fn push_to(&self, records: &mut TracedRecords, topic: u32, position: usize) -> Result<(), CliError> {
+        let headers = self.header_pairs();
+        let record = NewRecord {
+            timestamp: Timestamp::new(self.timestamp),
+            key: self.key.as_ref().map(|key| &*key.0),
+            value: self.value.as_ref().map(|value| &*value.0),
+            headers: HeaderSource::Pairs(&headers),
+        };
+        let offset = self.offset.or(position.try_into().ok()).unwrap_or(0);
+        records.push(record, RecordOrigin { topic, partition: self.partition, offset, time: 0 }).map_err(CliError::new)
+    }
+
+    fn header_pairs(&self) -> Vec<(&[u8], Option<&[u8]>)> {
+        self.headers.iter().map(|it| (it.key.as_bytes(), it.value.as_ref().map(|value| &*value.0))).collect()
+    }
+
     /// Appends it to the records of a batch whose timestamp is 0.
     pub fn append_to(&self, offset_delta: i32, section: &mut Vec<u8>) -> Result<(), CliError> {
-        let headers = self.headers.iter().map(|it| (it.key.as_bytes(), it.value.as_ref().map(|value| &*value.0)));
         let parts = RecordParts {
             offset_delta,
             timestamp_delta: self.timestamp,
             key: self.key.as_ref().map(|key| &*key.0),
             value: self.value.as_ref().map(|value| &*value.0),
-            headers: HeaderSource::Pairs(&Vec::from_iter(headers)),
+            headers: HeaderSource::Pairs(&self.header_pairs()),
         };
         encode::record(section, &parts).map_err(CliError::new)
     }

@@ -126,7 +126,7 @@ impl Selected {
 }
 
 /// `millrace plugin replay`
-pub fn replay(options: &ReplayOptions, builtins: &[Builtin], output: &mut Output) -> Result<(), CliError> {
+pub fn replay(options: &ReplayOptions, builtins: &'static [Builtin], output: &mut Output) -> Result<(), CliError> {
     let (http, at) = (&options.connection.http, options.record.1);
     let (mut topic, client) = (find_topic(&options.record.0, http)?, Client::new(http)?);
     options.connection.run(async |mut kafka| {
@@ -365,7 +365,7 @@ impl Selection {
             for selected in chain {
                 started.push(selected.start(trial, topic).await);
             }
-            Types::serve(types.as_ref(), started.iter().flatten().map(|plugin| &plugin.attached));
+            Types::serve(types.as_ref(), started.iter().flatten().map(LocalPlugin::attached));
             let decoded = types.as_ref().map_or(Ok(None), |types| types.decode(stored).map(|mut all| all.pop()))?;
             let mut unreadable = decoded.clone().and_then(Result::err);
             let first = decoded.unwrap_or_else(|| Ok(record.clone())).ok();

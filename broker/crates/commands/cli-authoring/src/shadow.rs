@@ -109,7 +109,7 @@ struct Example {
 }
 
 /// `millrace plugin shadow`
-pub fn shadow(options: &ShadowOptions, builtins: &[Builtin], output: &mut Output) -> Result<(), CliError> {
+pub fn shadow(options: &ShadowOptions, builtins: &'static [Builtin], output: &mut Output) -> Result<(), CliError> {
     let http = &options.connection.http;
     let (bundle, _) = read_bundle(std::slice::from_ref(&options.file), output)?;
     let client = Client::new(http)?;
@@ -174,7 +174,7 @@ fn compare_locally(
     topic: &TopicInfo,
     (in_force, new): (&[FileStep], &[(FileStep, Value)]),
     bundle: &Bundle,
-    builtins: &[Builtin],
+    builtins: &'static [Builtin],
     output: &mut Output,
 ) -> Result<Vec<Comparison>, CliError> {
     let (source, mut comparisons) = (stored_in(topic)?, Vec::new());
@@ -356,7 +356,7 @@ pub(crate) async fn last_records(
 impl Chain {
     /// Returns the results of records, and with `ends` those of the end of the input.
     fn run(&mut self, records: &[JsonRecord], ends: bool) -> Result<(Vec<Value>, Vec<Value>), CliError> {
-        Types::serve(self.types.as_ref(), self.plugins.iter().map(|plugin| &plugin.attached));
+        Types::serve(self.types.as_ref(), self.plugins.iter().map(LocalPlugin::attached));
         let mut at_end = Vec::new();
         let results = Types::run(self.types.as_ref(), records, |records| {
             let results;

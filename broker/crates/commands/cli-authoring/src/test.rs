@@ -88,8 +88,9 @@ pub fn test(options: &TestPluginOptions, builtins: &'static [Builtin], output: &
     let (input, expected) = (project.sources.path("test/input.jsonl"), project.sources.path("test/expected.jsonl"));
     let mut records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
     let types = schema_files::encode_input(&project, &mut records)?;
-    let attached = attach(&project)?;
-    Types::serve(types.as_ref(), [&attached]);
+    let step = attach(&project)?;
+    let attached = step.plugin();
+    Types::serve(types.as_ref(), [attached]);
     if options.cost {
         let records = types
             .map_or(Ok(records.clone()), |it| it.decode(&records).map(|all| all.into_iter().flatten().collect()))?;
@@ -98,7 +99,7 @@ pub fn test(options: &TestPluginOptions, builtins: &'static [Builtin], output: &
     let mut time = Duration::ZERO;
     let mut results = Types::run(types.as_ref(), &records, |records| {
         let results;
-        (results, time) = run(&attached, &stores(&project)?, records)?;
+        (results, time) = run(&step, &stores(&project)?, records)?;
         for warning in pitfalls::warnings(&project, attached.kind(), records, &results) {
             output.note(format!("warning: {warning}"));
         }

@@ -16,22 +16,16 @@ use millrace_cli_base::progress::progress;
 use millrace_cli_base::runtime::wait_for;
 use millrace_config::Problems;
 use millrace_config::builtin::Builtin;
-use millrace_control_queries::{PlanInput, PlanRunner, RunnerOptions, RunnerOutput, resolve_functions};
+use millrace_control_queries::{PlanRunner, RunnerOptions, RunnerOutput, resolve_functions};
 use millrace_files::TopicFile;
 use millrace_files::query::STATE;
-use millrace_metadata::{HostGrants, Stage};
-use millrace_metrics::Metrics;
-use millrace_model::record::NewRecord;
-use millrace_model::record::encode::HeaderSource;
-use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{IntoOrdered as _, SystemClock, Timestamp};
-use millrace_plugin_host::{CancelToken, OsThreads, RuntimeOptions};
-use millrace_plugins::{Options, Plugins, RecordOrigin, TracedRecords};
+use millrace_metadata::Stage;
+use millrace_model::IntoOrdered as _;
+use millrace_plugin_host::{CancelToken, RuntimeOptions};
+use millrace_plugins::{Plugins, TracedRecords};
 use millrace_sql::Plan;
-use millrace_storage::io::sim::SimDisk;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The most results of one record, or of the end of the input.
@@ -60,12 +54,11 @@ impl LocalTopicQuery {
         let attachments =
             resolved.map_err(|it| CliError::from(it).next(NO_STORE))?.into_iter().flat_map(|it| it.attachments);
         let functions = file.functions.iter().map(|it| it.name.value.clone()).zip(attachments).into_map();
-        let (plugins, used) = (in_memory(builtins)?, Vec::from_iter(functions.values().map(|it| it.plugin.hash)));
+        let plugins = local::in_memory(builtins, RuntimeOptions::default())?;
+        let used: Vec<_> = functions.values().map(|it| it.plugin.hash).collect();
         for component in bundle.components.iter().filter(|it| used.contains(&it.hash)) {
-            let working = progress(format!("compiling {}", component.path));
-            let stored = wait_for(plugins.components().store(component.hash, component.bytes.clone().into()));
-            working.finish_and_clear();
-            stored?.map_err(|error| Problems::from(component.refused(&error.to_string())))?;
+            let compiled = local::compile(&plugins, &component.path, &component.bytes)?;
+            compiled.map_err(|error| Problems::from(component.refused(&error.to_string())))?;
         }
         local::retain_compiled(plugins.runtime(), &used, builtins);
         let state = file.query.as_ref().and_then(|query| query.plugin.follow.as_ref()?.state.as_ref());
@@ -90,7 +83,9 @@ impl LocalTopicQuery {
         for (position, record) in records.iter().enumerate() {
             let (topic, record) = self.as_read(position + 1, record)?;
             for input in inputs.iter().filter(|input| *input.topic == *topic) {
-                runner.push(input, traced(&record, input, position)?);
+                let mut records = TracedRecords::default();
+                record.push_to(&mut records, input.position, position)?;
+                runner.push(input, records);
                 results.extend(drain(&mut runner)?);
             }
             all.push(as_one(std::mem::take(&mut results)));
@@ -121,37 +116,6 @@ impl LocalTopicQuery {
         let record = decoded.and_then(|mut all| all.pop()).unwrap_or_else(|| Ok(sample.clone()));
         Ok((name, record.map_err(|reason| CliError::new(format!("record {line}: {reason}")))?))
     }
-}
-
-/// Returns the plugins of a node that keeps its components in memory.
-fn in_memory(builtins: &'static [Builtin]) -> Result<Plugins, CliError> {
-    let options = Options {
-        dir: "/components".into(),
-        decompressed_limit: DECOMPRESSED_LIMIT,
-        cluster: None,
-        policy: Arc::default(),
-        host_grants: HostGrants::ALL,
-        problems: millrace_problems::Problems::default(),
-        node: None,
-        builtins,
-    };
-    let (disk, clock, threads) =
-        (Arc::new(SimDisk::new(0)), Arc::new(SystemClock::default()), Arc::new(OsThreads::new(2)));
-    Plugins::open(options, disk, clock, local::runtime(RuntimeOptions::default())?, threads, Metrics::new())
-        .map_err(CliError::new)
-}
-
-fn traced(record: &JsonRecord, input: &PlanInput, position: usize) -> Result<TracedRecords, CliError> {
-    let pairs =
-        Vec::from_iter(record.headers.iter().map(|it| (it.key.as_bytes(), it.value.as_ref().map(|value| &*value.0))));
-    let [key, value] = [&record.key, &record.value].map(|part| part.as_ref().map(|bytes| &*bytes.0));
-    let new =
-        NewRecord { timestamp: Timestamp::new(record.timestamp), key, value, headers: HeaderSource::Pairs(&pairs) };
-    let (mut records, offset) = (TracedRecords::default(), record.offset.or(position.try_into().ok()).unwrap_or(0));
-    records
-        .push(new, RecordOrigin { topic: input.position, partition: record.partition, offset, time: 0 })
-        .map_err(CliError::new)?;
-    Ok(records)
 }
 
 /// Does all work, and returns its results.

@@ -2,7 +2,6 @@
 
 use crate::caller::CallerOptions;
 use crate::local;
-use crate::local::load_with;
 use crate::records::JsonRecord;
 use crate::typed::{Shape, Types};
 use millrace_api::AttachmentInfo;
@@ -13,15 +12,14 @@ use millrace_cli_base::kafka::Kafka;
 use millrace_cli_base::steps::FileStep;
 use millrace_cli_topics::typed::Reader;
 use millrace_config::builtin::Builtin;
-use millrace_connector_config::ConnectorPolicy;
 use millrace_files::query;
-use millrace_metadata::{FaultPolicy, HostGrants, LookupTable, topic_of_file};
-use millrace_plugin_host::{Attachment, CancelToken, KeyedStore, RuntimeOptions, Stores};
-use millrace_plugin_types::{AttachmentOptions, Grants, Limits, PluginTotals};
+use millrace_metadata::{Attachment, FaultPolicy, Grants, HostGrants, LookupTable, PluginReference, topic_of_file};
+use millrace_plugin_host::{Attachment as Attached, KeyedStore, Plugin, RuntimeOptions, Stores};
+use millrace_plugin_types::PluginTotals;
+use millrace_plugins::{AttachmentFault, SandboxStep};
 use serde::Deserialize as _;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// What starts the plugins of a topic on this machine.
 pub(crate) struct Trial<'a> {
@@ -34,13 +32,13 @@ pub(crate) struct Trial<'a> {
     /// The components that the broker may not have.
     pub files: &'a [ComponentFile],
     pub caller: &'a CallerOptions,
-    pub builtins: &'a [Builtin],
+    pub builtins: &'static [Builtin],
 }
 
 /// A plugin that runs on this machine.
 pub(crate) struct LocalPlugin {
     pub step: FileStep,
-    pub attached: Attachment,
+    running: SandboxStep,
     on_fault: FaultPolicy,
     state_bytes: Option<u64>,
     states: BTreeMap<i32, KeyedStore>,
@@ -115,58 +113,54 @@ pub(crate) fn config_of(plugin: &AttachmentInfo, known: Option<&Value>) -> Resul
     Ok(config)
 }
 
+/// Returns the attachment that a broker has shown, with its whole config.
+fn attachment_of(shown: &AttachmentInfo, config: &Value, compiled: &Plugin) -> Attachment {
+    let (name, version) = shown.plugin.split_once('@').unwrap_or((&shown.plugin, ""));
+    let plugin = PluginReference { name: name.to_owned(), version: version.to_owned(), hash: compiled.hash() };
+    // A broker does not show the grant `network`. It needs the follow stage, and includes the clock and random numbers.
+    let may_have_network = shown.follow.is_some() && shown.host_grants.is_none_or(|it| it == HostGrants::ALL);
+    let imports_http = compiled.imports().iter().any(|name| name.starts_with("wasi:http/"));
+    Attachment {
+        // With this grant the plugin starts, and all its requests are denied.
+        grants: Grants { state: compiled.calls_services() || imports_http && may_have_network, ..Grants::default() },
+        outputs: shown.outputs.clone(),
+        follow: shown.follow.clone(),
+        dead_letter_topic: shown.dead_letter_topic.clone(),
+        table: shown.table.clone(),
+        // Without these, `${env:NAME}` in a query stays a text.
+        host_grants: shown.host_grants.filter(|_| !is_query_step(shown)),
+        ..Attachment::new(plugin, shown.stage, config.to_string(), shown.limits, shown.on_fault)
+    }
+}
+
 impl LocalPlugin {
+    pub fn attached(&self) -> &Attached {
+        self.running.plugin()
+    }
+
     /// Starts a plugin, without a table. With `shows_exceptions`, its results carry those, and the caller must take them.
     pub fn start(
         step: &FileStep,
         config: &Value,
         component: &[u8],
         caller: &CallerOptions,
-        builtins: &[Builtin],
+        builtins: &'static [Builtin],
         shows_exceptions: bool,
     ) -> Result<Self, CliError> {
-        let (plugin, topic) = (&step.plugin, topic_of_file(&step.topic));
+        let plugin = &step.plugin;
         let failed = |reason: &dyn std::fmt::Display| CliError::new(format!("{}: {reason}", plugin.plugin));
-        let (runtime, loaded) =
-            load_with(component, builtins, RuntimeOptions { shows_exceptions, ..RuntimeOptions::default() })?;
-        let HostGrants { clock, random } = plugin.host_grants.unwrap_or(HostGrants::ALL);
-        let (mut inputs, mut broadcast) = (Vec::new(), Vec::new());
-        if let Some(follow) = plugin.follow.as_ref().filter(|follow| !follow.inputs.is_empty()) {
-            inputs.extend(follow.input_names(topic).map(str::to_owned));
-            broadcast.extend(follow.inputs.iter().filter(|input| input.broadcast).map(|input| input.topic.clone()));
-        }
-        let mut options = AttachmentOptions {
-            name: plugin.plugin.as_str().into(),
-            topic: topic.into(),
-            stage: plugin.stage.name(),
-            outputs: plugin.outputs.clone(),
-            inputs,
-            broadcast,
-            config: config.to_string(),
-            secrets: Vec::new(),
-            limits: Limits {
-                memory: plugin.limits.memory_bytes,
-                time: Duration::from_millis(plugin.limits.time_ms.into()),
-            },
-            clock,
-            random,
-        };
-        if plugin.host_grants.is_some() && !is_query_step(plugin) {
-            let read = ConnectorPolicy::default().read_secrets(&mut options);
-            read.map_err(|reason| failed(&format!("on this machine, {reason}")))?;
-        }
-        let (loaded, cancel) = (loaded.map_err(|error| failed(&error))?, CancelToken::default());
-        // The grant `network` needs the follow stage, and includes the other two. Here all requests are denied.
-        let may_have_network = plugin.follow.is_some() && clock && random;
-        let imports_http = loaded.imports().iter().any(|name| name.starts_with("wasi:http/"));
-        let attached = match loaded.calls_services() || imports_http && may_have_network {
-            true => outside_task(|| runtime.attach_granted(&loaded, options, Grants::default(), &cancel)),
-            false => runtime.attach(&loaded, options, &cancel),
-        };
+        let plugins = local::in_memory(builtins, RuntimeOptions { shows_exceptions, ..RuntimeOptions::default() })?;
+        let compiled = local::compile(&plugins, "the plugin", component)?.map_err(|error| failed(&error))?;
+        let attachment = attachment_of(plugin, config, &compiled);
+        let running =
+            local::start(&plugins, topic_of_file(&step.topic), &attachment)?.map_err(|error| match error.cause {
+                AttachmentFault::Secret(reason) => failed(&format!("on this machine, {reason}")),
+                cause => failed(&cause),
+            })?;
         let follow = plugin.follow.as_ref();
         Ok(Self {
             step: step.clone(),
-            attached: attached.map_err(|error| failed(&error))?,
+            running,
             on_fault: plugin.on_fault,
             state_bytes: follow.and_then(|follow| follow.state_bytes),
             states: BTreeMap::new(),
@@ -189,7 +183,7 @@ impl LocalPlugin {
         if !stores.state.as_ref().is_some_and(|state| state.is_due(until)) {
             return Vec::new();
         }
-        outside_task(|| local::wake(&self.attached, &stores, until))
+        outside_task(|| local::wake(&self.running, &stores, until))
     }
 
     /// Returns the partitions in which it has a state.
@@ -201,15 +195,15 @@ impl LocalPlugin {
     pub fn run(&mut self, partition: i32, input: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
         let stores = self.stores(partition);
         // An instance that fails is discarded, so there may be none to measure afterwards.
-        let memory_before = self.attached.idle_memory();
-        let (results, time) = outside_task(|| local::run(&self.attached, &stores, input))?;
+        let memory_before = self.attached().idle_memory();
+        let (results, time) = outside_task(|| local::run(&self.running, &stores, input))?;
         let PluginTotals { records, dropped, rejected, faults, seconds, memory_bytes, .. } = &mut self.totals;
         for (total, name) in [(dropped, "dropped"), (rejected, "rejected"), (faults, "fault")] {
             *total += results.iter().filter(|result| result.get(name).is_some()).count() as u64;
         }
         *records += input.len() as u64;
         *seconds += time.as_secs_f64();
-        *memory_bytes = self.attached.idle_memory().max(memory_before).max(*memory_bytes);
+        *memory_bytes = self.running.plugin().idle_memory().max(memory_before).max(*memory_bytes);
         Ok(results)
     }
 

@@ -9,9 +9,7 @@ use crate::typed::Converters;
 use millrace_connector_config::{
     Action, ConnectorSettings, Converter, Predicate, RoutedTopics, Router, Step, Transform,
 };
-use millrace_metadata::{
-    Attachment, ConnectorKind, ConnectorSpec, FaultPolicy, Grants, Limits, PluginReference, Stage,
-};
+use millrace_metadata::{Attachment, ConnectorKind, ConnectorSpec, FaultPolicy, Limits, PluginReference, Stage};
 use millrace_metrics::RecordBalance;
 use millrace_model::PartitionId;
 use millrace_model::builder::BatchBuilder;
@@ -27,21 +25,7 @@ const LIMITS: Limits = Limits { memory_bytes: 64 << 20, time_ms: 1000, failures:
 
 /// Returns the attachment that runs a transform or a predicate.
 pub(crate) fn attachment(plugin: &PluginReference, step: &Step) -> Attachment {
-    Attachment {
-        plugin: plugin.clone(),
-        stage: Stage::Follow,
-        config: step.config.clone(),
-        limits: LIMITS,
-        on_fault: FaultPolicy::DeadLetter,
-        grants: Grants::default(),
-        outputs: Vec::new(),
-        follow: None,
-        dead_letter_topic: None,
-        table: None,
-        host_grants: None,
-        owner: None,
-        declared: Default::default(),
-    }
+    Attachment::new(plugin.clone(), Stage::Follow, step.config.clone(), LIMITS, FaultPolicy::DeadLetter)
 }
 
 /// The plugin of a transform, a predicate or a converter.

@@ -58,8 +58,10 @@ pub use connector_descriptions::{ConnectorDescription, describe_connector};
 pub use descriptions::traits_of;
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
 pub use node_access::{NodeAccess, TopicAccess};
-pub use pipeline::Processed;
-pub use sandbox::{END_OF_INPUT, SANDBOX_MEMORY, Sandbox, SandboxOutput, SandboxStep, StepOutput, TracedRecords};
+pub use pipeline::{Diagnosis, Processed};
+pub use sandbox::{
+    END_OF_INPUT, SANDBOX_MEMORY, Sandbox, SandboxOutput, SandboxStep, StepError, StepOutput, TracedRecords,
+};
 pub use shadow::LONGEST_SHADOW;
 pub use stage::{Halt, TopicStage};
 pub use table::{Table, TableError, TableFiles};

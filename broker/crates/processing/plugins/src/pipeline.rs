@@ -31,7 +31,7 @@ use millrace_plugin_host::{
 };
 use millrace_plugin_types::{Effect, RefusalInfo};
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 /// The number of index buffers that are kept for the next batches.
@@ -77,6 +77,8 @@ pub(super) struct AttachmentState {
     pub(super) can_defer: bool,
     /// Whether a run that takes long ends early. Earlier plugins would get the deferred records twice, so only the first one does that.
     pub(super) defers_when_slow: bool,
+    /// Whether it runs in a command for the plugin's author, who gets a [`Diagnosis`].
+    pub(super) is_for_author: bool,
     pub(super) breaker: Option<Breaker>,
     pub(super) call_size: CallSize,
     pub(super) metrics: Arc<PluginMetrics>,
@@ -109,6 +111,7 @@ impl AttachmentState {
                 late: if keeps_late { Effect::DeadLettered } else { Effect::Dropped },
                 can_defer: attachment.stage != Stage::Produce,
                 defers_when_slow: attachment.follow.is_some() || attachment.stage == Stage::Fetch && at == 0,
+                is_for_author: false,
                 call_size: CallSize::new(attachment.grants != Grants::default()),
                 metrics: metrics.plugin(&plugin, topic, stage, nth),
                 plugin: mark.map_or(plugin, |mark| mark.step.clone()),
@@ -207,6 +210,15 @@ impl AttachmentState {
     }
 }
 
+/// What the author of a plugin is shown about its refused records, by their offset deltas.
+#[derive(Debug, Default)]
+pub struct Diagnosis {
+    /// The records on which it has failed. It has rejected the others.
+    pub failed: BTreeSet<i32>,
+    /// The texts and stacks of its exceptions.
+    pub exceptions: BTreeMap<i32, String>,
+}
+
 /// The result of a batch.
 #[derive(Debug, Default)]
 pub struct Processed {
@@ -233,6 +245,8 @@ pub struct Processed {
     pub deferred: Option<usize>,
     /// For each plugin that has got records, what has become of them. The caller counts this when it is final.
     pub balances: Vec<RecordBalance>,
+    /// It is empty in a broker.
+    pub diagnosis: Diagnosis,
 }
 
 /// The records of a batch that a run gets.
@@ -577,7 +591,8 @@ impl BatchRun<'_> {
                 RunMode::Inline => self.withheld.borrow_mut().push(tally),
                 RunMode::GuestThread => tally.show(state, self),
             }
-            let RunResult { mut applied, refusals, dropped, late, deferred: rest, balance } = result?;
+            let RunResult { mut applied, refusals, dropped, late, deferred: rest, balance, diagnosis } = result?;
+            processed.diagnosis = diagnosis;
             deferred = rest.or(deferred);
             processed.balances.push(balance);
             processed.dropped.extend(dropped);

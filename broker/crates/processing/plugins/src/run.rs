@@ -13,7 +13,7 @@
 //! its own. So a run takes at most a few times the limit for each record, as if they came one by one.
 
 use super::known_faults::KnownFaults;
-use super::pipeline::{AttachmentState, BatchRun, Pipeline};
+use super::pipeline::{AttachmentState, BatchRun, Diagnosis, Pipeline};
 use super::refusals::KEPT;
 use super::tally::Tally;
 use super::typed::with_hint;
@@ -125,6 +125,7 @@ pub(super) struct RunResult {
     /// The offset delta of the first record that is left for the next run.
     pub deferred: Option<i32>,
     pub balance: RecordBalance,
+    pub diagnosis: Diagnosis,
 }
 
 /// The run of one attachment over one batch.
@@ -164,6 +165,7 @@ pub(super) struct AttachmentRun<'a> {
     stop: Option<Stop>,
     calls: u64,
     guest_ns: u64,
+    diagnosis: Diagnosis,
 }
 
 impl<'a> AttachmentRun<'a> {
@@ -203,6 +205,7 @@ impl<'a> AttachmentRun<'a> {
             stop: None,
             calls: 0,
             guest_ns: 0,
+            diagnosis: Diagnosis::default(),
         }
     }
 
@@ -288,14 +291,18 @@ impl<'a> AttachmentRun<'a> {
     /// Handles so many of the next records, unless the run stops before.
     fn handle(&mut self, records: usize) {
         let range = self.handled..self.handled + records;
-        let Err(error) = self.call(range.clone()) else { return };
+        let outcome = self.call(range.clone());
+        if self.state.is_for_author {
+            self.diagnose(range.clone(), outcome.is_ok());
+        }
+        let Err(error) = outcome else { return };
         if self.mode == RunMode::Inline {
             // The batch falls back to a guest thread, where the records at fault are found.
             self.stop = Some(Stop::Unavailable(String::new()));
             return;
         }
         let is_of_one_record = match &error {
-            CallError::Fault(fault) if fault.is_of_host() => fault.needs_operator() && self.state.can_defer,
+            CallError::Fault(fault) if self.is_of_host(fault) => fault.needs_operator() && self.state.can_defer,
             _ => true,
         };
         if records == 1 || !is_of_one_record {
@@ -305,6 +312,25 @@ impl<'a> AttachmentRun<'a> {
         let until_ns = self.guest_ns.saturating_add(RUN_NS);
         while self.handled < range.end && self.continues(until_ns) {
             self.handle(1);
+        }
+    }
+
+    /// Returns true if no record is to blame for a fault. An author wants to see the record even then, and can fix the cause at once.
+    const fn is_of_host(&self, fault: &Fault) -> bool {
+        fault.is_of_host() && !self.state.is_for_author
+    }
+
+    /// Keeps what the author of the plugin is shown of a call.
+    fn diagnose(&mut self, range: Range<usize>, has_succeeded: bool) {
+        let exceptions = self.attached.take_exceptions();
+        // The records of this call get calls of their own.
+        if !has_succeeded && range.len() > 1 {
+            return;
+        }
+        let index = |position: usize| self.records.offset_delta(range.start + position).unwrap_or_default();
+        self.diagnosis.exceptions.extend(exceptions.into_iter().map(|(position, text)| (index(position), text)));
+        if !has_succeeded {
+            self.diagnosis.failed.insert(index(0));
         }
     }
 
@@ -320,11 +346,11 @@ impl<'a> AttachmentRun<'a> {
         };
         let open = self.state.breaker.as_ref().filter(|breaker| breaker.is_open());
         let halts = self.state.effect() == Effect::Halted;
-        if (fault.is_of_host() || open.is_some() || halts) && self.can_defer() {
+        if (self.is_of_host(&fault) || open.is_some() || halts) && self.can_defer() {
             return self.defer();
         }
         self.state.metrics.fault(fault.kind());
-        if fault.is_of_host() {
+        if self.is_of_host(&fault) {
             return self.wait(fault.to_string(), fault.needs_operator());
         }
         self.failed += 1;
@@ -544,6 +570,7 @@ impl<'a> AttachmentRun<'a> {
             dropped: self.dropped,
             late: self.late,
             deferred,
+            diagnosis: self.diagnosis,
         })
     }
 }

@@ -1,15 +1,17 @@
-//! Runs plugins outside of a topic, for searches, trials and ad hoc queries.
+//! Runs plugins outside of a topic, for searches, trials, ad hoc queries and the commands for authors.
+//!
+//! They run in the same [`Pipeline`] as those of a topic, so they are started, called and judged alike.
 //!
 //! Invariants:
 //! - A sandbox has instances of its own. It changes no log, refusal, dead letter or metric of the node.
-//! - Its plugins reach no network and no directory, whatever their attachments grant.
+//! - Its plugins reach no network and no directory, whatever their attachments grant, except on their author's machine.
 //! - Its jobs have no slot and a low priority, so the plugins of topics do not wait for them.
 //! - It handles all records of a batch, and names each refused one under every fault policy.
 
 mod step;
 mod traced;
 
-pub use step::{SandboxStep, StepOutput};
+pub use step::{SandboxStep, StepError, StepOutput};
 pub use traced::TracedRecords;
 
 use super::pipeline::{AttachmentState, BatchTypes, Pipeline, Processed};

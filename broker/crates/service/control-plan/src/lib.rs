@@ -38,7 +38,7 @@ pub use grants::{settle_grants, unusable_grants};
 pub use guard::FileGuard;
 pub use planner::FilePlanner;
 pub use queries::{DesiredQuery, QueryReport};
-pub use resolve::{Desired, component, resolve, resolved};
+pub use resolve::{Desired, attachment, component, resolve, resolved};
 pub use rollback::Rollback;
 pub use warnings::{lost_history, reordered_keys};
 

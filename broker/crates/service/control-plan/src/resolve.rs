@@ -165,7 +165,8 @@ fn entry_for(name: String, upload: &Upload) -> Plugin {
     Plugin { name, version: format!("{FILE_VERSION}{content}"), hash: upload.hash, size: upload.size }
 }
 
-fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, version: MetadataVersion) -> Attachment {
+/// Returns the attachment for a plugin in the file of a topic.
+pub fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, version: MetadataVersion) -> Attachment {
     let mut dead_letter_topic = plugin.has_dead_letters().then(|| match &plugin.dead_letter_topic {
         Some(named) => named.value.clone(),
         None => format!("{topic}-dead-letters"),

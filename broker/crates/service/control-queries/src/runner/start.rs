@@ -3,7 +3,7 @@
 use super::time::TaskTime;
 use super::{Destination, PlanInput, PlanRunner, RunningStep};
 use millrace_control_query_plan::step_config;
-use millrace_metadata::{Attachment, FaultPolicy, Follow, Grants, Limits, LookupTable, PluginReference, Stage};
+use millrace_metadata::{Attachment, FaultPolicy, Follow, Limits, LookupTable, PluginReference, Stage};
 use millrace_model::SharedSort as _;
 use millrace_plugin_host::CallerIdentity;
 use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY, Stores};
@@ -149,19 +149,10 @@ fn attachment(plugins: &Plugins, step: &Step, options: &RunnerOptions) -> Option
         }),
         ..Follow::named(step.name.clone())
     };
+    let on_fault = if options.halts { FaultPolicy::Halt } else { FaultPolicy::Drop };
     Some(Attachment {
-        plugin,
-        stage: Stage::Follow,
-        config,
-        limits,
-        on_fault: if options.halts { FaultPolicy::Halt } else { FaultPolicy::Drop },
-        grants: Grants::default(),
-        outputs: Vec::new(),
         follow: Some(follow),
-        dead_letter_topic: None,
-        table: None,
         host_grants,
-        owner: None,
-        declared: Default::default(),
+        ..Attachment::new(plugin, Stage::Follow, config, limits, on_fault)
     })
 }

@@ -6,7 +6,7 @@ use crate::RecordService;
 use millrace_access::Caller;
 use millrace_config::builtin::CONDITION;
 use millrace_control::{ControlError, required};
-use millrace_metadata::{Attachment, FaultPolicy, Grants, Image, Limits, PluginReference, Stage};
+use millrace_metadata::{Attachment, FaultPolicy, Image, Limits, PluginReference, Stage};
 use millrace_model::record::Records;
 use millrace_model::{Batch, PartitionId, Timestamp};
 use millrace_partition::{RecordOffsets, StageContext};
@@ -81,22 +81,11 @@ async fn sandbox(service: &RecordService, topic: &str, condition: &str) -> Resul
     let builtin = plugins.builtins().iter().find(|builtin| builtin.name == CONDITION);
     let builtin = builtin.ok_or_else(|| ControlError::UnknownPlugin(CONDITION.to_owned()))?;
     let memory_bytes = SANDBOX_MEMORY.min(plugins.runtime().memory_limit() / 2);
-    let attachment = Attachment {
-        plugin: PluginReference { name: CONDITION.to_owned(), version: builtin.version.to_owned(), hash: builtin.hash },
-        stage: Stage::Fetch,
-        config: serde_json::json!({"where": condition}).to_string(),
-        limits: Limits { memory_bytes, time_ms: CALL_MS, failures: None },
-        on_fault: FaultPolicy::Drop,
-        grants: Grants::default(),
-        outputs: Vec::new(),
-        follow: None,
-        dead_letter_topic: None,
-        // Without these, `${env:NAME}` in a condition stays a text, and is no reference to a secret.
-        table: None,
-        host_grants: None,
-        owner: None,
-        declared: Default::default(),
-    };
+    let plugin =
+        PluginReference { name: CONDITION.to_owned(), version: builtin.version.to_owned(), hash: builtin.hash };
+    let config = serde_json::json!({"where": condition}).to_string();
+    let limits = Limits { memory_bytes, time_ms: CALL_MS, failures: None };
+    let attachment = Attachment::new(plugin, Stage::Fetch, config, limits, FaultPolicy::Drop);
     let started = plugins.sandbox(&Image::default(), (topic, Stage::Fetch), &[attachment]).await;
     started.map_err(|(_, error)| match error.cause {
         AttachmentFault::Attach(AttachError::Configure(reason)) => {

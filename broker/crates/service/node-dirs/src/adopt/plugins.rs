@@ -3,7 +3,7 @@
 //! The logs say which plugins processed the newest records, but not with which configs. The plugins are attached again with the config `null`, which
 //! they refuse. So the topic accepts no record that they would have masked or rejected, until its topic file is applied again.
 
-use millrace_metadata::{Attachment, FaultPolicy, Grants, Limits, Plugin, PluginReference, Stage};
+use millrace_metadata::{Attachment, FaultPolicy, Limits, Plugin, PluginReference, Stage};
 
 /// The limits do not matter, because the plugins do not start.
 const LIMITS: Limits = Limits { memory_bytes: 16 << 20, time_ms: 20, failures: None };
@@ -20,21 +20,7 @@ fn reference(text: &str) -> Option<PluginReference> {
 }
 
 fn attachment(plugin: PluginReference) -> Attachment {
-    Attachment {
-        plugin,
-        stage: Stage::Produce,
-        config: "null".to_owned(),
-        limits: LIMITS,
-        on_fault: FaultPolicy::Reject,
-        grants: Grants::default(),
-        outputs: Vec::new(),
-        follow: None,
-        dead_letter_topic: None,
-        table: None,
-        host_grants: None,
-        owner: None,
-        declared: Default::default(),
-    }
+    Attachment::new(plugin, Stage::Produce, "null".to_owned(), LIMITS, FaultPolicy::Reject)
 }
 
 /// Returns the registration that an attachment needs. The size of the component is not known.
