@@ -27,7 +27,7 @@ fn from_hex(text: &str) -> Vec<u8> {
     text.as_bytes().as_chunks().0.iter().map(|[high, low]| digit(*high) << 4 | digit(*low)).collect()
 }
 
-pub(super) fn rules(name: &str) -> Rules {
+pub(super) fn zone_rules(name: &str) -> Rules {
     let passed = ZONES.with_borrow(|zones| zones.iter().find(|(zone, _)| zone == name).map(|(_, it)| it.clone()));
     passed.unwrap_or_else(|| not_passed(name))
 }

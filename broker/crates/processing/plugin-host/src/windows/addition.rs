@@ -1,7 +1,8 @@
 //! The addition of a value to the windows of a key. A [`Search`] reads what the guest must merge, and the [`Addition`] stores its results.
 
-use super::config::{Late, Shape, Windows};
+use super::config::Windows;
 use super::keys::{self, Bounds, LARGEST};
+use super::table::{Late, Shape};
 use super::{WindowError, weight};
 use crate::keyed::{Entries, OVERHEAD};
 use millrace_plugin_types::Fault;

@@ -14,6 +14,8 @@ mod addition;
 mod calendar;
 mod config;
 mod keys;
+#[path = "../../../../../../plugin-sdk/src/window/table.rs"]
+mod table;
 #[cfg(test)]
 mod tests;
 mod zones;

@@ -1,0 +1,95 @@
+//! The table `window` of a config. The broker compiles this file too, so it uses nothing else of the SDK.
+
+use super::Windows;
+use super::calendar::{Calendar, Unit};
+use super::zones::zone_rules;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+
+/// The most hopping windows that contain the same record.
+const MOST_OVERLAPPING: i64 = 100;
+
+/// A length of time. Serde deserializes it from a text such as `500ms`, `10s`, `5m`, `1h` or `7d`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Period(i64);
+
+impl From<Period> for std::time::Duration {
+    fn from(period: Period) -> Self {
+        Self::from_millis(period.0.unsigned_abs())
+    }
+}
+
+impl<'de> Deserialize<'de> for Period {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+        let read = |(unit, ms): (&str, i64)| Some(Self(i64::from(text.strip_suffix(unit)?.parse::<u32>().ok()?) * ms));
+        units
+            .into_iter()
+            .find_map(read)
+            .ok_or_else(|| D::Error::custom("write a time such as 500ms, 10s, 5m, 1h or 7d"))
+    }
+}
+
+/// All periods are in milliseconds, more than 0, and at most 2^32 days.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Shape {
+    Hopping { size: i64, every: i64 },
+    Sliding { size: i64 },
+    Session { gap: i64 },
+    Calendar(Calendar),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Late {
+    #[default]
+    Drop,
+    Reject,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct WindowsConfig {
+    tumbling: Option<Period>,
+    hopping: Option<Period>,
+    every: Option<Period>,
+    sliding: Option<Period>,
+    session: Option<Period>,
+    calendar: Option<Unit>,
+    zone: Option<String>,
+    grace: Period,
+    late: Late,
+}
+
+impl TryFrom<WindowsConfig> for Windows {
+    type Error = String;
+
+    fn try_from(config: WindowsConfig) -> Result<Self, String> {
+        let periods = [config.tumbling, config.hopping, config.every, config.sliding, config.session];
+        if config.zone.is_some() && config.calendar.is_none() {
+            return Err("only `calendar` windows have a `zone`; write calendar = \"day\", for example".to_owned());
+        }
+        let shape = match (periods.map(|period| period.map(|period| period.0)), config.calendar) {
+            (periods, _) if periods.contains(&Some(0)) => return Err("only `grace` can be 0".to_owned()),
+            ([Some(size), None, None, None, None], None) => Shape::Hopping { size, every: size },
+            ([None, Some(size), Some(every), None, None], None) => {
+                if every > size || every.saturating_mul(MOST_OVERLAPPING) < size {
+                    return Err(format!("`hopping` must be 1 to {MOST_OVERLAPPING} times as long as `every`"));
+                }
+                Shape::Hopping { size, every }
+            }
+            ([None, None, None, Some(size), None], None) => Shape::Sliding { size },
+            ([None, None, None, None, Some(gap)], None) => Shape::Session { gap },
+            ([None, None, None, None, None], Some(unit)) => {
+                Shape::Calendar(Calendar::new(unit, config.zone.as_deref().map(zone_rules).transpose()?)?)
+            }
+            _ => {
+                return Err(
+                    "set one of `tumbling`, `hopping` with `every`, `sliding`, `session` and `calendar`".to_owned()
+                );
+            }
+        };
+        Ok(Self { shape, grace: config.grace.0, late: config.late })
+    }
+}
