@@ -15,6 +15,7 @@ mod support;
 
 mod apply;
 mod balance;
+mod bundled;
 mod commands;
 mod connect_classes;
 mod converters;

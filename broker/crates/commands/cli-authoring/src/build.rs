@@ -3,15 +3,34 @@
 use crate::project::{ProjectOptions, open_sources};
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::{Output, printable};
+use millrace_cli_deploy::bundled::bundle;
 use millrace_config::units::show_bytes;
+use millrace_plugin_host::BundledFiles;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The directory of a project whose files its component carries.
+pub(crate) const BUNDLED: &str = "bundled";
+
+/// Returns the entries of a directory without the hidden ones, which editors and file managers leave there.
+fn files_in(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')).map(|entry| entry.path()).collect()
+}
 
 /// `millrace plugin build`
 pub fn build(options: &ProjectOptions, output: &mut Output) -> Result<(), CliError> {
     let sources = open_sources(&options.dir)?;
     millrace_toolchains::build(&sources, &mut |note| output.note(printable(note)))?;
     let component = sources.component_path();
-    let built = std::fs::metadata(&component);
-    let size = built.map_err(|error| CliError::of_path(&component, error))?.len();
+    let failed = |error| CliError::of_path(&component, error);
+    let built = fs::read(&component).map_err(failed)?;
+    let bundled = bundle(&built, BundledFiles::new(), &files_in(&sources.path(BUNDLED)))?;
+    if bundled != built {
+        // The toolchain can have linked the file to one in its cache.
+        fs::remove_file(&component).and_then(|()| fs::write(&component, &bundled)).map_err(failed)?;
+    }
+    let size = bundled.len() as u64;
     let component = component.display().to_string();
     let line = format!("built {component} ({})", show_bytes(size));
     output.result(output.is_json(), &serde_json::json!({"built": component, "size": size}), line)

@@ -2,7 +2,7 @@
 //!
 //! The broker does not keep records as they were before a plugin. So this command runs its own instance of the plugin, as `test` does.
 
-use crate::build::build;
+use crate::build::{BUNDLED, build};
 use crate::caller::CallerOptions;
 use crate::connector_test::ConnectorProject;
 use crate::local::{attach, read, run, stores};
@@ -299,6 +299,7 @@ pub(crate) fn sources(dir: &Path) -> BTreeMap<PathBuf, Option<SystemTime>> {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             files.append(&mut sources(&path));
         } else if name == "requirements.txt"
+            || dir.ends_with(BUNDLED)
             || name.to_lowercase().rsplit_once('.').is_some_and(|(_, extension)| EXTENSIONS.contains(&extension))
         {
             let modified = path.metadata().and_then(|file| file.modified()).ok();

@@ -3,14 +3,15 @@
 use crate::local::load;
 use clap::Args;
 use millrace_cli_base::error::CliError;
-use millrace_cli_base::output::Output;
+use millrace_cli_base::output::{Output, printable};
 use millrace_cli_deploy::oci;
 use millrace_config::builtin::Builtin;
 use millrace_config::units::show_bytes;
 use millrace_files::component::read_component;
 use millrace_model::ContentHash;
-use millrace_plugin_host::{Direction, Interfaces, Kind};
+use millrace_plugin_host::{Direction, Interfaces, Kind, bundled_files};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// The imports for which a topic file needs a grant, and the grant.
@@ -47,6 +48,8 @@ struct Report {
     may_need: Vec<&'static str>,
     imports: Vec<String>,
     exports: Vec<String>,
+    /// The sizes of its bundled files.
+    files: BTreeMap<String, u64>,
 }
 
 /// `millrace plugin inspect FILE`
@@ -80,6 +83,7 @@ pub fn inspect(options: &InspectPluginOptions, builtins: &[Builtin], output: &mu
         may_need: grants(&GRANTS_IF_CALLED),
         imports,
         exports,
+        files: bundled_files(&bytes).into_iter().map(|(name, content)| (name, content.len() as u64)).collect(),
     };
     if output.is_json() && plugin.is_ok() {
         return output.json(&report);
@@ -98,4 +102,7 @@ fn show(report: &Report, output: &mut Output) {
     report.may_need.iter().for_each(|grant| output.line(format!("may need {grant}")));
     report.imports.iter().for_each(|name| output.line(format!("imports  {name}")));
     report.exports.iter().for_each(|name| output.line(format!("exports  {name}")));
+    for (name, size) in &report.files {
+        output.line(printable(&format!("bundles  {name} ({})", show_bytes(*size))));
+    }
 }

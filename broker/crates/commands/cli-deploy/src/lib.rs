@@ -5,6 +5,7 @@
 
 pub mod apply;
 pub mod attached;
+pub mod bundled;
 pub mod connector;
 pub mod export;
 pub mod oci;

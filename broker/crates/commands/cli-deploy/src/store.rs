@@ -1,5 +1,6 @@
 //! The commands for the plugin store, and `millrace plugin refusals`.
 
+use crate::bundled::bundle;
 use crate::oci;
 use clap::Args;
 use millrace_api::{ErrorKind, PluginInfo, RefusalsAnswer};
@@ -13,7 +14,7 @@ use millrace_files::component::read_component;
 use millrace_files::oci::OciReference;
 use millrace_files::topic::check_plugin_version;
 use millrace_model::{Clock, SharedSort as _, SystemClock, Timestamp};
-use millrace_plugin_host::Interfaces;
+use millrace_plugin_host::{Interfaces, bundled_files};
 use millrace_plugin_types::{Effect, RefusalInfo};
 use std::path::{Path, PathBuf};
 
@@ -31,6 +32,9 @@ pub struct PushOptions {
     /// The plugin's version
     #[arg(long = "version", value_name = "X.Y.Z", default_value = "0.1.0", value_parser = version)]
     pub plugin_version: String,
+    /// Add or replace a file that the plugin can read as /bundled/NAME; can be repeated
+    #[arg(long = "bundle", value_name = "FILE")]
+    pub bundled: Vec<PathBuf>,
     /// How to reach the broker.
     #[command(flatten)]
     pub connection: Connection,
@@ -44,8 +48,13 @@ fn version(text: &str) -> Result<String, String> {
 /// `millrace plugin push FILE`
 pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> {
     let read = || {
-        read_component(&options.file)
-            .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))
+        let component = read_component(&options.file)
+            .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))?;
+        if options.bundled.is_empty() {
+            Ok(component)
+        } else {
+            bundle(&component, bundled_files(&component), &options.bundled)
+        }
     };
     if let Some(reference) = &options.reference {
         return oci::push(&read()?, reference, options.connection.json, output);

@@ -147,6 +147,11 @@ pub enum AttachError {
          the service in a transform before or after it"
     )]
     ServicesOfAggregate,
+    /// The component carries files, but would get the node's file system in their place.
+    #[error(
+        "a connector, or a plugin with `network`, `env` or `dirs`, cannot have bundled files; grant it a directory instead"
+    )]
+    FilesWithGrants,
     /// An exported function is missing or has the wrong type.
     #[error("its function {name} does not match the interface: {reason}")]
     Signature {

@@ -1,5 +1,6 @@
 //! A compiled component that was checked to be a plugin.
 
+use crate::bundled::BundledFiles;
 use crate::connector::linker;
 use crate::connector::store::ConnectorState;
 use crate::error::LoadError;
@@ -68,9 +69,9 @@ impl Direction {
     }
 }
 
-/// A compiled plugin. Clones share it.
+/// A compiled plugin with the files of its component. Clones share both.
 #[derive(Clone)]
-pub struct Plugin(pub(crate) Arc<Compiled>);
+pub struct Plugin(pub(crate) Arc<Compiled>, pub(crate) Arc<BundledFiles>);
 
 pub(crate) struct Compiled {
     pub hash: ContentHash,
@@ -136,6 +137,11 @@ impl Plugin {
         self.0.describes_itself
     }
 
+    /// Returns true if its component carries files.
+    pub fn has_files(&self) -> bool {
+        !self.1.is_empty()
+    }
+
     /// Returns true if the plugin looks up keys in a table.
     pub fn uses_table(&self) -> bool {
         self.0.uses_table || self.uses_table_history()
@@ -167,16 +173,19 @@ impl Plugin {
         if direction.is_some() {
             let pre = linker::link(engine)?.instantiate_pre(component);
             let linked = Linked::Connector(pre.map_err(|error| LoadError::Link(format!("{error:#}")))?);
-            return Ok(Self(Arc::new(Compiled {
-                hash,
-                direction,
-                uses_table: false,
-                describes_itself: exports("millrace:plugin/describe-connector@"),
-                needs: [Need::None; 2],
-                can_close_windows: false,
-                imports,
-                linked,
-            })));
+            return Ok(Self(
+                Arc::new(Compiled {
+                    hash,
+                    direction,
+                    uses_table: false,
+                    describes_itself: exports("millrace:plugin/describe-connector@"),
+                    needs: [Need::None; 2],
+                    can_close_windows: false,
+                    imports,
+                    linked,
+                }),
+                Arc::default(),
+            ));
         }
         let linker = link(engine, component)?;
         let ty = component.component_type();
@@ -201,16 +210,19 @@ impl Plugin {
         })?;
         let lifecycle = lifecycle.ok_or(LoadError::NoLifecycle)?;
         let pre = linker.instantiate_pre(component).map_err(|error| LoadError::Link(format!("{error:#}")))?;
-        Ok(Self(Arc::new(Compiled {
-            hash,
-            direction,
-            uses_table: imports.iter().any(|name| name.starts_with("millrace:plugin/table@")),
-            describes_itself: exports("millrace:plugin/describe@"),
-            needs: needs::of(&ty, engine),
-            can_close_windows: needs::can_close_windows(&ty, engine),
-            imports,
-            linked: Linked::OfRecords { kind, pre, lifecycle, interface },
-        })))
+        Ok(Self(
+            Arc::new(Compiled {
+                hash,
+                direction,
+                uses_table: imports.iter().any(|name| name.starts_with("millrace:plugin/table@")),
+                describes_itself: exports("millrace:plugin/describe@"),
+                needs: needs::of(&ty, engine),
+                can_close_windows: needs::can_close_windows(&ty, engine),
+                imports,
+                linked: Linked::OfRecords { kind, pre, lifecycle, interface },
+            }),
+            Arc::default(),
+        ))
     }
 }
 

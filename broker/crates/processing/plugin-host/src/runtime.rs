@@ -161,6 +161,11 @@ impl Runtime {
     /// # Errors
     /// Like [`Self::load`].
     pub fn load_for(&self, bytes: &[u8], cancel: &CancelToken) -> Result<Plugin, LoadError> {
+        let Plugin(compiled, _) = self.load_code(bytes, cancel)?;
+        Ok(Plugin(compiled, Arc::new(crate::bundled_files(bytes))))
+    }
+
+    fn load_code(&self, bytes: &[u8], cancel: &CancelToken) -> Result<Plugin, LoadError> {
         let Host { engine, cache, component_bytes, .. } = &*self.0;
         check_bytes(bytes, *component_bytes)?;
         let hash = ContentHash::of(bytes);
@@ -230,6 +235,9 @@ impl Runtime {
         cancel: &CancelToken,
     ) -> Result<Attachment, AttachError> {
         let Linked::OfRecords { pre, .. } = &plugin.0.linked else { return Err(AttachError::Connector) };
+        if plugin.has_files() {
+            return Err(AttachError::FilesWithGrants);
+        }
         let mut granted = Granted::new(&self.0, pre.component(), grants)?;
         if plugin.calls_services() {
             granted.services = Some(Services::new(&mut options.config).map_err(AttachError::Configure)?);

@@ -13,6 +13,7 @@ use crate::logs::{LogLine, SharedLog, WaitingLines};
 use crate::threads::{ThreadTime, computing};
 use crate::ticker;
 use crate::time_limit::CallTimer;
+use crate::wasi::OpenFiles;
 use crate::windows::Windows;
 use millrace_model::{Clock, Random};
 use millrace_plugin_types::{AttachmentOptions, Fault};
@@ -64,6 +65,7 @@ pub(crate) struct State {
     pub(crate) waits: bool,
     /// The cause and the next step, if a source has reported input that waits.
     pub(crate) waiting: Option<[String; 2]>,
+    pub(crate) files: OpenFiles,
     /// Texts that must not be shown.
     pub(crate) secrets: Vec<String>,
     shows_exceptions: bool,
@@ -170,6 +172,7 @@ impl State {
             topic,
             waits: false,
             waiting: None,
+            files: OpenFiles::default(),
             secrets: Vec::new(),
             log_clock: Arc::clone(&host.clock),
             clock: Some(Arc::clone(&host.clock)),

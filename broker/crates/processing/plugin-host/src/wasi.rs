@@ -1,13 +1,17 @@
 //! The part of WASI 0.2 that guests can use: the functions that the standard libraries of their languages call at the start, to write
-//! to stdout and stderr, and to read the clocks, random numbers or the environment. The clocks and random numbers need grants. All
+//! to stdout and stderr, and to read the clocks, random numbers, the environment or bundled files. The clocks and random numbers need grants. All
 //! other functions of the allowed packages trap.
 //!
 //! All resources have the host type `()`, and the representation of an output stream is its number. So resources that several interfaces
 //! share need no definition.
 
+mod files;
+
+pub(crate) use files::OpenFiles;
+
 use crate::imports::define_function;
 use crate::state::{Level, Output, State};
-use wasmtime::component::{ComponentType, Lift, LinkerInstance, Lower, Resource};
+use wasmtime::component::{ComponentType, Lift, LinkerInstance, Lower, Resource, ResourceType};
 use wasmtime::{Result, bail};
 
 /// The WASI packages that a plugin may import. Sockets are included because the C library of some languages always imports them.
@@ -115,9 +119,8 @@ pub(crate) fn define(interface: &str, instance: &mut LinkerInstance<'_, State>) 
             let stream = interface.strip_prefix("wasi:cli/").unwrap_or_default();
             define_function(instance, &format!("get-{stream}"), |_, ()| Ok((None::<Resource<()>>,)))
         }
-        "wasi:filesystem/preopens" => {
-            define_function(instance, "get-directories", |_, ()| Ok((Vec::<(Resource<()>, String)>::new(),)))
-        }
+        "wasi:filesystem/preopens" => files::define_preopens(instance),
+        "wasi:filesystem/types" => files::define_types(instance),
         "wasi:logging/logging" => define_logging(instance),
         "wasi:io/streams" => streams(instance),
         "wasi:io/poll" => {
@@ -143,13 +146,17 @@ pub(crate) fn define_logging<T: AsMut<State> + 'static>(instance: &mut LinkerIns
     })
 }
 
-/// Defines the streams: output is written to the broker's log line by line, and input is always at its end.
+/// Defines the streams: output is written to the broker's log line by line, and input comes from bundled files.
 fn streams(instance: &mut LinkerInstance<'_, State>) -> Result<()> {
+    instance.resource("input-stream", ResourceType::host::<()>(), |mut store, stream| {
+        store.data_mut().files.close_stream(stream);
+        Ok(())
+    })?;
     for read in ["read", "blocking-read"] {
         define_function(
             instance,
             &format!("[method]input-stream.{read}"),
-            |_, (_, _): (Resource<()>, u64)| -> StreamResult<Vec<u8>> { Ok((Err(StreamError::Closed),)) },
+            |host, (stream, length): (Resource<()>, u64)| Ok((host.files.read_stream(stream.rep(), length),)),
         )?;
     }
     for subscribe in ["[method]input-stream.subscribe", "[method]output-stream.subscribe"] {

@@ -1,8 +1,7 @@
 //! The rules for attachments whose plugins use the caller.
 
 use crate::AttachmentFault;
-use millrace_cluster::ClusterHandle;
-use millrace_metadata::{Attachment, FaultPolicy, MetadataVersion, Stage};
+use millrace_metadata::{Attachment, FaultPolicy, Stage};
 
 /// Refuses a stage that has no caller, and a fault policy under which a record could avoid the plugin.
 pub(super) fn check(attachment: &Attachment) -> Result<(), AttachmentFault> {
@@ -14,13 +13,4 @@ pub(super) fn check(attachment: &Attachment) -> Result<(), AttachmentFault> {
         _ => return Ok(()),
     };
     Err(AttachmentFault::Unsupported(reason.to_owned()))
-}
-
-/// Refuses a new attachment while the cluster may have nodes that could not start it. Those may be down at the moment.
-pub(super) fn check_version(cluster: Option<&ClusterHandle>) -> Result<(), AttachmentFault> {
-    if cluster.is_some_and(|cluster| cluster.image().version() < MetadataVersion::V10) {
-        let reason = "it uses the caller, which needs metadata version 10; raise it when all nodes are upgraded";
-        return Err(AttachmentFault::Unsupported(reason.to_owned()));
-    }
-    Ok(())
 }

@@ -123,6 +123,9 @@ impl Guest {
 impl ConnectorInstance {
     pub(crate) async fn start(host: &Host, plugin: &Plugin, options: ConnectorOptions) -> Result<Self, Failure> {
         let Linked::Connector(pre) = &plugin.0.linked else { return Err(Failure::fatal("the plugin is no connector")) };
+        if plugin.has_files() {
+            return Err(Failure::fatal(crate::AttachError::FilesWithGrants));
+        }
         let connectors = host.connectors().map_err(Failure::retriable)?;
         let ConnectorOptions { plugin, subject, limits, grants, secrets } = options;
         let share = connectors.share(&subject);
