@@ -8414,7 +8414,7 @@ pub mod exports {
                     pub config: Settings,
                     /// The keys that were made from others, each with the key that the operator has written.
                     pub origins: Settings,
-                    /// The settings that the connector cannot honour. The reasons are shown as they are, so they must not quote a value.
+                    /// The settings that the connector cannot honour. A reason should not quote a value, which can be a secret.
                     pub refused: _rt::Vec<Problem>,
                 }
                 impl ::core::fmt::Debug for Translation {

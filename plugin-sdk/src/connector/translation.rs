@@ -27,7 +27,13 @@ pub struct Translation {
 impl Translation {
     /// Begins the translation of a config.
     pub fn new(java_class: Option<String>, is_typed: bool, config: Settings) -> Self {
-        Self { java_class, is_typed, config: config.into_iter().collect(), origins: BTreeMap::new(), refused: Vec::new() }
+        Self {
+            java_class,
+            is_typed,
+            config: config.into_iter().collect(),
+            origins: BTreeMap::new(),
+            refused: Vec::new(),
+        }
     }
 
     /// Returns a setting. An empty one counts as missing.

@@ -5,8 +5,8 @@ mod avro;
 mod proto_file;
 mod protobuf;
 
-use millrace::describe::{Description, Property};
 use avro_datum::Avro;
+use millrace::describe::{Description, Property};
 use millrace::{Change, NewRecord, Record};
 use protobuf::Protobuf;
 use std::collections::BTreeMap;

@@ -3,12 +3,12 @@
 mod guards;
 mod placeholders;
 
-use millrace::describe::{Description, Property};
 use jaq_core::data::JustLut;
 use jaq_core::load::parse::Def;
 use jaq_core::load::{self, Arena, File, Loader};
 use jaq_core::{Compiler, Ctx, Filter, Vars};
 use jaq_json::{Val, read};
+use millrace::describe::{Description, Property};
 use millrace::{Change, Record};
 use std::sync::OnceLock;
 use toolkit::{Fallbacks, Json, Table, ValueError, check_growth, unavailable};

@@ -8,8 +8,8 @@ mod protobuf;
 mod reason;
 mod references;
 
-use millrace::describe::{Description, Property};
 use avro_datum::Avro;
+use millrace::describe::{Description, Property};
 use millrace::{Change, Record, serde_json};
 use references::References;
 use std::collections::BTreeMap;

@@ -30,15 +30,14 @@ const OF_CLIENTS: [(&str, &str, &str); 8] = [
 /// What has become of the foreign keys of a config.
 #[derive(Clone, Debug, Default)]
 pub struct Translation {
-    /// The settings that cannot be honoured. No reason has a secret. None may be searched for one, because a host often has the name
-    /// that is also the password.
+    /// The settings that cannot be honoured. No reason has a secret.
     pub refused: Vec<FieldProblem>,
     /// The keys that were made from others, each with the key that the config has.
     pub origins: BTreeMap<String, String>,
 }
 
 /// What a connector has said about its records. `wit/describe-connector.wit` explains the fields.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the interface documents each field")]
 pub struct ConnectorTraits {
     pub reads_json: bool,
@@ -106,7 +105,8 @@ impl Resolved {
     /// Removes a `JsonConverter` whose envelopes the sink reads itself. It would drop their schemas, which tell the sink how values
     /// are encoded. Connect's transforms read them too, but other plugins need the payload alone.
     pub fn leave_envelopes(&mut self) {
-        if !self.traits.reads_envelopes || !Reader::new(&self.settings).transforms_read_schemas() {
+        let is_sink = ["topics", "topics.regex"].iter().any(|key| self.settings.contains_key(*key));
+        if !is_sink || !self.traits.reads_envelopes || !Reader::new(&self.settings).transforms_read_schemas() {
             return;
         }
         for key in ["key.converter", "value.converter"] {

@@ -24,13 +24,13 @@ pub fn build(options: &ProjectOptions, output: &mut Output) -> Result<(), CliErr
     millrace_toolchains::build(&sources, &mut |note| output.note(printable(note)))?;
     let component = sources.component_path();
     let failed = |error| CliError::of_path(&component, error);
-    let built = fs::read(&component).map_err(failed)?;
-    let bundled = bundle(&built, BundledFiles::new(), &files_in(&sources.path(BUNDLED)))?;
-    if bundled != built {
+    let files = files_in(&sources.path(BUNDLED));
+    if !files.is_empty() {
+        let bundled = bundle(&fs::read(&component).map_err(failed)?, BundledFiles::new(), &files)?;
         // The toolchain can have linked the file to one in its cache.
-        fs::remove_file(&component).and_then(|()| fs::write(&component, &bundled)).map_err(failed)?;
+        fs::remove_file(&component).and_then(|()| fs::write(&component, bundled)).map_err(failed)?;
     }
-    let size = bundled.len() as u64;
+    let size = fs::metadata(&component).map_err(failed)?.len();
     let component = component.display().to_string();
     let line = format!("built {component} ({})", show_bytes(size));
     output.result(output.is_json(), &serde_json::json!({"built": component, "size": size}), line)

@@ -83,7 +83,11 @@ pub fn inspect(options: &InspectPluginOptions, builtins: &[Builtin], output: &mu
         may_need: grants(&GRANTS_IF_CALLED),
         imports,
         exports,
-        files: bundled_files(&bytes).into_iter().map(|(name, content)| (name, content.len() as u64)).collect(),
+        files: bundled_files(&bytes)
+            .into_iter()
+            .flatten()
+            .map(|(name, content)| (name, content.len() as u64))
+            .collect(),
     };
     if output.is_json() && plugin.is_ok() {
         return output.json(&report);

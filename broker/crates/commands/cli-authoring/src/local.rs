@@ -185,17 +185,22 @@ pub(crate) fn run_in_batches(
     let chunks: Vec<Range<usize>> = encode(input)?.chunks(batch_bytes).collect();
     let chunks = chunks.into_iter().filter_map(|chunk| input.get(chunk));
     // A batch has one caller.
-    for batch in chunks.flat_map(|chunk| chunk.chunk_by(|one, next| one.caller == next.caller)) {
-        let mut records = TracedRecords::default();
-        for (position, record) in (results.len()..).zip(batch) {
-            record.push_to(&mut records, topic_of(step, record, position)?, position)?;
+    for mut batch in chunks.flat_map(|chunk| chunk.chunk_by(|one, next| one.caller == next.caller)) {
+        while let Some(first) = batch.first() {
+            let mut records = TracedRecords::default();
+            for (position, record) in (results.len()..).zip(batch) {
+                record.push_to(&mut records, topic_of(step, record, position)?, position)?;
+            }
+            let caller = first.caller.as_ref().map(JsonCaller::identity);
+            let stores = Stores { caller: caller.or_else(|| stores.caller.clone()), ..stores.clone() };
+            let began = Instant::now();
+            let processed = step.process(records, &stores, &CancelToken::default()).map_err(CliError::new)?;
+            time += began.elapsed();
+            // A run that takes long, or has large results, leaves records for the next one.
+            let handled = processed.deferred.unwrap_or(batch.len());
+            results.extend(results_of(step, processed, handled));
+            batch = batch.get(handled..).unwrap_or_default();
         }
-        let caller = batch.first().and_then(|record| record.caller.as_ref()).map(JsonCaller::identity);
-        let stores = Stores { caller: caller.or_else(|| stores.caller.clone()), ..stores.clone() };
-        let began = Instant::now();
-        let processed = step.process(records, &stores, &CancelToken::default()).map_err(CliError::new)?;
-        time += began.elapsed();
-        results.extend(results_of(step, processed, batch.len()));
     }
     Ok((results, time))
 }

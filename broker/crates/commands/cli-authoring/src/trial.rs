@@ -118,7 +118,8 @@ fn attachment_of(shown: &AttachmentInfo, config: &Value, compiled: &Plugin) -> A
     let (name, version) = shown.plugin.split_once('@').unwrap_or((&shown.plugin, ""));
     let plugin = PluginReference { name: name.to_owned(), version: version.to_owned(), hash: compiled.hash() };
     // A broker does not show the grant `network`. It needs the follow stage, and includes the clock and random numbers.
-    let may_have_network = shown.follow.is_some() && shown.host_grants.is_none_or(|it| it == HostGrants::ALL);
+    let may_have_network =
+        shown.follow.is_some() && shown.host_grants.is_none_or(|it| it == HostGrants::ALL) && !compiled.has_files();
     let imports_http = compiled.imports().iter().any(|name| name.starts_with("wasi:http/"));
     Attachment {
         // With this grant the plugin starts, and all its requests are denied.

@@ -2,8 +2,10 @@
 
 use millrace_cli_base::error::CliError;
 use millrace_config::units::show_bytes;
+use millrace_model::ContentHash;
 use millrace_plugin_host::{BundledFiles, with_bundled_files};
 use millrace_plugin_types::MAX_COMPONENT;
+use millrace_toolchains::with_further_input;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -31,5 +33,7 @@ pub fn bundle(component: &[u8], mut kept: BundledFiles, paths: &[PathBuf]) -> Re
         }
         kept.insert(name.to_owned(), std::fs::read(path).map_err(|error| CliError::of_path(path, error))?);
     }
-    Some(with_bundled_files(component, &kept)).filter(|bundled| bundled.len() <= MAX_COMPONENT).ok_or_else(too_large)
+    let files = ContentHash::of(&with_bundled_files(&[], &kept));
+    let bundled = with_further_input(component, files, &|code| with_bundled_files(code, &kept));
+    if bundled.len() > MAX_COMPONENT { Err(too_large()) } else { Ok(bundled) }
 }

@@ -51,10 +51,9 @@ pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> 
         let component = read_component(&options.file)
             .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))?;
         if options.bundled.is_empty() {
-            Ok(component)
-        } else {
-            bundle(&component, bundled_files(&component), &options.bundled)
+            return Ok(component);
         }
+        bundle(&component, bundled_files(&component).map_err(CliError::new)?, &options.bundled)
     };
     if let Some(reference) = &options.reference {
         return oci::push(&read()?, reference, options.connection.json, output);

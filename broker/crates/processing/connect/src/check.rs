@@ -105,7 +105,7 @@ impl Connectors {
             let plugin = plugin_of(image, &stored).map_err(ConnectError::Request)?;
             let class = classes::of(&plugin);
             let described = self.plugins.describe_connector(&plugin, &mut config).await;
-            let ConnectorDescription { needs, ignored } =
+            let ConnectorDescription { needs, ignored, depends_on_description } =
                 described.map_err(|failure| ConnectError::Request(format!("{plugin}: {failure}")))?;
             let is_resolved = config.problems.iter().all(|it| it.field.starts_with("grants."));
             let usable = is_resolved.then_some((&stored, &config.settings));
@@ -180,6 +180,10 @@ impl Connectors {
             if common.routed_topics.is_some() && image.version() < MetadataVersion::V13 {
                 let reason = "transforms that choose topics need metadata version 13; upgrade the cluster first";
                 refused.push(problem("transforms", reason));
+            }
+            if depends_on_description && image.version() < MetadataVersion::V13 {
+                let reason = "a connector that translates keys or reads JSON needs metadata version 13; upgrade the cluster first";
+                refused.push(problem(CLASS, reason));
             }
             let typed = ["key.converter", "value.converter"].into_iter().zip(&common.typed.parts);
             let too_early =

@@ -11,7 +11,7 @@ use access::{Access, address_of};
 use millrace_connector_config::{CLASS, for_plugin};
 use millrace_metadata::{ConnectorKind, Settings};
 use millrace_model::IntoOrdered as _;
-use millrace_plugin_host::connector::description::Need;
+use millrace_plugin_host::connector::Need;
 use millrace_plugin_types::{Field, FieldProblem, FieldType, Grants};
 use millrace_secrets::has_references;
 use std::collections::BTreeSet;
@@ -142,7 +142,7 @@ fn ungranted(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_plugin_host::connector::description::Access as Declared;
+    use millrace_plugin_host::connector::Access as Declared;
 
     fn settings(text: &str) -> Settings {
         let pairs = text.split(' ').filter_map(|it| it.split_once('='));

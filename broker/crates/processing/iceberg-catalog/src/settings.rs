@@ -215,11 +215,6 @@ impl CatalogSettings {
             proxy: proxy(settings),
         })
     }
-
-    /// Returns true for a REST catalog, and false if the warehouse is its own catalog.
-    pub const fn is_rest(&self) -> bool {
-        matches!(self.kind, Kind::Rest(_))
-    }
 }
 
 /// Shows the URL of the catalog or of the warehouse, in one spelling.

@@ -3,6 +3,7 @@
 //! Each is a custom section at the top level of the component, whose name is [`SECTION`] and that of the file. So the files have the hash
 //! of their component, and reach other nodes, backups and registries with it. Guests read them through WASI (`wasi/files.rs`).
 
+use crate::LoadError;
 use std::collections::BTreeMap;
 use wasmparser::BinaryReader;
 
@@ -11,20 +12,28 @@ const SECTION: &str = "millrace-file:";
 /// The bytes of a component before its first section.
 const PREAMBLE: usize = 8;
 const CUSTOM_SECTION: u8 = 0;
+/// Maximum number of files. Each call of a guest searches among them.
+const MAX_FILES: usize = 100;
 
 /// Files by their names.
 pub type BundledFiles = BTreeMap<String, Vec<u8>>;
 
 /// Returns the files of a component.
-pub fn bundled_files(component: &[u8]) -> BundledFiles {
-    let files = sections(component).into_iter().filter_map(|section| section.file);
-    files.map(|(name, content)| (name.to_owned(), content.to_vec())).collect()
+///
+/// # Errors
+/// Fails if there are too many.
+pub fn bundled_files(component: &[u8]) -> Result<BundledFiles, LoadError> {
+    let files: Vec<_> = sections(component).filter_map(|section| section.file).take(MAX_FILES + 1).collect();
+    if files.len() > MAX_FILES {
+        return Err(LoadError::Files(MAX_FILES));
+    }
+    Ok(files.into_iter().map(|(name, content)| (name.to_owned(), content.to_vec())).collect())
 }
 
 /// Returns a valid component with these files in place of its own.
 pub fn with_bundled_files(component: &[u8], files: &BundledFiles) -> Vec<u8> {
     let mut bundled = component.get(..PREAMBLE).unwrap_or(component).to_vec();
-    for section in sections(component).iter().filter(|section| section.file.is_none()) {
+    for section in sections(component).filter(|section| section.file.is_none()) {
         bundled.extend_from_slice(section.bytes);
     }
     for (name, content) in files {
@@ -46,15 +55,13 @@ struct Section<'a> {
 }
 
 /// Returns the sections at the top level. What is malformed becomes a last one, for the compiler to refuse.
-fn sections(component: &[u8]) -> Vec<Section<'_>> {
+fn sections(component: &[u8]) -> impl Iterator<Item = Section<'_>> {
     let mut rest = component.get(PREAMBLE..).unwrap_or_default();
-    let mut all = Vec::new();
-    while !rest.is_empty() {
+    std::iter::from_fn(move || {
         let section = first_section(rest).unwrap_or(Section { bytes: rest, file: None });
-        rest = rest.get(section.bytes.len()..).unwrap_or_default();
-        all.push(section);
-    }
-    all
+        rest = rest.get(section.bytes.len()..)?;
+        Some(section).filter(|section| !section.bytes.is_empty())
+    })
 }
 
 fn first_section(bytes: &[u8]) -> Option<Section<'_>> {
@@ -85,10 +92,12 @@ mod tests {
         let files = BundledFiles::from([("empty".to_owned(), Vec::new()), ("zones é".to_owned(), vec![7; 20_000])]);
         let bundled = with_bundled_files(component, &files);
         assert!(wasmparser::Parser::new(0).parse_all(&bundled).all(|payload| payload.is_ok()));
-        assert_eq!(bundled_files(&bundled), files);
+        assert_eq!(bundled_files(&bundled).unwrap(), files);
         assert_eq!(with_bundled_files(&bundled, &files), bundled);
         assert_eq!(with_bundled_files(&bundled, &BundledFiles::new()), component);
         // A cut component has only its whole files.
-        assert_eq!(bundled_files(&bundled[..bundled.len() - 1]).len(), 1);
+        assert_eq!(bundled_files(&bundled[..bundled.len() - 1]).unwrap().len(), 1);
+        let many = (0..=MAX_FILES).map(|number| (number.to_string(), Vec::new())).collect();
+        assert_eq!(bundled_files(&with_bundled_files(component, &many)), Err(LoadError::Files(MAX_FILES)));
     }
 }

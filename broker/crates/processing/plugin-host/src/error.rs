@@ -60,6 +60,9 @@ pub enum LoadError {
         /// The largest size that is allowed.
         limit: usize,
     },
+    /// The component carries too many files.
+    #[error("the component has more than {0} bundled files; put them into one archive")]
+    Files(usize),
     /// The bytes are not WebAssembly.
     #[error("this is not WebAssembly")]
     NotWasm,

@@ -51,6 +51,7 @@ pub mod allocator;
 mod answer;
 mod apply;
 mod attachment;
+mod bindings;
 mod budget;
 mod bundled;
 mod cache;

@@ -1,6 +1,6 @@
 //! The lines that plugins have logged, until the broker stores them.
 
-use crate::description::{Description, WantedTypes};
+use crate::description::{Description, LoggedTypes, WantedTypes};
 use crate::exceptions::Exceptions;
 use crate::field_reports::FieldReports;
 use millrace_model::{Timestamp, lock};
@@ -37,7 +37,10 @@ impl SharedLog {
     /// Returns true if a line of the level `trace` is a declaration as earlier releases had them, and keeps it.
     pub(crate) fn note_declaration(&self, line: &str) -> bool {
         match line.split_once(": ").filter(|_| line.len() <= DECLARATION) {
-            Some(("types wanted", json)) => _ = self.wanted_types.get_or_init(|| serde_json::from_str(json).ok()),
+            Some(("types wanted", json)) => {
+                let mut json = serde_json::Deserializer::from_str(json);
+                self.wanted_types.get_or_init(|| LoggedTypes::deserialize(&mut json).ok());
+            }
             Some(("effects", json)) if json.starts_with('{') => _ = self.effects.get_or_init(|| Some(json.to_owned())),
             _ => return false,
         }

@@ -162,7 +162,7 @@ impl Runtime {
     /// Like [`Self::load`].
     pub fn load_for(&self, bytes: &[u8], cancel: &CancelToken) -> Result<Plugin, LoadError> {
         let Plugin(compiled, _) = self.load_code(bytes, cancel)?;
-        Ok(Plugin(compiled, Arc::new(crate::bundled_files(bytes))))
+        Ok(Plugin(compiled, Arc::new(crate::bundled_files(bytes)?)))
     }
 
     fn load_code(&self, bytes: &[u8], cancel: &CancelToken) -> Result<Plugin, LoadError> {

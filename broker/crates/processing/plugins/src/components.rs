@@ -339,6 +339,13 @@ impl Components {
         Ok(())
     }
 
+    /// Frees the bundled files of the plugins that nothing runs. Each update of such a file is another version in the plugin store.
+    pub(super) fn unload_files(&self, is_attached: impl Fn(ContentHash) -> bool) {
+        lock(&self.compiled).retain(|hash, loaded| {
+            is_attached(*hash) || !matches!(loaded.peek(), Some(Ok(plugin)) if plugin.has_files())
+        });
+    }
+
     /// Removes the components that have not been used for [`KEPT_NS`], with their compiled code. Blocks.
     pub(super) fn remove_unused(&self, is_used: impl Fn(ContentHash) -> bool) {
         let names = self.disk.list(&self.dir).unwrap_or_else(|error| {

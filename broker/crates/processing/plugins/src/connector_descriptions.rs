@@ -8,15 +8,16 @@ use millrace_config::builtin::first_party;
 use millrace_config::component::numbers;
 use millrace_connector_config::{ConnectorTraits, DEFAULT_LIMITS, Resolved, Translation, for_plugin};
 use millrace_metadata::{ContentHash, PluginReference, connector_reads_json};
-use millrace_plugin_host::connector::description::{Description, Need};
-use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Failure};
-use millrace_plugin_types::{ConnectorLimits, Grants};
+use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Description, Failure, Need};
+use millrace_plugin_types::{ConnectorLimits, FieldProblem, FieldType, Grants};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The limits of an instance that is only asked about settings.
 const LIMITS: ConnectorLimits =
     ConnectorLimits { time: Duration::from_secs(5), wait: Duration::from_secs(20), ..DEFAULT_LIMITS };
+/// Maximum number of needs that are compared with the grants.
+const MAX_NEEDS: usize = 100;
 /// The first version of the built-in connectors whose configs are translated.
 const FIRST_TRANSLATED: [u64; 3] = [1, 0, 4];
 
@@ -27,6 +28,8 @@ pub struct ConnectorDescription {
     pub needs: Option<Vec<Need>>,
     /// The keys that this version ignores, and that the newest one would honour or refuse.
     pub ignored: BTreeSet<String>,
+    /// Whether the broker of an earlier release, which does not ask the connector, would run it differently.
+    pub depends_on_description: bool,
 }
 
 /// Lets an instance translate a config, and adds its traits. Its plugin must describe itself.
@@ -39,16 +42,21 @@ pub fn describe_connector<'a>(
 ) -> BoxFuture<'a, Result<Option<Vec<Need>>, Failure>> {
     Box::pin(async move {
         let fields = instance.fields().await?;
+        let is_password = |key: &str| fields.iter().any(|it| it.kind == FieldType::Password && it.defines(key));
+        let passwords = config.settings.iter().filter(|(key, _)| is_password(key));
+        instance.add_secrets(passwords.map(|(_, text)| text.clone()).collect());
         let java_class = config.java_class().map(str::to_owned);
         let answer = instance.translate(java_class, config.is_typed(), config.translatable()).await?;
-        let translation = Translation { refused: answer.refused, origins: answer.origins.into_iter().collect() };
+        let refused =
+            answer.refused.into_iter().map(|it| FieldProblem { field: it.field, reason: it.reason }).collect();
+        let translation = Translation { refused, origins: answer.origins.into_iter().collect() };
         config.translate(answer.config.into_iter().collect(), translation, &fields);
 
         let Description { needs, reads_json, has_structs, reads_envelopes } =
             instance.describe(for_plugin(&fields, &config.settings)).await?;
         config.traits = ConnectorTraits { reads_json, has_structs, reads_envelopes };
         config.leave_envelopes();
-        Ok(needs)
+        Ok(needs.map(|needs| needs.into_iter().take(MAX_NEEDS).collect()))
     })
 }
 
@@ -82,7 +90,8 @@ impl Plugins {
                 return Ok(ConnectorDescription::default());
             }
             let compiled = self.0.components.plugin(plugin.hash).await.map_err(Failure::retriable)?;
-            let describer = match first_party(self.builtins(), &plugin.name, &plugin.version) {
+            let builtin = first_party(self.builtins(), &plugin.name, &plugin.version);
+            let describer = match builtin {
                 _ if compiled.direction().is_none() => return Ok(ConnectorDescription::default()),
                 _ if compiled.describes_itself() => plugin.hash,
                 Some(builtin) => builtin.hash,
@@ -97,15 +106,23 @@ impl Plugins {
 
             let is_older = numbers(&plugin.version).is_some_and(|version| version[..] < FIRST_TRANSLATED[..]);
             if compiled.describes_itself() || !is_older {
+                // Earlier releases knew the first-party connectors by their names.
+                let known = ConnectorTraits { reads_json: connector_reads_json(&plugin.name), ..Default::default() };
+                let depends_on_description =
+                    builtin.is_none() && (translated.settings != config.settings || translated.traits != known);
                 *config = translated;
-                return Ok(ConnectorDescription { needs, ignored: BTreeSet::new() });
+                return Ok(ConnectorDescription { needs, ignored: BTreeSet::new(), depends_on_description });
             }
             // This version has ignored foreign keys. To honour them now would send the rows of a running connector elsewhere.
             config.traits = translated.traits;
             let Translation { refused, origins } = translated.translation;
             let keys = origins.into_values().chain(refused.into_iter().map(|refusal| refusal.field));
             let is_ignored = |key: &String| config.settings.contains_key(key) && !translated.settings.contains_key(key);
-            Ok(ConnectorDescription { needs, ignored: keys.filter(is_ignored).collect() })
+            Ok(ConnectorDescription {
+                needs,
+                ignored: keys.filter(is_ignored).collect(),
+                depends_on_description: false,
+            })
         })
     }
 }

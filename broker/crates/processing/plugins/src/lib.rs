@@ -373,6 +373,7 @@ impl Plugins {
                 let remove = move |_: &_| {
                     let used = used_components(&image);
                     components.remove_unused(|hash| used.contains(&hash));
+                    components.unload_files(|hash| attached(&image).any(|attached| attached == hash));
                 };
                 job::run(&*self.0.threads, &Lane::control(), remove).await;
             }

@@ -482,7 +482,7 @@ impl<'a> AttachmentRun<'a> {
         if needs_all || self.stop.is_some() || is_new && self.refusals.len() < KEPT {
             // An earlier plugin may have made several records of one.
             if self.refusals.last().is_none_or(|last| last.index != index) {
-                let needs_hint = self.is_undeclared && !self.state.reads_frames;
+                let needs_hint = self.is_undeclared && !self.state.reads_frames && !self.state.is_for_author;
                 let hinted = needs_hint.then(|| with_hint(self.records.record(position), reason)).flatten();
                 let reason = if self.reason_bytes < REASON_BYTES { hinted.as_deref().unwrap_or(reason) } else { "" };
                 self.reason_bytes += reason.len();

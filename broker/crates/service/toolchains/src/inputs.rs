@@ -24,6 +24,15 @@ pub fn inputs_of(component: &[u8]) -> Option<ContentHash> {
     (before.ends_with(HEAD) && ContentHash::of(hashed).bytes() == hash).then(|| ContentHash::new(*inputs))
 }
 
+/// Returns what a function makes of a component with one more input. If the component has a digest, so has the result.
+pub fn with_further_input(component: &[u8], input: ContentHash, rewrite: &dyn Fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
+    let Some(digest) = inputs_of(component) else { return rewrite(component) };
+    let (code, _) = component.split_at(component.len() - HEAD.len() - 2 * 32);
+    let mut rewritten = rewrite(code);
+    append(&mut rewritten, &[digest, input]);
+    rewritten
+}
+
 /// Appends the digest of these inputs and of the version of Millrace, which decides how the tools are called.
 pub(crate) fn append(component: &mut Vec<u8>, inputs: &[ContentHash]) {
     let mut all = env!("CARGO_PKG_VERSION").as_bytes().to_vec();
@@ -77,6 +86,12 @@ mod tests {
         let digest = inputs_of(&built("one", "source")).unwrap();
         assert_eq!(inputs_of(&built("two", "source")), Some(digest));
         assert_ne!(inputs_of(&built("one", "edited")).unwrap(), digest);
+        let with_file = |snapshot, file: &[u8]| {
+            let add = |code: &[u8]| [code, file].concat();
+            inputs_of(&with_further_input(&built(snapshot, "source"), ContentHash::of(file), &add)).unwrap()
+        };
+        assert_eq!(with_file("one", b"old"), with_file("two", b"old"));
+        assert_ne!(with_file("one", b"old"), with_file("one", b"new"));
     }
 
     #[test]

@@ -18,7 +18,7 @@ mod tool;
 mod world;
 
 pub use error::BuildError;
-pub use inputs::inputs_of;
+pub use inputs::{inputs_of, with_further_input};
 pub use language::Language;
 pub use sources::{Sources, below};
 

@@ -1,7 +1,7 @@
 //! The directories and addresses that a connector must reach, and the grants that allow them.
 
 use millrace_metadata::Settings;
-use millrace_plugin_host::connector::description::Access as Declared;
+use millrace_plugin_host::connector::Access as Declared;
 use millrace_plugin_types::Address;
 use std::path::{Path, PathBuf};
 

@@ -1,13 +1,12 @@
 //! An instance of a source or a sink, and the limits of its calls.
 
-use super::description::{Description, Translation};
 use super::file_watch::FileWatch;
 use super::host::{ConnectorHost, Execution};
 use super::polled::{Polled, check_indexes};
 use super::store::ConnectorState;
-use super::types::{Failure, Position, SourceOffset, TaskSetup, Unconfirmed};
-use super::wit;
+use super::{Description, Failure, Position, SourceOffset, TaskSetup, Translation, Unconfirmed};
 use crate::answer::cut;
+use crate::bindings::connector_types as wit;
 use crate::host::Host;
 use crate::instance::{BatchArgument, fault};
 use crate::plugin::{Linked, Plugin};
@@ -31,6 +30,8 @@ const DESCRIBE: &str = "millrace:plugin/describe-connector@0.1.1";
 const SOURCE: &str = "millrace:plugin/source@0.1.0";
 const FILE_WATCH: &str = "millrace:plugin/file-watch@0.1.0";
 const SINK: &str = "millrace:plugin/sink@0.1.0";
+/// Maximum number of the settings that a connector defines or translates.
+const MAX_SETTINGS: usize = 5000;
 /// The most bytes of a reason that are kept.
 const REASON: usize = 2048;
 
@@ -202,8 +203,18 @@ impl ConnectorInstance {
             let fields: Vec<wit::Field> = self
                 .run(|guest| Box::pin(async { guest.call(CONNECTOR, "fields", ()).await.map(|(it,)| Ok(it)) }))
                 .await?;
+            if fields.len() > MAX_SETTINGS {
+                return Err(Failure::fatal(format!("it defines more than {MAX_SETTINGS} settings")));
+            }
             Ok(fields.into_iter().map(Field::from).collect())
         })
+    }
+
+    /// Removes further texts from its log lines and errors.
+    pub fn add_secrets(&mut self, secrets: Vec<String>) {
+        if let Some(guest) = &mut self.guest {
+            guest.store.data_mut().base.secrets.extend(secrets);
+        }
     }
 
     /// Translates the foreign keys of a config. The plugin must [describe itself](Plugin::describes_itself).
@@ -216,8 +227,16 @@ impl ConnectorInstance {
         let arguments = (java_class, is_typed, config);
         Box::pin(self.run(|guest| {
             Box::pin(async {
-                let (translation,): (wit::Translation,) = guest.call(DESCRIBE, "translate", arguments).await?;
-                Ok(Ok(translation.into()))
+                let (mut translation,): (Translation,) = guest.call(DESCRIBE, "translate", arguments).await?;
+                if translation.config.len().max(translation.origins.len()) > MAX_SETTINGS {
+                    return Ok(Err(Failure::fatal(format!("its translation has more than {MAX_SETTINGS} settings"))));
+                }
+                translation.refused.truncate(100);
+                for refusal in &mut translation.refused {
+                    cut(&mut refusal.field, REASON);
+                    refusal.reason = guest.shown(&refusal.reason);
+                }
+                Ok(Ok(translation))
             })
         }))
     }
@@ -234,8 +253,8 @@ impl ConnectorInstance {
         Box::pin(async move {
             self.run(|guest| {
                 Box::pin(async {
-                    let (problems,): (Vec<wit::FieldProblem>,) = guest.call(CONNECTOR, "validate", (config,)).await?;
-                    let shown = |it: &wit::FieldProblem| FieldProblem {
+                    let (problems,): (Vec<wit::Problem>,) = guest.call(CONNECTOR, "validate", (config,)).await?;
+                    let shown = |it: &wit::Problem| FieldProblem {
                         field: guest.shown(&it.field),
                         reason: guest.shown(&it.reason),
                     };

@@ -10,7 +10,6 @@
 //! - The tasks of one connector cannot take all memory from the others.
 //! - Secrets are removed from what an instance logs, and from its errors.
 
-pub mod description;
 mod descriptors;
 mod file_watch;
 pub(crate) mod granted;
@@ -24,9 +23,13 @@ pub(crate) mod services;
 mod sessions;
 pub(crate) mod store;
 mod types;
-mod wit;
 
 pub use grants::connect_granted;
 pub use instance::{ConnectorInstance, ConnectorOptions};
 pub use polled::{Polled, PolledRecord};
-pub use types::{Failure, Outcome, Position, SourceOffset, TaskSetup, Unconfirmed};
+pub use types::Failure;
+
+pub use crate::bindings::connector_types::Task as TaskSetup;
+pub use crate::bindings::describe_connector::{Access, Description, Need, Translation};
+pub use crate::bindings::sink::{Outcome, Position, Unconfirmed};
+pub use crate::bindings::source::Offset as SourceOffset;

@@ -1,6 +1,6 @@
 //! The answer of a source to a poll, and its checks.
 
-use super::types::SourceOffset;
+use super::SourceOffset;
 use crate::answer::Rejection;
 use crate::records::NULL;
 use millrace_model::record::encode::HeaderSource;

@@ -6,7 +6,7 @@
 
 use super::store::ConnectorState;
 use super::types::Failure;
-use super::wit;
+use crate::bindings::tls as wit;
 use millrace_plugin_types::tls::{Certificates, SettingNames, Stores, Verification};
 use std::io::{self, Read as _, Write as _};
 use std::sync::Arc;

@@ -1,5 +1,7 @@
-//! The values of `wit/connector.wit`, `wit/source.wit` and `wit/sink.wit`.
+//! The failure of a connector, and the conversions of its other values to the types of `millrace-plugin-types`.
 
+use crate::bindings::{connector_types, tls as wit_tls};
+use millrace_plugin_types::{Field, FieldType, tls};
 use thiserror::Error;
 use wasmtime::component::{ComponentType, Lift, Lower};
 
@@ -26,66 +28,48 @@ impl Failure {
     }
 }
 
-/// What a task learns when it is opened.
-#[derive(Clone, Debug, PartialEq, Eq, ComponentType, Lower)]
-#[component(record)]
-pub struct TaskSetup {
-    /// The name of the connector.
-    pub connector: String,
-    /// The number of the task.
-    pub index: u32,
-    /// The number of the connector's tasks.
-    pub count: u32,
-    /// Its settings.
-    pub config: Vec<(String, String)>,
+impl From<tls::TlsFailure> for Failure {
+    fn from(tls::TlsFailure { reason, retriable }: tls::TlsFailure) -> Self {
+        Self { reason, retriable }
+    }
 }
 
-/// A position of a source in the other system.
-#[derive(Clone, Debug, PartialEq, Eq, ComponentType, Lift, Lower)]
-#[component(record)]
-pub struct SourceOffset {
-    /// What is read, as JSON.
-    pub partition: String,
-    /// How far it was read, as JSON. `None` deletes the saved offset.
-    pub offset: Option<String>,
+impl From<connector_types::Field> for Field {
+    fn from(connector_types::Field { name, kind, required, default, documentation }: connector_types::Field) -> Self {
+        let kind = match kind {
+            connector_types::FieldType::Text => FieldType::Text,
+            connector_types::FieldType::Password => FieldType::Password,
+            connector_types::FieldType::Boolean => FieldType::Boolean,
+            connector_types::FieldType::Integer => FieldType::Integer,
+            connector_types::FieldType::Texts => FieldType::Texts,
+        };
+        Self { name, kind, required, default, documentation }
+    }
 }
 
-/// An offset in a partition.
-#[derive(Clone, Debug, PartialEq, Eq, ComponentType, Lift, Lower)]
-#[component(record)]
-pub struct Position {
-    /// The name of the topic.
-    pub topic: String,
-    /// The number of the partition.
-    pub partition: i32,
-    /// The offset.
-    pub offset: i64,
+impl From<wit_tls::Stores> for tls::Stores {
+    fn from(wit_tls::Stores { trusted, certificate, key, password }: wit_tls::Stores) -> Self {
+        let store = |wit_tls::Store { setting, content }| tls::Store { setting, content };
+        Self { trusted: store(trusted), certificate: store(certificate), key: store(key), password: store(password) }
+    }
 }
 
-/// What happened to a record that a sink has not confirmed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ComponentType, Lift)]
-#[component(enum)]
-#[repr(u8)]
-pub enum Outcome {
-    /// The target will never accept it.
-    #[component(name = "rejected")]
-    Rejected,
-    /// The target does not have it.
-    #[component(name = "retry")]
-    Retry,
-    /// The target may have it.
-    #[component(name = "uncertain")]
-    Uncertain,
+impl From<wit_tls::Verification> for tls::Verification {
+    fn from(value: wit_tls::Verification) -> Self {
+        match value {
+            wit_tls::Verification::None => Self::None,
+            wit_tls::Verification::Authority => Self::Authority,
+            wit_tls::Verification::Full => Self::Full,
+        }
+    }
 }
 
-/// A record that a sink has not confirmed.
-#[derive(Clone, Debug, PartialEq, Eq, ComponentType, Lift)]
-#[component(record)]
-pub struct Unconfirmed {
-    /// Its position in the call, from 0.
-    pub index: u32,
-    /// What happened.
-    pub outcome: Outcome,
-    /// The reason.
-    pub reason: String,
+impl From<wit_tls::ClientAuth> for tls::ClientAuth {
+    fn from(value: wit_tls::ClientAuth) -> Self {
+        match value {
+            wit_tls::ClientAuth::None => Self::None,
+            wit_tls::ClientAuth::Requested => Self::Requested,
+            wit_tls::ClientAuth::Required => Self::Required,
+        }
+    }
 }

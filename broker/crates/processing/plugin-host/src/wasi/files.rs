@@ -139,6 +139,10 @@ pub(super) fn define_types(instance: &mut LinkerInstance<'_, State>) -> Result<(
     define_function(instance, "[method]descriptor.metadata-hash-at", move |host, (directory, _, path): At| {
         Ok((host.files.find(&directory, &path).map(hash),))
     })?;
+    // Libraries ask for this to resolve a path, and get the answer for what is no link.
+    define_function(instance, "[method]descriptor.readlink-at", |host, (directory, path): (Handle, String)| {
+        Ok((host.files.find(&directory, &path).and(Outcome::<String>::Err(ErrorCode::Invalid)),))
+    })?;
     define_function(instance, "[method]descriptor.read-directory", |_, (_,): (Handle,)| {
         Ok((Outcome::<Handle>::Err(ErrorCode::Unsupported),))
     })

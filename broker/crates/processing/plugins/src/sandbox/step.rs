@@ -13,7 +13,7 @@ use millrace_metadata::{Attachment, FaultPolicy, Image, Stage};
 use millrace_metrics::Metrics;
 use millrace_model::{Batch, PartitionId, Timestamp};
 use millrace_partition::{RecordOffsets, StageContext};
-use millrace_plugin_host::{Attachment as Attached, CancelToken, RecordOrigin, RecordOrigins, Stores};
+use millrace_plugin_host::{Attachment as Attached, CancelToken, Kind, RecordOrigin, RecordOrigins, Stores};
 use std::sync::Arc;
 use thiserror::Error;
 
@@ -69,8 +69,8 @@ impl Plugins {
         })
     }
 
-    /// Does the same for the author of the plugin. It keeps its grants, and is refused where a broker would refuse it. It handles all
-    /// records of a run, and names each refused one among the dead letters.
+    /// Does the same for the author of the plugin. It keeps its grants, and is refused where a broker would refuse it. It names each
+    /// refused record among the dead letters, under every fault policy.
     ///
     /// # Errors
     /// Fails if the plugin does not start.
@@ -93,7 +93,8 @@ impl Plugins {
         let mut states = AttachmentState::all(&Metrics::new(), &topic, &naming, &[]);
         for state in states.iter_mut().filter_map(Arc::get_mut).filter(|_| is_for_author) {
             state.is_for_author = true;
-            state.can_defer = false;
+            // Timers then fire within the call of a record, so that their results count as its own.
+            state.can_defer &= attached.kind() != Kind::Aggregate;
             // The caller brings the table at every stage.
             state.table = None;
         }

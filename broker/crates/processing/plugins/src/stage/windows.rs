@@ -68,6 +68,9 @@ pub(crate) fn wake(
     let began = clock.monotonic_ns();
     let Woken { mut emitted, base_timestamp, calls } = attached.wake(stores, until, cancel).map_err(|fault| {
         metrics.fault(fault.kind());
+        if state.is_for_author {
+            return halt(fault);
+        }
         halt(format!("{} cannot close its windows or fire its timers: {fault}", attached.options().name))
     })?;
     metrics.calls.inc_by(calls);

@@ -259,11 +259,6 @@ impl Field {
         format!("{}\"{name}\":", if is_first { "" } else { "," }).into_bytes().into()
     }
 
-    /// Returns a property that is an integer, such as the `field-id` of Iceberg.
-    pub fn integer_property(&self, name: &str) -> Option<i32> {
-        member(&self.properties, name)?.integer()
-    }
-
     /// Tags select what is masked, so they also count if they are one text, or stand in the field's type, its items or its values. Those of a record
     /// are not its fields'.
     fn common_field(&self, model: &Model) -> crate::Field {
