@@ -7,7 +7,7 @@ use regex::Regex;
 
 pub(super) const TOPIC_CREATION: &str = "topic.creation.default.";
 const GROUPS: &str = "topic.creation.groups";
-const MOST_GROUPS: usize = 64;
+const MAX_GROUPS: usize = 64;
 
 /// The settings of topics that a source creates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,8 +61,8 @@ impl Reader<'_> {
     /// A group has the default settings, except those that it names.
     pub(super) fn creation_groups(&mut self, default: &TopicCreation) -> Vec<CreationGroup> {
         let names = Vec::from_iter(items(self.text(GROUPS).unwrap_or_default()).filter(|name| *name != "default"));
-        if names.len() > MOST_GROUPS {
-            self.complain(GROUPS, format!("a connector can have {MOST_GROUPS}"));
+        if names.len() > MAX_GROUPS {
+            self.complain(GROUPS, format!("a connector can have {MAX_GROUPS}"));
             return Vec::new();
         }
         let group = |name| {

@@ -51,8 +51,8 @@ use std::time::Duration;
 
 /// The key that names the plugin.
 pub const CLASS: &str = "connector.class";
-/// The most tasks of a connector.
-const MOST_TASKS: u32 = 1024;
+/// Maximum number of tasks of a connector.
+const MAX_TASKS: u32 = 1024;
 const URL: &str = "connection.url";
 const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
 
@@ -107,7 +107,7 @@ pub struct ConnectorSettings {
     pub longest_pause: Duration,
     /// The limits of each task.
     pub limits: ConnectorLimits,
-    /// The most records per second of each task.
+    /// Maximum number of records per second of each task.
     pub rate: Option<u32>,
     /// The formats of keys and of values.
     pub converters: [Converter; 2],
@@ -250,7 +250,7 @@ impl ConnectorSettings {
         let (converters, converts_first, transforms, typed) = reader.conversions(kind);
         let creation = reader.creation(TOPIC_CREATION);
         let read = Self {
-            most_tasks: reader.integer("tasks.max", 1, MOST_TASKS.into()).unwrap_or(1),
+            most_tasks: reader.integer("tasks.max", 1, MAX_TASKS.into()).unwrap_or(1),
             node: reader.integer("node", 0, i32::MAX.into()).map(NodeId::new),
             topics: if kind == ConnectorKind::Source { reader.source_topics() } else { reader.sink_topics() },
             routed_topics: reader.routed_topics(kind, &transforms),

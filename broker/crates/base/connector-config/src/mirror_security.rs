@@ -104,7 +104,8 @@ pub(super) fn check_real_files(config: &Resolved, files: impl IntoIterator<Item 
 
 /// Fails if the address of a server is not granted.
 pub(super) fn check_network(stored: &Settings, address: &HostPort, server: &str) -> Result<(), FieldProblem> {
-    let (address, parse) = (address.to_string(), |text: &str| text.parse::<Address>().ok());
+    let address = address.to_string();
+    let parse = |text: &str| text.parse::<Address>().ok();
     match granted(stored, "grants.network").any(|text| parse(text) == parse(&address)) {
         true => Ok(()),
         false => Err(FieldProblem {

@@ -58,7 +58,8 @@ impl Router {
 
 fn pieces(regex: &Regex, replacement: &str) -> Result<Vec<Piece>, &'static str> {
     const NO_GROUP: &str = "after $, write the number or the {name} of a group that the regex has";
-    let (mut pieces, mut characters) = (Vec::new(), replacement.chars().peekable());
+    let mut pieces = Vec::new();
+    let mut characters = replacement.chars().peekable();
     let digit = |character: &char| character.to_digit(10).map(|digit| digit as usize);
     while let Some(character) = characters.next() {
         pieces.push(match character {

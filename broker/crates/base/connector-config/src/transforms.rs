@@ -8,8 +8,8 @@ use millrace_plugin_types::FieldProblem;
 use regex::Regex;
 use serde_json::{Map, Value};
 
-/// The most transforms of a connector.
-const MOST_TRANSFORMS: usize = 64;
+/// Maximum number of transforms of a connector.
+const MAX_TRANSFORMS: usize = 64;
 
 /// A plugin that changes or selects the records of a connector.
 #[derive(Clone, Debug)]
@@ -143,8 +143,8 @@ impl<'a> Reader<'a> {
     /// Reads the transforms. `later` are the converters through which their results pass.
     pub(super) fn transforms(&mut self, kind: ConnectorKind, later: [Converter; 2]) -> Vec<Transform> {
         let names: Vec<_> = items(self.text("transforms").unwrap_or_default()).collect();
-        if names.len() > MOST_TRANSFORMS {
-            self.complain("transforms", format!("a connector can have {MOST_TRANSFORMS}"));
+        if names.len() > MAX_TRANSFORMS {
+            self.complain("transforms", format!("a connector can have {MAX_TRANSFORMS}"));
             return Vec::new();
         }
         names.into_iter().filter_map(|name| self.transform(&format!("transforms.{name}."), kind, later)).collect()
@@ -235,7 +235,8 @@ impl<'a> Reader<'a> {
         // A worker of Kafka Connect has JsonConverter unless the connector names another.
         let is_of_worker = is_debezium_source(connector);
         let is_json = |key: &str, converter| is_of_worker && self.text(key).is_none() || converter != Converter::Bytes;
-        let (is_key_json, is_value_json) = (is_json("key.converter", later[0]), is_json("value.converter", later[1]));
+        let is_key_json = is_json("key.converter", later[0]);
+        let is_value_json = is_json("value.converter", later[1]);
         let context = [
             ("structs", self.traits.has_structs),
             ("quoted.strings", if class.ends_with("$Key") { is_key_json } else { is_value_json }),

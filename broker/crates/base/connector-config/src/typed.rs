@@ -189,8 +189,8 @@ impl Reader<'_> {
         let registry = registry.and_then(|read| read.map_err(|it| self.complain(&key(&it.field), it.reason)).ok());
         // Confluent's default of -1 chooses no schema.
         let id = self.integer(&key("use.schema.id"), -1, i32::MAX.into()).filter(|id| *id >= 0);
-        let (registers, uses_latest) =
-            (self.flag(&key("auto.register.schemas")), self.flag(&key("use.latest.version")));
+        let registers = self.flag(&key("auto.register.schemas"));
+        let uses_latest = self.flag(&key("use.latest.version"));
         let derives = registers != Some(false) && uses_latest != Some(true);
         let strategy = |class: &str| match class.rsplit('.').next() {
             Some("TopicNameStrategy") => Ok(Some(SubjectStrategy::Topic)),

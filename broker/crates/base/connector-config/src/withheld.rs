@@ -31,7 +31,8 @@ pub fn restore_secrets(settings: &mut Settings, before: Option<&ConnectorSpec>) 
     let Some(before) = before.filter(|_| !withheld.is_empty()) else {
         return refuse(withheld, "this cluster does not have the connector");
     };
-    let (shown, mut missing) = (masked(before), Vec::new());
+    let shown = masked(before);
+    let mut missing = Vec::new();
     for (key, given) in settings.iter_mut().filter(|(key, _)| withheld.contains(key)) {
         let real = before.settings.get(key);
         let in_json = || restored(&given.parse().ok()?, &real.filter(|_| is_of_step(key))?.parse().ok()?);

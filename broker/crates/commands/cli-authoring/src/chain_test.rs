@@ -60,7 +60,8 @@ impl ProjectChain {
     pub fn start(project: &Project, output: &mut Output) -> Result<Self, CliError> {
         let (bundle, _) = read_bundle(&[project.sources.path("topic.toml")], output)?;
         let file = resolve_locally(&bundle, &TopicColumns::plain(&project.file.configs()), project.builtins)?;
-        let (steps, own) = (Vec::from_iter(file.iter().map(|(step, _)| step.clone())), project.plugin.step_name());
+        let steps: Vec<_> = file.iter().map(|(step, _)| step.clone()).collect();
+        let own = project.plugin.step_name();
         let has_own = |all: &Vec<FileStep>| all.iter().any(|step| step.name() == Some(own.as_str()));
         let Some(chain) = pipelines(&steps, &project.topic).into_iter().find(has_own) else {
             return Err(CliError::new("the plugin is not at the follow stage").next("test it without --chain"));
@@ -89,7 +90,8 @@ impl ProjectChain {
         caller: &CallerOptions,
         builtins: &'static [Builtin],
     ) -> Result<Self, CliError> {
-        let (mut started, mut unused) = (Self { plugins: Vec::new(), left_out: Vec::new() }, Vec::from_iter(file));
+        let mut started = Self { plugins: Vec::new(), left_out: Vec::new() };
+        let mut unused = Vec::from_iter(file);
         for step in chain {
             let hash = &step.plugin.hash;
             let uploaded =

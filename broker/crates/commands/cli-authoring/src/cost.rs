@@ -34,7 +34,8 @@ pub(crate) fn measure(
     // As in a broker, the plugin spends no time on the texts of exceptions.
     let step = attach_with(project, RuntimeOptions::default())?;
     let attached = step.plugin();
-    let (stores, cancel) = (stores(project)?, CancelToken::default());
+    let stores = stores(project)?;
+    let cancel = CancelToken::default();
     let call = |records: &Records, range: Range<usize>| {
         let answer = attached.call_with(&stores, attached.options().limits.time, &cancel, records, range);
         stores.state.iter().for_each(KeyedStore::accept);
@@ -99,7 +100,8 @@ fn failed(fault: &Fault) -> CliError {
 
 /// Returns the CPU time that `work` takes, in nanoseconds.
 fn nanoseconds(mut work: impl FnMut() -> Done) -> Result<f64, CliError> {
-    let (mut times, mut repeats) = (Vec::new(), 1_u32);
+    let mut times = Vec::new();
+    let mut repeats = 1_u32;
     // Reading the clock costs as much as a small call, so a round does it only twice. Rounds that are too short warm the caches up.
     while times.len() < ROUNDS {
         let began = thread_time();

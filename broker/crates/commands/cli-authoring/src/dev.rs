@@ -29,9 +29,9 @@ use std::time::{Duration, SystemTime};
 
 /// The time between two checks for changed files and new records.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The most records that are shown at a time.
+/// Maximum number of records that are shown at a time.
 const SHOWN: usize = 10;
-/// The most characters of a record that are shown.
+/// Maximum number of characters of a record that are shown.
 const WIDTH: usize = 500;
 
 /// `millrace plugin dev`
@@ -63,7 +63,8 @@ pub fn dev(options: &DevPluginOptions, builtins: &'static [Builtin], output: &mu
         if let Some(input) = &options.input {
             kafka.partition_count(input, None).await?;
         }
-        let (builds, next_offsets) = (BTreeSet::new(), BTreeMap::new());
+        let builds = BTreeSet::new();
+        let next_offsets = BTreeMap::new();
         let mut session = Session { options, builtins, kafka, live: None, builds, next_offsets, is_failing: false };
         let mut built = BTreeMap::new();
         loop {
@@ -123,7 +124,8 @@ impl Started {
     fn plugin(options: &DevPluginOptions, builtins: &'static [Builtin], output: &mut Output) -> Result<Self, CliError> {
         build(&options.project, output)?;
         let project = Project { caller: options.caller.clone(), ..Project::open(&options.project.dir, builtins)? };
-        let (plugin, stores) = (attach(&project)?, stores(&project)?);
+        let plugin = attach(&project)?;
+        let stores = stores(&project)?;
         Ok(Self {
             run: Box::new(move |records| Ok(run(&plugin, &stores, records)?.0)),
             left_out: left_out::of_project(&project),
@@ -161,7 +163,8 @@ impl Started {
 
 impl Session<'_> {
     fn deploy(&mut self, output: &mut Output) -> Result<(), CliError> {
-        let (options, http) = (self.options, &self.options.connection.http);
+        let options = self.options;
+        let http = &self.options.connection.http;
         if let Some(project) = ConnectorProject::open(&options.project.dir)? {
             return self.deploy_connector(&project, output);
         }
@@ -176,7 +179,8 @@ impl Session<'_> {
             records.truncate(SHOWN);
             show(&records, Some(&mut plugin), output)?;
         }
-        let (outputs, mut paths) = (path.with_file_name("outputs"), vec![path]);
+        let outputs = path.with_file_name("outputs");
+        let mut paths = vec![path];
         near_misses(&[&outputs]).iter().for_each(|warning| output.note(format!("warning: {warning}")));
         paths.extend(sources(&outputs).into_keys().filter(|file| is_toml(file)));
         apply(&ApplyOptions { paths, dry_run: false, connection: http.clone() }, output)?;
@@ -292,7 +296,8 @@ pub(crate) fn sources(dir: &Path) -> BTreeMap<PathBuf, Option<SystemTime>> {
         ["rs", "js", "mjs", "cjs", "ts", "mts", "cts", "py", "go", "mod", "c", "h", "wit", "toml", "json", "jsonl"];
     let mut files = BTreeMap::new();
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+        let path = entry.path();
+        let name = entry.file_name().to_string_lossy().into_owned();
         if name.starts_with('.') || ["target", "node_modules", "millrace-data"].contains(&name.as_str()) {
             continue;
         }

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// The field of a result that carries an exception until [`take`] removes it.
 const FIELD: &str = "exception";
-/// The most exceptions that are shown.
+/// Maximum number of exceptions that are shown.
 const SHOWN: usize = 10;
 
 /// Returns a result that carries the exception, if there is one.

@@ -59,7 +59,8 @@ pub(crate) fn load_with(
 ) -> Result<(Runtime, Result<Plugin, LoadError>), CliError> {
     let runtime = runtime(options)?;
     let working = progress("compiling the plugin".to_owned());
-    let (plugin, hash) = (runtime.load(component), ContentHash::of(component));
+    let plugin = runtime.load(component);
+    let hash = ContentHash::of(component);
     working.finish_and_clear();
     retain_compiled(&runtime, &[hash], builtins);
     Ok((runtime, plugin))

@@ -97,7 +97,8 @@ impl Kind {
 
 /// `millrace plugin new NAME`
 pub fn new(options: &NewPluginOptions, sources: &[(&str, &str)], output: &mut Output) -> Result<(), CliError> {
-    let (name, language) = (&options.name, Language::from(options.lang));
+    let name = &options.name;
+    let language = Language::from(options.lang);
     check_plugin_name(name).map_err(CliError::new)?;
     if !name.starts_with(|first: char| first.is_ascii_lowercase()) {
         return Err(CliError::new(format!("{name:?} cannot be the name of a project: it must begin with a letter")));

@@ -56,7 +56,8 @@ pub(crate) fn run(
         let wanted = input.iter().enumerate().filter(|(_, record)| is_wanted(record.topic.as_deref()));
         wanted.map(|(at, record)| Passing::new(at, record.clone())).collect()
     };
-    let (mut all, mut topic) = (of(&|named| named.is_none()), String::new());
+    let mut all = of(&|named| named.is_none());
+    let mut topic = String::new();
     for plugin in plugins {
         if plugin.step.is_internal() && plugin.step.topic != topic {
             all.extend(of(&|named| plugin.step.other_inputs().any(|other| Some(other) == named)));
@@ -65,7 +66,8 @@ pub(crate) fn run(
         topic.clone_from(&plugin.step.topic);
         all = step(plugin, all, ends)?.0;
     }
-    let (mut results, mut at_end) = (vec![Vec::new(); input.len()], Vec::new());
+    let mut results = vec![Vec::new(); input.len()];
+    let mut at_end = Vec::new();
     for passing in all {
         passing.cause.and_then(|at| results.get_mut(at)).unwrap_or(&mut at_end).push(passing.shown());
     }
@@ -93,7 +95,8 @@ pub(crate) fn step(
     all: Vec<Passing>,
     ends: bool,
 ) -> Result<(Vec<Passing>, Vec<Value>), CliError> {
-    let (mut next, mut own) = (Vec::new(), Vec::new());
+    let mut next = Vec::new();
+    let mut own = Vec::new();
     for group in all.chunk_by(|one, other| one.partition == other.partition) {
         let Some(&Passing { cause, partition, .. }) = group.last() else { continue };
         let input: Vec<JsonRecord> = group.iter().filter_map(|it| it.record.as_ref().ok()).cloned().collect();

@@ -44,7 +44,8 @@ pub struct Project {
 impl Project {
     /// Returns what the plugin does, as far as schemas are concerned.
     pub(crate) fn shape(&self) -> Shape {
-        let (follow, config) = (self.plugin.follow.as_ref(), serde_json::from_str(&self.plugin.config.value));
+        let follow = self.plugin.follow.as_ref();
+        let config = serde_json::from_str(&self.plugin.config.value);
         let outputs = follow.map(|follow| follow.outputs.value.clone()).unwrap_or_default();
         let tags = PipelineTraits::tags_in(&config.unwrap_or_default());
         Shape::new(self.plugin.stage, outputs, follow.is_some_and(|follow| follow.state.is_some()), tags)
@@ -62,7 +63,8 @@ impl Project {
                 .next("name the directory of a plugin; `millrace plugin new` creates one")
         })?;
         let topic = TopicFile::parse(&shown, &text)?;
-        let (file, place) = (topic.clone(), topic.name.place);
+        let file = topic.clone();
+        let place = topic.name.place;
         let of_file = |plugin: PluginUse| match &plugin.component.value {
             Component::File(path) => Some((path.clone(), plugin)),
             Component::Registered { .. } | Component::Oci(_) => None,

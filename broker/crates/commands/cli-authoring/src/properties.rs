@@ -18,11 +18,11 @@ use millrace_config::units::show_bytes;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The most differences that are printed.
+/// Maximum number of differences that are printed.
 pub(crate) const SHOWN: usize = 20;
 /// The class of the error if a plugin does not pass.
 pub(crate) const TEST_FAILED: &str = "test-failed";
-/// The most characters of a result that are shown.
+/// Maximum number of characters of a result that are shown.
 const WIDTH: usize = 500;
 
 /// The results of a new instance for the records of all partitions.
@@ -58,7 +58,8 @@ pub(crate) fn check(
     exceptions::show(&thrown, |at| places.get(at).cloned().unwrap_or_default(), output);
     let [dropped, rejected] =
         ["dropped", "rejected"].map(|name| results.iter().filter(|result| result.get(name).is_some()).count());
-    let (count, seconds) = (places.len(), time.as_secs_f64());
+    let count = places.len();
+    let seconds = time.as_secs_f64();
     let summary = json!({
         "records": count, "dropped": dropped, "rejected": rejected, "seconds": seconds, "memory_bytes": memory,
         "left_out": left_out::of_project(project),

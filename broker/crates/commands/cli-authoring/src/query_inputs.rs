@@ -45,7 +45,8 @@ impl NearbyFiles {
         if let Some(source) = &file.view_of {
             return self.topic(&source.value);
         }
-        let (name, configs) = (&file.name.value, file.configs());
+        let name = &file.name.value;
+        let configs = file.configs();
         let mut columns = TopicColumns::plain(&configs);
         if file.query.is_some() {
             let (plan, _) = self.plan(file)?;
@@ -122,7 +123,7 @@ pub(crate) fn in_broker(
 ) -> Result<TopicColumns, CliError> {
     let files = parse_all(&bundle.request.files)?;
     let Some(file) = files.first() else { return Ok(TopicColumns::default()) };
-    let queries = Vec::from_iter(files.iter().flat_map(|file| &file.plugins).filter(|plugin| plugin.query.is_some()));
+    let queries: Vec<_> = files.iter().flat_map(|file| &file.plugins).filter(|plugin| plugin.query.is_some()).collect();
     if file.query.is_some() {
         let reason = "a shadow does not run the query that defines a topic";
         if file.plugins.is_empty() || !queries.is_empty() {

@@ -111,7 +111,8 @@ impl QueryTest {
             if is_unbuilt { error.next("build the function with `millrace plugin build`") } else { error }
         };
         let (bundle, _) = read_bundle(std::slice::from_ref(&file.path), output).map_err(advise)?;
-        let (mut nearby, mut stored_input) = (NearbyFiles::read(&file.dir)?, None);
+        let mut nearby = NearbyFiles::read(&file.dir)?;
+        let mut stored_input = None;
         let query = if file.topic.query.is_some() {
             let (plan, inputs) = nearby.plan(&file.topic)?;
             plan.warnings.iter().for_each(|warning| output.note(format!("warning: {warning}")));
@@ -158,7 +159,8 @@ impl AttachedQuery {
         caller: &CallerOptions,
         builtins: &'static [Builtin],
     ) -> Result<Self, CliError> {
-        let (topic, resolved) = (&file.topic, resolve_locally(bundle, &input.columns, builtins)?);
+        let topic = &file.topic;
+        let resolved = resolve_locally(bundle, &input.columns, builtins)?;
         let all = all_pipelines(&Vec::from_iter(resolved.iter().map(|(step, _)| step.clone())), &topic.name.value);
         let steps = all.iter().find(|steps| steps.iter().any(|step| is_query_step(&step.plugin)));
         let steps = steps.ok_or_else(|| CliError::of_path(&file.path, "no record of its topic reaches a query"))?;

@@ -35,7 +35,7 @@ use millrace_metadata::{Stage, is_merged, topic_of_file};
 use millrace_model::Offset;
 use serde_json::{Value, json};
 
-/// The most results of open windows and timers that are printed.
+/// Maximum number of results of open windows and timers that are printed.
 const SHOWN_AT_END: usize = 10;
 const IN_FORCE: &str = "in force now";
 const BEFORE_CHANGE: &str = "in force before the last change of the topic's plugins";
@@ -120,15 +120,18 @@ impl Selected {
         };
         let successor = topic.plugins.iter().find(is_successor).ok_or_else(|| CliError::new(&gone))?;
         self.attachment = successor.clone();
-        (self.component_origin, self.config_origin) = (format!("{IN_FORCE}, because {gone}"), IN_FORCE);
+        self.component_origin = format!("{IN_FORCE}, because {gone}");
+        self.config_origin = IN_FORCE;
         trial.start(&self.step(&topic.name), None).await
     }
 }
 
 /// `millrace plugin replay`
 pub fn replay(options: &ReplayOptions, builtins: &'static [Builtin], output: &mut Output) -> Result<(), CliError> {
-    let (http, at) = (&options.connection.http, options.record.1);
-    let (mut topic, client) = (find_topic(&options.record.0, http)?, Client::new(http)?);
+    let http = &options.connection.http;
+    let at = options.record.1;
+    let mut topic = find_topic(&options.record.0, http)?;
+    let client = Client::new(http)?;
     options.connection.run(async |mut kafka| {
         kafka.read_committed();
         let stored = record_at(&mut kafka, stored_in(&topic)?, at).await?;
@@ -147,7 +150,8 @@ pub fn replay(options: &ReplayOptions, builtins: &'static [Builtin], output: &mu
                 (stored.clone(), Selection::of_stored((&topic, &steps), at, &mut kafka, &client).await?)
             }
         };
-        let (source, caller) = (stored_in(&topic)?, &options.caller);
+        let source = stored_in(&topic)?;
+        let caller = &options.caller;
         let mut trial = Trial { kafka, client, http, topic: &topic.name, source, files: &[], caller, builtins };
         let input = with_origin(&topic.name, &mut record, selection.is_result);
         let results = selection.run(&mut trial, &topic, &input).await?;
@@ -190,7 +194,8 @@ impl Selection {
         kafka: &mut Kafka,
         client: &Client,
     ) -> Result<Self, CliError> {
-        let (mut selection, mut has_log) = (Self::default(), true);
+        let mut selection = Self::default();
+        let mut has_log = true;
         if topic.view_of.is_none() {
             let node = client.status()?.node_id;
             let partitions = kafka.partitions(&topic.name).await?.into_iter();
@@ -356,11 +361,13 @@ impl Selection {
         topic: &TopicInfo,
         record: &JsonRecord,
     ) -> Result<Vec<Replayed>, CliError> {
-        let (stored, mut all) = (std::slice::from_ref(record), Vec::new());
+        let stored = std::slice::from_ref(record);
+        let mut all = Vec::new();
         let is_chained = |_: &Selected, next: &Selected| next.is_later_step || next.attachment.stage != Stage::Follow;
         for chain in self.plugins.chunk_by_mut(is_chained) {
-            let steps = Vec::from_iter(chain.iter().map(|it| it.step(&topic.name)));
-            let (types, mut left) = (trial.types(&steps, self.is_result).await?, steps.len());
+            let steps: Vec<_> = chain.iter().map(|it| it.step(&topic.name)).collect();
+            let types = trial.types(&steps, self.is_result).await?;
+            let mut left = steps.len();
             let mut started = Vec::new();
             for selected in chain {
                 started.push(selected.start(trial, topic).await);

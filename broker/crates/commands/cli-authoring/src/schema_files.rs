@@ -32,7 +32,8 @@ impl SchemaFiles {
         for (id, file) in (1..).zip(parse_schemas(others, std::slice::from_ref(topic))?) {
             let failed = |reason: String| -> Problem { file.path.place.problem(reason) };
             let path = Path::new(&file.path.place.file).with_file_name(&file.path.value);
-            let (text, mut used) = (read_schema(&path).map_err(failed)?, Vec::new());
+            let text = read_schema(&path).map_err(failed)?;
+            let mut used = Vec::new();
             for reference in &file.references {
                 let missing = || {
                     failed(format!("the test needs a [[schema]] for the subject {} in this file", reference.subject))

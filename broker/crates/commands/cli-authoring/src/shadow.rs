@@ -42,10 +42,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// The most differences that are shown for a pipeline.
+/// Maximum number of differences that are shown for a pipeline.
 const SHOWN: usize = 10;
-/// The most records that a live shadow keeps for a pipeline with internal topics.
-const MOST_KEPT: usize = 1_000_000;
+/// Maximum number of records that a live shadow keeps for a pipeline with internal topics.
+const MAX_KEPT: usize = 1_000_000;
 
 /// `millrace plugin shadow`
 #[derive(Clone, Debug, Args)]
@@ -133,14 +133,18 @@ pub fn shadow(options: &ShadowOptions, builtins: &'static [Builtin], output: &mu
     }
     let has_failed = AtomicBool::new(false);
     let (produced, local) = std::thread::scope(|scope| {
-        let (name, bundle, client, has_failed) = (&topic.name, &bundle, &client, &has_failed);
+        let name = &topic.name;
+        let bundle = &bundle;
+        let client = &client;
+        let has_failed = &has_failed;
         let brokers =
             in_brokers.map(|time| scope.spawn(move || compare_produced(name, bundle, client, time, has_failed)));
         let local = compare_locally(options, topic, (&in_force, &new), bundle, builtins, output);
         has_failed.store(local.is_err(), Ordering::Relaxed);
         (brokers.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))), local)
     });
-    let (local, produced) = (local?, produced.transpose()?);
+    let local = local?;
+    let produced = produced.transpose()?;
     if http.json {
         let produced = produced.iter().map(|report| json!(Produced { stage: Stage::Produce, report }));
         return output.json(&produced.chain(local.iter().map(|it| json!(it))).collect::<Vec<_>>());
@@ -177,7 +181,8 @@ fn compare_locally(
     builtins: &'static [Builtin],
     output: &mut Output,
 ) -> Result<Vec<Comparison>, CliError> {
-    let (source, mut comparisons) = (stored_in(topic)?, Vec::new());
+    let source = stored_in(topic)?;
+    let mut comparisons = Vec::new();
     if in_force.is_empty() && new.is_empty() {
         return Ok(comparisons);
     }
@@ -231,7 +236,8 @@ async fn start(
     in_force: &[FileStep],
     new: &[(FileStep, Value)],
 ) -> Result<Vec<Comparison>, CliError> {
-    let (mut unmatched, mut pairs) = (all_pipelines(in_force, trial.topic), Vec::new());
+    let mut unmatched = all_pipelines(in_force, trial.topic);
+    let mut pairs = Vec::new();
     for steps in all_pipelines(&Vec::from_iter(new.iter().map(|(step, _)| step.clone())), trial.topic) {
         let earlier = unmatched.iter().position(|earlier| is_same(earlier, &steps));
         pairs.push([earlier.map(|at| unmatched.remove(at)).unwrap_or_default(), steps]);
@@ -241,7 +247,8 @@ async fn start(
     for pair in &pairs {
         let Some(first) = pair.iter().rev().flatten().next() else { continue };
         let has_inputs = pair.iter().flatten().any(|step| step.other_inputs().next().is_some());
-        let (mut sides, mut left_out) = ([Chain::default(), Chain::default()], BTreeSet::new());
+        let mut sides = [Chain::default(), Chain::default()];
+        let mut left_out = BTreeSet::new();
         for (chain, steps) in sides.iter_mut().zip(pair) {
             // The records of several inputs are decoded before, each under the schemas of its topic.
             chain.types = if has_inputs { None } else { trial.types(steps, false).await? };
@@ -296,12 +303,14 @@ pub(crate) fn resolve(
     builtins: &[Builtin],
     input: &TopicColumns,
 ) -> Result<(String, Vec<(FileStep, Value)>), CliError> {
-    let (image, mut files) = (image_with(store), parse_all(&bundle.request.files)?);
+    let image = image_with(store);
+    let mut files = parse_all(&bundle.request.files)?;
     for file in &mut files {
         file.query = None;
         expand_attached(file, input).map_err(Problems::from)?;
     }
-    let (mut names, mut steps) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut steps = Vec::new();
     for desired in plan::resolve(files, &image, &bundle.request.components, builtins)? {
         let topic = desired.file.name.value;
         for attachment in &desired.attachments {
@@ -322,7 +331,9 @@ async fn arriving_records(
     mut visit: impl FnMut(&[Record]) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     let mut next_offsets = kafka.ranges(topic, None).await?.into_iter().map(|(at, range)| (at, range.end)).into_map();
-    let (began, working, mut count) = (Instant::now(), progress(format!("reading {topic} for {time:?}")), 0);
+    let began = Instant::now();
+    let working = progress(format!("reading {topic} for {time:?}"));
+    let mut count = 0;
     while began.elapsed() < time {
         let records = kafka.fetch(topic, &mut next_offsets).await?;
         records.chunk_by(|one, next| one.partition == next.partition).try_for_each(&mut visit)?;
@@ -377,9 +388,9 @@ impl Comparison {
     /// Takes the next records of one partition.
     fn add(&mut self, records: &[Record]) -> Result<(), CliError> {
         match &mut self.kept {
-            Some(kept) if kept.len() < MOST_KEPT => kept.extend_from_slice(records),
+            Some(kept) if kept.len() < MAX_KEPT => kept.extend_from_slice(records),
             Some(_) => {
-                self.left_out.insert(format!("only about the first {MOST_KEPT} records are compared"));
+                self.left_out.insert(format!("only about the first {MAX_KEPT} records are compared"));
             }
             None if records.is_empty() => {}
             None => return self.compare(&Vec::from_iter(records.iter().cloned().map(JsonRecord::from)), false),
@@ -399,7 +410,7 @@ impl Comparison {
             self.left_out
                 .insert("the steps get typed records as JSON without tags, and no output checks a schema".into());
         }
-        let mut input = Vec::from_iter(own.into_iter().map(JsonRecord::from));
+        let mut input: Vec<_> = own.into_iter().map(JsonRecord::from).collect();
         for topic in &others {
             let mut records = last_records(&mut trial.kafka, topic, last, output).await?.concat();
             Reader::new(trial.http, topic, false).decode(&mut trial.kafka, &mut records, output).await?;
@@ -424,7 +435,8 @@ impl Comparison {
             (_, Some(unchanged)) if chain.plugins.is_empty() => unchanged.clone().map(|all| (all, Vec::new())),
             _ => chain.run(input, ends),
         });
-        let ((in_force, end_in_force), (new, end_of_new)) = (in_force?, new?);
+        let (in_force, end_in_force) = in_force?;
+        let (new, end_of_new) = new?;
         self.records += input.len();
         for ((record, in_force), new) in input.iter().zip(in_force).zip(new).filter(|((_, a), b)| a != b) {
             self.different += 1;

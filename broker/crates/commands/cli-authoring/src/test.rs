@@ -85,7 +85,8 @@ pub fn test(options: &TestPluginOptions, builtins: &'static [Builtin], output: &
     if let Some(topic) = &options.topic {
         return properties::check(&project, topic, &options.connection, options.last, options.faults_only, output);
     }
-    let (input, expected) = (project.sources.path("test/input.jsonl"), project.sources.path("test/expected.jsonl"));
+    let input = project.sources.path("test/input.jsonl");
+    let expected = project.sources.path("test/expected.jsonl");
     let mut records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
     let types = schema_files::encode_input(&project, &mut records)?;
     let step = attach(&project)?;
@@ -139,7 +140,8 @@ fn test_query(
     file.sources().iter().for_each(|sources| warn_of_old_build(sources, output));
     let mut test = QueryTest::start(file, &options.caller, builtins, output)?;
     test.left_out.iter().for_each(|note| output.note(format!("note: {note}")));
-    let (input, expected) = (file.sample("input.jsonl"), file.sample("expected.jsonl"));
+    let input = file.sample("input.jsonl");
+    let expected = file.sample("expected.jsonl");
     let advice =
         r#"write a record in each line, such as {"topic": "orders", "value": "{\"id\": 1}", "timestamp": 1000}"#;
     let mut results =
@@ -245,7 +247,8 @@ fn compare(
     if differences.is_empty() {
         return Ok(());
     }
-    let (count, all) = (differences.len(), results.len().max(wanted.len()));
+    let count = differences.len();
+    let all = results.len().max(wanted.len());
     let error = CliError::new(format!("{count} of {all} results are not those of {} ({used})", expected.display()));
     let error = error.of_class(TEST_FAILED).next("correct the plugin, or accept its results with --update");
     if output.is_json() {

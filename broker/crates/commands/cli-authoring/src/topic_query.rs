@@ -28,8 +28,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The most results of one record, or of the end of the input.
-const MOST_RESULTS: usize = 1_000_000;
+/// Maximum number of results of one record, or of the end of the input.
+const MAX_RESULTS: usize = 1_000_000;
 
 /// A planned query with the components of its functions.
 pub(crate) struct LocalTopicQuery {
@@ -77,9 +77,12 @@ impl LocalTopicQuery {
         let working = progress("compiling the plugins of the query".to_owned());
         let started = wait_for(PlanRunner::start(&self.plugins, &self.plan, &self.options));
         working.finish_and_clear();
-        let (mut runner, began, mut all) = (started?.map_err(CliError::new)?, Instant::now(), Vec::new());
+        let mut runner = started?.map_err(CliError::new)?;
+        let began = Instant::now();
+        let mut all = Vec::new();
         while runner.next_phase() {}
-        let (inputs, mut results) = (runner.inputs().to_vec(), drain(&mut runner)?);
+        let inputs = runner.inputs().to_vec();
+        let mut results = drain(&mut runner)?;
         for (position, record) in records.iter().enumerate() {
             let (topic, record) = self.as_read(position + 1, record)?;
             for input in inputs.iter().filter(|input| *input.topic == *topic) {
@@ -109,7 +112,8 @@ impl LocalTopicQuery {
             CliError::new(format!("record {line} names no topic that the query reads"))
                 .next(format!("give it a \"topic\" among {names}"))
         })?;
-        let (mut records, shape) = ([sample.clone()], Shape::new(Stage::Follow, Vec::new(), false, Vec::new()));
+        let mut records = [sample.clone()];
+        let shape = Shape::new(Stage::Follow, Vec::new(), false, Vec::new());
         let Some((file, schemas)) = &topic.typed else { return Ok((name, sample.clone())) };
         schemas.encode(file, line, &mut records)?;
         let decoded = schemas.types(file, file, shape).map(|types| types.decode(&records)).transpose()?;
@@ -127,8 +131,8 @@ fn drain(runner: &mut PlanRunner) -> Result<Vec<Value>, CliError> {
         all.extend(results.iter().map(|(record, _)| json!(JsonRecord::from(&record))));
         all.extend(faults.into_iter().map(|(_, reason)| rejected(reason)));
         all.extend((late > 0).then(|| json!({"late": true})));
-        if all.len() > MOST_RESULTS {
-            return Err(CliError::new(format!("the query has more than {MOST_RESULTS} results at once"))
+        if all.len() > MAX_RESULTS {
+            return Err(CliError::new(format!("the query has more than {MAX_RESULTS} results at once"))
                 .next("use fewer records"));
         }
     }

@@ -70,14 +70,15 @@ impl Trial<'_> {
     /// Returns the schemas of a pipeline, unless nothing is typed. With `gets_results`, its records come from an
     /// earlier step.
     pub async fn types(&mut self, steps: &[FileStep], gets_results: bool) -> Result<Option<Types>, CliError> {
-        let plugins = Vec::from_iter(steps.iter().map(|step| &step.plugin));
+        let plugins: Vec<_> = steps.iter().map(|step| &step.plugin).collect();
         let shape = Shape::of(&plugins).map(|shape| Shape { gets_results, ..shape });
         Types::load((&mut self.kafka, self.http), (self.topic, self.source), shape).await
     }
 
     async fn read_table(&mut self, lookup: &LookupTable) -> Result<KeyedStore, CliError> {
         let topic = lookup.topic.as_str();
-        let (table, mut reader) = (KeyedStore::table(lookup.history_ms), Reader::new(self.http, topic, false));
+        let table = KeyedStore::table(lookup.history_ms);
+        let mut reader = Reader::new(self.http, topic, false);
         for (partition, range) in self.kafka.ranges(topic, None).await? {
             let mut reading = BTreeMap::from([(partition, range.start)]);
             while reading.get(&partition) < Some(&range.end) {

@@ -76,7 +76,8 @@ impl Types {
         shape: Option<Shape>,
     ) -> Result<Option<Self>, CliError> {
         let Some(Shape { stage, outputs, traits, gets_results }) = shape else { return Ok(None) };
-        let (mut topics, mut catalogs) = (Vec::new(), BTreeMap::new());
+        let mut topics = Vec::new();
+        let mut catalogs = BTreeMap::new();
         let targets = if stage == Stage::Follow { outputs.clone() } else { vec![topic.to_owned()] };
         for name in [source.to_owned()].into_iter().chain(targets) {
             // The output of a plugin that is only tried may not exist yet.
@@ -121,7 +122,7 @@ impl Types {
         let decoded = types.decode(stored)?;
         let mut results = plugins(&Vec::from_iter(decoded.iter().flatten().cloned()))?.into_iter();
         let result = |decoded: Result<_, _>| decoded.map_or_else(rejected, |_| results.next().unwrap_or_default());
-        let mut results = Vec::from_iter(decoded.into_iter().map(result));
+        let mut results: Vec<_> = decoded.into_iter().map(result).collect();
         types.check(stored, &mut results).map(|()| results)
     }
 
@@ -143,7 +144,9 @@ impl Types {
 
     /// Replaces each result of these records that does not fit its schema by a rejection, and takes the headers of the tags and the types from the others.
     pub fn check(&self, stored: &[JsonRecord], results: &mut [Value]) -> Result<(), CliError> {
-        let (mut section, mut count, mut routes) = (Vec::new(), 0, Vec::new());
+        let mut section = Vec::new();
+        let mut count = 0;
+        let mut routes = Vec::new();
         for (index, result) in (0..).zip(&mut *results) {
             let all = match result.get_mut("emitted").and_then(Value::as_array_mut) {
                 Some(emitted) => emitted.as_mut_slice(),
@@ -155,7 +158,8 @@ impl Types {
                 record.headers.retain(|header| header.key != TYPES_HEADER || self.describer().is_none());
                 record.append_to(index, &mut section)?;
                 record.headers.retain(|header| header.key != TAGS_HEADER && header.key != PARTIAL);
-                (*result, count) = (json!(record), count + 1);
+                *result = json!(record);
+                count += 1;
             }
         }
         let count = i32::try_from(count).unwrap_or(i32::MAX);
@@ -180,7 +184,8 @@ impl Types {
         stored: &[JsonRecord],
         step: impl Fn(&mut Decoded<'_>, &mut Session) -> Result<T, TypedError>,
     ) -> Result<T, CliError> {
-        let (records, count) = (encode(stored)?, i32::try_from(stored.len()).unwrap_or(i32::MAX));
+        let records = encode(stored)?;
+        let count = i32::try_from(stored.len()).unwrap_or(i32::MAX);
         let catalog = |topic: &TypedTopic| {
             let catalog = self.catalogs.get(topic.name()).cloned();
             catalog.ok_or_else(|| CatalogError::Refused(format!("the schemas of {} are not known", topic.name())))

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-/// The most files that a message names.
-const MOST_NAMED: usize = 10;
+/// Maximum number of files that a message names.
+const MAX_NAMED: usize = 10;
 
 /// `millrace export`
 #[derive(Clone, Debug, Args)]
@@ -97,6 +97,6 @@ fn write(path: &Path, bytes: &[u8], replaces: bool) -> std::io::Result<()> {
 }
 
 fn named(paths: &[PathBuf]) -> String {
-    let more = if paths.len() > MOST_NAMED { format!(" and {} more", paths.len() - MOST_NAMED) } else { String::new() };
-    joined(paths.iter().take(MOST_NAMED).map(|path| path.display()), ", ") + &more
+    let more = if paths.len() > MAX_NAMED { format!(" and {} more", paths.len() - MAX_NAMED) } else { String::new() };
+    joined(paths.iter().take(MAX_NAMED).map(|path| path.display()), ", ") + &more
 }

@@ -32,7 +32,8 @@ pub(crate) fn keep_attached_builds(bundle: &mut Bundle, client: &Client) {
             (found == *wanted).then_some((hash, size))
         });
         if let Some((hash, size)) = same {
-            (upload.hash, upload.size) = (hash, size);
+            upload.hash = hash;
+            upload.size = size;
         }
     }
     let uploads = &bundle.request.components;

@@ -200,7 +200,8 @@ impl Connectors {
         batches: Vec<OutputBatch>,
         group_offsets: &[GroupOffset],
     ) -> Result<(), ConnectError> {
-        let (name, run) = (&connector.name, RunId { task: None, epoch: connector.run.epoch });
+        let name = &connector.name;
+        let run = RunId { task: None, epoch: connector.run.epoch };
         let mut operator = producer(&self.io, name, OPERATOR).await?;
         self.change(name, ConnectorChange::Confirm(run)).await.map_err(|_| ConnectError::NotStopped(name.clone()))?;
         let committed = self.io.commit(&mut operator, batches, &connector.group(), group_offsets).await;
@@ -222,7 +223,8 @@ impl Connectors {
     }
 
     async fn alter_sink(&self, connector: &Connector, wanted: &[ConnectorOffset]) -> Result<(), ConnectError> {
-        let (image, group) = (self.io.cluster.image(), connector.group());
+        let image = self.io.cluster.image();
+        let group = connector.group();
         let group_offsets: Vec<_> = wanted.iter().map(|it| sink_offset(&image, it)).collect::<Result<_, _>>()?;
         let (deleted, mut set): (Vec<_>, Vec<_>) = group_offsets.iter().cloned().partition(|it| it.offset < 0);
         for GroupOffset { topic: name, partition, offset, .. } in &set {

@@ -23,7 +23,7 @@ use millrace_secrets::{UNKNOWN_PROVIDER, has_unknown_provider, without};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most bytes of a config, which is part of the metadata.
+/// Maximum number of bytes of a config, which is part of the metadata.
 const CONFIG_BYTES: usize = 256 << 10;
 
 /// A config that was checked.
@@ -61,7 +61,8 @@ impl Connectors {
     /// Returns the plugins of the plugin store, each with its direction if it is a connector. Compiles none of them.
     pub fn plugins(&self) -> BoxFuture<'_, Vec<(PluginReference, Option<ConnectorKind>)>> {
         Box::pin(async move {
-            let (image, plugins) = (self.io.cluster.image(), self.plugins.clone());
+            let image = self.io.cluster.image();
+            let plugins = self.plugins.clone();
             let list = move || {
                 let one = |plugin: &Arc<millrace_metadata::Plugin>| {
                     let direction = Interfaces::of(&plugins.components().bytes(plugin.hash).ok()?).direction();

@@ -53,6 +53,7 @@ impl Connectors {
 
 /// Resolves the secrets and the grants of a config on this node.
 pub(crate) async fn resolve(io: &TopicIo, plugins: &Plugins, settings: &Settings) -> Result<Resolved, TopicError> {
-    let (policy, settings) = (Arc::clone(plugins.policy()), settings.clone());
+    let policy = Arc::clone(plugins.policy());
+    let settings = settings.clone();
     io.compute(move || policy.resolve(&settings)).await
 }

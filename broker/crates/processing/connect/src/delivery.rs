@@ -56,7 +56,8 @@ pub(crate) struct Delivery {
 /// Removes the results of excluded records.
 pub(crate) fn without(exclusions: Exclusions, rows: &Rows, effects: &mut Effects) -> Result<Rows, TaskError> {
     let is_kept = |at: usize| rows.sources.get(at).is_some_and(|source| !exclusions.contains_key(source));
-    let (kept, mut positions) = (rows.select(is_kept)?, 0..);
+    let kept = rows.select(is_kept)?;
+    let mut positions = 0..;
     effects.schemas.retain(|_| positions.next().is_some_and(is_kept));
     effects.refused.retain(|it| !exclusions.contains_key(&it.source));
     for (source, exclusion) in exclusions.into_iter().filter(|(source, _)| effects.rest.is_none_or(|it| *source < it)) {
@@ -99,10 +100,12 @@ impl Delivery {
             self.rows = Rows::default();
             return Ok(());
         };
-        let (source, now) = (source(&self.rows, &first), Instant::now());
+        let source = source(&self.rows, &first);
+        let now = Instant::now();
         self.due = now;
         if source != self.first.0 {
-            (self.first, self.waited) = ((source, now), None);
+            self.first = (source, now);
+            self.waited = None;
         } else if settings.retry_timeout.is_some_and(|timeout| now - self.first.1 >= timeout) {
             let outcome = if first.outcome == Outcome::Uncertain {
                 "the target system may have it"

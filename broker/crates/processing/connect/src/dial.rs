@@ -12,7 +12,8 @@ pub(crate) struct GrantedDial(pub Arc<Grants>);
 
 impl Dial for GrantedDial {
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn PeerStream>>> {
-        let (grants, address) = (Arc::clone(&self.0), address.parse::<Address>().map_err(io::Error::other));
+        let grants = Arc::clone(&self.0);
+        let address = address.parse::<Address>().map_err(io::Error::other);
         Box::pin(async move { Ok(Box::new(connect_granted(&grants, &address?).await?) as Box<dyn PeerStream>) })
     }
 }

@@ -105,7 +105,8 @@ impl Assigned {
 
     /// Returns the metadata of its saved offset.
     fn metadata(&self, at: TopicPartition) -> String {
-        let (start, mark) = (if self.is_tentative { TENTATIVE } else { TOPIC_ID }, self.mark.as_deref());
+        let start = if self.is_tentative { TENTATIVE } else { TOPIC_ID };
+        let mark = self.mark.as_deref();
         format!("{start}{} {} {}", at.topic.get(), mark.unwrap_or_default(), self.starts).trim_end().to_owned()
     }
 }
@@ -138,9 +139,9 @@ pub(crate) struct Feed {
     table_of: Option<TableOf>,
     /// The partitions by what the sink knows them by.
     ids: BTreeMap<(Arc<str>, i32), TopicPartition>,
-    /// The most records of a partition at a time.
+    /// Maximum number of records of a partition at a time.
     pub most: usize,
-    /// The most bytes of a partition in a fetch for queues.
+    /// Maximum number of bytes of a partition in a fetch for queues.
     pub queued_fetch_bytes: i32,
     /// The index of the metadata for which the partitions were last compared.
     index: u64,
@@ -173,7 +174,8 @@ fn topics_of<'a>(image: &'a Image, owner: &Owner, connector: &str, topics: &Topi
 
 /// Returns the partitions of a task. That of an inbox belongs to the task that has the partition of its source.
 fn share_of(image: &Image, feed: &Feed) -> BTreeMap<TopicPartition, Names> {
-    let (group, task) = (&feed.group, feed.share);
+    let group = &feed.group;
+    let task = feed.share;
     let mut share = BTreeMap::new();
     for topic in topics_of(image, &feed.owner, &feed.connector, &feed.topics) {
         let name = Arc::<str>::from(topic.name.as_str());
@@ -215,7 +217,8 @@ impl Feed {
         settings: &ConnectorSettings,
         table_of: Option<TableOf>,
     ) -> Result<Self, Failure> {
-        let (io, mut retries) = (Arc::clone(&worker.io), retries());
+        let io = Arc::clone(&worker.io);
+        let mut retries = retries();
         let mut feed = Self {
             io,
             owner: Arc::clone(&worker.owner),
@@ -327,7 +330,8 @@ impl Feed {
 
     /// Makes the sink know its topics by their aliases. Fails if two would have one name, because the sink would mix up their offsets.
     pub fn rename(&mut self, settings: &ConnectorSettings) -> Result<(), Failure> {
-        let (image, mut by_alias) = (self.io.cluster.image(), BTreeMap::new());
+        let image = self.io.cluster.image();
+        let mut by_alias = BTreeMap::new();
         for topic in topics_of(&image, &self.owner, &self.connector, &self.topics).into_iter().map(|topic| &topic.name)
         {
             if let Some(other) = by_alias.insert(settings.route(topic), topic).filter(|other| *other != topic) {
@@ -371,7 +375,8 @@ impl Feed {
     /// Marks the tentative offsets as compared with the target, so that they are saved again.
     pub fn settle(&mut self) {
         for partition in self.partitions.values_mut().filter(|it| it.is_tentative && !it.is_stopped) {
-            (partition.is_tentative, partition.saved) = (false, -1);
+            partition.is_tentative = false;
+            partition.saved = -1;
         }
     }
 
@@ -420,14 +425,16 @@ impl Feed {
     pub fn advance(&mut self, at: TopicPartition, next: Offset, last_epoch: Option<i32>) {
         let last_epoch = last_epoch.filter(|_| self.is_for_tables());
         if let Some(partition) = self.partitions.get_mut(&at).filter(|it| it.next != next) {
-            (partition.next, partition.last_epoch) = (next, last_epoch);
+            partition.next = next;
+            partition.last_epoch = last_epoch;
         }
     }
 
     /// Waits for the next fetch to end. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Result<Vec<Fetched>, Failure> {
         let Some(ended) = self.fetches.join_next().await else { return std::future::pending().await };
-        let ((leader, answers), mut fetched) = (ended.map_err(Failure::retriable)?, Vec::new());
+        let (leader, answers) = ended.map_err(Failure::retriable)?;
+        let mut fetched = Vec::new();
         self.asked.remove(&leader);
         for (at, answer) in answers {
             let Some(partition) = self.partitions.get_mut(&at).filter(|it| !it.is_stopped) else { continue };
@@ -484,7 +491,8 @@ impl Feed {
             wanted.rotate_left(first);
             let partitions = wanted.iter().map(|it| (it.partition.id(), it.offset)).into_map();
             self.asked.insert(leader, OpenFetch { partitions, is_long, is_short });
-            let (io, most) = (Arc::clone(&self.io), self.most);
+            let io = Arc::clone(&self.io);
+            let most = self.most;
             // A view can show each principal other records.
             let client = io.client.acting_for(&self.owner.caller);
             self.fetches.spawn(async move { (leader, fetch(&io, &client, leader, &wanted, options, most).await) });

@@ -76,7 +76,8 @@ pub(crate) struct Lake {
 }
 
 fn environment(io: &TopicIo, options: &LakeOptions, memory: u64) -> Arc<Environment> {
-    let (Seams { clock, random, offload }, memory) = (seams(io), usize::try_from(memory).unwrap_or(usize::MAX));
+    let Seams { clock, random, offload } = seams(io);
+    let memory = usize::try_from(memory).unwrap_or(usize::MAX);
     Environment::new(clock, random, Arc::clone(&options.disk), offload, options.directory.clone(), memory)
 }
 
@@ -131,7 +132,8 @@ impl Lake {
         if let Some(kept) = lock(&self.kept).get(&connector.name).filter(|it| it.spec == connector.spec) {
             return Ok(kept.catalog.clone());
         }
-        let (policy, spec) = (Arc::clone(&self.policy), Arc::clone(&connector.spec));
+        let policy = Arc::clone(&self.policy);
+        let spec = Arc::clone(&connector.spec);
         let catalog = self.open(&self.io.compute(move || policy.resolve(&spec.settings)).await?).await?;
         let kept = KeptCatalog { spec: Arc::clone(&connector.spec), opened: Instant::now(), catalog: catalog.clone() };
         lock(&self.kept).insert(connector.name.clone(), kept);

@@ -35,7 +35,9 @@ impl Worker {
                 }
             })
             .await;
-            let (io, id, mut latest) = (Arc::clone(&self.io), self.id, self.latest.clone());
+            let io = Arc::clone(&self.io);
+            let id = self.id;
+            let mut latest = self.latest.clone();
             let _problem = self.into_problem();
             let replaced = latest.wait_for(|connector| is_replaced(connector, id)).await.map(|it| it.name.clone());
             if let Ok(name) = replaced {
@@ -45,7 +47,8 @@ impl Worker {
     }
 
     async fn work(&mut self) {
-        let (id, stop) = (self.id, self.stop());
+        let id = self.id;
+        let stop = self.stop();
         tokio::select! {
             biased;
             () = stop => return,

@@ -29,18 +29,18 @@ const CONFIG: [(&str, &str); 4] = [
     ("max.message.bytes", "524288"),
     ("delete.retention.ms", "3600000"),
 ];
-/// The most bytes of one source partition with its offset.
-const MOST_OF_ONE: usize = 256 << 10;
-/// The most bytes of all offsets of a connector.
-const MOST_OF_ALL: usize = 8 << 20;
+/// Maximum number of bytes of one source partition with its offset.
+const MAX_OF_ONE: usize = 256 << 10;
+/// Maximum number of bytes of all offsets of a connector.
+const MAX_OF_ALL: usize = 8 << 20;
 
 /// New offsets by source partition, both as JSON with sorted keys. `None` deletes an offset.
 pub(crate) type Changes = BTreeMap<String, Option<String>>;
 
 /// Adds an offset that a guest has returned.
 pub(crate) fn add(changes: &mut Changes, SourceOffset { partition, offset }: &SourceOffset) -> Result<(), Failure> {
-    if partition.len() + offset.as_ref().map_or(0, String::len) > MOST_OF_ONE {
-        return Err(Failure::fatal(format!("an offset of the source has more than {MOST_OF_ONE} bytes")));
+    if partition.len() + offset.as_ref().map_or(0, String::len) > MAX_OF_ONE {
+        return Err(Failure::fatal(format!("an offset of the source has more than {MAX_OF_ONE} bytes")));
     }
     let sorted = |text: &String| match serde_json::from_str(text) {
         Ok(object @ ForeignJson::Object(_)) => serde_json::to_string(&object).map_err(Failure::fatal),
@@ -77,7 +77,8 @@ impl SavedOffsets {
         let partition = PartitionId::new(partition_of_key(name.as_bytes(), output.partitions));
         let mut saved =
             Self { prefix: format!("[{},", Value::from(name)), output, partition, entries: BTreeMap::new(), bytes: 0 };
-        let (mut retries, mut range) = (retries(), None);
+        let mut retries = retries();
+        let mut range = None;
         while let Err(error) = saved.catch_up(io, &mut range).await {
             if matches!(&error, TaskError::Topic(error) if error.is_permanent()) {
                 let reason = format!("its offsets in {CONNECTOR_OFFSETS}-{partition} cannot be read: {error}");
@@ -124,10 +125,11 @@ impl SavedOffsets {
         let changed = |all, (key, offset): (&String, &Option<String>)| {
             all + size(key, offset.as_ref()) - size(key, self.entries.get(key))
         };
-        if changes.iter().fold(self.bytes, changed) > MOST_OF_ALL {
-            return Err(Failure::fatal(format!("the offsets of the source have more than {MOST_OF_ALL} bytes")));
+        if changes.iter().fold(self.bytes, changed) > MAX_OF_ALL {
+            return Err(Failure::fatal(format!("the offsets of the source have more than {MAX_OF_ALL} bytes")));
         }
-        let (mut batches, timestamp) = (Batches::new(Compression::None), io.clock.now());
+        let mut batches = Batches::new(Compression::None);
+        let timestamp = io.clock.now();
         for (partition, offset) in changes {
             let key = format!("{}{partition}]", self.prefix);
             let value = offset.as_ref().map(String::as_bytes);

@@ -96,14 +96,13 @@ impl Connectors {
         if let Some(problem) = resolved.problems.iter().find(|it| is_of_step(&it.field)).or(invalid.first()) {
             return Err(TaskError::UnusableSetting { connector: name.to_owned(), field: problem.field.clone() });
         }
-        let (settings, owner) = (Arc::new(settings), Owner::new(&self.io, spec).caller);
+        let settings = Arc::new(settings);
+        let owner = Owner::new(&self.io, spec).caller;
         let registries = Registries::new(&self.io, &self.schemas, owner, &settings, &resolved);
         let converters = Converters::new(&self.io, spec.kind, &settings, registries, false);
-        let (transforms, mut results, mut rest) = (
-            Transforms::new(&self.io, &self.plugins, name, spec, &settings, converters),
-            Vec::new(),
-            records.as_slice(),
-        );
+        let transforms = Transforms::new(&self.io, &self.plugins, name, spec, &settings, converters);
+        let mut results = Vec::new();
+        let mut rest = records.as_slice();
         while !rest.is_empty() {
             let mut batch = BatchBuilder::new();
             rest.iter().try_for_each(|(_, record)| record.lend(|record| record.append_to(&mut batch)))?;

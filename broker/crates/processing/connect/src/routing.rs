@@ -136,7 +136,7 @@ impl Routing {
             let read_from = self.read_from.as_ref().and_then(|(partition, all)| Some((partition, all.get(source)?)));
             read_from.map_or_else(|| topic.to_owned(), |(partition, offset)| format!("{topic} {partition} {offset}"))
         };
-        let places = Vec::from_iter(rows.sources.iter().map(place));
+        let places: Vec<_> = rows.sources.iter().map(place).collect();
         let mut headers = headers_of(rows);
         headers.iter_mut().zip(&places).for_each(|(headers, place)| headers.push((PLACE, Some(place.as_bytes()))));
         with_headers(rows, &headers)

@@ -31,7 +31,8 @@ impl Rows {
 
     /// Copies records into a batch.
     pub fn collect<'a>(records: impl Iterator<Item = (usize, NewRecord<'a>)>) -> Result<Self, TaskError> {
-        let (mut batch, mut sources) = (BatchBuilder::new(), Vec::new());
+        let mut batch = BatchBuilder::new();
+        let mut sources = Vec::new();
         for (source, record) in records {
             record.append_to(&mut batch)?;
             sources.push(source);
@@ -52,7 +53,9 @@ impl Rows {
     pub fn iter_from(&self, mut next: Bookmark) -> impl Iterator<Item = (Bookmark, usize, NewRecord<'_>)> {
         let mut records = Records::new(self.section.get(next.byte..).unwrap_or_default(), i32::MAX);
         std::iter::from_fn(move || {
-            let (own, source, record) = (next, *self.sources.get(next.row)?, records.next()?.ok()?);
+            let own = next;
+            let source = *self.sources.get(next.row)?;
+            let record = records.next()?.ok()?;
             next = Bookmark { row: own.row + 1, byte: own.byte + record.bytes().len() };
             Some((own, source, NewRecord::of(self.batch.as_ref()?.header(), &record)))
         })

@@ -11,7 +11,7 @@ use std::fmt;
 pub(crate) const RUN_HEADER: &[u8] = b"__connect.errors.run";
 /// The beginning of the word in the metadata of an offset. `EPOCH:OFFSET` follows for each start, separated by commas.
 const WORD: &str = "starts=";
-/// The most starts that are kept.
+/// Maximum number of starts that are kept.
 const MOST: usize = 32;
 
 /// Returns the epoch of the run that has written a dead letter, if it names one.

@@ -31,7 +31,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// While so many partitions wait for another attempt, no more records are fetched.
-const MOST_WAITING: usize = 16;
+const MAX_WAITING: usize = 16;
 /// The length after which the command in an error names no further partitions.
 const LONGEST_OPTIONS: usize = 1000;
 /// The time for which a task with other partitions waits for its target, before it is opened again.
@@ -90,7 +90,7 @@ impl<'a> SinkTask<'a> {
                     timer.flushed(self.is_idle());
                     continue;
                 }
-                fetched = self.feed.next(), if self.waiting.len() < MOST_WAITING => {
+                fetched = self.feed.next(), if self.waiting.len() < MAX_WAITING => {
                     let fetched = self.target.admit(&mut self.feed, fetched?).await?;
                     if self.feed.is_for_tables() {
                         self.fetch_after(&fetched);
@@ -142,7 +142,7 @@ impl<'a> SinkTask<'a> {
 
     /// Begins the fetches for the next records, as if the target had taken these.
     fn fetch_after(&mut self, fetched: &[Fetched]) {
-        if self.waiting.len() < MOST_WAITING {
+        if self.waiting.len() < MAX_WAITING {
             self.feed.ask_leaders(fetched, |feed, at| self.waiting.contains_key(at) || self.target.holds(feed, at));
         }
     }
@@ -169,20 +169,23 @@ impl<'a> SinkTask<'a> {
     /// Runs the next records of a partition through the transforms, and delivers them.
     async fn receive(&mut self, Fetched { at, chunk, missing, needless, .. }: Fetched) -> Result<(), Failure> {
         let assigned =
-            self.feed.partitions.get(&at).filter(|_| !self.worker.must_stop() && self.waiting.len() < MOST_WAITING);
+            self.feed.partitions.get(&at).filter(|_| !self.worker.must_stop() && self.waiting.len() < MAX_WAITING);
         // A fetch may have waited since before a right was revoked.
         let Some(assigned) =
             assigned.filter(|_| self.feed.check_rights().is_ok() && !self.target.holds(&self.feed, &at))
         else {
             return Ok(());
         };
-        let (known_as, name, from) = (assigned.for_sink(at), Arc::clone(&assigned.topic), assigned.next);
+        let known_as = assigned.for_sink(at);
+        let name = Arc::clone(&assigned.topic);
+        let from = assigned.next;
         let topic = Arc::clone(assigned.origin());
         let (chunk, origins) = match assigned.inbox_of {
             Some(_) => inbox::restore(chunk, |_, _| true).map(|(chunk, origins, _)| (chunk, Some(origins)))?,
             None => (chunk, None),
         };
-        let (Chunk { records, mut offsets, mut next, last_epoch, .. }, began) = (chunk, Instant::now());
+        let Chunk { records, mut offsets, mut next, last_epoch, .. } = chunk;
+        let began = Instant::now();
         if let Some(missing) = missing {
             self.pass_over(missing, (&*name, at), from..next).await?;
             self.worker.ledger.passed(at, from..next, Fate::Skipped { is_dead_letter: false });
@@ -209,13 +212,15 @@ impl<'a> SinkTask<'a> {
             offsets.truncate(rest);
         }
         self.worker.ledger.transformed(at, next, balances);
-        let (count, results) = (offsets.len() as u64, is_changed.then(|| rows.sources.clone()));
+        let count = offsets.len() as u64;
+        let results = is_changed.then(|| rows.sources.clone());
         // The records before the first refused one are delivered, even if that one ends the task.
         if let Some(halt) = refused.iter().map(|it| it.source).min().filter(|_| !self.settings.tolerates) {
             rows = rows.select(|at| rows.sources.get(at).is_some_and(|source| *source < halt))?;
         }
         let first = (rows.sources.first().copied().unwrap_or_default(), began);
-        let (skipped, waited) = (BTreeSet::new(), None);
+        let skipped = BTreeSet::new();
+        let waited = None;
         let delivery = Delivery {
             topic,
             known_as,
@@ -309,7 +314,8 @@ impl<'a> SinkTask<'a> {
         };
         tolerance::skip(self.worker, &self.settings, &subject, &reason)?;
         if is_deleted {
-            let (cluster, task) = (&self.worker.io.cluster, task_subject(&self.worker.connector, self.worker.id));
+            let cluster = &self.worker.io.cluster;
+            let task = task_subject(&self.worker.connector, self.worker.id);
             cluster.report_deleted((task.as_str(), at), from..next, |records, first| {
                 let cause = format!(
                     "up to {records} records, starting at offset {first}, were deleted from \
@@ -328,7 +334,8 @@ impl<'a> SinkTask<'a> {
     /// Returns the options that move the task's other partitions past their deleted records. It names only topics that
     /// the sink has used, because the rights to see its errors follow from those.
     async fn other_gaps(&mut self, known: TopicPartition) -> String {
-        let (io, mut options) = (Arc::clone(&self.worker.io), String::new());
+        let io = Arc::clone(&self.worker.io);
+        let mut options = String::new();
         let sink = io.cluster.image().connector(&self.worker.connector.name).cloned();
         for (at, assigned) in &self.feed.partitions {
             let is_used =
@@ -388,7 +395,8 @@ impl<'a> SinkTask<'a> {
         }
         let offer = Offer { at, known_as, rows, schemas, offsets, origins: origins.as_deref(), refused };
         let Receipt { taken: count, unconfirmed, halt } = self.target.put(offer).await?;
-        let (metrics, confirmed) = (&self.worker.metrics, count.saturating_sub(unconfirmed.len()));
+        let metrics = &self.worker.metrics;
+        let confirmed = count.saturating_sub(unconfirmed.len());
         let (rejected, mut again): (Vec<_>, Vec<_>) =
             unconfirmed.into_iter().partition(|it| it.outcome == Outcome::Rejected);
         let refusal = |it: Unconfirmed| Refused { source: source(rows, &it), stage: PUT, reason: it.reason };
@@ -446,7 +454,8 @@ impl<'a> SinkTask<'a> {
 
     /// Commits dead letters and offsets. The transaction makes sure that a task which was replaced changes nothing.
     async fn commit(&mut self, dead_letters: Vec<OutputBatch>, offsets: &[GroupOffset]) -> Result<(), Failure> {
-        let (mut retries, group) = (retries(), self.worker.connector.group());
+        let mut retries = retries();
+        let group = self.worker.connector.group();
         while !dead_letters.is_empty() || !offsets.is_empty() {
             match self.worker.io.commit(&mut self.producer, dead_letters.clone(), &group, offsets).await {
                 Ok(()) => break,

@@ -59,7 +59,8 @@ impl Round {
 
     /// Polls until there are enough records or no more. After a failure, the earlier polls can still be stored.
     async fn gather(&mut self, instance: &mut ConnectorInstance, rate: Option<u32>) -> Result<(), Failure> {
-        let (mut first, mut bytes) = (None, 0);
+        let mut first = None;
+        let mut bytes = 0;
         loop {
             let mut polled = instance.poll(if first.is_none() { WAIT } else { Duration::ZERO }).await?;
             let mut changes = Changes::new();
@@ -91,7 +92,8 @@ impl Round {
 
     /// Returns the records that the source could not read properly.
     fn rejected(&self) -> Vec<Refused> {
-        let (mut refused, mut before) = (Vec::new(), 0);
+        let mut refused = Vec::new();
+        let mut before = 0;
         for polled in &self.polls {
             let each = polled.rejected.iter();
             refused.extend(each.map(|it| Refused {
@@ -218,15 +220,18 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
     };
     instance.open_source(setup, saved.entries.iter().map(offset).collect()).await?;
     worker.opened().await;
-    let (mut waiting, mut metadata) = (WaitingInput::of(worker), worker.io.cluster.watch());
+    let mut waiting = WaitingInput::of(worker);
+    let mut metadata = worker.io.cluster.watch();
     let mut task = SourceTask { worker, settings, transforms, producer, saved, outputs: Default::default() };
     let mut catch_up = CatchUp::default();
     while !task.worker.must_stop() && task.worker.owner.check_config().is_ok() {
-        let (began, mut round) = (Instant::now(), Round::new());
+        let began = Instant::now();
+        let mut round = Round::new();
         let polled = round.gather(&mut instance, task.settings.rate).await;
         round.offsets.retain(|partition, offset| task.saved.entries.get(partition) != offset.as_ref());
         round.now = task.worker.io.clock.now();
-        let (records, idle) = (round.records, round.idle);
+        let records = round.records;
+        let idle = round.idle;
         let has_changes = records > 0 || !round.offsets.is_empty();
         if has_changes && let Err(error) = Box::pin(task.store(Arc::new(round))).await {
             drop(instance.close_source(false).await);
@@ -312,7 +317,9 @@ impl SourceTask<'_> {
 
     /// Produces the records of a round, its dead letters and its offsets. If transforms make the records very large, that takes several turns.
     async fn write(&mut self, round: &Arc<Round>, written: &mut Written) -> Result<(), StoreError> {
-        let (mut refused, mut dead_letters, mut next) = (round.rejected(), Vec::new(), Some(0));
+        let mut refused = round.rejected();
+        let mut dead_letters = Vec::new();
+        let mut next = Some(0);
         written.skipped.extend(refused.iter().map(|it| it.source));
         while let Some(from) = next {
             let (batches, mut effects) = self.batches(round, from, written).await?;
@@ -360,11 +367,16 @@ impl SourceTask<'_> {
             true => Routing::polled(round.records().map(|(topic, ..)| topic)),
             false => Routing::default(),
         };
-        let (io, codec, round) = (Arc::clone(&self.worker.io), self.settings.codec, Arc::clone(round));
+        let io = Arc::clone(&self.worker.io);
+        let codec = self.settings.codec;
+        let round = Arc::clone(round);
         let rejected = written.skipped.clone();
-        let (mut transformed, mut effects) = (None, Effects::default());
+        let mut transformed = None;
+        let mut effects = Effects::default();
         if !self.transforms.is_empty() || is_typed {
-            let (all, rejected, typed) = (Arc::clone(&round), rejected.clone(), Arc::clone(&self.transforms.typed));
+            let all = Arc::clone(&round);
+            let rejected = rejected.clone();
+            let typed = Arc::clone(&self.transforms.typed);
             let is_open = move |at: usize| at >= from && !rejected.contains(&at);
             let collect = move || {
                 let rows = Rows::collect(all.records().map(|it| it.2).enumerate().filter(|(at, _)| is_open(*at)));
@@ -384,7 +396,8 @@ impl SourceTask<'_> {
         let first = partition_of_key(self.worker.connector.name.as_bytes(), 1 << 20);
         let home = PartitionId::new(first + self.worker.id.task.unwrap_or(0).cast_signed());
         let distribute = move || {
-            let (mut batches, mut changed) = (Batches::new(codec), transformed.iter().flat_map(Rows::iter).peekable());
+            let mut batches = Batches::new(codec);
+            let mut changed = transformed.iter().flat_map(Rows::iter).peekable();
             for (at, (topic, partition, record)) in round.records().enumerate() {
                 let mut append = |record| {
                     let output = outputs.get(routing.topic(at).unwrap_or(topic)).ok_or(TaskError::UnknownOutput)?;

@@ -22,7 +22,8 @@ impl Connectors {
     pub fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut images = self.io.cluster.watch();
-            let (mut known, mut all) = (Arc::<Image>::default(), BTreeMap::new());
+            let mut known = Arc::<Image>::default();
+            let mut all = BTreeMap::new();
             loop {
                 let image = Arc::clone(&images.borrow_and_update());
                 for change in Delta::between(&known, &image).connectors {

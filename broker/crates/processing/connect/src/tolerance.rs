@@ -38,7 +38,8 @@ pub(crate) fn refused_records<'a>(
 ) -> Vec<RefusedRecord<'a>> {
     refused.shared_sort();
     refused.dedup_by_key(|it| it.source);
-    let (mut rest, end) = (refused.iter().peekable(), refused.last().map_or(0, |last| last.source + 1));
+    let mut rest = refused.iter().peekable();
+    let end = refused.last().map_or(0, |last| last.source + 1);
     let if_refused = |(at, (record, topic, read_from))| {
         Some(RefusedRecord { refused: rest.next_if(|it| it.source == at)?, record, topic, read_from })
     };
@@ -76,7 +77,8 @@ fn dead_letter_creation(
     name: &str,
     is_sink: bool,
 ) -> Result<TopicCreation, TopicError> {
-    let (image, creation) = (io.cluster.image(), TopicCreation { is_set: true, ..settings.creation.clone() });
+    let image = io.cluster.image();
+    let creation = TopicCreation { is_set: true, ..settings.creation.clone() };
     if !is_sink || image.topic(name).is_some() {
         return Ok(creation);
     }

@@ -75,7 +75,8 @@ impl Transforms {
         settings: &ConnectorSettings,
         typed: Arc<Converters>,
     ) -> Self {
-        let (subject, mut earlier) = (connector_subject(name), Vec::new());
+        let subject = connector_subject(name);
+        let mut earlier = Vec::new();
         let mut stage = |step: &Step| {
             let attachment = attachment(spec.transforms.get(&step.key)?, step);
             let stage = plugins.lone_stage(&subject, &attachment, &earlier);
@@ -130,7 +131,8 @@ impl Transforms {
         mut schemas: Vec<Schemas>,
         routing: &mut Routing,
     ) -> Result<(Rows, Effects), TaskError> {
-        let (mut effects, is_source) = (Effects::default(), self.kind == ConnectorKind::Source);
+        let mut effects = Effects::default();
+        let is_source = self.kind == ConnectorKind::Source;
         let is_typed = |routing: &Routing| routing.topics().into_iter().any(|topic| self.typed.converts(topic));
         if !is_source && is_typed(routing) {
             (rows, effects, schemas) = Box::pin(self.typed.decode(rows, routing)).await?;
@@ -190,7 +192,8 @@ impl Transforms {
             let of_rows = |it: Refused| Refused { source: source(it.source), stage: stage.unwrap_or(it.stage), ..it };
             effects.refused.extend(of_link.refused.into_iter().map(of_rows));
             effects.balances.append(&mut of_link.balances);
-            let (first, rest) = (source(0), of_link.rest.map(source));
+            let first = source(0);
+            let rest = of_link.rest.map(source);
             rows = Rows { sources: changed.sources.iter().copied().map(source).collect(), ..changed };
             let reason =
                 "a transform has chosen several topics for its parts; choose the topic before the record is split";
@@ -218,7 +221,8 @@ impl Transforms {
         let rows = input.numbered();
         let Some(predicate) = predicate else { return self.act(action, rows, input, routing, effects).await };
         let matching = self.matching(predicate, input, routing, effects).await?;
-        let (failed, end) = (BTreeSet::from_iter(effects.refused.iter().map(|it| it.source)), effects.rest);
+        let failed = BTreeSet::from_iter(effects.refused.iter().map(|it| it.source));
+        let end = effects.rest;
         let applies = |at: usize| {
             (!failed.contains(&at) && end.is_none_or(|end| at < end)).then(|| matching.contains(&at) != *negate)
         };
@@ -309,12 +313,15 @@ impl Transforms {
     }
 
     async fn convert(&self, rows: Rows, refused: &mut Vec<Refused>) -> Result<Rows, TaskError> {
-        let ([of_key, of_value], kind) = (self.converters, self.kind);
+        let [of_key, of_value] = self.converters;
+        let kind = self.kind;
         if self.converters == [Converter::Bytes; 2] {
             return Ok(rows);
         }
         let convert_all = move || {
-            let (mut batch, mut sources, mut refused) = (BatchBuilder::new(), Vec::new(), Vec::new());
+            let mut batch = BatchBuilder::new();
+            let mut sources = Vec::new();
+            let mut refused = Vec::new();
             for (source, record) in rows.iter() {
                 let mut refuse = |stage, part, reason| {
                     refused.push(Refused { source, stage, reason: format!("its {part} cannot be converted: {reason}") })

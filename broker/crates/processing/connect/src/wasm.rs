@@ -18,9 +18,9 @@ use millrace_plugins::{Plugins, connector_subject};
 use std::fmt::Display;
 use std::sync::Arc;
 
-/// The most settings that a plugin can define.
-const MOST_FIELDS: usize = 1000;
-/// The most bytes of the settings of all tasks of a connector, which are part of the metadata.
+/// Maximum number of settings that a plugin can define.
+const MAX_FIELDS: usize = 1000;
+/// Maximum number of bytes of the settings of all tasks of a connector, which are part of the metadata.
 const TASK_SETTINGS: usize = 256 << 10;
 
 pub(crate) const fn kind(direction: Direction) -> ConnectorKind {
@@ -103,8 +103,8 @@ async fn start_without_grants(
     let mut instance =
         plugins.connect_without_grants(&plugin, plugin.hash, secrets).await.map_err(|error| refused(&error))?;
     let fields = instance.fields().await.map_err(|error| refused(&error))?;
-    if fields.len() > MOST_FIELDS {
-        return Err(refused(&format!("it defines more than {MOST_FIELDS} settings")));
+    if fields.len() > MAX_FIELDS {
+        return Err(refused(&format!("it defines more than {MAX_FIELDS} settings")));
     }
     Ok((Described { plugin, kind, fields }, instance))
 }
@@ -121,14 +121,17 @@ struct Started {
 
 async fn start_with_grants(worker: &Worker) -> Result<Started, Failure> {
     let Worker { io, schemas, owner, connector, .. } = worker;
-    let (spec, (mut resolved, common)) = (&connector.spec, worker.config().await?);
+    let spec = &connector.spec;
+    let (mut resolved, common) = worker.config().await?;
     resolved.secrets.extend(spec.passwords.iter().filter_map(|key| resolved.settings.get(key)).cloned());
     let registries = Registries::new(io, schemas, owner.caller.clone(), &common, &resolved);
     let Resolved { mut settings, secrets, grants, .. } = resolved;
-    let (plugin, subject) = (spec.plugin.to_string().into(), connector_subject(&connector.name).into());
+    let plugin = spec.plugin.to_string().into();
+    let subject = connector_subject(&connector.name).into();
     let options = ConnectorOptions { plugin, subject, limits: common.limits, grants, secrets };
     let mut instance = worker.plugins.connect(spec.plugin.hash, options).await?;
-    let (fields, common) = (instance.fields().await?, Arc::new(common));
+    let fields = instance.fields().await?;
+    let common = Arc::new(common);
     let defines = |name: &str| fields.iter().any(|field| field.name == name);
     let converters = Converters::new(io, spec.kind, &common, registries, defines(typed::SETTING));
     settings.insert(typed::SETTING.to_owned(), converters.setting());

@@ -57,7 +57,8 @@ impl SinkTarget for WasmSink {
 
     fn put<'a>(&'a mut self, offer: Offer<'a>) -> BoxFuture<'a, Result<Receipt, Failure>> {
         Box::pin(async move {
-            let (Offer { known_as, offsets, rows, schemas, .. }, most) = (offer, self.most_bytes);
+            let Offer { known_as, offsets, rows, schemas, .. } = offer;
+            let most = self.most_bytes;
             let announced = (!schemas.is_empty()).then(|| typed::announce(rows, schemas, most)).transpose()?;
             let records = first_records(announced.as_ref().unwrap_or(rows), most)?;
             let taken = records.len();
@@ -90,7 +91,8 @@ fn first_records(rows: &Rows, most: usize) -> Result<Records, Failure> {
     let parse = |rows: &Rows| -> Result<Records, Failure> {
         let mut records = Records::default();
         if let Some(batch) = &rows.batch {
-            let (section, header) = (batch.records_section(), batch.header());
+            let section = batch.records_section();
+            let header = batch.header();
             records.parse(section, header.records_count, header.base_timestamp.get()).map_err(Failure::retriable)?;
         }
         Ok(records)

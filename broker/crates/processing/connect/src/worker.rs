@@ -109,7 +109,8 @@ pub(crate) fn is_replaced(connector: &Connector, id: RunId) -> bool {
 
 impl Worker {
     pub fn new(connectors: &Connectors, id: RunId, latest: watch::Receiver<Arc<Connector>>) -> Self {
-        let (io, connector) = (Arc::clone(&connectors.io), Arc::clone(&latest.borrow()));
+        let io = Arc::clone(&connectors.io);
+        let connector = Arc::clone(&latest.borrow());
         let metrics = connectors.metrics.connectors.of(&connector, connector_subject(&connector.name), id.task);
         Self {
             ignored: io.cluster.problems().slot(Code::KeyIgnored, format!("connector {}", connector.name)),
@@ -145,7 +146,9 @@ impl Worker {
 
     /// Waits until the run must end.
     pub fn stop(&self) -> impl Future<Output = ()> + use<> {
-        let (mut latest, mut closing, id) = (self.latest.clone(), self.closing.clone(), self.id);
+        let mut latest = self.latest.clone();
+        let mut closing = self.closing.clone();
+        let id = self.id;
         async move {
             tokio::select! {
                 biased;
@@ -208,7 +211,10 @@ impl Worker {
             return;
         }
         self.has_caught_up = true;
-        let (io, name, id, stop) = (Arc::clone(&self.io), self.connector.name.clone(), self.id, self.stop());
+        let io = Arc::clone(&self.io);
+        let name = self.connector.name.clone();
+        let id = self.id;
+        let stop = self.stop();
         let report = async move {
             tokio::select! {
                 biased;
@@ -257,7 +263,8 @@ impl Worker {
         let again = retriable && settings.retry_timeout.is_none_or(|timeout| since.elapsed() < timeout);
         let state = if again { RunState::Restarting } else { RunState::Failed };
         if self.is_news(state, Some(&reason)) {
-            let (connector, task) = (&self.connector.name, self.id.task);
+            let connector = &self.connector.name;
+            let task = self.id.task;
             tracing::warn!(connector, task, reason, ?state, "a connector has failed");
         }
         self.report(state, Some(reason)).await;

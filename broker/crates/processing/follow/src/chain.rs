@@ -15,9 +15,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// The most partitions whose records a chain processes at the same time, because each takes several megabytes.
+/// Maximum number of partitions whose records a chain processes at the same time, because each takes several megabytes.
 const AT_ONCE: usize = 16;
-/// The most records that an aggregate gets at a time, because all that it emits for them is in memory.
+/// Maximum number of records that an aggregate gets at a time, because all that it emits for them is in memory.
 pub(crate) const RECORDS_OF_AGGREGATE: usize = 4096;
 /// The intended time for which the steps of a chain work on one chunk.
 const CHUNK_TIME: Duration = Duration::from_secs(1);
@@ -34,7 +34,8 @@ pub(crate) struct Step {
 
 impl Step {
     pub fn new(attachment: Attachment, follow: Follow, stage: Arc<TopicStage>) -> Arc<Self> {
-        let (table, table_writers) = (follow.table.clone().map(Table::new), TableWriters::default());
+        let table = follow.table.clone().map(Table::new);
+        let table_writers = TableWriters::default();
         Arc::new(Self { attachment, follow, stage, table, table_writers })
     }
 

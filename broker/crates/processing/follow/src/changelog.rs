@@ -83,7 +83,8 @@ pub(crate) async fn prepare(io: &TopicIo, source: TopicId, name: &str) -> Result
 /// Gives the controller a moment to make this node the leader of a partition of the changelog, and returns the topic as it is then. If the leader changed
 /// during a transaction, the state would have to be restored again.
 pub(crate) async fn await_leadership(io: &TopicIo, topic: Arc<Topic>, partition: PartitionId) -> Arc<Topic> {
-    let (mut images, at) = (io.cluster.watch(), topic.at(partition));
+    let mut images = io.cluster.watch();
+    let at = topic.at(partition);
     let leads = |image: &Arc<Image>| image.partition(at).is_none_or(|(_, it)| it.leader == io.cluster.node_id());
     drop(tokio::time::timeout(LEADERSHIP, images.wait_for(leads)).await);
     io.cluster.image().topic_by_id(topic.id).cloned().unwrap_or(topic)
@@ -130,7 +131,8 @@ impl StateCopy {
             let next = io.client.offset(topic, partition, OffsetSpec::LogStart).await?;
             *self = Self { topic: topic.id, next, ..Self::new(self.limit, &self.files) };
         }
-        let (from, mut reported) = (self.next, Instant::now());
+        let from = self.next;
+        let mut reported = Instant::now();
         while self.next < end {
             if self.state.bytes() > 2 * self.limit + SLACK {
                 return Err(FollowError::StateTooLarge(topic.name.clone()));
@@ -146,7 +148,8 @@ impl StateCopy {
                 }
             })?;
             let turn = Arc::clone(&self.applying).lock_owned().await;
-            let (state, files) = (self.state.clone(), Arc::clone(&self.files));
+            let state = self.state.clone();
+            let files = Arc::clone(&self.files);
             let apply = move || {
                 let _turn = turn;
                 changes.into_iter().for_each(|change| state.restore(change));
@@ -191,8 +194,9 @@ impl Changelog {
     ) -> Result<Self, FollowError> {
         let began = Instant::now();
         let read = copy.catch_up(io, &topic, partition, OffsetSpec::HighWatermark).await?;
-        let (StateCopy { state, files, checkpoint, .. }, name) =
-            (std::mem::replace(copy, StateCopy::new(copy.limit, &copy.files)), &topic.name);
+        let StateCopy { state, files, checkpoint, .. } =
+            std::mem::replace(copy, StateCopy::new(copy.limit, &copy.files));
+        let name = &topic.name;
         tracing::info!(
             changelog = name, %partition, from = %read.start, upto = %read.end, bytes = state.bytes(), took = ?began.elapsed(),
             "the state of a plugin is restored",
@@ -213,8 +217,11 @@ impl Changelog {
 
     /// Does the same for a few megabytes of them. Returns true if those were the last ones.
     pub async fn write_part(&self, io: &TopicIo, producer: &mut Producer, offset: Offset) -> Result<bool, FollowError> {
-        let (state, files) = (self.state.clone(), Arc::clone(&self.files));
-        let (topic, partition, now) = (self.topic.id, self.partition, io.clock.now());
+        let state = self.state.clone();
+        let files = Arc::clone(&self.files);
+        let topic = self.topic.id;
+        let partition = self.partition;
+        let now = io.clock.now();
         let take = move || {
             files.spill(&state)?;
             let (time, changes) = state.take_changes().map_err(FollowError::State)?;
@@ -259,7 +266,8 @@ fn encode(
         let record = NewRecord { timestamp: now, key: Some(key), value, headers };
         batches.append(&output, (partition, RoutePartition::Same), record, 0)
     };
-    let (mut name, mut digits) = (ENTRY_PREFIX.to_vec(), itoa::Buffer::new());
+    let mut name = ENTRY_PREFIX.to_vec();
+    let mut digits = itoa::Buffer::new();
     for (key, value) in changes {
         let expires = value.as_ref().and_then(|value| value.expires).map(|expires| digits.format(expires));
         let header = expires.map(|expires| (EXPIRES_HEADER.as_bytes(), Some(expires.as_bytes())));

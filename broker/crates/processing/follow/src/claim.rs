@@ -115,7 +115,8 @@ impl OffsetKeys {
         }
         let of_main = all().find(|(key, _)| key.group == self.main.group).and_then(|(_, saved)| saved.as_ref());
         let chosen = of_main.or(saved.iter().flatten().next_back()).or(inherited.as_ref());
-        let (metadata, offset) = (chosen.map_or("", |it| &it.metadata), chosen.map(|it| it.offset));
+        let metadata = chosen.map_or("", |it| &it.metadata);
+        let offset = chosen.map(|it| it.offset);
         let history =
             |saved: &Option<GroupOffset>| VersionHistory::parse(saved.as_ref().map_or("", |it| &it.metadata)).1;
         Ok(Claim {

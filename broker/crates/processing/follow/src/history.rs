@@ -12,7 +12,7 @@ use millrace_metadata::{PluginReference, StartAt};
 use millrace_model::Offset;
 use std::fmt;
 
-/// The most versions that are kept, because every transaction writes all of them.
+/// Maximum number of versions that are kept, because every transaction writes all of them.
 const MOST: usize = 16;
 
 /// The versions, oldest first. Each has processed the records up to the next one, and the last one those up to the

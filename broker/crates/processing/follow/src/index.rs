@@ -36,7 +36,7 @@ use tokio::time::{Instant, timeout};
 
 /// The time for which a request waits for its index.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// The most requests that wait in the queue of an index.
+/// Maximum number of requests that wait in the queue of an index.
 const QUEUE: usize = 256;
 
 /// Why an index has no answer now. A later request may get one.
@@ -145,7 +145,8 @@ impl Indexes {
         topic: TopicId,
         kind: &IndexKind,
     ) -> Result<(mpsc::Sender<IndexRequest>, Arc<ReadOffsets>), IndexError> {
-        let (id, mut running) = ((topic, kind.principals()), lock(&self.running));
+        let id = (topic, kind.principals());
+        let mut running = lock(&self.running);
         running.retain(|_, index| !index.requests.is_closed());
         if !running.contains_key(&id) && running.len() >= self.most {
             // If builds displaced each other, none might ever finish.
@@ -159,7 +160,8 @@ impl Indexes {
             running.remove(&oldest);
         }
         let index = running.entry(id).or_insert_with(|| {
-            let ((requests, queue), progress) = (mpsc::channel(QUEUE), Arc::<ReadOffsets>::default());
+            let (requests, queue) = mpsc::channel(QUEUE);
+            let progress = Arc::<ReadOffsets>::default();
             let mut task = JoinSet::new();
             task.spawn(task::run(Arc::clone(&self.context), topic, queue, Arc::clone(&progress)).boxed());
             RunningIndex { requests, progress, used: Instant::now(), _running: task }

@@ -47,7 +47,8 @@ pub(crate) fn report(task: &Arc<Task>) -> (Arc<PartitionLag>, Arc<LagWatch>) {
 /// Reports that the records at these offsets of its topic or its inbox were deleted before the task had read them.
 /// Returns when the task may commit an offset after them. An attempt that is repeated counts nothing twice.
 pub(crate) async fn report_skipped(task: &Task, (topic, at): (&str, TopicPartition), offsets: Range<Offset>) {
-    let (subject, partition) = (task.subject(), task.keys.main.partition);
+    let subject = task.subject();
+    let partition = task.keys.main.partition;
     task.io.cluster.report_deleted((subject.as_str(), at), offsets, |records, start| {
         tracing::warn!(topic, partition, offset = %start, records, "the next records of a plugin at the follow stage were deleted");
         let cause = format!(
@@ -104,8 +105,9 @@ impl LagWatch {
 
     /// Returns the reason for which the task has stopped, if that happened after a time.
     fn reason(&self, since: Timestamp) -> Option<String> {
-        let (Task { plugins, chain, .. }, (topic, main, partition)) = (&*self.task, self.task.names());
-        let steps = Vec::from_iter(chain.steps.iter().map(|step| step.follow.known_as(topic).1));
+        let Task { plugins, chain, .. } = &*self.task;
+        let (topic, main, partition) = self.task.names();
+        let steps: Vec<_> = chain.steps.iter().map(|step| step.follow.known_as(topic).1).collect();
         let (step, mut halt) = plugins.last_halt(topic, partition, &steps)?;
         if step != main {
             halt.reason = format!("the step {step} of its chain has stopped: {}", halt.reason);
@@ -136,7 +138,8 @@ impl LagWatch {
 
     /// Reports what holds up a task although no committed record waits at its offset.
     fn report_without_backlog(&self, seen: &Seen, end: Offset) {
-        let (topic, partition) = (&self.task.keys.main.topic, self.task.at.partition);
+        let topic = &self.task.keys.main.topic;
+        let partition = self.task.at.partition;
         let is_blocked =
             !self.task.control.paused && seen.open.is_some_and(|(_, since)| since.elapsed() >= STANDSTILL.1);
         match &seen.failure {
@@ -191,7 +194,8 @@ impl Probe for LagWatch {
         // Records that wait for their turns are the problem of the writer that holds them back.
         let offset = offset.max(Offset::new(self.task.scanned.load(Ordering::Relaxed)));
         let mut seen = lock(&self.seen);
-        let (io, is_paused) = (&self.task.io, self.task.control.paused);
+        let io = &self.task.io;
+        let is_paused = self.task.control.paused;
         let is_open = io.partitions.get(self.task.at).is_some_and(|partition| end < partition.high_watermark());
         seen.open = is_open.then(|| seen.open.filter(|(first, _)| *first == end).unwrap_or((end, Instant::now())));
         let has_moved = offset != seen.offset;

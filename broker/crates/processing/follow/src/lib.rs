@@ -160,7 +160,8 @@ impl FollowStage {
             let mut images = self.io.cluster.watch();
             let mut known = Arc::<Image>::default();
             let mut topics = BTreeMap::<TopicId, FollowedTopic>::new();
-            let (mut deletion, mut retiring) = (Instant::now(), JoinSet::new());
+            let mut deletion = Instant::now();
+            let mut retiring = JoinSet::new();
             let mut sinks = HoldingSinks::default();
             loop {
                 let image = Arc::clone(&images.borrow_and_update());
@@ -261,7 +262,8 @@ impl FollowStage {
             let Some(chain) = self.chain(topic, &steps, &before) else { continue };
             let Follow { name, standby, .. } = &chain.main.follow;
             let since = |step: &Arc<Step>| topic.followed_since.get(&step.follow.name).copied().unwrap_or_default();
-            let (since, control) = (Vec::from_iter(chain.steps.iter().map(since)), topic.control(name));
+            let since: Vec<_> = chain.steps.iter().map(since).collect();
+            let control = topic.control(name);
             let has_task = |it: &Partition| it.leader == node || *standby && it.replicas.contains(&node);
             for (index, partition) in topic.numbered().filter(|(_, partition)| has_task(partition)) {
                 let key = (index, name.clone());
@@ -283,7 +285,8 @@ impl FollowStage {
         let is_same = |chain: &&Arc<Chain>| chain.steps.iter().map(|it| &it.attachment).eq(attachments.iter().copied());
         let step = |attachment: &&Attachment| {
             before.steps().find(|step| step.attachment == **attachment).cloned().or_else(|| {
-                let (follow, stage) = (attachment.follow.clone()?, self.plugins.follow_stage(topic, attachment));
+                let follow = attachment.follow.clone()?;
+                let stage = self.plugins.follow_stage(topic, attachment);
                 Some(Step::new(Attachment::clone(attachment), follow, stage))
             })
         };
@@ -331,7 +334,8 @@ impl FollowStage {
             scanned: AtomicI64::new(0),
             copy: former.map_or_else(empty, |former| Arc::clone(&former.task.copy)),
         });
-        let (mut running, own) = (JoinSet::new(), Arc::clone(&task));
+        let mut running = JoinSet::new();
+        let own = Arc::clone(&task);
         match epoch.map(|_| self.task_starts.start(topic.id)) {
             Some(starting) => running.spawn(async move { own.run(|| starting.has_offset()).await }.boxed()),
             None => running.spawn(own.stand_by().boxed()),

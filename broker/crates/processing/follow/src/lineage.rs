@@ -25,7 +25,8 @@ pub(crate) struct Feeder {
 
 impl Feeder {
     fn new(image: &Image, (source, follow): (&Topic, &Follow)) -> Self {
-        let (since, is_fed) = (since(image, source, follow), writers(image, source).next().is_some());
+        let since = since(image, source, follow);
+        let is_fed = writers(image, source).next().is_some();
         Self { topic: source.id, follow: follow.clone(), since, is_fed }
     }
 
@@ -90,7 +91,9 @@ pub(crate) fn writers<'a>(image: &'a Image, to: &'a Topic) -> impl Iterator<Item
 
 /// Returns the attachments whose records reach a topic. Earlier releases could store a cycle.
 fn ancestors<'a>(image: &'a Image, of: &'a Topic) -> Vec<(&'a Topic, &'a Follow)> {
-    let (mut found, mut seen, mut next) = (Vec::new(), BTreeSet::from([of.id]), vec![of]);
+    let mut found = Vec::new();
+    let mut seen = BTreeSet::from([of.id]);
+    let mut next = vec![of];
     while let Some(topic) = next.pop() {
         for (source, follow) in writers(image, topic) {
             found.push((source, follow));
@@ -136,7 +139,9 @@ fn is_mixed(image: &Image, topic: &Topic) -> bool {
 /// Returns the aggregates that the records of an attachment reach.
 fn aggregates_after<'a>(image: &'a Image, topic: &'a Topic, follow: &Follow) -> Vec<&'a Follow> {
     let own = topic.chain_of(&follow.name).into_iter().filter_map(|step| Some((step, step.follow.as_ref()?)));
-    let (mut next, mut seen, mut found) = (Vec::from_iter(own), BTreeSet::new(), Vec::new());
+    let mut next = Vec::from_iter(own);
+    let mut seen = BTreeSet::new();
+    let mut found = Vec::new();
     while let Some((attachment, _)) = next.pop() {
         let outputs = attachment.outputs.iter().filter(|name| seen.insert(*name)).filter_map(|name| image.topic(name));
         for reader @ (_, follow) in outputs.flat_map(|topic| topic.followers()) {

@@ -34,12 +34,12 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The most bytes of scanned records that stay in memory. Further ones are read again when it is their turn.
+/// Maximum number of bytes of scanned records that stay in memory. Further ones are read again when it is their turn.
 const KEPT: usize = 4 << 20;
 /// No record is added to a batch of this size.
 const ENOUGH: usize = 1 << 20;
-/// The most runs in the index. Beyond that, those with the latest turns are joined.
-const MOST_RUNS: usize = 1 << 18;
+/// Maximum number of runs in the index. Beyond that, those with the latest turns are joined.
+const MAX_RUNS: usize = 1 << 18;
 
 /// The place of a record in the merged order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,7 +72,8 @@ impl Cursor {
         let value = |name| metadata.split(' ').find_map(|word| word.strip_prefix(name));
         let turn = |text: &str| {
             let mut parts = text.split(',');
-            let (time, partition) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+            let time = parts.next()?.parse().ok()?;
+            let partition = parts.next()?.parse().ok()?;
             Some(Turn {
                 time,
                 partition,
@@ -166,7 +167,8 @@ impl Collector {
             topics.push(stamp.topic.into());
             topics.len() - 1
         });
-        let (topic, Stamp { time, partition, offset: origin, .. }) = (u32::try_from(topic).unwrap_or(0), stamp);
+        let topic = u32::try_from(topic).unwrap_or(0);
+        let Stamp { time, partition, offset: origin, .. } = stamp;
         self.origins.records.push(RecordOrigin { topic, partition, offset: origin, time });
         self.offsets.push(offset);
         Ok(without_stamp(record, |it| it.append_to(&mut self.records))?)
@@ -204,7 +206,7 @@ impl Merge {
             runs: BinaryHeap::new(),
             deferred: None,
             kept: 0,
-            most_runs: MOST_RUNS,
+            most_runs: MAX_RUNS,
             missing_end: Offset::ZERO,
             latest: 0,
             codec: Compression::None,
@@ -252,15 +254,20 @@ impl Merge {
 
     fn index(&mut self, chunk: &Chunk, mut passed: Option<&mut Collector>) -> Result<(), FollowError> {
         let Some(batch) = &chunk.records else { return Ok(()) };
-        let (header, section, mut open) = (batch.header(), batch.records_section(), None::<Run>);
+        let header = batch.header();
+        let section = batch.records_section();
+        let mut open = None::<Run>;
         self.codec = chunk.codec;
         // The bytes of the open run in the section, and the end of the current record.
-        let (mut span, mut end) = (0..0, 0);
+        let mut span = 0..0;
+        let mut end = 0;
         for (record, &offset) in Records::new(&section, header.records_count).zip(&chunk.offsets) {
-            let (record, start) = (record?, end);
+            let record = record?;
+            let start = end;
             end += record.bytes().len();
             let stamp = Stamp::of(&record).ok_or(FollowError::NoStamp(offset))?;
-            let (Stamp { time, partition, topic, .. }, parts) = (stamp, NewRecord::of(header, &record));
+            let Stamp { time, partition, topic, .. } = stamp;
+            let parts = NewRecord::of(header, &record);
             self.latest = self.latest.max(time);
             let is_after =
                 |it: &Turn| (time, topic, partition, offset) > (it.time, &*it.topic, it.partition, it.offset);
@@ -291,7 +298,8 @@ impl Merge {
     fn close(&mut self, mut run: Run, bytes: &[u8]) {
         run.entries.sort_unstable_by_key(|entry| Reverse((entry.time, entry.offset)));
         if let Some(first) = run.entries.last() {
-            (run.next.time, run.next.offset) = (first.time, first.offset);
+            run.next.time = first.time;
+            run.next.offset = first.offset;
         }
         if self.kept > KEPT && self.runs.peek().is_some_and(|first| first.0 < run) {
             run.entries = Vec::new();
@@ -316,7 +324,9 @@ impl Merge {
             let Some(entry) = run.entries.pop_if(|_| !is_alone || taken.offsets.is_empty()) else { break };
             let bytes = run.bytes.get(entry.bytes).unwrap_or_default();
             let record = Records::new(bytes, 1).next().ok_or(FollowError::NoStamp(entry.offset))??;
-            let (key, value, headers) = (record.key(), record.value(), record.headers().into());
+            let key = record.key();
+            let value = record.value();
+            let headers = record.headers().into();
             let Turn { time, ref topic, partition, offset } = run.next;
             let stamp = Stamp { time, partition, offset: entry.origin, topic };
             taken.push(NewRecord { timestamp: entry.timestamp, key, value, headers }, offset, stamp)?;

@@ -59,7 +59,9 @@ impl MovedKeys {
         if !copies_table(task) {
             return Ok(());
         }
-        let (header, partition, mut sample) = (records.header(), task.at.partition, lock(&self.0));
+        let header = records.header();
+        let partition = task.at.partition;
+        let mut sample = lock(&self.0);
         for record in Records::new(&records.records_section(), header.records_count).take(count) {
             let NewRecord { key, value, timestamp, .. } = NewRecord::of(header, &record?);
             let copied = Copied { partition, timestamp, is_tombstone: value.is_none() };
@@ -72,7 +74,8 @@ impl MovedKeys {
 }
 
 fn copies_table(task: &Task) -> bool {
-    let (image, main) = (task.io.cluster.image(), &task.chain.main);
+    let image = task.io.cluster.image();
+    let main = &task.chain.main;
     let is_table = |topic: &Topic| topic.has_policy("compact") == Some(true);
     !main.has_state()
         && main.follow.query.is_none()

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// A transaction that fails after this time may have been too large. Requests time out after ten seconds.
 const TOO_LONG: Duration = Duration::from_secs(8);
 
-/// The most offsets of the next transaction.
+/// Maximum number of offsets of the next transaction.
 #[derive(Debug)]
 pub(crate) struct Portion(u32);
 

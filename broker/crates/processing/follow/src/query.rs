@@ -32,7 +32,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// The most bytes of keys that are collected for one transaction. A key that comes again later gets a second tombstone.
+/// Maximum number of bytes of keys that are collected for one transaction. A key that comes again later gets a second tombstone.
 const KEY_BYTES: usize = 16 << 20;
 /// The memory that a collected key takes besides its bytes, roughly.
 const KEY_OVERHEAD: usize = 100;
@@ -55,14 +55,16 @@ pub(crate) struct Clearing {
 impl Clearing {
     /// Returns the clearing that a topic needs on this node. That is the one from before, if it has the same work.
     pub fn of(io: &Arc<TopicIo>, topic: &Arc<Topic>, before: Option<Self>) -> Option<Self> {
-        let (build, node) = (topic.build.clone()?, io.cluster.node_id());
+        let build = topic.build.clone()?;
+        let node = io.cluster.node_id();
         let led = topic.numbered().filter(|(index, it)| it.leader == node && build.uncleared.contains(index));
         let led = Vec::from_iter(led.map(|(index, partition)| (index, partition.leader_epoch)));
         let before = before.filter(|before| before.build == build.number && before.led == led);
         if before.is_some() || led.is_empty() {
             return before;
         }
-        let (mut running, number) = (JoinSet::new(), build.number);
+        let mut running = JoinSet::new();
+        let number = build.number;
         running.spawn(OldRows { io: Arc::clone(io), topic: Arc::clone(topic), build, led: led.clone() }.run().boxed());
         Some(Self { build: number, led, _running: running })
     }
@@ -122,7 +124,9 @@ impl OldRows {
         let mut producer = self.claim(index, epoch).await?;
         let end = log.log_end();
         self.await_transactions(log, index).await?;
-        let (mut offset, mut rows, mut bytes) = (log.log_start(), Rows::new(), 0);
+        let mut offset = log.log_start();
+        let mut rows = Rows::new();
+        let mut bytes = 0;
         while offset < end {
             let chunk = self.io.read(&self.topic, index, offset..end).await?;
             for (_, record) in chunk.owned_records()? {
@@ -163,7 +167,9 @@ impl OldRows {
 
     /// Waits until all records that a partition has now are committed or aborted.
     async fn await_transactions(&self, log: &PartitionHandle, partition: PartitionId) -> Result<(), TopicError> {
-        let (waiter, end, deadline) = (Waiter::new(), log.log_end(), Instant::now() + OPEN_TRANSACTIONS);
+        let waiter = Waiter::new();
+        let end = log.log_end();
+        let deadline = Instant::now() + OPEN_TRANSACTIONS;
         let _waiting = log.wait(&waiter);
         while log.last_stable_offset() < end {
             if timeout_at(deadline, waiter.woken()).await.is_err() {

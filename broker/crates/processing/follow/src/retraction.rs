@@ -22,11 +22,12 @@ pub(crate) fn distribute(
     codec: Compression,
     outputs: &[Output],
 ) -> Result<Vec<OutputBatch>, TopicError> {
-    let (all, selected) = (read.records_section(), kept.records_section());
+    let all = read.records_section();
+    let selected = kept.records_section();
     let selected = Records::new(&selected, kept.header().records_count).collect::<Result<Vec<_>, _>>()?;
     let mut routes = routes.chunk_by(|one, next| one.record == next.record);
     // A typed record is there once for each of its outputs.
-    let selected = Vec::from_iter(selected.into_iter().map(|it| (it, routes.next().unwrap_or(&ONLY_OUTPUT))));
+    let selected: Vec<_> = selected.into_iter().map(|it| (it, routes.next().unwrap_or(&ONLY_OUTPUT))).collect();
     let mut selected = selected.chunk_by(|one, next| one.0.offset_delta() == next.0.offset_delta()).peekable();
     let mut batches = Batches::new(codec);
     for record in Records::new(&all, read.header().records_count) {

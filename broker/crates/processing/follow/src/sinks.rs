@@ -45,7 +45,8 @@ impl HoldingSinks {
         if std::mem::replace(&mut self.index, image.index()) == image.index() {
             return false;
         }
-        let (mut trimmed, mut found) = (None, Vec::new());
+        let mut trimmed = None;
+        let mut found = Vec::new();
         let is_trimmed = |topic: &&Topic| image.source(topic).followers().any(|(_, it)| it.deletes_processed);
         for sink in image.connectors().filter(|it| it.spec.kind == ConnectorKind::Sink) {
             let topics =
@@ -87,7 +88,8 @@ impl HoldingSink {
 
     /// Returns its offsets in those of the partitions that it reads. One that is missing or not known is 0.
     async fn saved_offsets(&self, io: &TopicIo, ends: &BTreeMap<TopicPartition, i64>) -> Vec<(TopicPartition, i64)> {
-        let (mut partitions, mut wanted) = (Vec::new(), Vec::new());
+        let mut partitions = Vec::new();
+        let mut wanted = Vec::new();
         for input in &self.inputs {
             for at in ends.keys().filter(|at| at.topic == input.source) {
                 partitions.push(*at);

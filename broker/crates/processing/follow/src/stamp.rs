@@ -46,7 +46,8 @@ impl<'a> Stamp<'a> {
 
     fn parse(name: &[u8], value: &'a [u8]) -> Option<Self> {
         let mut words = str::from_utf8(value).ok().filter(|_| name == HEADER)?.split_ascii_whitespace();
-        let (time, partition) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        let time = words.next()?.parse().ok()?;
+        let partition = words.next()?.parse().ok()?;
         Some(Self { time, partition, offset: words.next()?.parse().ok()?, topic: words.next()? })
     }
 
@@ -57,7 +58,8 @@ impl<'a> Stamp<'a> {
             text.extend([itoa::Buffer::new().format(number), " "]);
         }
         text.push_str(self.topic);
-        let (own, mut all) = ([(HEADER, Some(text.as_bytes()))], record.headers.to_pairs());
+        let own = [(HEADER, Some(text.as_bytes()))];
+        let mut all = record.headers.to_pairs();
         if all.is_empty() {
             return write(NewRecord { headers: HeaderSource::Pairs(&own), ..record });
         }
@@ -169,14 +171,19 @@ impl Stamper {
         codec: Compression,
         output: &Output,
     ) -> Result<Vec<OutputBatch>, FollowError> {
-        let (header, mut batches, mut text) = (results.header(), Batches::new(codec), String::new());
-        let (topic, from) = (Arc::clone(&self.topic), self.partition);
+        let header = results.header();
+        let mut batches = Batches::new(codec);
+        let mut text = String::new();
+        let topic = Arc::clone(&self.topic);
+        let from = self.partition;
         let copies = if self.is_broadcast { output.partitions.unsigned_abs() } else { 1 };
         for record in Records::new(&results.records_section(), header.records_count) {
             let record = record?;
-            let (position, result) = (record.offset_delta(), NewRecord::of(header, &record));
+            let position = record.offset_delta();
+            let result = NewRecord::of(header, &record);
             let cause = cause_of(position);
-            let (time, offset) = (self.time(result.timestamp.get(), cause.as_ref()), cause.map_or(now, |it| it.offset));
+            let time = self.time(result.timestamp.get(), cause.as_ref());
+            let offset = cause.map_or(now, |it| it.offset);
             if self.clock.is_some() && result.value.is_none() {
                 continue;
             }

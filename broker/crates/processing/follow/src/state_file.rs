@@ -116,7 +116,8 @@ impl Values for StateFile {
     }
 
     fn replace(&mut self, key: &Arc<[u8]>, value: Option<StoredValue>) -> io::Result<Option<StoredValue>> {
-        let (key, tree) = (&**key, self.tree.as_mut().ok_or(io::ErrorKind::NotFound)?);
+        let key = &**key;
+        let tree = self.tree.as_mut().ok_or(io::ErrorKind::NotFound)?;
         let replaced: redb::Result<_> = tree.with_dependent_mut(|_, Tables { values, expiry }| {
             let before = match &value {
                 Some(value) => values.insert(key, (value.expires, &*value.bytes))?.map(decode),

@@ -114,8 +114,10 @@ impl TableWriters {
     /// Returns the rounds in the current metadata, unless there is nothing to wait for.
     fn rounds(&self, task: &Task, step: &Step) -> Option<Arc<Rounds>> {
         // The last step stands for a chain, because it is the one that writes.
-        let (table, follow) = (step.follow.table.as_ref()?, &task.chain.last.follow);
-        let (image, mut known) = (task.io.cluster.image(), lock(&self.rounds));
+        let table = step.follow.table.as_ref()?;
+        let follow = &task.chain.last.follow;
+        let image = task.io.cluster.image();
+        let mut known = lock(&self.rounds);
         if known.0 != image.index() {
             let mut rounds = Rounds::new();
             if let Some(table) = image.topic(&table.topic) {
@@ -202,7 +204,8 @@ fn is_filled_by(image: &Image, topic: &str, connector: &Connector) -> bool {
 
 /// Returns true if an attachment is `reader`, or if records of `reader` reach it through topics and tables.
 fn depends_on<'a>(image: &'a Image, attachment: (&'a Topic, &'a Follow), reader: (TopicId, &str)) -> bool {
-    let (mut seen, mut next) = (BTreeSet::new(), vec![attachment]);
+    let mut seen = BTreeSet::new();
+    let mut next = vec![attachment];
     while let Some((source, follow)) = next.pop() {
         if source.id == reader.0 && follow.name == reader.1 {
             return true;
@@ -230,7 +233,8 @@ fn list(held: &Slot, image: &Image, goals: &[Goal<'_>], took: Duration) {
 /// Returns the cause and the next step for a source that has not caught up. Its error is not quoted, because it may have
 /// records of other topics. The problem `task-failed` has it for those who may see it.
 fn source_behind(source: &Connector, topic: &str) -> (String, String) {
-    let (name, runs) = (&source.name, || source.runs().map(|(_, run)| run).filter(|run| !run.has_caught_up));
+    let name = &source.name;
+    let runs = || source.runs().map(|(_, run)| run).filter(|run| !run.has_caught_up);
     let (state, shown) = if runs().any(|run| run.state == RunState::Failed) {
         (", because it has failed", format!("the error; fix that, and run `millrace connector restart {name}`"))
     } else if runs().any(|run| run.error().is_some()) {

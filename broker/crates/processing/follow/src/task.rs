@@ -79,10 +79,13 @@ impl Task {
     /// Runs until it is dropped. Calls `started` when the offset has been committed, so that later records are seen.
     pub async fn run(self: Arc<Self>, started: impl Fn()) {
         let (_lag, watch) = lag::report(&self);
-        let (mut backoff, mut stop, mut timekeeper) = (Backoff::new(), None::<Stop>, Timekeeper::new(&self));
+        let mut backoff = Backoff::new();
+        let mut stop = None::<Stop>;
+        let mut timekeeper = Timekeeper::new(&self);
         let mut portion = Portion::new();
         loop {
-            let (began, mut attempt) = (Instant::now(), Attempt::default());
+            let began = Instant::now();
+            let mut attempt = Attempt::default();
             let Err(error) = self.follow(&started, &mut stop, &mut attempt, &mut timekeeper, &mut portion).await;
             attempt.has_advanced &= !std::mem::take(&mut timekeeper.has_failed);
             timekeeper.has_halted = matches!(error, FollowError::Halted { .. });
@@ -118,7 +121,8 @@ impl Task {
 
     /// Keeps the copy of the state up to date until it is dropped, so that little is left to read if this node becomes the leader.
     pub async fn stand_by(self: Arc<Self>) {
-        let (name, mut copy) = (self.chain.main.follow.changelog(&self.keys.main.topic), self.copy.lock().await);
+        let name = self.chain.main.follow.changelog(&self.keys.main.topic);
+        let mut copy = self.copy.lock().await;
         loop {
             sleep(STANDBY_INTERVAL).await;
             let Some(topic) = self.io.cluster.image().topic(&name).cloned() else { continue };
@@ -174,8 +178,9 @@ impl Task {
         if self.is_merged() {
             timekeeper.begin_merge(self.restore_merge(&partition, offset, &mut claim.cursor).await?);
         }
-        let (mut took, mut inbox) = (Duration::ZERO, InboxWatch::default());
-        let mut awaited = Vec::from_iter(self.chain.steps.iter().map(|_| Awaited::default()));
+        let mut took = Duration::ZERO;
+        let mut inbox = InboxWatch::default();
+        let mut awaited: Vec<_> = self.chain.steps.iter().map(|_| Awaited::default()).collect();
         loop {
             let has_caught_up = partition.last_stable_offset() <= offset;
             attempt.has_advanced |= has_caught_up;
@@ -200,7 +205,8 @@ impl Task {
                 claim.ahead_of_cleaner = Some(self.io.clock.now());
             }
             self.await_rights().await;
-            let (unread, mut end) = (offset.max(claim.cursor.scanned), Offset::new(i64::MAX));
+            let unread = offset.max(claim.cursor.scanned);
+            let mut end = Offset::new(i64::MAX);
             for (step, awaited) in self.chain.steps.iter().zip(&mut awaited) {
                 end = end
                     .min(step.table_writers.admit(self, step, awaited, unread, partition.last_stable_offset()).await);
@@ -216,7 +222,8 @@ impl Task {
                 end = end.min(if unread < record { record } else { record.next() });
             }
             // With a rate, a transaction has the records of a tenth of a second.
-            let (from, rate) = (unread.max(partition.log_start()), self.chain.rate());
+            let from = unread.max(partition.log_start());
+            let rate = self.chain.rate();
             let most = rate.div_ceil(10).min(portion.offsets());
             let end = end.min(partition.last_stable_offset()).min(from.plus(most.into()));
             self.check_epoch(&partition)?;
@@ -227,7 +234,8 @@ impl Task {
             // While a plugin waits, or repeats what has failed, no transaction is open that could time out.
             let time =
                 if !attempt.has_advanced || self.chain.can_wait() { Duration::ZERO } else { LONGEST_TRANSACTION };
-            let (extent, cursor) = (Extent { start: offset, end, time, stopped_at, skips_first }, claim.cursor.clone());
+            let extent = Extent { start: offset, end, time, stopped_at, skips_first };
+            let cursor = claim.cursor.clone();
             let next = self.transaction(&partition, &mut claim, changelog.as_ref(), extent, timekeeper).await;
             portion.after(began.elapsed(), next.is_ok());
             let next = next?;
@@ -331,7 +339,8 @@ impl Task {
             }
             return Ok((start.next(), None));
         }
-        let (mut offset, began) = (start, Instant::now());
+        let mut offset = start;
+        let began = Instant::now();
         while offset < end && (offset == start || began.elapsed() < time) {
             // A transaction that waits for the bucket would hold back all readers of its outputs.
             if offset > start && !matches!(timeout_at(began + time, partition.download(offset)).await, Ok(Ok(()))) {
@@ -351,7 +360,8 @@ impl Task {
                 next = after;
             }
             if let Some(records) = records {
-                let (topic, called) = (topic_of_file(&self.keys.main.topic), Instant::now());
+                let topic = topic_of_file(&self.keys.main.topic);
+                let called = Instant::now();
                 let passage =
                     self.with_causes(Passage::stored(records, offsets, topic, self.at.partition.get()), work)?;
                 let processed = match self.call(0, &passage, work).await {
@@ -410,7 +420,8 @@ impl Task {
 
     /// Commits a transaction, and then counts the outcomes of its records for each step.
     async fn commit(&self, claim: &mut Claim, offset: Offset, balances: &[RecordBalance]) -> Result<(), FollowError> {
-        let (partition, committed) = (self.at.partition, (offset, self.keys.main.epoch));
+        let partition = self.at.partition;
+        let committed = (offset, self.keys.main.epoch);
         let metrics = || self.chain.steps.iter().filter_map(|step| step.stage.plugin_metrics());
         metrics().zip(balances).for_each(|(metrics, balance)| metrics.committing(partition, committed, *balance));
         self.keys.commit(claim, offset).await?;
@@ -419,7 +430,8 @@ impl Task {
     }
 
     async fn read(&self, partition: &PartitionHandle, range: Range<Offset>) -> Result<Chunk, FollowError> {
-        let (offset, from) = (range.start, range.start.max(partition.log_start()));
+        let offset = range.start;
+        let from = range.start.max(partition.log_start());
         if from != offset {
             lag::report_skipped(self, (&*self.keys.main.topic, self.at), offset..from).await;
         }

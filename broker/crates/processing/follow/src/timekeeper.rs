@@ -49,7 +49,8 @@ pub(crate) struct SharedTime {
 
 impl SharedTime {
     fn lineage(&self, task: &Task) -> Arc<Lineage> {
-        let (image, mut known) = (task.io.cluster.image(), lock(&self.lineage));
+        let image = task.io.cluster.image();
+        let mut known = lock(&self.lineage);
         if known.0 != image.index() {
             *known = (image.index(), Arc::new(Lineage::of(&image, task.at.topic, &task.chain.main.follow)));
         }
@@ -161,7 +162,8 @@ impl Timekeeper {
         (offset, committed): (Offset, Progress),
         state: Option<&KeyedStore>,
     ) -> Result<(), FollowError> {
-        let (waiter, mut images) = (Waiter::new(), task.io.cluster.watch());
+        let waiter = Waiter::new();
+        let mut images = task.io.cluster.watch();
         let _waiting = partition.wait(&waiter);
         loop {
             self.follow_lineage(task, committed, state);
@@ -243,7 +245,8 @@ impl Timekeeper {
                 let idle = self.lineage.upstream_idle;
                 let time = self.watermark.expected(survey, idle, [merge.latest, i64::MAX]);
                 watcher.note_read(merge.latest);
-                let (is_any_order, end) = (self.ordering.is_any_order, partition.log_end());
+                let is_any_order = self.ordering.is_any_order;
+                let end = partition.log_end();
                 match self.query {
                     Some(_) => self.releases.update_in_query(survey, time, is_any_order, end),
                     None => self.releases.update(survey, (time, idle), is_any_order, end),
@@ -260,7 +263,8 @@ impl Timekeeper {
             self.watermark.update(survey, self.lineage.upstream_idle, [read, most], partition.log_end());
         }
         loop {
-            let (stable, range) = (partition.last_stable_offset(), self.watermark.unscanned());
+            let stable = partition.last_stable_offset();
+            let range = self.watermark.unscanned();
             let range = range.start.max(partition.log_start())..range.end.min(stable);
             if range.is_empty() {
                 return Ok(());
@@ -384,7 +388,9 @@ impl Timekeeper {
         roles: (bool, bool),
     ) -> Result<(), FollowError> {
         if roles.0 {
-            (self.last_read, self.timed_out, self.dropped) = (self.clock.monotonic(), 0, 0);
+            self.last_read = self.clock.monotonic();
+            self.timed_out = 0;
+            self.dropped = 0;
         }
         self.progress.note(records, processed.deferred, processed.batch.as_ref(), roles)
     }
@@ -402,7 +408,8 @@ impl Timekeeper {
 
     /// Notes the progress of a [`Stamper`](crate::stamp::Stamper).
     pub const fn note_stamps(&mut self, Progress { stamp, has_new_timestamps, .. }: Progress) {
-        (self.progress.stamp, self.progress.has_new_timestamps) = (stamp, has_new_timestamps);
+        self.progress.stamp = stamp;
+        self.progress.has_new_timestamps = has_new_timestamps;
         // The committed time must not be after the next stamps, which now follow the results.
         self.progress.sets_times |= has_new_timestamps;
     }
@@ -470,7 +477,9 @@ impl Timekeeper {
         }
         self.late_records += records;
         let total = self.late_records;
-        let (topic, partition, follow) = (task.names().0, task.at.partition, &task.chain.main.follow);
+        let topic = task.names().0;
+        let partition = task.at.partition;
+        let follow = &task.chain.main.follow;
         let fate = match follow.dead_letter_topic.as_ref().filter(|_| follow.time.keeps_late) {
             Some(dead_letter_topic) => format!("they were written to the dead-letter topic {dead_letter_topic}"),
             None => "they were dropped, because the topic file does not set late = \"dead-letter\" for the plugin"

@@ -41,11 +41,11 @@ const TICK: Duration = Duration::from_secs(1);
 const SOON: Duration = Duration::from_secs(60);
 /// The pause after a check is at least so many times as long as the check.
 const REST: u32 = 10;
-/// The most bytes of deleted keys in memory. For more, the topic is read again.
+/// Maximum number of bytes of deleted keys in memory. For more, the topic is read again.
 const KEY_BYTES: usize = 32 << 20;
 /// The memory that a key takes besides its bytes, roughly.
 const KEY_OVERHEAD: usize = 150;
-/// The most bytes of keys in a batch of tombstones.
+/// Maximum number of bytes of keys in a batch of tombstones.
 const BATCH_BYTES: usize = 256 << 10;
 /// How often a batch of tombstones may lose the race against producers. The next check then tries again.
 const ATTEMPTS: usize = 100;
@@ -95,7 +95,8 @@ pub fn check_tombstones(io: Arc<TopicIo>) -> BoxFuture<'static, ()> {
         let mut tables = BTreeMap::<TopicId, CheckedTable>::new();
         loop {
             sleep(TICK).await;
-            let (image, local) = (io.cluster.image(), io.partitions.sharing_keys());
+            let image = io.cluster.image();
+            let local = io.partitions.sharing_keys();
             tables.retain(|id, _| local.contains_key(id));
             for (topic, replicas) in local.iter().filter_map(|(id, replicas)| Some((image.topic_by_id(*id)?, replicas)))
             {
@@ -149,8 +150,11 @@ impl CheckedTable {
     async fn check(&mut self, io: &TopicIo, topic: &Topic, replicas: &[PartitionHandle]) -> Result<usize, FollowError> {
         let ends = io.offsets(topic, OffsetSpec::LastStable).await?;
         let mut kept = BTreeMap::from_iter(ends.iter().map(|(at, end)| (*at, KeptTombstones::from_offset(*end))));
-        let (extent, erases) = (Extent { io, topic, replicas, ends: &ends }, repeats_tombstones(topic));
-        let (mut after, mut total, mut is_complete) = (None, 0, self.clean_ends.as_ref() == Some(&ends));
+        let extent = Extent { io, topic, replicas, ends: &ends };
+        let erases = repeats_tombstones(topic);
+        let mut after = None;
+        let mut total = 0;
+        let mut is_complete = self.clean_ends.as_ref() == Some(&ends);
         let leads = |at: &PartitionId| topic.partition(*at).is_some_and(|it| it.leader == io.cluster.node_id());
         let mut scattered = if erases && !is_complete { ScatteredKeys::search() } else { ScatteredKeys::default() };
         while scattered.needs_reading() {
@@ -280,9 +284,11 @@ fn find_hidden(
 ) -> BTreeMap<PartitionId, HiddenRows> {
     let mut hidden = BTreeMap::<PartitionId, HiddenRows>::new();
     for records in keys.into_values().filter(|records| records.len() > 1) {
-        let (mut records, mut versions) = (Vec::from_iter(records), Versions::default());
+        let mut records = Vec::from_iter(records);
+        let mut versions = Versions::default();
         records.shared_sort_by_key(|(_, last)| last.offset);
-        let (mut deleted_at, mut written_at) = (BTreeMap::new(), BTreeMap::new());
+        let mut deleted_at = BTreeMap::new();
+        let mut written_at = BTreeMap::new();
         for ((partition, _), last) in &records {
             versions.add(partition.get(), Place::at(last.timestamp.get()), (!last.is_tombstone).then_some(&[]));
             deleted_at.extend(last.is_tombstone.then_some((*partition, last.offset)));
@@ -321,7 +327,8 @@ async fn delete(
     (mut rows, is_typed): (HiddenRows, bool),
     mut next: Offset,
 ) -> Result<(), FollowError> {
-    let (epoch, mut failures) = (log.leader_epoch(), 0);
+    let epoch = log.leader_epoch();
+    let mut failures = 0;
     while failures < ATTEMPTS {
         next = forget_rewritten(io, log, (&mut rows, is_typed), next).await?;
         let mut batch = BatchBuilder::new();

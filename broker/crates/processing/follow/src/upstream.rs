@@ -102,7 +102,8 @@ impl Survey {
     /// Returns the cause and the next step if a partition that is not idle has long kept the time behind that of the others, or behind
     /// the timestamp `read`.
     fn holder(&self, idle: Duration, read: i64) -> Option<(String, String)> {
-        let (slowest, latest) = (self.slowest(idle).0?, self.latest().max(read));
+        let slowest = self.slowest(idle).0?;
+        let latest = self.latest().max(read);
         let mut holders = self.partitions.iter().filter(|(_, it)| it.progress.time == slowest && slowest < latest);
         holders.find_map(|((topic, name, partition), it)| {
             let stands = it.activity != Activity::CaughtUp && it.unchanged_since.elapsed() >= HELD.0;
@@ -171,12 +172,15 @@ impl Watcher {
     /// Starts to watch the upstream partitions of the attachment of a task. Unless it `lists_holders`, one that holds
     /// back the time is no problem.
     pub fn start(of: &Task, lists_holders: bool) -> Self {
-        let (io, topic, follow) = (Arc::clone(&of.io), of.at.topic, of.chain.main.follow.clone());
-        let ((sender, surveys), held) =
-            (watch::channel(None), io.cluster.problems().slot(Code::TimeHeld, of.subject()));
+        let io = Arc::clone(&of.io);
+        let topic = of.at.topic;
+        let follow = of.chain.main.follow.clone();
+        let (sender, surveys) = watch::channel(None);
+        let held = io.cluster.problems().slot(Code::TimeHeld, of.subject());
         let read = Arc::<AtomicI64>::default();
         let overdue = Arc::<Overdue>::default();
-        let (shared, distant) = (Arc::clone(&read), DistantSurveys::new(topic, Arc::clone(&overdue)));
+        let shared = Arc::clone(&read);
+        let distant = DistantSurveys::new(topic, Arc::clone(&overdue));
         let mut task = JoinSet::new();
         let surveying =
             async move { run(&io, (topic, &follow), &sender, lists_holders.then_some(&held), &shared, distant).await };
@@ -198,9 +202,13 @@ async fn run(
     read: &AtomicI64,
     mut distant: DistantSurveys,
 ) {
-    let (mut index, mut lineage, mut succeeded) = (0, Lineage::default(), Instant::now());
+    let mut index = 0;
+    let mut lineage = Lineage::default();
+    let mut succeeded = Instant::now();
     loop {
-        let (image, began, last) = (io.cluster.image(), Instant::now(), surveys.borrow().clone());
+        let image = io.cluster.image();
+        let began = Instant::now();
+        let last = surveys.borrow().clone();
         if index != image.index() {
             (index, lineage) = (image.index(), Lineage::of(&image, topic, follow));
         }
@@ -263,7 +271,8 @@ async fn add(
     // The ends are read after the offsets, so a partition that has caught up had no records left during the survey.
     let led: Vec<_> = topic.numbered().filter(|(_, it)| it.leader.get() >= 0).map(|(index, _)| index).collect();
     let ends = io.client.offsets(topic, &led, OffsetSpec::HighWatermark).await.unwrap_or_default();
-    let (now, now_ms) = (Instant::now(), io.clock.monotonic());
+    let now = Instant::now();
+    let now_ms = io.clock.monotonic();
     for (index, partition) in topic.numbered() {
         let found = offsets.get(&index);
         let progress = feeder.progress(found.map_or("", |it| &it.metadata));
@@ -296,7 +305,8 @@ pub(crate) mod tests {
         let began = Instant::now();
         let partition = |(index, (time, activity, seconds)): (i32, &(i64, Activity, u64))| {
             let progress = Progress { time: *time, written: *time, ..Progress::default() };
-            let (since, last_commit) = (began - Duration::from_secs(*seconds), (Some(0), LeaderEpoch::NONE));
+            let since = began - Duration::from_secs(*seconds);
+            let last_commit = (Some(0), LeaderEpoch::NONE);
             let partition = UpstreamPartition {
                 progress,
                 activity: *activity,

@@ -50,7 +50,9 @@ pub(crate) struct Watermark {
 
 impl Default for Watermark {
     fn default() -> Self {
-        let (mark, earliest, samples) = (Mark { time: 0, from: Offset::ZERO }, VecDeque::new(), VecDeque::new());
+        let mark = Mark { time: 0, from: Offset::ZERO };
+        let earliest = VecDeque::new();
+        let samples = VecDeque::new();
         Self { reached: 0, mark, scanned: Offset::ZERO, earliest, samples, delayed: 0 }
     }
 }

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The most free bytes at the end of a thread's heap.
+/// Maximum number of free bytes at the end of a thread's heap.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 const LIMIT: std::ffi::c_int = 4 << 20;
 

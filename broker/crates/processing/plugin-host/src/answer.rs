@@ -123,7 +123,7 @@ impl Answer {
     }
 }
 
-/// The most bytes of a reason that are kept.
+/// Maximum number of bytes of a reason that are kept.
 const REASON: usize = 512;
 
 /// Truncates a text to at most `most` bytes, at a character boundary.

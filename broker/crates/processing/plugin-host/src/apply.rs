@@ -17,7 +17,7 @@ pub(crate) const AS_IT_WAS: u32 = u32::MAX - 1;
 /// The partition word of a router that stands for the number of the record's own partition.
 const SAME_PARTITION: u32 = u32::MAX - 1;
 
-/// The most bytes of records to which the answers for a batch may grow, unless the batch itself has more than half of it. An answer may give
+/// Maximum number of bytes of records to which the answers for a batch may grow, unless the batch itself has more than half of it. An answer may give
 /// every record the same bytes as its value, so it says little about the size of the result.
 const LARGEST_RESULT: usize = 64 << 20;
 
@@ -133,7 +133,8 @@ impl Applied {
         if let Some(chosen) = chosen.filter(|chosen| chosen.len() != results.len()) {
             return Err(fault(format!("it chooses {} outputs for {} results", chosen.len(), results.len())));
         }
-        let (chosen, outputs) = (chosen.unwrap_or_default(), self.outputs.max(1));
+        let chosen = chosen.unwrap_or_default();
+        let outputs = self.outputs.max(1);
         if let Some(output) = chosen.iter().find(|output| **output as usize >= outputs) {
             return Err(fault(format!("a result has the output {output} of {outputs}")));
         }
@@ -175,7 +176,8 @@ impl Records {
             return Err(Fault::ResultSize(self.largest_result(out)));
         }
         let before = (out.bytes.len(), out.count, out.max_timestamp, out.replaced, out.changed);
-        let (routes, added) = (out.routes.len(), out.added);
+        let routes = out.routes.len();
+        let added = out.added;
         let done = match &answer.0 {
             AnswerContent::Unchanged => {
                 self.keep(range, out);
@@ -192,7 +194,10 @@ impl Records {
             out.bytes.truncate(before.0);
             out.routes.truncate(routes);
             out.added = added;
-            (out.count, out.max_timestamp, out.replaced, out.changed) = (before.1, before.2, before.3, before.4);
+            out.count = before.1;
+            out.max_timestamp = before.2;
+            out.replaced = before.3;
+            out.changed = before.4;
         }
         done
     }
@@ -215,14 +220,17 @@ impl Records {
 
     /// Returns the space for the header of a batch, followed by the records, in which each added one has moved all later offsets by one.
     pub fn renumbered(&self) -> Vec<u8> {
-        let (mut out, mut before, mut added) = (Applied::with_capacity(self.data.len()).bytes, None, 0);
+        let mut out = Applied::with_capacity(self.data.len()).bytes;
+        let mut before = None;
+        let mut added = 0;
         for layout in &self.layouts {
             added += i64::from(before.replace(layout.offset_delta) == Some(layout.offset_delta));
             // The offset delta follows the attributes and the timestamp delta.
             let mut cursor = Cursor::new(&self.data, layout.body as usize + 1);
             let [from, upto] = [(); 2].map(|()| cursor.long().map_or(layout.end, |_| cursor.at() as u32));
-            let (front, delta, back) =
-                (self.part(layout.body, from), added + i64::from(layout.offset_delta), self.part(upto, layout.end));
+            let front = self.part(layout.body, from);
+            let delta = added + i64::from(layout.offset_delta);
+            let back = self.part(upto, layout.end);
             write_varlong(&mut out, (front.len() + varlong_len(delta) + back.len()) as i64);
             out.extend_from_slice(front);
             write_varlong(&mut out, delta);
@@ -249,10 +257,13 @@ impl Records {
                 *byte = *byte & !(1 << (index % 8)) | u8::from(on_rejection == OnRejection::Pass) << (index % 8);
             }
         }
-        let (words, layouts) = (self.words.get(range.clone()), self.layouts.get(range.clone()));
+        let words = self.words.get(range.clone());
+        let layouts = self.layouts.get(range.clone());
         let (Some(words), Some(layouts)) = (words, layouts) else { return Err(fault("no such records".into())) };
         // Consecutive records that are kept are copied together.
-        let (Range { start: mut run, end }, mut kept, mut latest) = (self.span(&range), 0, out.max_timestamp);
+        let Range { start: mut run, end } = self.span(&range);
+        let mut kept = 0;
+        let mut latest = out.max_timestamp;
         for ((words, layouts), byte) in words.chunks(8).zip(layouts.chunks(8)).zip(&*bits) {
             for (bit, (words, layout)) in words.iter().zip(layouts).enumerate() {
                 if byte >> bit & 1 == 1 {
@@ -266,7 +277,8 @@ impl Records {
             }
         }
         out.bytes.extend_from_slice(self.data.get(run..end).unwrap_or_default());
-        (out.count, out.max_timestamp) = (out.count + kept, latest);
+        out.count += kept;
+        out.max_timestamp = latest;
         out.changed |= usize::try_from(kept) != Ok(range.len());
         Ok(())
     }
@@ -280,7 +292,8 @@ impl Records {
         let mut copies = copies.iter().peekable();
         let mut rejected = routes.rejected.iter().map(|rejection| rejection.index as usize).peekable();
         for i in 0..range.len() {
-            let (record, before) = (usize::try_from(out.count).unwrap_or(0), out.routes.len());
+            let record = usize::try_from(out.count).unwrap_or(0);
+            let before = out.routes.len();
             while let Some([_, output, partition]) = copies.next_if(|[index, ..]| *index as usize == i) {
                 let output = *output as usize;
                 if output >= out.outputs {
@@ -345,7 +358,8 @@ impl Records {
         if changes.verdicts.len() != range.len() {
             return Err(fault(format!("{} verdicts for {} records", changes.verdicts.len(), range.len())));
         }
-        let (words, layouts) = (self.words.get(range.clone()), self.layouts.get(range.clone()));
+        let words = self.words.get(range.clone());
+        let layouts = self.layouts.get(range.clone());
         let (Some(words), Some(layouts)) = (words, layouts) else { return Err(fault("no such records".into())) };
         out.bytes.reserve(self.span(&range).len().max(changes.data.len()));
         let mut rejected = changes.rejected.iter().map(|rejection| rejection.index as usize).peekable();
@@ -402,7 +416,8 @@ impl Records {
         value: Option<&[u8]>,
         out: &mut Applied,
     ) -> Result<(), Fault> {
-        let (front, back) = (self.part(layout.body, layout.value), self.part(layout.headers, layout.end));
+        let front = self.part(layout.body, layout.value);
+        let back = self.part(layout.headers, layout.end);
         let len = front.len() + back.len() + field_len(value);
         self.check_size(len, out)?;
         write_varlong(&mut out.bytes, len as i64);
@@ -436,7 +451,8 @@ impl Records {
                 records.map(|[index, new @ ..]| Some(of_record(new, sources.get(*index as usize)?, data))).sum()
             }
             AnswerContent::Changes(Changes { verdicts, data, spans, .. }) => {
-                let (mut spans, mut size) = (spans.as_slice(), 0);
+                let mut spans = spans.as_slice();
+                let mut size = 0;
                 for (verdict, old) in verdicts.iter().zip(sources) {
                     let [count] =
                         if *verdict == RECORDS { take(&mut spans, 0).ok()? } else { [u32::from(*verdict == RECORD)] };

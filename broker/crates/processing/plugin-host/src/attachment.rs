@@ -44,11 +44,11 @@ pub struct Attachment {
     start_memory: u64,
 }
 
-/// The most bytes of records and index in one call, unless a single record is larger.
+/// Maximum number of bytes of records and index in one call, unless a single record is larger.
 const CALL: usize = 256 << 10;
 /// The same for an aggregate, whose answer may be many times as large as its records.
 const CALL_OF_AGGREGATE: usize = 16 << 10;
-/// The most words of its index buffer that an idle instance keeps.
+/// Maximum number of words of its index buffer that an idle instance keeps.
 const KEPT_WORDS: usize = 64 << 10;
 
 impl Attachment {
@@ -73,7 +73,8 @@ impl Attachment {
             return Err(Fault::NotGranted(grant).into());
         }
         options.limits.check()?;
-        let (given, host) = (options.limits.memory, runtime.budget.limit());
+        let given = options.limits.memory;
+        let host = runtime.budget.limit();
         if given > host {
             return Err(LimitError::HostMemory { given, host }.into());
         }
@@ -129,7 +130,8 @@ impl Attachment {
     /// [call services](Plugin::calls_services).
     pub fn concurrency(&self, records: &Records, range: Range<usize>) -> usize {
         let Some(services) = self.granted.as_ref().and_then(|granted| granted.services.as_ref()) else { return 0 };
-        let (words, mut keys) = (records.words.get(range).unwrap_or_default(), BTreeSet::new());
+        let words = records.words.get(range).unwrap_or_default();
+        let mut keys = BTreeSet::new();
         let is_first = |&&[at, len, ..]: &&[u32; WORDS]| {
             len == NULL || keys.insert(records.data.get(at as usize..at as usize + len as usize))
         };
@@ -224,7 +226,9 @@ impl Attachment {
         if bytes as u64 > self.options.limits.memory {
             return Err(Fault::Large { bytes, limit: self.options.limits.memory });
         }
-        let (mut waiter, mut wants_new, mut has_timed_out) = (self.waiter(cancel), false, false);
+        let mut waiter = self.waiter(cancel);
+        let mut wants_new = false;
+        let mut has_timed_out = false;
         let caller = stores.caller.as_ref().filter(|_| self.uses_caller);
         // An instance finds the origin of a record by its position in the call.
         let of_call = stores
@@ -234,7 +238,8 @@ impl Attachment {
         let call = CallOptions { stores: of_call.as_ref().unwrap_or(stores), time, cancel, mode: RunMode::GuestThread };
         loop {
             let mut checked_out = self.check_out(caller, wants_new, &mut waiter)?;
-            let (may_repeat, is_used) = (range.len() == 1 && !has_timed_out, checked_out.instance.is_used);
+            let may_repeat = range.len() == 1 && !has_timed_out;
+            let is_used = checked_out.instance.is_used;
             let fault = match self.try_call(&mut checked_out, &call, records, range.clone()) {
                 Ok(answer) => {
                     self.put_back(checked_out);
@@ -261,7 +266,8 @@ impl Attachment {
     /// Fails if the batch must fall back to a guest thread. The fault says nothing about its records.
     pub fn call_inline(&self, records: &Records, range: Range<usize>) -> Result<Answer, Fault> {
         let mut checked_out = self.idle.pop_small(inline::MEMORY).ok_or(Fault::Cancelled)?;
-        let (stores, cancel) = (&Stores::default(), &CancelToken::default());
+        let stores = &Stores::default();
+        let cancel = &CancelToken::default();
         let call = CallOptions { stores, time: inline::QUICK, cancel, mode: RunMode::Inline };
         let answer = self.try_call(&mut checked_out, &call, records, range)?;
         self.put_back(checked_out);

@@ -116,7 +116,8 @@ impl Budget {
         let mut queue = lock(&self.queue);
         while let Some((_, missing)) = queue.waiting.front_mut() {
             let part = bytes.min(*missing);
-            (*missing, bytes) = (*missing - part, bytes - part);
+            *missing -= part;
+            bytes -= part;
             if *missing > 0 {
                 break;
             }

@@ -22,7 +22,7 @@ pub(crate) struct Cache {
     dir: PathBuf,
     /// A hash of the engine's version, its configuration and the machine.
     engine: String,
-    /// The most bytes, if other processes use the directory too.
+    /// Maximum number of bytes, if other processes use the directory too.
     shared: Option<u64>,
     /// The files that have failed their checksum, until [`Cache::take_damaged`] returns them.
     damaged: Mutex<Vec<PathBuf>>,

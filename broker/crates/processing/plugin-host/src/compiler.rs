@@ -15,7 +15,7 @@ use crate::cancel::CancelToken;
 use crate::error::{CompileLimit, LoadError};
 use crate::layout::Layout;
 use crate::limits::{
-    COMPILER_CODE, COMPILER_CPU_SECONDS, COMPILER_MEMORY, MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES,
+    COMPILER_CODE, COMPILER_CPU_SECONDS, COMPILER_MEMORY, MAX_CORE_INSTANCES, MAX_MEMORIES, MAX_TABLES,
 };
 use millrace_model::lock;
 use rustix::process::{Resource, Rlimit, getrlimit, setpriority_process, setrlimit};
@@ -49,9 +49,9 @@ const REFUSED: u8 = 3;
 
 /// The `nice` value of a child. Requests are served first, but a large component must still get its share of a busy machine.
 const PRIORITY: i32 = 5;
-/// The most children at the same time.
+/// Maximum number of children at the same time.
 const CHILDREN: usize = 2;
-/// The most bytes of an error that are read from a child.
+/// Maximum number of bytes of an error that are read from a child.
 const REASON: usize = 4096;
 
 /// True if the binary compiles components when it gets [`ARGUMENT`].
@@ -242,9 +242,9 @@ fn compile_error(reason: String) -> LoadError {
 /// Returns the error for a component with more parts than the engine's pool has for one, or `None` if wasmtime refuses it for another reason.
 pub(crate) fn too_many_parts(reason: &str) -> Option<LoadError> {
     let parts = [
-        ("core module instances", "core instances", MOST_CORE_INSTANCES),
-        ("linear memories", "linear memories", MOST_MEMORIES),
-        ("tables", "tables", MOST_TABLES),
+        ("core module instances", "core instances", MAX_CORE_INSTANCES),
+        ("linear memories", "linear memories", MAX_MEMORIES),
+        ("tables", "tables", MAX_TABLES),
     ];
     let is_exceeded = |name: &str| reason.contains(&format!("{name}, which exceeds the configured maximum"));
     let (_, parts, most) = parts.into_iter().find(|(name, ..)| is_exceeded(name))?;

@@ -13,7 +13,7 @@ use millrace_model::record::write_varlong;
 use millrace_plugin_types::Fault;
 
 /// No call of an aggregate has this many records.
-const MOST_RECORDS: u32 = 1 << 16;
+const MAX_RECORDS: u32 = 1 << 16;
 /// [`Attachment::wake`] ends after this many calls, or when their results have this many bytes.
 const ENOUGH: (u64, usize) = (4096, 1 << 20);
 
@@ -64,7 +64,7 @@ impl Entries {
     }
 
     pub(crate) fn report_late(&mut self, index: u32) -> Result<(), Fault> {
-        if index >= MOST_RECORDS {
+        if index >= MAX_RECORDS {
             return Err(Fault::Answer(format!("the late record {index} is not in the call")));
         }
         self.event_time.late.insert(index, self.time.saturating_sub(self.event_time.timestamp).max(0));
@@ -169,7 +169,8 @@ impl Attachment {
 
 /// Returns a record without key, value and headers.
 fn empty_record(timestamp_delta: i64) -> Vec<u8> {
-    let (mut body, mut record) = (vec![0], Vec::new());
+    let mut body = vec![0];
+    let mut record = Vec::new();
     [timestamp_delta, 0, -1, -1, 0].into_iter().for_each(|number| write_varlong(&mut body, number));
     write_varlong(&mut record, body.len() as i64);
     [record, body].concat()

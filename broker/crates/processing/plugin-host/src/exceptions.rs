@@ -9,9 +9,9 @@ use millrace_model::lock;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-/// The most exceptions that wait.
+/// Maximum number of exceptions that wait.
 const MOST: usize = 100;
-/// The most bytes of a text that are kept.
+/// Maximum number of bytes of a text that are kept.
 const TEXT: usize = 16 << 10;
 
 /// The reported texts, by the position of their record in the call.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The most fields of an attachment that are kept.
+/// Maximum number of fields of an attachment that are kept.
 const MOST: usize = 1000;
 
 /// What the instances of an attachment have reported. A field that one of them has found stays found.

@@ -51,7 +51,8 @@ impl<'a> Calls<'a> {
         let mut calls = Self::default();
         for [_, _, _, _, at, len, ..] in index.as_chunks::<WORDS>().0 {
             let encoded = part(data, (*at, *len));
-            let (length, first) = (calls.lines.len(), calls.count);
+            let length = calls.lines.len();
+            let first = calls.count;
             let arguments = headers(encoded).filter(|header| header.name == ARGUMENTS.as_bytes()).last();
             let request = match arguments.map(|header| calls.add(header.value)) {
                 None => Request::Nothing,
@@ -93,7 +94,10 @@ impl<'a> Calls<'a> {
         if self.requests.iter().all(|request| matches!(request, Request::Nothing)) {
             return Ok(Answer::UNCHANGED);
         }
-        let (mut verdicts, mut data, mut spans, mut rejected) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut verdicts = Vec::new();
+        let mut data = Vec::new();
+        let mut spans = Vec::new();
+        let mut rejected = Vec::new();
         for (index, request) in (0..).zip(&self.requests) {
             let verdict = match request {
                 Request::Nothing => Ok(KEEP),
@@ -101,7 +105,8 @@ impl<'a> Calls<'a> {
                 Request::Calls(encoded, own) => array(values.get(own.clone()).unwrap_or_default()).map(|array| {
                     let start = data.len();
                     write_headers(encoded, &array, &mut data);
-                    let (at, len) = (start as u32, (data.len() - start) as u32);
+                    let at = start as u32;
+                    let len = (data.len() - start) as u32;
                     // The last two words are the timestamp -2^63, which means no change.
                     spans.extend([0, AS_IT_WAS, 0, AS_IT_WAS, at, len, 0, 1 << 31]);
                     RECORD
@@ -117,7 +122,8 @@ impl<'a> Calls<'a> {
 
     /// Returns the JSON of each call's result, or the reason why the call has failed.
     fn check<'r>(&self, results: &'r Results) -> Result<Vec<Result<&'r str, &'r str>>, String> {
-        let (mut lines, mut rejected) = (results.values.split_terminator('\n'), results.rejected.iter().peekable());
+        let mut lines = results.values.split_terminator('\n');
+        let mut rejected = results.rejected.iter().peekable();
         let mut values = Vec::with_capacity(self.count);
         for call in 0..self.count {
             let line = lines.next().ok_or_else(|| format!("{call} results for {} calls", self.count))?;
@@ -168,7 +174,8 @@ fn headers(encoded: &[u8]) -> impl Iterator<Item = Header<'_>> {
     let mut cursor = Cursor::new(encoded, 0);
     std::iter::from_fn(move || {
         let start = cursor.at();
-        let (name, value) = (part(encoded, cursor.span()??), part(encoded, cursor.span()?.unwrap_or_default()));
+        let name = part(encoded, cursor.span()??);
+        let value = part(encoded, cursor.span()?.unwrap_or_default());
         Some(Header { name, value, encoded: encoded.get(start..cursor.at())? })
     })
 }

@@ -33,7 +33,7 @@ pub(crate) struct Host {
     pub precompiled: Precompiled,
     pub logs: Arc<WaitingLines>,
     pub ticker: Option<Ticker>,
-    /// The most bytes of linear memory that all connectors may use together.
+    /// Maximum number of bytes of linear memory that all connectors may use together.
     pub connector_memory: u64,
     pub certificates: Option<Arc<dyn Certificates>>,
     /// `None` until a connector is loaded.

@@ -7,9 +7,9 @@ use millrace_model::lock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// The most idle instances of an attachment whose callers have their own. Any number of principals may call, and all attachments share the
+/// Maximum number of idle instances of an attachment whose callers have their own. Any number of principals may call, and all attachments share the
 /// places of the runtime.
-const MOST_OF_CALLERS: usize = 64;
+const MAX_OF_CALLERS: usize = 64;
 
 /// The last instance that became idle is used first, and the first one is dropped first.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ impl IdleInstances {
     pub(crate) fn push(&self, idle: IdleInstance) {
         let mut instances = lock(&self.instances);
         self.memory.store(self.memory() + idle.instance.memory(), Ordering::Relaxed);
-        let is_full = idle.instance.uses_caller && instances.len() >= MOST_OF_CALLERS;
+        let is_full = idle.instance.uses_caller && instances.len() >= MAX_OF_CALLERS;
         instances.push(idle);
         drop(instances);
         if is_full {

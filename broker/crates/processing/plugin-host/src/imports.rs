@@ -134,7 +134,8 @@ fn define_state<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>)
     type Put = (WasmList<u8>, WasmList<u8>, Option<i64>);
     instance.func_wrap("put", |mut store: StoreContextMut<'_, T>, (key, value, expires): Put| {
         let host = store.data_mut().as_mut();
-        let (state, has_lead) = (shared_state(host)?, host.can_close_windows);
+        let state = shared_state(host)?;
+        let has_lead = host.can_close_windows;
         let mut state = state.lock();
         let expires = expires.map(|expires| if has_lead { state.with_lead(expires) } else { expires });
         Ok(state.put(key.as_le_slice(&store), value.as_le_slice(&store), expires)?)

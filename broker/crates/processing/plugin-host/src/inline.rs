@@ -18,9 +18,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The most bytes of the records of an inline run, and of the results of each plugin.
+/// Maximum number of bytes of the records of an inline run, and of the results of each plugin.
 pub const BYTES: usize = 8 << 10;
-/// The most bytes of an instance's memory.
+/// Maximum number of bytes of an instance's memory.
 pub(crate) const MEMORY: u64 = 4 << 20;
 
 /// The most time of a quick run.

@@ -95,8 +95,9 @@ impl Instance {
         let Linked::OfRecords { kind, pre, lifecycle, interface } = &plugin.0.linked else {
             return Err(AttachError::Connector);
         };
-        let (mut state, interrupt, exports) =
-            (State::new(runtime, options), runtime.interrupt, (*kind, &**lifecycle, &**interface));
+        let mut state = State::new(runtime, options);
+        let interrupt = runtime.interrupt;
+        let exports = (*kind, &**lifecycle, &**interface);
         (state.cancel, state.shared_log) = (waiter.cancel.clone(), Arc::clone(shared_log));
         state.memory.reservation = waiter.reservation.take();
         state.can_close_windows = plugin.0.can_close_windows;
@@ -137,8 +138,8 @@ impl Instance {
         let packed = (self.state().is_packed && self.kind != Kind::Function).then(|| pack(data, index));
         let argument =
             packed.as_ref().map_or(BatchArgument { data, index }, |(data, index)| BatchArgument { data, index });
-        let (function, setting) =
-            ((self.kind, self.func, self.interrupt), (time, cancel.clone(), stores.clone(), mode));
+        let function = (self.kind, self.func, self.interrupt);
+        let setting = (time, cancel.clone(), stores.clone(), mode);
         match &mut self.store {
             AnyStore::Plain(store) => call(store, function, argument, setting),
             AnyStore::Granted(store) => call(store, function, argument, setting),
@@ -211,7 +212,8 @@ fn start<T: Mode>(
     options: &AttachmentOptions,
     client: Option<&CallerIdentity>,
 ) -> Result<(Store<T>, Func, bool), AttachError> {
-    let (mut store, interrupt) = (Store::new(pre.engine(), state), runtime.interrupt);
+    let mut store = Store::new(pre.engine(), state);
+    let interrupt = runtime.interrupt;
     store.limiter(|state| &mut state.as_mut().memory);
     if let Interruption::Epochs { .. } = interrupt {
         store.epoch_deadline_callback(|mut store: StoreContextMut<'_, T>| {
@@ -299,7 +301,8 @@ fn call<T: Mode>(
         }
     };
     let state = store.data_mut().as_mut();
-    (state.stores, state.memory.reservation) = (Stores::default(), None);
+    state.stores = Stores::default();
+    state.memory.reservation = None;
     let outputs = state.call.take().and_then(|call| call.outputs);
     state.end_lines();
     let answer: Answer = answer.map_err(|error| fault(state, &error))?;
@@ -326,7 +329,8 @@ fn evaluate<T: Mode>(
 /// Sets the limits of the next call.
 fn arm<T: Mode>(store: &mut Store<T>, interrupt: Interruption) {
     let state = store.data_mut().as_mut();
-    (state.timer, state.last_error) = (None, None);
+    state.timer = None;
+    state.last_error = None;
     let microseconds = u64::try_from(state.time.as_micros()).unwrap_or(u64::MAX);
     state.seen_tick = matches!(interrupt, Interruption::Epochs { .. }).then(ticker::ticks);
     // The values that a guest passes to the host are in its memory, so they need not be larger than its memory limit.

@@ -25,15 +25,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 /// The bytes that are counted for an entry in addition to its key and value: an estimate of allocations and tree nodes. Changelogs have the
 /// size of their state, so this must not change.
 pub(crate) const OVERHEAD: u64 = 160;
-/// The most bytes of a key and its value. A record of the changelog must hold them.
+/// Maximum number of bytes of a key and its value. A record of the changelog must hold them.
 const LARGEST_ENTRY: usize = 512 << 10;
 /// A scan ends after the entry with which it has this many bytes.
 const SCAN: u64 = 256 << 10;
-/// The most bytes of the entries that one call writes and replaces. They are in memory.
+/// Maximum number of bytes of the entries that one call writes and replaces. They are in memory.
 const UNDO: u64 = 128 << 20;
 /// The tentative changes for which a store keeps memory between calls.
 const KEPT_UNDO: usize = 128;
-/// The most bytes of changes that the caller has not taken.
+/// Maximum number of bytes of changes that the caller has not taken.
 const UNTAKEN: u64 = 512 << 20;
 /// [`KeyedStore::take_changes`] ends after the entry with which it has this many bytes.
 const PAGE: u64 = 4 << 20;
@@ -84,7 +84,8 @@ impl KeyedStore {
         if entries.file.is_none() && entries.bytes > most {
             let memory = std::mem::take(&mut entries.memory);
             entries.file = entries.access(|_| {
-                let (mut file, mut copied) = (create()?, Ok(None));
+                let mut file = create()?;
+                let mut copied = Ok(None);
                 memory.scan(b"", &mut |key, value| {
                     copied = file.replace(&key.into(), Some(value.clone()));
                     copied.is_ok()
@@ -146,7 +147,8 @@ impl KeyedStore {
         if entries.is_clearing {
             entries.remove_and_accept(PAGE);
         }
-        let (mut changes, mut bytes) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
         while bytes < PAGE
             && let Some((key, change)) = entries.changed.pop_first()
         {
@@ -234,7 +236,8 @@ type Scanned = Vec<(Vec<u8>, Vec<u8>)>;
 impl Entries {
     pub(crate) fn begin_record(&mut self, timestamp: i64) -> i64 {
         self.before_record = (self.undo.len(), self.time);
-        (self.event_time.timestamp, self.event_time.addition) = (timestamp, None);
+        self.event_time.timestamp = timestamp;
+        self.event_time.addition = None;
         self.event_time.timers.leave_record();
         if !self.event_time.is_held {
             self.time = self.record_time();
@@ -267,7 +270,8 @@ impl Entries {
             self.undo_bytes -= size(&key, value.as_ref()) + size(&key, before.as_ref());
             self.replace(&key, before);
         }
-        (self.time, self.event_time.timestamp) = (self.before_record.1, 0);
+        self.time = self.before_record.1;
+        self.event_time.timestamp = 0;
         self.event_time.addition = None;
         self.event_time.timers.leave_record();
     }
@@ -315,7 +319,9 @@ impl Entries {
     }
 
     pub(crate) fn scan(&mut self, start: &[u8], end: Option<&[u8]>, limit: u32) -> Result<Scanned, Fault> {
-        let (mut found, mut bytes, time) = (Vec::new(), 0, self.record_time());
+        let mut found = Vec::new();
+        let mut bytes = 0;
+        let time = self.record_time();
         self.event_time.scans = Some(true);
         let mut visit = |key: &[u8], value: &StoredValue| {
             let is_wanted = end.is_none_or(|end| key < end) && found.len() < limit as usize;
@@ -427,7 +433,9 @@ impl Entries {
             }
         }
         self.undo.shrink_to(KEPT_UNDO);
-        (self.undo_bytes, self.time_before_call, self.before_record) = (0, self.time, (0, self.time));
+        self.undo_bytes = 0;
+        self.time_before_call = self.time;
+        self.before_record = (0, self.time);
     }
 }
 

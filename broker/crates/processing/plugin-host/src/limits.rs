@@ -1,16 +1,16 @@
 //! The limits of a component and of its compilation.
 
-/// The most core instances, linear memories and tables of one component. Components in Rust and C have up to 10, 1 and 2. Those in
+/// Maximum number of core instances, linear memories and tables of one component. Components in Rust and C have up to 10, 1 and 2. Those in
 /// Python and JavaScript have more, because their language runtimes consist of several modules. Each memory takes one of the slots that
 /// `RuntimeOptions::instances` reserves.
-pub(crate) const MOST_CORE_INSTANCES: u32 = 100;
-pub(crate) const MOST_MEMORIES: u32 = 4;
-pub(crate) const MOST_TABLES: u32 = 32;
+pub(crate) const MAX_CORE_INSTANCES: u32 = 100;
+pub(crate) const MAX_MEMORIES: u32 = 4;
+pub(crate) const MAX_TABLES: u32 = 32;
 
-/// The most bytes of memory that a compiler's process may use.
+/// Maximum number of bytes of memory that a compiler's process may use.
 pub(crate) const COMPILER_MEMORY: u64 = 1 << 30;
 /// The most CPU time of a compiler's process, in seconds. A plugin in Python needs 30 to 40. There is no limit by the clock, so
 /// a busy machine only takes longer.
 pub(crate) const COMPILER_CPU_SECONDS: u64 = 120;
-/// The most bytes of compiled code.
+/// Maximum number of bytes of compiled code.
 pub(crate) const COMPILER_CODE: u64 = 512 << 20;

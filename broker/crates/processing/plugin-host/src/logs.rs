@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-/// The most lines that wait for each topic. So one plugin does not displace the lines of others.
+/// Maximum number of lines that wait for each topic. So one plugin does not displace the lines of others.
 const MOST: usize = 200;
 
 /// Maximum number of bytes in a line with a declaration.
 const DECLARATION: usize = 1 << 20;
 
-/// The most lines of an attachment in a second.
+/// Maximum number of lines of an attachment in a second.
 const LINES: u32 = 50;
 
 /// Limits the lines of an attachment, and keeps its reports. Its instances share this, because a plugin gets a new instance with each trap.
@@ -49,7 +49,8 @@ impl SharedLog {
 
     /// Counts a line, and returns true if it may be logged.
     pub(crate) fn admit(&self, now: Timestamp) -> bool {
-        let (second, mut lines) = (now.get().div_euclid(1000), lock(&self.lines));
+        let second = now.get().div_euclid(1000);
+        let mut lines = lock(&self.lines);
         *lines = (second, if lines.0 == second { lines.1.saturating_add(1) } else { 1 });
         lines.1 <= LINES && !self.is_muted.load(Ordering::Relaxed)
     }

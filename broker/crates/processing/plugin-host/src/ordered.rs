@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-/// The most positions that are remembered. A small map remembers eight for each key.
-const MOST_RECENT: usize = 16 << 10;
+/// Maximum number of positions that are remembered. A small map remembers eight for each key.
+const MAX_RECENT: usize = 16 << 10;
 
-/// The most bytes of a key that the tree has in its nodes.
+/// Maximum number of bytes of a key that the tree has in its nodes.
 const HEAD: usize = 31;
 
 /// A key in the tree. Most keys fit into its head, and so need no allocation and no pointer that would miss the processor's cache.
@@ -25,7 +25,8 @@ struct TreeKey {
 
 impl TreeKey {
     fn new(key: &[u8], share: impl FnOnce() -> Arc<[u8]>) -> Self {
-        let (mut head, length) = ([[0; 16]; 2], key.len().min(HEAD + 1));
+        let mut head = [[0; 16]; 2];
+        let length = key.len().min(HEAD + 1);
         let bytes = head.as_flattened_mut();
         if let Some((place, first)) = bytes.get_mut(..length).zip(key.get(..length)) {
             place.copy_from_slice(first);
@@ -135,7 +136,7 @@ impl<V> OrderedMap<V> {
         let position = *vacant.insert(self.free.pop().unwrap_or(self.entries.len()));
         if position == self.entries.len() {
             self.entries.push(None);
-            self.recent.resize((8 * self.entries.len()).next_power_of_two().min(MOST_RECENT), Cell::default());
+            self.recent.resize((8 * self.entries.len()).next_power_of_two().min(MAX_RECENT), Cell::default());
         }
         position
     }

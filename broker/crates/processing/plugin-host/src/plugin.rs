@@ -238,8 +238,8 @@ pub(crate) fn check_bytes(bytes: &[u8], limit: usize) -> Result<(), LoadError> {
     }
 }
 
-/// The most levels of components within components. Tools that compose components produce a few.
-const MOST_LEVELS: usize = 16;
+/// Maximum number of levels of components within components. Tools that compose components produce a few.
+const MAX_LEVELS: usize = 16;
 
 /// Checks how deeply components are nested. The compiler's memory would grow with the square of the depth.
 pub(crate) fn check_nesting(bytes: &[u8]) -> Result<(), LoadError> {
@@ -252,8 +252,8 @@ pub(crate) fn check_nesting(bytes: &[u8]) -> Result<(), LoadError> {
             // The compiler finds the same error and explains it better.
             Err(_) => return Ok(()),
         }
-        if level >= MOST_LEVELS {
-            return Err(LoadError::Nesting(MOST_LEVELS));
+        if level >= MAX_LEVELS {
+            return Err(LoadError::Nesting(MAX_LEVELS));
         }
     }
     Ok(())
@@ -291,6 +291,6 @@ mod tests {
     #[test]
     fn deeply_nested_components_are_refused_before_they_are_compiled() {
         assert_eq!(check_nesting(&nested(10)), Ok(()));
-        assert_eq!(check_nesting(&nested(1000)), Err(LoadError::Nesting(MOST_LEVELS)));
+        assert_eq!(check_nesting(&nested(1000)), Err(LoadError::Nesting(MAX_LEVELS)));
     }
 }

@@ -32,7 +32,8 @@ impl Precompiled {
     /// Fails if a component does not compile.
     pub fn compile<'a>(components: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<u8>, String> {
         let compile = || -> wasmtime::Result<Vec<u8>> {
-            let (engine, mut entries) = (portable_engine()?, Vec::new());
+            let engine = portable_engine()?;
+            let mut entries = Vec::new();
             for component in components {
                 let code = zstd::bulk::compress(&engine.precompile_component(component)?, LEVEL)?;
                 entries.extend(ContentHash::of(component).bytes());

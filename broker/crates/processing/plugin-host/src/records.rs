@@ -177,10 +177,13 @@ fn record(
     let mut cursor = Cursor::new(data, start);
     let (body, _) = cursor.span()??;
     let end = cursor.at();
-    (layout.start, layout.body, layout.end) = (start as u32, body, end as u32);
+    layout.start = start as u32;
+    layout.body = body;
+    layout.end = end as u32;
     let mut cursor = Cursor::new(data.get(..end)?, body as usize + 1);
     let timestamp = base_timestamp.wrapping_add(cursor.long()?).cast_unsigned();
-    (words[6], words[7]) = (timestamp as u32, (timestamp >> 32) as u32);
+    words[6] = timestamp as u32;
+    words[7] = (timestamp >> 32) as u32;
     layout.offset_delta = cursor.int()?;
     (words[0], words[1]) = cursor.span()?.unwrap_or((0, NULL));
     layout.value = cursor.at() as u32;

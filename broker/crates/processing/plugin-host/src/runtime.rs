@@ -13,7 +13,7 @@ use crate::error::{AttachError, LoadError, RuntimeError};
 use crate::host::Host;
 use crate::interfaces::Interfaces;
 use crate::layout::Layout;
-use crate::limits::{MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
+use crate::limits::{MAX_CORE_INSTANCES, MAX_MEMORIES, MAX_TABLES};
 use crate::plugin::{Linked, Plugin, check_bytes, check_nesting};
 use crate::precompiled::Precompiled;
 use crate::threads::will_take_long;
@@ -56,10 +56,10 @@ pub struct RuntimeOptions {
     pub precompiled: Precompiled,
     /// How guests are stopped.
     pub interruption: Interruption,
-    /// The most instances of all plugins. Each reserves 4 GiB of address space, not of memory. If the process cannot have that much, only
+    /// Maximum number of instances of all plugins. Each reserves 4 GiB of address space, not of memory. If the process cannot have that much, only
     /// `memory` limits their number.
     pub instances: u32,
-    /// The most bytes of linear memory that all instances may use together.
+    /// Maximum number of bytes of linear memory that all instances may use together.
     pub memory: u64,
     /// The same for all instances of connectors.
     pub connector_memory: u64,
@@ -316,9 +316,9 @@ fn pool(options: &RuntimeOptions) -> PoolingAllocationConfig {
         .total_core_instances(options.instances.saturating_mul(8))
         .total_memories(options.instances)
         .total_tables(options.instances.saturating_mul(4))
-        .max_core_instances_per_component(MOST_CORE_INSTANCES)
-        .max_memories_per_component(MOST_MEMORIES)
-        .max_tables_per_component(MOST_TABLES)
+        .max_core_instances_per_component(MAX_CORE_INSTANCES)
+        .max_memories_per_component(MAX_MEMORIES)
+        .max_tables_per_component(MAX_TABLES)
         // Only connectors run on fibers.
         .total_stacks(0)
         .max_unused_warm_slots(16)

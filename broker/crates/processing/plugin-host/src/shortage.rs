@@ -53,7 +53,8 @@ impl<'a> Waiter<'a> {
                 return true;
             }
             if reservation.try_complete() {
-                (self.reservation, self.has_reserved) = (Some(reservation), true);
+                self.reservation = Some(reservation);
+                self.has_reserved = true;
                 return true;
             }
             if std::mem::replace(&mut served, self.budget.served()) != served {

@@ -8,7 +8,7 @@ use crate::inline::{self, RunMode};
 use crate::inputs::{CallProgress, ResultOrdering};
 use crate::keyed::Stores;
 use crate::layout::is_out_of_address_space;
-use crate::limits::{MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
+use crate::limits::{MAX_CORE_INSTANCES, MAX_MEMORIES, MAX_TABLES};
 use crate::logs::{LogLine, SharedLog, WaitingLines};
 use crate::threads::{ThreadTime, computing};
 use crate::ticker;
@@ -23,11 +23,11 @@ use std::time::Duration;
 use wasmtime::component::{ComponentNamedList, ComponentType, Instance, InstancePre, Lift, Lower, TypedFunc};
 use wasmtime::{ResourceLimiter, Result, Store};
 
-/// The most elements of a table. Guests have only function tables.
+/// Maximum number of elements of a table. Guests have only function tables.
 const TABLE: usize = 100_000;
-/// The most bytes of a log line that are kept.
+/// Maximum number of bytes of a log line that are kept.
 const LINE: usize = 1024;
-/// The most bytes of errors in a call that are kept to explain a trap.
+/// Maximum number of bytes of errors in a call that are kept to explain a trap.
 const ERRORS: usize = 512;
 
 /// The data of a [`wasmtime::Store`].
@@ -154,7 +154,8 @@ impl AsMut<Self> for State {
 impl State {
     /// Creates the data of a new instance. The limit on its first call is the start time, if that is longer.
     pub(crate) fn new(host: &Host, options: &AttachmentOptions) -> Self {
-        let (plugin, topic) = (Arc::clone(&options.name), Arc::clone(&options.topic));
+        let plugin = Arc::clone(&options.name);
+        let topic = Arc::clone(&options.topic);
         let state = Self::named(host, plugin, topic, options.limits.memory, &host.budget);
         Self {
             time: options.limits.time.max(host.start_time),
@@ -236,7 +237,8 @@ impl State {
             return;
         }
         if self.shared_log.admit(self.log_clock.now()) {
-            let (plugin, topic) = (&*self.plugin, &*self.topic);
+            let plugin = &*self.plugin;
+            let topic = &*self.topic;
             match level {
                 Level::Trace => tracing::trace!(plugin, topic, line, "message of a plugin"),
                 Level::Debug => tracing::debug!(plugin, topic, line, "message of a plugin"),
@@ -378,15 +380,15 @@ impl ResourceLimiter for Memory {
     }
 
     fn instances(&self) -> usize {
-        MOST_CORE_INSTANCES as usize
+        MAX_CORE_INSTANCES as usize
     }
 
     fn tables(&self) -> usize {
-        MOST_TABLES as usize
+        MAX_TABLES as usize
     }
 
     fn memories(&self) -> usize {
-        MOST_MEMORIES as usize
+        MAX_MEMORIES as usize
     }
 }
 

@@ -132,8 +132,8 @@ impl fmt::Debug for LaneQueue {
 const SLICE: Duration = Duration::from_millis(10);
 /// The CPU time after which a job gets the lowest priority, and between two decisions about that.
 const LONG: Duration = Duration::from_millis(200);
-/// The most threads of a pool without a slot; each has a stack of [`STACK`] bytes. Beyond this number jobs keep their slots.
-const MOST_DEMOTED: usize = 256;
+/// Maximum number of threads of a pool without a slot; each has a stack of [`STACK`] bytes. Beyond this number jobs keep their slots.
+const MAX_DEMOTED: usize = 256;
 /// The number of slots of the control plane.
 const CONTROL_SLOTS: usize = 2;
 /// The size of a thread's stack, of which a guest may use 512 KiB.
@@ -383,7 +383,7 @@ impl Worker {
     fn give_up_slot(&self) -> bool {
         {
             let mut queue = self.pool.lock();
-            if queue.demoted >= MOST_DEMOTED {
+            if queue.demoted >= MAX_DEMOTED {
                 return false;
             }
             queue.demote(self.lane.get());

@@ -39,7 +39,8 @@ impl Ticker {
     /// The thread sleeps after `idle_ticks` ticks without a guest.
     pub(crate) fn start(engine: &Engine, ticks: [Duration; 2], idle_ticks: u32) -> std::io::Result<Self> {
         let shared = Arc::new(Shared::default());
-        let (weak, engine) = (Arc::downgrade(&shared), engine.weak());
+        let weak = Arc::downgrade(&shared);
+        let engine = engine.weak();
         let thread = std::thread::Builder::new().name("epoch-tick".into()).stack_size(64 << 10).spawn(move || {
             // Otherwise this thread could wait for milliseconds behind the very guest that it has to interrupt.
             crate::priority::shorten_slices();

@@ -64,7 +64,8 @@ impl<'a> Cursor<'a> {
         if raw & 1 == 1 {
             return Some(None);
         }
-        let (from, len) = (self.at, (raw >> 1) as usize);
+        let from = self.at;
+        let len = (raw >> 1) as usize;
         self.at = Some(from + len).filter(|&end| end <= self.bytes.len())?;
         Some(Some((from as u32, len as u32)))
     }
@@ -73,10 +74,12 @@ impl<'a> Cursor<'a> {
 /// Reads a varint of any length. Returns it and the position after it. It gets no cursor, which would then have to be in memory.
 #[cold]
 fn longer(bytes: &[u8], mut at: usize, bits: u32) -> Option<(u64, usize)> {
-    let (mut raw, mut shift) = (0, 0);
+    let mut raw = 0;
+    let mut shift = 0;
     while shift < bits {
         let byte = u64::from(*bytes.get(at)?);
-        (raw, at) = (raw | (byte & 0x7f) << shift, at + 1);
+        raw |= (byte & 0x7f) << shift;
+        at += 1;
         if byte < 0x80 {
             // Not all bits of the last possible byte are used.
             return (byte >> (bits - shift).min(7) == 0).then_some((raw, at));

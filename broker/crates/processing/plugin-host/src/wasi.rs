@@ -27,7 +27,7 @@ const ALLOWED: [&str; 8] = [
     "wasi:logging/",
 ];
 
-/// The most random bytes that a guest gets in one call.
+/// Maximum number of random bytes that a guest gets in one call.
 const RANDOM: u64 = 64 << 10;
 /// The number of bytes that a guest may write to a stream in one call.
 const WRITE: u64 = 4096;

@@ -7,7 +7,7 @@ use millrace_metadata::Attachment;
 use millrace_problems::{Code, Problems, Slot};
 use std::sync::Arc;
 
-/// The most fields that a cause names.
+/// Maximum number of fields that a cause names.
 const NAMED: usize = 10;
 
 /// The problems of the attachments of one pipeline, in their order, and whether each runs a query. They end with it.

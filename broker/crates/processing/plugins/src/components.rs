@@ -107,9 +107,12 @@ impl Components {
         threads: Arc<dyn GuestThreads>,
         clock: Arc<dyn Clock>,
     ) -> io::Result<Arc<Self>> {
-        let (dir, cluster) = (options.dir.clone(), options.cluster.clone());
+        let dir = options.dir.clone();
+        let cluster = options.cluster.clone();
         disk.create_dir_all(&dir)?;
-        let (fetching, compiled, last_used) = (tokio::sync::Mutex::default(), Mutex::default(), Mutex::default());
+        let fetching = tokio::sync::Mutex::default();
+        let compiled = Mutex::default();
+        let last_used = Mutex::default();
         Ok(Arc::new(Self {
             dir,
             builtins: options.builtins,

@@ -78,13 +78,15 @@ impl KnownFaults {
         snapshots: &[Snapshot],
         mut unfit_in: impl FnMut(&Snapshot) -> Result<Vec<Unfit>, TypedError>,
     ) -> Result<bool, TypedError> {
-        let (known, parts) = (self.all.len(), unfit.iter().map(|it| (it.index, it.part)).into_map());
+        let known = self.all.len();
+        let parts = unfit.iter().map(|it| (it.index, it.part)).into_map();
         let mut open: BTreeMap<_, _> = unfit.iter().map(|it| (it.index, it.reason.clone())).into_map();
         self.pass += 1;
         for (position, [before, after]) in snapshots.array_windows().enumerate().rev() {
             let earlier = if position > 0 && !open.is_empty() { unfit_in(before)? } else { Vec::new() };
             let mut earlier: BTreeMap<_, _> = earlier.into_iter().map(|it| (it.index, it.reason)).into_map();
-            let (old, new) = (versions(before, &parts), versions(after, &parts));
+            let old = versions(before, &parts);
+            let new = versions(after, &parts);
             for (index, reason) in std::mem::take(&mut open) {
                 match earlier.remove(&index) {
                     Some(reason) => drop(open.insert(index, reason)),

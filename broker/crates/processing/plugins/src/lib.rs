@@ -118,7 +118,7 @@ const FETCH_AGAIN: Duration = Duration::from_secs(5);
 pub struct Options {
     /// The directory of the components, which are stored as `<content hash>.wasm`.
     pub dir: PathBuf,
-    /// The most bytes to which the records of a batch may be decompressed for plugins.
+    /// Maximum number of bytes to which the records of a batch may be decompressed for plugins.
     pub decompressed_limit: usize,
     /// The cluster from which missing components are fetched, if it has other nodes.
     pub cluster: Option<ClusterHandle>,
@@ -205,7 +205,8 @@ impl Plugins {
     pub fn register_builtins(&self, image: &Image) -> Vec<Command> {
         let mut commands = Vec::new();
         for builtin in self.builtins() {
-            let (name, version) = (builtin.name.to_owned(), builtin.version.to_owned());
+            let name = builtin.name.to_owned();
+            let version = builtin.version.to_owned();
             match image.plugin(&name, &version) {
                 Some(known) if self.0.components.has(known.hash) || attached(image).any(|hash| hash == known.hash) => {
                     continue;
@@ -213,7 +214,8 @@ impl Plugins {
                 Some(_) => commands.push(Command::RemovePlugin { name: name.clone(), version: version.clone() }),
                 None => {}
             }
-            let (hash, size) = (builtin.hash, builtin.component.len() as u64);
+            let hash = builtin.hash;
+            let size = builtin.component.len() as u64;
             commands.push(Command::RegisterPlugin(Registration { name, version, hash, size }));
         }
         commands
@@ -271,7 +273,9 @@ impl Plugins {
 
     /// Checks an attachment to a topic: compiles, starts and configures the plugin once. Dropping the future cancels this.
     pub fn check(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'static, Result<(), AttachmentError>> {
-        let (inner, topic, attachment) = (Arc::clone(&self.0), Arc::from(topic), attachment.clone());
+        let inner = Arc::clone(&self.0);
+        let topic = Arc::from(topic);
+        let attachment = attachment.clone();
         async move {
             check_support(&attachment)?;
             let uses_caller = inner.attach(topic, &attachment).await?.uses_caller();
@@ -300,7 +304,9 @@ impl Plugins {
         topic: &str,
         attachment: &Attachment,
     ) -> BoxFuture<'static, Result<bool, AttachmentError>> {
-        let (inner, topic, attachment) = (Arc::clone(&self.0), Arc::from(topic), attachment.clone());
+        let inner = Arc::clone(&self.0);
+        let topic = Arc::from(topic);
+        let attachment = attachment.clone();
         async move { Ok(inner.start(topic, &attachment).await?.uses_caller()) }.boxed()
     }
 
@@ -310,7 +316,9 @@ impl Plugins {
         topic: &str,
         attachment: &Attachment,
     ) -> BoxFuture<'static, Result<Option<typed::Effects>, AttachmentError>> {
-        let (inner, topic, attachment) = (Arc::clone(&self.0), Arc::from(topic), attachment.clone());
+        let inner = Arc::clone(&self.0);
+        let topic = Arc::from(topic);
+        let attachment = attachment.clone();
         async move { Ok(typed::Effects::of(&inner.attach(topic, &attachment).await?)) }.boxed()
     }
 
@@ -369,7 +377,8 @@ impl Plugins {
         Box::pin(async move {
             loop {
                 tokio::time::sleep(CHECK_UNUSED).await;
-                let (components, image) = (Arc::clone(&self.0.components), Arc::clone(&images.borrow()));
+                let components = Arc::clone(&self.0.components);
+                let image = Arc::clone(&images.borrow());
                 let remove = move |_: &_| {
                     let used = used_components(&image);
                     components.remove_unused(|hash| used.contains(&hash));
@@ -444,7 +453,8 @@ fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static s
     let (Some(kind), follow) = (plugin.kind(), attachment.follow.as_ref()) else { return Ok(()) };
     let has_state = follow.is_some_and(|follow| follow.state_bytes.is_some());
     let table = attachment.lookup_table();
-    let (has_table, has_history) = (table.is_some(), table.is_some_and(|table| table.history_ms.is_some()));
+    let has_table = table.is_some();
+    let has_history = table.is_some_and(|table| table.history_ms.is_some());
     let is_table_optional = || {
         let config: serde_json::Value = serde_json::from_str(&attachment.config).unwrap_or_default();
         config.get("optional-table").is_some_and(|flag| flag == true)
@@ -545,7 +555,8 @@ impl PluginsInner {
         }
         let HostGrants { clock, random } =
             narrowed(attachment.host_grants, self.options.host_grants).map_err(failed)?;
-        let (mut inputs, mut broadcast) = (Vec::new(), Vec::new());
+        let mut inputs = Vec::new();
+        let mut broadcast = Vec::new();
         if let Some(follow) = attachment.follow.as_ref().filter(|follow| !follow.inputs.is_empty()) {
             inputs.extend(follow.input_names(&topic).map(str::to_owned));
             broadcast.extend(follow.inputs.iter().filter(|input| input.broadcast).map(|input| input.topic.clone()));
@@ -566,7 +577,8 @@ impl PluginsInner {
             clock,
             random,
         };
-        let (runtime, grants) = (self.runtime.clone(), attachment.grants.clone());
+        let runtime = self.runtime.clone();
+        let grants = attachment.grants.clone();
         let policy = Arc::clone(&self.options.policy);
         // The configs from before metadata version 7 have no references, and those in the transforms of a connector are already resolved.
         let may_refer = attachment.host_grants.is_some();

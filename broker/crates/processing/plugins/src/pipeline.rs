@@ -260,12 +260,16 @@ struct Part {
 impl Part {
     /// Returns the records of a stored batch from an offset delta on, as many as fit into `limit` bytes, and at least one if there is one.
     fn of_stored(batch: &Batch, first: i32, limit: usize) -> Result<Self, StageOutcome> {
-        let (all, most) = (batch.header().records_count, i32::try_from(limit / INDEX_BYTES).unwrap_or(i32::MAX));
+        let all = batch.header().records_count;
+        let most = i32::try_from(limit / INDEX_BYTES).unwrap_or(i32::MAX);
         let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).map_err(undecodable)?;
         if first == 0 && plain.len() <= limit && all <= most {
             return Ok(Self { section: plain, count: all, next: None });
         }
-        let (mut section, mut count, mut next, mut last) = (Vec::new(), 0, None, -1);
+        let mut section = Vec::new();
+        let mut count = 0;
+        let mut next = None;
+        let mut last = -1;
         for record in record::Records::new(&plain, all) {
             let record = record.map_err(malformed)?;
             if std::mem::replace(&mut last, record.offset_delta()) >= last {
@@ -286,8 +290,8 @@ impl Part {
 
     /// Returns all records of a batch.
     fn whole(batch: &Batch, codec: Compression, limit: usize) -> Result<Self, StageOutcome> {
-        let (section, count) =
-            (rewrite::plain_records(batch, limit).map_err(undecodable)?, batch.header().records_count);
+        let section = rewrite::plain_records(batch, limit).map_err(undecodable)?;
+        let count = batch.header().records_count;
         if usize::try_from(count).is_ok_and(|count| count > limit / INDEX_BYTES) {
             return Err(StageOutcome::TooLarge(CodecError::TooLarge { codec, limit }));
         }
@@ -330,7 +334,8 @@ struct Changed {
 
 /// Makes results the records for the next plugin. `base` is the base timestamp of their batch.
 fn replace(records: &mut Records, results: Applied, base: i64) -> Result<Changed, StageOutcome> {
-    let (count, latest) = (results.count, results.max_timestamp);
+    let count = results.count;
+    let latest = results.max_timestamp;
     let bytes = Bytes::from(results.into_bytes());
     records.parse(bytes.slice(HEADER_LEN..), count, base).map_err(unencodable)?;
     Ok(Changed { bytes, count, latest })
@@ -444,11 +449,14 @@ impl Pipeline {
             caller: Some(Arc::new(CallerIdentity::new(&client.principal, &client.groups))),
             ..stores.clone()
         });
-        let (stores, base) = (with_caller.as_ref().unwrap_or(stores), batch.header().base_timestamp.get());
-        let (is_undeclared, withheld) = (types.typing.is_undeclared(), RefCell::default());
+        let stores = with_caller.as_ref().unwrap_or(stores);
+        let base = batch.header().base_timestamp.get();
+        let is_undeclared = types.typing.is_undeclared();
+        let withheld = RefCell::default();
         let run = BatchRun { pipeline: self, context, stores, cancel, mode, base, is_undeclared, withheld };
         if let Some(session) = &mut types.session {
-            let (threads, clock) = (Arc::clone(&self.plugins.threads), Arc::clone(&self.plugins.clock));
+            let threads = Arc::clone(&self.plugins.threads);
+            let clock = Arc::clone(&self.plugins.clock);
             session.yield_point = Some(YieldPoint { threads, clock, cancel: cancel.clone() });
             session.hiding = Some(Arc::clone(&self.hiding));
         }
@@ -506,9 +514,11 @@ impl BatchRun<'_> {
         records: &mut Records,
     ) -> Result<Processed, StageOutcome> {
         let Pipeline { stage, is_shadow, .. } = *self.pipeline;
-        let (mut header, limit) = (*batch.header(), self.pipeline.plugins.options.decompressed_limit);
+        let mut header = *batch.header();
+        let limit = self.pipeline.plugins.options.decompressed_limit;
         let codec = Compression::of(header.attributes).map_err(malformed)?;
-        let (is_produced, is_view) = (stage == Stage::Produce, stage == Stage::Fetch && !is_shadow);
+        let is_produced = stage == Stage::Produce;
+        let is_view = stage == Stage::Fetch && !is_shadow;
         let Part { section, count, next } = match is_view {
             true => Part::of_stored(batch, self.context.offsets.first_wanted(), limit)?,
             false if self.mode == RunMode::Inline => Part::whole(batch, codec, limit.min(inline::BYTES))
@@ -577,7 +587,9 @@ impl BatchRun<'_> {
     /// Runs records through all plugins, and replaces them by the results.
     fn pass(&self, records: &mut Records, faults: &KnownFaults) -> Result<Passed, StageOutcome> {
         let snapshot = |records: &Records| (records.data().clone(), i32::try_from(records.len()).unwrap_or(i32::MAX));
-        let (mut processed, mut changed, mut deferred) = (Processed::default(), None, None);
+        let mut processed = Processed::default();
+        let mut changed = None;
+        let mut deferred = None;
         let mut snapshots = Vec::from_iter(faults.is_typed.then(|| snapshot(records)));
         for (position, (attached, state)) in self.pipeline.attachments.iter().enumerate() {
             if records.is_empty() {

@@ -8,9 +8,9 @@ use millrace_plugin_types::{Effect, RefusalInfo};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-/// The most refusals that are kept for a topic.
+/// Maximum number of refusals that are kept for a topic.
 pub(super) const KEPT: usize = 50;
-/// The most topics for which refusals are kept. Beyond this number, the topic whose last refusal is the oldest is removed.
+/// Maximum number of topics for which refusals are kept. Beyond this number, the topic whose last refusal is the oldest is removed.
 const TOPICS: usize = 200;
 
 /// A refusal, with the name of its attachment if that is at the follow stage. A topic can have the same plugin twice.

@@ -34,7 +34,7 @@ const SHARE_OF_LIMIT: u32 = 4;
 const SHARE_OF_MEMORY: u64 = 100;
 /// The intended duration of a run for which a transaction or a consumer waits, and of a call that waits for other systems, in nanoseconds.
 const RUN_NS: u64 = 1_000_000_000;
-/// The most bytes of reasons that are kept for a batch. No response and no dead letters can have more.
+/// Maximum number of bytes of reasons that are kept for a batch. No response and no dead letters can have more.
 const REASON_BYTES: usize = 64 << 20;
 
 /// The number of records for the next call of an attachment.
@@ -376,7 +376,8 @@ impl<'a> AttachmentRun<'a> {
     }
 
     fn call(&mut self, range: Range<usize>) -> Result<(), CallError> {
-        let (clock, limit) = (&*self.pipeline.plugins.clock, self.attached.options().limits.time);
+        let clock = &*self.pipeline.plugins.clock;
+        let limit = self.attached.options().limits.time;
         let began = clock.monotonic_ns();
         let answer = match self.mode {
             RunMode::Inline => self.attached.call_inline(self.records, range.clone()),
@@ -445,7 +446,8 @@ impl<'a> AttachmentRun<'a> {
         if let Some(breaker) = &self.state.breaker {
             breaker.failures.store(0, Ordering::Relaxed);
         }
-        let (missing, refused) = (range.len() as u64 - (self.out.sources() - before), answer.rejected().len() as u64);
+        let missing = range.len() as u64 - (self.out.sources() - before);
+        let refused = answer.rejected().len() as u64;
         self.filtered += missing - if passes { 0 } else { refused };
         self.refused += refused;
         late.into_iter().for_each(|late| self.note_late(range.start, late));
@@ -504,7 +506,8 @@ impl<'a> AttachmentRun<'a> {
 
     /// Counts the work of the plugin. The outcomes of the records count only when they are final.
     fn tally(&self) -> Tally {
-        let (handled, faulty) = (self.handled as u64, self.refused + self.failed);
+        let handled = self.handled as u64;
+        let faulty = self.refused + self.failed;
         let mut tally = Tally { calls: self.calls, guest_ns: self.guest_ns, ..Tally::default() };
         let is_final = !matches!(self.stop, Some(Stop::Unavailable(_) | Stop::Outgrown(_)));
         if is_final && !self.refusals.is_empty() {
@@ -518,7 +521,9 @@ impl<'a> AttachmentRun<'a> {
         if self.faults.pass > 0 {
             return Tally { refused: faulty - self.repeated, ..tally };
         }
-        (tally.records, tally.refused, tally.failed) = (handled, self.refused, self.failed);
+        tally.records = handled;
+        tally.refused = self.refused;
+        tally.failed = self.failed;
         tally.received_bytes = self.records.data().len() as u64 * handled / self.records.len().max(1) as u64;
         // A refused batch has no records that are kept.
         if matches!(self.stop, None | Some(Stop::Deferred)) && !self.is_rejected() {
@@ -543,7 +548,8 @@ impl<'a> AttachmentRun<'a> {
     }
 
     fn end(self) -> Result<RunResult, StageOutcome> {
-        let (name, of) = (&self.attached.options().name, self.records.len());
+        let name = &self.attached.options().name;
+        let of = self.records.len();
         let deferred = match &self.stop {
             Some(Stop::Unavailable(reason)) => {
                 return Err(StageOutcome::Unavailable { message: format!("{name}: {reason}") });

@@ -74,12 +74,15 @@ impl Plugins {
         attachments: &'a [Attachment],
     ) -> BoxFuture<'a, Result<Sandbox, (usize, AttachmentError)>> {
         Box::pin(async move {
-            let (topic, confined) = (Arc::<str>::from(topic), Vec::from_iter(attachments.iter().map(confined)));
+            let topic = Arc::<str>::from(topic);
+            let confined: Vec<_> = attachments.iter().map(confined).collect();
             attachments.iter().enumerate().try_for_each(|(at, it)| check_support(it).map_err(|error| (at, error)))?;
-            let naming = Vec::from_iter(attachments.iter().map(naming_refusals));
+            let naming: Vec<_> = attachments.iter().map(naming_refusals).collect();
             let mut states = AttachmentState::all(&Metrics::new(), &topic, &naming, &[]);
             for state in states.iter_mut().filter_map(Arc::get_mut) {
-                (state.can_defer, state.defers_when_slow, state.late) = (false, false, Effect::DeadLettered);
+                state.can_defer = false;
+                state.defers_when_slow = false;
+                state.late = Effect::DeadLettered;
             }
             let error = match Pipeline::start(Arc::clone(&self.0), (&topic, stage), &confined, states).await {
                 Ok(pipeline) => {
@@ -148,7 +151,8 @@ impl Sandbox {
     /// Fails with the reason if a call fails.
     pub fn wake(self: &Arc<Self>, stores: Stores, until: i64) -> BoxFuture<'_, Result<SandboxOutput, String>> {
         Box::pin(async move {
-            let (plugins, sandbox) = (Plugins(Arc::clone(&self.pipeline.plugins)), Arc::clone(self));
+            let plugins = Plugins(Arc::clone(&self.pipeline.plugins));
+            let sandbox = Arc::clone(self);
             let calls = plugins.in_background(move |cancel| wake(&sandbox.pipeline, (&stores, None), until, cancel));
             let woken = calls.await.ok_or("the broker panicked while it ran the plugin")?;
             let Processed { batch, routes, .. } = woken.map_err(|halt| halt.reason)?;
@@ -171,8 +175,10 @@ impl Sandbox {
             let session = self.typing.session(plugins.catalogs()).map_err(|error| error.to_string())?;
             let mut types = BatchTypes { typing: Arc::clone(&self.typing), session, problems: None };
             loop {
-                let (sandbox, input, context, stores) =
-                    (Arc::clone(self), batch.clone(), context.clone(), stores.clone());
+                let sandbox = Arc::clone(self);
+                let input = batch.clone();
+                let context = context.clone();
+                let stores = stores.clone();
                 let run = plugins.in_background(move |cancel| {
                     (sandbox.pipeline.run((&input, &context), &mut types, &stores, cancel), types)
                 });

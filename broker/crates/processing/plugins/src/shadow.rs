@@ -31,9 +31,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The longest time for which one shadow takes batches.
 pub const LONGEST_SHADOW: Duration = Duration::from_secs(5);
-/// The most shadows of a node at the same time.
+/// Maximum number of shadows of a node at the same time.
 pub(super) const AT_ONCE: usize = 4;
-/// The most bytes of batches that wait for a shadow.
+/// Maximum number of bytes of batches that wait for a shadow.
 const WAITING_BYTES: usize = 4 << 20;
 /// The time in which batches gather for the next job. Each job ends its thread, because that cannot get its priority back.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -57,7 +57,8 @@ struct Tap {
 
 impl Taps {
     fn open(&self) -> Arc<Mutex<Tap>> {
-        let (tap, mut taps) = (Arc::default(), lock(&self.0));
+        let tap = Arc::default();
+        let mut taps = lock(&self.0);
         taps.retain(|other| other.strong_count() > 0);
         taps.push(Arc::downgrade(&tap));
         tap
@@ -106,13 +107,17 @@ impl Plugins {
                 new: Side::start(&self.0, &topic.name, new).await?,
                 report: Mutex::default(),
             });
-            let (tap, lane, time, mut offered) = (stage.taps.open(), Lane::new(), time.min(LONGEST_SHADOW), 0);
+            let tap = stage.taps.open();
+            let lane = Lane::new();
+            let time = time.min(LONGEST_SHADOW);
+            let mut offered = 0;
             drop(stage);
             let until = Instant::now() + time;
             let compare = async {
                 while Instant::now() < until {
                     sleep(PAUSE).await;
-                    let (taken, shadow) = (std::mem::take(&mut *lock(&tap)), Arc::clone(&shadow));
+                    let taken = std::mem::take(&mut *lock(&tap));
+                    let shadow = Arc::clone(&shadow);
                     offered += taken.offered;
                     if !taken.batches.is_empty() && shadow.refresh_tables().await {
                         job::run(&*self.0.threads, &lane, move |cancel| shadow.compare_all(&taken.batches, cancel))
@@ -281,7 +286,8 @@ fn differences(old: &(&str, Vec<RecordView<'_>>), new: &(&str, Vec<RecordView<'_
 /// Returns the differences of two JSON objects, if there are any. Only the names of the old one are shown, because it is stored.
 fn changed_fields(old: Option<&[u8]>, new: Option<&[u8]>) -> Option<Vec<String>> {
     let parse = |value: Option<&[u8]>| serde_json::from_slice::<BTreeMap<String, ForeignJson>>(value?).ok();
-    let (old, new) = (parse(old)?, parse(new)?);
+    let old = parse(old)?;
+    let new = parse(new)?;
     let changed = old.iter().filter_map(|(name, value)| match new.get(name) {
         Some(other) => (other != value).then(|| format!("another value of the field {name:.64}")),
         None => Some(format!("without the field {name:.64}")),

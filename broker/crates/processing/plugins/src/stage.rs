@@ -126,8 +126,11 @@ impl TopicStage {
         {
             return started.clone();
         }
-        let (plugins, topic) = (Arc::clone(&self.plugins), Arc::clone(&self.topic));
-        let (attachments, states, stage) = (self.attachments.clone(), self.states.clone(), self.stage);
+        let plugins = Arc::clone(&self.plugins);
+        let topic = Arc::clone(&self.topic);
+        let attachments = self.attachments.clone();
+        let states = self.states.clone();
+        let stage = self.stage;
         // The future can outlive the stage.
         let problems = self.problems.as_ref().map(Arc::downgrade).unwrap_or_default();
         let start = async move {
@@ -232,12 +235,15 @@ impl TopicStage {
         context: StageContext,
         stores: Stores,
     ) -> impl Future<Output = Result<Processed, StageOutcome>> + Send + use<> {
-        let (metrics, plugins) = (Arc::clone(&self.metrics), Arc::clone(&self.plugins));
-        let (token, lane, absent_fields) =
-            (self.attached.token(), Arc::clone(&self.lane), Arc::downgrade(&self.absent_fields));
+        let metrics = Arc::clone(&self.metrics);
+        let plugins = Arc::clone(&self.plugins);
+        let token = self.attached.token();
+        let lane = Arc::clone(&self.lane);
+        let absent_fields = Arc::downgrade(&self.absent_fields);
         let work = Arc::new((pipeline, batch, context, stores, metrics, absent_fields));
         let attempt = move |mut types: BatchTypes| {
-            let (work, submitted) = (Arc::clone(&work), plugins.clock.monotonic_ns());
+            let work = Arc::clone(&work);
+            let submitted = plugins.clock.monotonic_ns();
             job::run_within(token.clone(), &*plugins.threads, &lane, move |cancel| {
                 let (pipeline, batch, context, stores, metrics, absent_fields) = &*work;
                 let began = pipeline.plugins.clock.monotonic_ns();
@@ -333,7 +339,8 @@ impl TopicStage {
     /// pipeline.
     fn count(&self, context: &StageContext, size: usize, outcome: &StageOutcome) {
         let StageContext { partition, now, .. } = *context;
-        let (topic, effect) = (&*self.topic, || self.effect_on_batches().name());
+        let topic = &*self.topic;
+        let effect = || self.effect_on_batches().name();
         match outcome {
             StageOutcome::Unchanged | StageOutcome::Replaced(_) | StageOutcome::Dropped { .. } => return,
             StageOutcome::Rejected { records, message } if records.is_empty() => {
@@ -382,7 +389,8 @@ impl TopicStage {
 
     /// Keeps the reason for which a whole batch was refused, or for which a plugin at the follow stage does not advance.
     pub fn keep_refusal(&self, context: &StageContext, reason: String, effect: Effect) {
-        let (time_ms, partition) = (context.now.get(), context.partition.get());
+        let time_ms = context.now.get();
+        let partition = context.partition.get();
         let offset = context.offsets.of(0).map(Offset::get);
         let plugin = self.states.first().map(|state| state.plugin.clone()).unwrap_or_default();
         let refusal = RefusalInfo { time_ms, plugin, partition, record: None, offset, reason, effect };
@@ -502,7 +510,9 @@ impl BatchStage for TopicStage {
             return ready(unavailable(reason.to_owned())).boxed();
         }
         self.metrics.batches.inc();
-        let (stage, started, refreshed) = (self.weak.clone(), self.started(), self.refresh_tables(context.partition));
+        let stage = self.weak.clone();
+        let started = self.started();
+        let refreshed = self.refresh_tables(context.partition);
         // If the pipeline runs, the job is queued before the future is polled.
         let processed = match started.peek() {
             Some(Ok(pipeline)) if refreshed.is_none() => match self.run_inline(pipeline, &batch, &context) {

@@ -56,7 +56,8 @@ impl StageProblems {
     pub fn dropped(&self, context: &StageContext, plugin: &PluginReference, records: u64) {
         if self.is_view && records > 0 {
             let offset = context.offsets.of(0).map(|offset| format!(" at offset {offset}")).unwrap_or_default();
-            let (partition, topic) = (context.partition, &self.topic);
+            let partition = context.partition;
+            let topic = &self.topic;
             self.dropped.report_for(
                 DROPPED,
                 format!(

@@ -211,12 +211,15 @@ impl Table {
         plugins: &Plugins,
         report: Report<'_>,
     ) -> Result<Option<(KeyedStore, u64)>, TableError> {
-        let (began, image, name) = (Instant::now(), io.cluster.image(), &self.options.topic);
+        let began = Instant::now();
+        let image = io.cluster.image();
+        let name = &self.options.topic;
         let topic = image.topic(name).filter(|topic| topic.view_of.is_none());
         let topic: &Arc<Topic> = topic.ok_or_else(|| TableError::Missing(name.clone()))?;
 
         let ends = io.offsets(topic, OffsetSpec::LastStable).await?;
-        let (schemas, source) = (TopicSchemas::of(name, &topic.config), &plugins.0.tables);
+        let schemas = TopicSchemas::of(name, &topic.config);
+        let source = &plugins.0.tables;
         let lookups = match plugins.catalogs().filter(|_| schemas.is_typed()) {
             Some(catalogs) => {
                 let catalog =
@@ -239,7 +242,8 @@ impl Table {
             is_complete: false,
             is_applying: false,
         });
-        let (files, version) = (plugins.0.topics().map(|topics| Arc::clone(&topics.table_files)), copy.version);
+        let files = plugins.0.topics().map(|topics| Arc::clone(&topics.table_files));
+        let version = copy.version;
         let mut update = Update { io, source, files, topic, options: &self.options, lookups, report };
         for (partition, end) in ends {
             if !update.read(copy, partition, end).await? {
@@ -248,10 +252,13 @@ impl Table {
         }
         if copy.version != version {
             let kept = i64::try_from(settings(io, topic)?.delete_retention.as_millis()).unwrap_or(i64::MAX);
-            let (entries, read_before) = (copy.entries.clone(), io.clock.now().get().saturating_sub(kept));
+            let entries = copy.entries.clone();
+            let read_before = io.clock.now().get().saturating_sub(kept);
             io.compute(move || entries.forget_old(read_before)).await?;
         }
-        (copy.topic, copy.read_since, copy.is_complete) = (Arc::clone(topic), began, true);
+        copy.topic = Arc::clone(topic);
+        copy.read_since = began;
+        copy.is_complete = true;
         self.set_loaded(copy.entries.clone());
         Ok(Some((copy.entries.clone(), copy.version)))
     }
@@ -290,7 +297,8 @@ impl Update<'_> {
         partition: PartitionId,
         mut end: Offset,
     ) -> Result<bool, TableError> {
-        let (io, topic) = (self.io, self.topic);
+        let io = self.io;
+        let topic = self.topic;
         let mut next = match copy.next_offsets.get(&partition) {
             Some(offset) => *offset,
             None => log_start(io, topic, partition).await?,
@@ -313,7 +321,8 @@ impl Update<'_> {
             if stable <= end || !has_gaps(io, topic, partition, next..end).await? {
                 return Ok(true);
             }
-            (next, end) = (end, stable);
+            next = end;
+            end = stable;
         }
         Err(TableError::CompactedTooFast(topic.name.clone()))
     }
@@ -325,13 +334,15 @@ impl Update<'_> {
         partition: PartitionId,
         Range { start: mut next, end }: Range<Offset>,
     ) -> Result<bool, TableError> {
-        let (io, topic) = (self.io, self.topic);
+        let io = self.io;
+        let topic = self.topic;
         while next < end {
             let chunk = io.read(topic, partition, next..end).await;
             if chunk.is_err() && log_start(io, topic, partition).await? > next {
                 return Ok(false);
             }
-            let (chunk, last_epoch) = (chunk?, copy.last_epochs.get(&partition).copied());
+            let chunk = chunk?;
+            let last_epoch = copy.last_epochs.get(&partition).copied();
             // The leader that this update knows has no other epochs after the last batch.
             let is_of_known_leader = chunk.last_epoch == last_epoch
                 || (last_epoch..=leader_epoch(topic, partition)).contains(&chunk.last_epoch);
@@ -370,7 +381,9 @@ impl Update<'_> {
         partition: PartitionId,
         range: Range<Offset>,
     ) -> Result<(), TableError> {
-        let (io, topic, has_history) = (self.io, self.topic, self.options.history_ms.is_some());
+        let io = self.io;
+        let topic = self.topic;
+        let has_history = self.options.history_ms.is_some();
         let is_late = !copy.in_doubt.contains(&partition) && !copy.is_recent(io);
         if (is_late || has_history) && has_gaps(io, topic, partition, range).await? {
             if is_late {
@@ -393,7 +406,8 @@ impl Update<'_> {
         batch: &Batch,
         offsets: &[Offset],
     ) -> Result<Vec<Row>, TableError> {
-        let (section, mut rows) = (batch.records_section(), Vec::new());
+        let section = batch.records_section();
+        let mut rows = Vec::new();
         for (record, offset) in Records::new(&section, batch.header().records_count).zip(offsets) {
             let record = record.map_err(TopicError::from)?;
             let ([key, value], error) = decode(schemas, &record, self.lookups.as_mut()).await;
@@ -413,7 +427,8 @@ impl Update<'_> {
     /// Inserts rows on another thread, because the entries may be in a file.
     async fn apply(&mut self, entries: KeyedStore, partition: PartitionId, rows: Vec<Row>) -> Result<(), TableError> {
         let files = self.files.clone();
-        let (memory, now) = (self.options.memory_bytes, self.io.clock.now());
+        let memory = self.options.memory_bytes;
+        let now = self.io.clock.now();
         let insert = move || {
             entries.set_read_time(now.get());
             let mut disordered = None;
@@ -426,7 +441,8 @@ impl Update<'_> {
                 || files.ok_or_else(|| io::Error::other("the node is still starting"))?.create_for_table(memory);
             entries.spill(memory, create).map(|()| disordered)
         };
-        let (inserted, table) = (self.io.compute(insert).await?, &self.topic.name);
+        let inserted = self.io.compute(insert).await?;
+        let table = &self.topic.name;
         if let Some(offset) = inserted.map_err(|fault| TableError::File { table: table.clone(), fault })? {
             (self.report)(format!(
                 "the record at {partition}:{offset} of the table {table} has replaced versions of its key with later \
@@ -443,7 +459,8 @@ async fn decode(
     record: &RecordView<'_>,
     mut lookups: Option<&mut Lookups>,
 ) -> ([Option<Vec<u8>>; 2], Option<ReadError>) {
-    let (mut parts, mut failure) = ([record.key(), record.value()].map(|bytes| bytes.map(<[u8]>::to_vec)), None);
+    let mut parts = [record.key(), record.value()].map(|bytes| bytes.map(<[u8]>::to_vec));
+    let mut failure = None;
     for (part, bytes) in Part::BOTH.into_iter().zip(&mut parts) {
         let is_typed = part.of(&schemas.key, &schemas.value).format == RecordFormat::Registry;
         if let (Some(typed), Some(lookups), true) = (&bytes, &mut lookups, is_typed) {
@@ -507,7 +524,8 @@ fn leader_epoch(topic: &Topic, partition: PartitionId) -> Option<i32> {
 
 /// Returns the number of committed records that a partition has before an offset.
 async fn count_records(io: &TopicIo, topic: &Topic, partition: PartitionId, end: Offset) -> Result<usize, TopicError> {
-    let (mut next, mut records) = (log_start(io, topic, partition).await?, 0);
+    let mut next = log_start(io, topic, partition).await?;
+    let mut records = 0;
     while next < end {
         let chunk = io.read(topic, partition, next..end).await?;
         next = chunk.next;

@@ -27,7 +27,7 @@ use millrace_storage::io::OsDisk;
 use std::sync::OnceLock;
 use tempfile::TempDir;
 
-/// The most bytes to which the records of a batch are decompressed in these tests.
+/// Maximum number of bytes to which the records of a batch are decompressed in these tests.
 const DECOMPRESSED_LIMIT: usize = 1 << 20;
 
 struct Room {

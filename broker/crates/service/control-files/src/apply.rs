@@ -36,7 +36,8 @@ impl FileService {
     /// Fails with all problems of the files.
     pub async fn plan(&self, caller: &Caller, request: &ApplyRequest) -> Result<PlanAnswer, ControlError> {
         let (_, plan) = self.resolve(caller, request, &self.metadata.image()).await?;
-        let (starts, image) = (self.starts(&plan).await, self.metadata.image());
+        let starts = self.starts(&plan).await;
+        let image = self.metadata.image();
         let mut impacts = impact::of_plan(self.io.as_deref().zip(self.connectors.as_ref()), &image, &plan).await;
         if let Some((io, stats)) = self.io.as_deref().zip(self.stats.as_deref()) {
             let deletions = Deletions { guard: &self.guard, caller, io, stats, image: &image };
@@ -188,7 +189,8 @@ impl FileService {
     fn check_tiering(&self, desired: &[Desired], image: &Image) -> Result<(), Problems> {
         let keys = self.io.as_ref().map(|io| io.broker_keys(image)).unwrap_or_default();
         let check = |topic: &Desired| {
-            let (file, configs) = (&topic.file, topic.file.configs());
+            let file = &topic.file;
+            let configs = topic.file.configs();
             if image.topic(&file.name.value).is_some_and(|existing| existing.config == configs) {
                 return None;
             }

@@ -27,7 +27,8 @@ impl FileService {
         image: &Image,
         plan: &mut Plan,
     ) -> Result<(), ControlError> {
-        let (mut files, mut problems) = (parse_connectors(&request.files)?, Vec::new());
+        let mut files = parse_connectors(&request.files)?;
+        let mut problems = Vec::new();
         self.plan_removed_tables(caller, topics, &files, image, plan)?;
         files.extend(self.connectors_of_tables(caller, request, (topics, &files), image, plan)?);
         let has_connectors = !files.is_empty() || image.connectors().next().is_some();
@@ -81,7 +82,8 @@ async fn plan_file(
     builtins: &[Builtin],
     plan: &mut Plan,
 ) -> Result<(), ControlError> {
-    let (name, mut commands) = (&file.name.value, Vec::new());
+    let name = &file.name.value;
+    let mut commands = Vec::new();
     guard.authorize_config(caller, image, name, Operation::DescribeConfigs)?;
     let Some(connectors) = connectors else {
         return Err(Problems::from(file.name.place.problem("this node runs no connectors")).into());
@@ -162,9 +164,11 @@ fn native(component: &Component, image: &Image) -> Option<PluginReference> {
 
 /// Compares the real settings, and returns them without their passwords.
 fn differences(name: &str, before: Option<&ConnectorSpec>, after: &ConnectorSpec) -> Vec<Difference> {
-    let (old, new) = (before.map(shown).unwrap_or_default(), shown(after));
+    let old = before.map(shown).unwrap_or_default();
+    let new = shown(after);
     let keys: BTreeSet<_> = old.keys().chain(new.keys()).filter(|key| *key != "name").collect();
-    let (subject, text) = (format!("connector {name}"), |text: &String| text.as_str().into());
+    let subject = format!("connector {name}");
+    let text = |text: &String| text.as_str().into();
     let mut differences = Differences::of(&subject);
     for key in keys.into_iter().filter(|key| before.and_then(|it| it.settings.get(*key)) != after.settings.get(*key)) {
         differences.push(key, old.get(key).map(text), new.get(key).map(text));

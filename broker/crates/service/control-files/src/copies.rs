@@ -53,7 +53,8 @@ impl FileService {
     pub fn copies(&self, caller: &Caller, name: &str) -> Result<TopicCopies, ControlError> {
         self.guard.authorize_topic(caller, Operation::DescribeConfigs, name)?;
         let image = self.metadata.image();
-        let (topic, keys) = (existing(&image, name)?, required(&self.io)?.broker_keys(&image));
+        let topic = existing(&image, name)?;
+        let keys = required(&self.io)?.broker_keys(&image);
         self.guard.authorize_source(caller, Operation::DescribeConfigs, (&image, name))?;
         let (open, seen, copies, backed_up) = Default::default();
         let rules = table_rules(&image, &keys);
@@ -193,7 +194,8 @@ fn unreached(image: &Image, source: &Topic) -> BTreeSet<String> {
             || follow.feed.is_some()
             || plugin.has(Property::JoinsTables)
     };
-    let (mut open, mut seen) = (vec![(source.name.clone(), false)], BTreeSet::new());
+    let mut open = vec![(source.name.clone(), false)];
+    let mut seen = BTreeSet::new();
     while let Some((name, is_unreached)) = open.pop() {
         let Some(topic) = image.topic(&name).filter(|_| seen.insert((name.clone(), is_unreached))) else { continue };
         let of_query = topic.build.iter().flat_map(|build| build.own_topics(&topic.name));

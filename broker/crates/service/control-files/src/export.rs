@@ -21,8 +21,8 @@ use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The most names in a note.
-const MOST_NAMED: usize = 10;
+/// Maximum number of names in a note.
+const MAX_NAMED: usize = 10;
 
 struct Exporter<'a> {
     image: &'a Image,
@@ -62,7 +62,9 @@ impl FileService {
     /// Returns all files that the caller may see, for any cluster: they name the owners, and by path each plugin that is not part of Millrace.
     pub async fn export(&self, caller: &Caller) -> Result<Export, ControlError> {
         self.guard.admit(caller)?;
-        let (image, authorizer, caller) = (self.metadata.image(), Arc::clone(self.guard.authorizer()), caller.clone());
+        let image = self.metadata.image();
+        let authorizer = Arc::clone(self.guard.authorizer());
+        let caller = caller.clone();
         let builtins = self.builtins;
         let export = move || {
             let owners = if authorizer.is_on() { Owners::All } else { Owners::Users };
@@ -121,9 +123,9 @@ impl<'a> Exporter<'a> {
     /// Adds a note about these things, unless there are none.
     fn note(&mut self, text: &str, names: &[impl AsRef<str>]) {
         let mut first =
-            Vec::from_iter(names.iter().take(MOST_NAMED).map(|it| format!("{:.250}", it.as_ref()))).join(", ");
-        if names.len() > MOST_NAMED {
-            first += &format!(" and {} more", names.len() - MOST_NAMED);
+            Vec::from_iter(names.iter().take(MAX_NAMED).map(|it| format!("{:.250}", it.as_ref()))).join(", ");
+        if names.len() > MAX_NAMED {
+            first += &format!(" and {} more", names.len() - MAX_NAMED);
         }
         self.export
             .notes
@@ -162,9 +164,13 @@ impl<'a> Exporter<'a> {
     }
 
     fn add_topics(&mut self) {
-        let (image, mut forbidden, mut mirrored, mut misnamed) = (self.image, Vec::new(), Vec::new(), Vec::new());
+        let image = self.image;
+        let mut forbidden = Vec::new();
+        let mut mirrored = Vec::new();
+        let mut misnamed = Vec::new();
         for topic in image.topics().filter(|topic| !millrace_api::is_topic_of_brokers(&topic.name)) {
-            let (name, source) = (topic.name.as_str(), Resource::topic(&image.source(topic).name));
+            let name = topic.name.as_str();
+            let source = Resource::topic(&image.source(topic).name);
             let sees_source = topic.view_of.is_none() || self.may(Operation::Describe, source);
             if !self.may(Operation::DescribeConfigs, Resource::topic(name)) || !sees_source {
                 forbidden.extend(self.may(Operation::Describe, Resource::topic(name)).then_some(name));
@@ -190,7 +196,8 @@ impl<'a> Exporter<'a> {
     }
 
     fn add_connectors(&mut self) {
-        let (mut forbidden, tables) = (Vec::new(), std::mem::take(&mut self.tables));
+        let mut forbidden = Vec::new();
+        let tables = std::mem::take(&mut self.tables);
         for connector in self.image.connectors().filter(|it| !tables.contains(it.name.as_str())) {
             let resource = Resource::connector(&connector.name);
             match self.may(Operation::DescribeConfigs, resource) {
@@ -202,7 +209,8 @@ impl<'a> Exporter<'a> {
     }
 
     fn may_export_subject(&self, subject: &str) -> bool {
-        let (has_level, resource) = (self.image.schemas().own_config(subject).is_some(), Resource::subject(subject));
+        let has_level = self.image.schemas().own_config(subject).is_some();
+        let resource = Resource::subject(subject);
         self.may(Operation::Read, resource) && (!has_level || self.may(Operation::DescribeConfigs, resource))
     }
 
@@ -211,8 +219,9 @@ impl<'a> Exporter<'a> {
         let subjects = BTreeSet::from_iter(schemas.versions_from("").map(|version| &*version.subject));
         let (permitted, mut forbidden): (Vec<_>, Vec<_>) =
             subjects.into_iter().partition(|it| self.may_export_subject(it));
-        let latest = Vec::from_iter(permitted.iter().filter_map(|subject| schemas.latest(subject)));
-        let (mut numbered, mut exported) = (numbered_versions(schemas, &latest), Vec::new());
+        let latest: Vec<_> = permitted.iter().filter_map(|subject| schemas.latest(subject)).collect();
+        let mut numbered = numbered_versions(schemas, &latest);
+        let mut exported = Vec::new();
         // A query derives its schemas again, and could not change if a file described them.
         let queries = self.image.topics().flat_map(|topic| StoredTypes::of_topic(topic));
         let derived = BTreeSet::from_iter(queries.flat_map(|query| query.subjects));
@@ -269,7 +278,8 @@ impl<'a> Exporter<'a> {
 
     /// Notes what the cluster has and no file can describe.
     fn note_the_rest(&mut self) {
-        let (image, used) = (self.image, self.export.bundle.components.iter().map(|it| it.hash).into_set());
+        let image = self.image;
+        let used = self.export.bundle.components.iter().map(|it| it.hash).into_set();
         let unused = image
             .plugins()
             .filter(|it| !used.contains(&it.hash) && first_party(self.builtins, &it.name, &it.version).is_none());
@@ -283,7 +293,7 @@ impl<'a> Exporter<'a> {
         self.note("the configs of these groups are left out, because no topic has them as a queue", &groups);
         if self.may(Operation::DescribeConfigs, Resource::CLUSTER) {
             let of_brokers = image.brokers().filter_map(|it| image.broker_config(it.id())).flat_map(BTreeMap::keys);
-            let keys = Vec::from_iter(image.cluster_config().keys().chain(of_brokers).into_set());
+            let keys: Vec<_> = image.cluster_config().keys().chain(of_brokers).into_set().into_iter().collect();
             self.note(
                 "no file has dynamic configs of brokers; set these with kafka-configs.sh or in the node files",
                 &keys,

@@ -66,7 +66,9 @@ impl FileService {
         image: &Image,
         plan: &Plan,
     ) -> Result<Vec<ConnectorFile>, ControlError> {
-        let (mut all, mut problems, mut planned) = (Vec::new(), Vec::new(), None);
+        let mut all = Vec::new();
+        let mut problems = Vec::new();
+        let mut planned = None;
         for (topic, table) in topics.iter().filter_map(|it| Some((&it.file.name.value, it.file.iceberg.as_ref()?))) {
             self.guard.authorize_config(caller, image, &table.name.value, Operation::DescribeConfigs)?;
             let planned =
@@ -102,7 +104,8 @@ fn completed(
     columns: Option<Columns>,
     request: &ApplyRequest,
 ) -> Result<ConnectorFile, Problem> {
-    let (mut file, whole) = (table.clone(), &table.name.place);
+    let mut file = table.clone();
+    let whole = &table.name.place;
     if let Some(Located { place, .. }) = relative_warehouse(table) {
         let reason = "only the command line can resolve a relative path; write the whole path";
         let value = request.warehouses.get(&place.file).ok_or_else(|| place.problem(reason))?.clone();

@@ -27,7 +27,7 @@ pub(super) fn warnings(runtime: &Connectors, before: &Image, after: &Image) -> B
     for (sink, tables) in &sinks {
         let old = before.connector(&sink.name);
         let kept = old.filter(|old| agree(old, sink, &PLACE) && agree(old, sink, &["namespace", "table"]));
-        let topics = Vec::from_iter(tables.iter().flat_map(|it| &it.topics).filter_map(|name| after.topic(name)));
+        let topics: Vec<_> = tables.iter().flat_map(|it| &it.topics).filter_map(|name| after.topic(name)).collect();
         if kept.is_some() {
             all.extend(topics.iter().filter_map(|topic| changed_view(topic, before)));
             all.extend(topics.iter().filter_map(|topic| newly_compacted(sink, topic, before, after)));
@@ -100,7 +100,9 @@ fn other_fields(sink: &Connector, topic: &Topic, before: &Image, after: &Image) 
     let takes_all = setting(sink, "ignore.other.fields").eq_ignore_ascii_case("true")
         || setting(sink, "record.columns").contains("value");
     let query = query_of(topic).filter(|_| !takes_all && is_plain(topic, after))?;
-    let (name, is_view, declared) = (&topic.name, topic.view_of.is_some(), columns(sink));
+    let name = &topic.name;
+    let is_view = topic.view_of.is_some();
+    let declared = columns(sink);
     let former = before.topic(name).filter(|_| !is_view).and_then(|old| columns_of_query(old, before));
     let is_removed = |(old, _): &(String, Type)| !declared.keys().any(|it| it.eq_ignore_ascii_case(old));
     let text = Vec::from_iter(query.text.split_whitespace()).join(" ").to_lowercase();
@@ -129,9 +131,10 @@ fn changed_view(view: &Topic, before: &Image) -> Option<String> {
 fn outdated_rows(sink: &Connector, name: &str, image: &Image) -> Option<String> {
     let view = image.topic(name).filter(|it| it.view_of.is_some() && !appends(sink))?;
     let source = image.source(view);
-    let filters = Vec::from_iter(view.attachments.iter().filter(|it| may_hide_changes(it)));
+    let filters: Vec<_> = view.attachments.iter().filter(|it| may_hide_changes(it)).collect();
     let reads_events = filters.iter().any(|it| ["after", "before"].iter().any(|row| it.config.contains(row)));
-    let (is_compacted, has_key) = (source.has_policy("compact") == Some(true), !setting(sink, KEY).is_empty());
+    let is_compacted = source.has_policy("compact") == Some(true);
+    let has_key = !setting(sink, KEY).is_empty();
     let is_followed = deletes_hidden_rows(image, view) && setting(sink, "transforms").is_empty();
     let advice = match is_compacted {
         true => format!("give the table to a topic with query = \"SELECT … FROM {} WHERE …\" instead", source.name),

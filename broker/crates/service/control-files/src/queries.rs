@@ -154,7 +154,8 @@ fn input_of(file: &TopicFile) -> &str {
 
 /// Returns the outputs of the chains that have a query, without internal topics.
 fn outputs_of(file: &TopicFile) -> BTreeSet<String> {
-    let (mut has_query, mut all) = (false, BTreeSet::new());
+    let mut has_query = false;
+    let mut all = BTreeSet::new();
     for (plugin, follow) in file.plugins.iter().filter_map(|plugin| Some((plugin, plugin.follow.as_ref()?))) {
         has_query |= plugin.query.is_some();
         all.extend(follow.outputs.value.iter().filter(|name| has_query && !name.starts_with("__")).cloned());
@@ -174,7 +175,9 @@ fn collect<T>(outcome: Result<T, ControlError>, problems: &mut Vec<Problem>) -> 
 
 impl QueryPlanner<'_> {
     async fn plan_all(&mut self) -> Result<(), ControlError> {
-        let (mut waiting, mut failed, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        let mut waiting = Vec::new();
+        let mut failed = Vec::new();
+        let mut problems = Vec::new();
         let version = self.schemas.image.version();
         for file in Vec::from_iter(self.files.iter().filter(|file| texts(file).next().is_some()).cloned()) {
             let copy = file.clone();
@@ -196,7 +199,8 @@ impl QueryPlanner<'_> {
     }
 
     async fn plan_file(&mut self, Waiting { file, named }: &Waiting) -> Result<(), ControlError> {
-        let (name, mut own) = (&file.name.value, file.clone());
+        let name = &file.name.value;
+        let mut own = file.clone();
         if let Some(query) = &file.query {
             let around = self.surroundings(file, &query.query.text, named).await?;
             let planned;
@@ -266,7 +270,8 @@ impl QueryPlanner<'_> {
         named: &[NamedTopic],
     ) -> Result<Surroundings, ControlError> {
         named.iter().try_for_each(|topic| self.require_read(&topic.name))?;
-        let (own, mut sources) = (&file.name.value, BTreeMap::new());
+        let own = &file.name.value;
+        let mut sources = BTreeMap::new();
         for NamedTopic { name, line, column } in named {
             let refusal = match self.known(name) {
                 None => continue,
@@ -282,7 +287,8 @@ impl QueryPlanner<'_> {
             };
             return Err(Problems::from(text.problem_at(*line, *column, format!("{name} {refusal}"))).into());
         }
-        let (mut configs, [_, format]) = (file.configs(), VIEW_KEYS);
+        let mut configs = file.configs();
+        let [_, format] = VIEW_KEYS;
         if sources.values().any(|source| source.is_typed) {
             configs.entry(format.to_owned()).or_insert_with(|| "registry".to_owned());
         }

@@ -50,8 +50,8 @@ impl FileService {
         }
         let keys = self.queues.as_ref().map_or_else(BrokerKeys::default, |it| it.broker_keys(before));
         let image = before.apply(before.index() + 1, &Command::All(plan.commands.clone())).0;
-        let (mut planner, mut seen) =
-            (Planner { guard: &self.guard, random: &*self.random, caller, keys, before, image, plan }, BTreeMap::new());
+        let mut planner = Planner { guard: &self.guard, random: &*self.random, caller, keys, before, image, plan };
+        let mut seen = BTreeMap::new();
         for Desired { file, .. } in desired {
             for queue in &file.queues {
                 let first: &Queue = seen.entry(&queue.group.value).or_insert(queue);
@@ -71,8 +71,9 @@ impl FileService {
 
     /// Waits until the queues of files run, so that they get the records that are produced next. Returns warnings about the others.
     pub(super) async fn wait_for_queues(&self, request: &ApplyRequest) -> Vec<String> {
-        let (image, until, mut warnings) =
-            (self.metadata.image(), tokio::time::Instant::now() + START_LIMIT, Vec::new());
+        let image = self.metadata.image();
+        let until = tokio::time::Instant::now() + START_LIMIT;
+        let mut warnings = Vec::new();
         let Some(queues) = self.queues.as_ref().filter(|_| image.group_configs().next().is_some()) else {
             return warnings;
         };
@@ -129,8 +130,8 @@ impl Planner<'_> {
             DECLARED_TOPICS.to_owned(),
             Some(Vec::from_iter(topics.iter().cloned()).join(",")).filter(|it| !it.is_empty()),
         );
-        let (present, mut differences) =
-            (self.image.group_config(group).cloned().unwrap_or_default(), Differences::of(topic));
+        let present = self.image.group_config(group).cloned().unwrap_or_default();
+        let mut differences = Differences::of(topic);
         set.retain(|name, value| present.get(name) != value.as_ref());
         for (name, value) in &set {
             differences.push(
@@ -139,7 +140,7 @@ impl Planner<'_> {
                 value.clone().map(Into::into),
             );
         }
-        let names = Vec::from_iter(set.keys().cloned());
+        let names: Vec<_> = set.keys().cloned().collect();
         if !set.is_empty() {
             self.guard.authorize(self.caller, Operation::AlterConfigs, Resource::group(group))?;
             if self.before.topic(topic).is_some() {
@@ -158,7 +159,8 @@ impl Planner<'_> {
 
     fn declare(&mut self, file: &TopicFile, queue: &Queue, desired: &[Desired]) -> Result<(), ControlError> {
         let has_file = |topic: &str| desired.iter().any(|it| it.file.name.value == topic);
-        let (topic, group) = (&file.name.value, &queue.group.value);
+        let topic = &file.name.value;
+        let group = &queue.group.value;
         let problem = |config: &str, reason: String| {
             refused(queue.configs.get(config).map_or(&queue.group.place, |it| &it.place).problem(reason))
         };
@@ -228,7 +230,9 @@ impl Planner<'_> {
         queue: &Queue,
         dead_letters: &DeadLetterSettings,
     ) -> Result<(), ControlError> {
-        let (group, guard, caller) = (&queue.group.value, self.guard, self.caller);
+        let group = &queue.group.value;
+        let guard = self.guard;
+        let caller = self.caller;
         let present = self.image.queue_owner(group).cloned();
         let Some(named) = queue.owner.as_ref().filter(|named| !named.describes(present.as_ref())) else {
             return Ok(());
@@ -253,7 +257,8 @@ impl Planner<'_> {
 
     /// Ends the declarations that a file no longer has. The groups keep their settings and their states.
     fn remove_others(&mut self, file: &TopicFile) -> Result<(), ControlError> {
-        let (topic, before) = (&file.name.value, self.before);
+        let topic = &file.name.value;
+        let before = self.before;
         for (group, _) in
             before.group_configs().filter(|(group, _)| file.queues.iter().all(|it| it.group.value != **group))
         {

@@ -27,8 +27,8 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The most reasons that are shown for one incompatible schema.
-const MOST_REASONS: usize = 20;
+/// Maximum number of reasons that are shown for one incompatible schema.
+const MAX_REASONS: usize = 20;
 
 /// The plan for the schemas of some files. Its commands must precede those for the topics.
 pub(crate) struct SchemaPlan {
@@ -75,7 +75,8 @@ impl FileService {
         let latest = latest.map(|schema| (&schema.subject.value, schema)).into_map();
         let mut problems = Vec::new();
         for schema in &schemas {
-            let (file, path) = (&schema.path.place.file, &schema.path.value);
+            let file = &schema.path.place.file;
+            let path = &schema.path.value;
             let Some(sent) = request.schemas.iter().find(|it| it.file == *file && it.path == *path) else {
                 problems.push(
                     schema.path.place.problem(format!("the request lacks the text of {path}; use millrace apply")),
@@ -138,7 +139,8 @@ impl FileService {
 
     /// Returns the problem of a topic file with schemas that its topic would not find.
     fn outside_registry(&self, topic: &TopicFile) -> Option<Problem> {
-        let (first, named) = (topic.schemas.first()?, TopicSchemas::of("", &topic.configs()).registry);
+        let first = topic.schemas.first()?;
+        let named = TopicSchemas::of("", &topic.configs()).registry;
         let is_built_in = matches!(self.registries.outside().ok()?.choose(named.as_deref()), Ok(None));
         (!is_built_in).then(|| {
             first.subject.place.problem(format!(
@@ -162,7 +164,8 @@ impl Planner<'_> {
         let number = match self.prepare(schema, text).await? {
             Prepared::Existing(found) => found.number,
             Prepared::New(mut new) => {
-                let (subject, schemas) = (new.subject.clone(), self.image.schemas().clone());
+                let subject = new.subject.clone();
+                let schemas = self.image.schemas().clone();
                 new.version = schema.version.filter(|number| schemas.next_version(&subject) < Some(*number));
                 self.apply(SchemaChange::Register(new))?;
                 let Some(after) = self.image.schemas().latest(&subject) else { return Ok(()) };
@@ -176,7 +179,8 @@ impl Planner<'_> {
     }
 
     async fn prepare(&mut self, schema: &SchemaFile, text: &str) -> Result<Prepared, RegistryError> {
-        let (subject, schemas) = (&schema.subject.value, self.image.schemas());
+        let subject = &schema.subject.value;
+        let schemas = self.image.schemas();
         let stored = schema.version.map_or_else(|| schemas.latest(subject), |number| schemas.version(subject, number));
         let request = self.registration(schema, stored, text);
         if let Some(stored) = stored.filter(|stored| !schema.normalize && self.is_stored(&request, stored)) {
@@ -227,7 +231,8 @@ impl Planner<'_> {
     /// Returns true if a version has exactly the text, the references and the tags of a table, as after an export. Other versions may
     /// have the same text, so the registry would not always choose this one.
     fn is_stored(&self, request: &Registration, version: &Version) -> bool {
-        let (schemas, stored) = (self.image.schemas(), &version.schema.definition);
+        let schemas = self.image.schemas();
+        let stored = &version.schema.definition;
         let resolved = request.references.iter().map(|reference| {
             let target = schemas.target(&version.schema.context, reference).ok()?;
             Some(SchemaReference { version: target.number, ..reference.clone() })
@@ -279,7 +284,8 @@ impl Planner<'_> {
         differences: &mut Differences<'_>,
     ) -> Result<(), RegistryError> {
         differences.push("version", before.map(|it| it.number.into()), Some(after.number.into()));
-        let (old, new) = (before.map(|it| Arc::clone(&it.schema)), Arc::clone(&after.schema));
+        let old = before.map(|it| Arc::clone(&it.schema));
+        let new = Arc::clone(&after.schema);
         let [old_references, new_references] =
             [old.as_ref(), Some(&new)].map(|it| references(&it?.definition.references));
         if old_references != new_references {
@@ -319,7 +325,7 @@ fn incompatible_results(Conflict { subject, backward, forward, reserved, .. }: &
 }
 
 fn references(all: &[SchemaReference]) -> Option<Value> {
-    let each = Vec::from_iter(all.iter().map(|it| format!("{}@{}", it.subject, it.version)));
+    let each: Vec<_> = all.iter().map(|it| format!("{}@{}", it.subject, it.version)).collect();
     (!all.is_empty()).then(|| each.join(", ").into())
 }
 
@@ -327,13 +333,14 @@ fn incompatible(
     schema: &SchemaFile,
     Conflict { subject, level, version, backward, forward, reserved }: &Conflict,
 ) -> Vec<Problem> {
-    let (path, number) = (&schema.path.value, version.as_ref().map_or(0, |version| version.number));
+    let path = &schema.path.value;
+    let number = version.as_ref().map_or(0, |version| version.number);
     let backward =
         backward.iter().map(|it| format!("{path} cannot read version {number} of {subject}: {}", it.description));
     let forward =
         forward.iter().map(|it| format!("version {number} of {subject} cannot read {path}: {}", it.description));
     let reasons =
-        reserved.iter().map(|reason| format!("{path}: {reason}")).chain(backward).chain(forward).take(MOST_REASONS);
+        reserved.iter().map(|reason| format!("{path}: {reason}")).chain(backward).chain(forward).take(MAX_REASONS);
     let level = level.name().to_lowercase().replace('_', "-");
     let advice =
         format!("the level of {subject} is {level}; change {path}, or set another level with compatibility = \"…\"");

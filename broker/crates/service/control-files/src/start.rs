@@ -42,8 +42,11 @@ impl AtStart {
             Self::Compared(plan) => {
                 for one in &plan.differences {
                     let value = |value: &'_ Option<serde_json::Value>| value.as_ref().map(ToString::to_string);
-                    let (before, after) = (value(&one.before), value(&one.after));
-                    let (topic, what, action) = (&one.topic, &one.what, one.action.name());
+                    let before = value(&one.before);
+                    let after = value(&one.after);
+                    let topic = &one.topic;
+                    let what = &one.what;
+                    let action = one.action.name();
                     tracing::warn!(topic, what, action, before, after, "file differs from the broker");
                 }
                 tracing::warn!(%dir, "the topics keep their configs and plugins; run millrace apply to change them");

@@ -28,7 +28,8 @@ impl FilePlanner for FileService {
         request: &'a ApplyRequest,
     ) -> BoxFuture<'a, Result<(Vec<Desired>, Image), ControlError>> {
         Box::pin(async move {
-            let (image, files) = (self.metadata.image(), parse_all(&request.files)?);
+            let image = self.metadata.image();
+            let files = parse_all(&request.files)?;
             if files.iter().all(|file| file.name.value != name) {
                 return Err(invalid(format!("no file describes the topic {name}; give its [topic] this name")));
             }

@@ -31,8 +31,10 @@ impl FileService {
             return Ok(());
         }
         let after = before.apply(before.index() + 1, &Command::All(plan.commands.clone())).0;
-        let (known, planned) = (writers_of_results(before), writers_of_results(&after));
-        let (connectors, mut problems) = (parse_connectors(&request.files)?, Vec::new());
+        let known = writers_of_results(before);
+        let planned = writers_of_results(&after);
+        let connectors = parse_connectors(&request.files)?;
+        let mut problems = Vec::new();
         for (topic, writer) in planned.difference(&known) {
             let (kind, name, resource, in_file) = match *writer {
                 OtherWriter::Connector(name) => {

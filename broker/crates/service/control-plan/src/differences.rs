@@ -50,7 +50,9 @@ impl<'a> Differences<'a> {
     /// Adds those between two lists of plugins.
     pub fn attachments(&mut self, before: &[Attachment], after: &[Attachment]) {
         for (at, old, new) in paired(&plugin_tables(before), &plugin_tables(after)) {
-            let (tables, count, key) = ([old, new], self.all.len(), format!("plugin[{at}]"));
+            let tables = [old, new];
+            let count = self.all.len();
+            let key = format!("plugin[{at}]");
             let attachments = tables.map(|table| Some(table?.attachment));
             // The component and the config of a query are not in its file.
             let plugins = tables.map(|table| Some(table.filter(|it| it.query.is_none())?.attachment));
@@ -87,7 +89,8 @@ impl<'a> Differences<'a> {
 
     /// Adds the differences between the queries that define a topic before and after a change.
     pub fn topic_query(&mut self, queries: [Option<&Query>; 2]) {
-        let (count, definitions) = (self.all.len(), queries.map(|query| query.map(Definition::of_topic)));
+        let count = self.all.len();
+        let definitions = queries.map(|query| query.map(Definition::of_topic));
         self.compare_by("query".to_owned(), queries, |query| Some(query.text.trim().into()));
         self.compare_by("query.owner".to_owned(), queries, |query| {
             Some(query.owner.as_ref()?.principal.as_str().into())
@@ -111,7 +114,8 @@ impl<'a> Differences<'a> {
         let functions =
             [(both[0], old), (both[1], new)].map(|(it, steps)| it.map(|it| it.functions(steps)).unwrap_or_default());
         for name in BTreeSet::from_iter(functions.iter().flat_map(BTreeMap::keys)) {
-            let (key, both) = (format!("function {name}"), functions.each_ref().map(|all| all.get(name)));
+            let key = format!("function {name}");
+            let both = functions.each_ref().map(|all| all.get(name));
             self.compare_by(key.clone(), both, |(function, step)| {
                 Some(format!("{}({}) returns {}", step.plugin, function.arguments, function.returns).into())
             });

@@ -224,7 +224,8 @@ fn create(topic: &Desired, image: &Image, defaults: Defaults, random: &dyn Rando
     differences.query_of(None, topic);
     differences.attachments(&[], &topic.attachments);
     let mut commands = registrations(topic, image);
-    let (config, attachments) = (topic.file.configs(), topic.attachments.clone());
+    let config = topic.file.configs();
+    let attachments = topic.attachments.clone();
     let new = NewTopic { id: TopicId::random(random), name: name.clone(), placement, config, attachments };
     commands.push(Command::CreateTopics { topics: vec![new] });
     Ok((differences.all, commands))

@@ -114,7 +114,8 @@ fn last_steps(query: &Query) -> Vec<[Option<Value>; 3]> {
 
 /// Returns the report of a query with what it does to the state and the records of its topic.
 fn report_of_change(DesiredQuery { query, report, .. }: &DesiredQuery, existing: Option<&Topic>) -> QueryReport {
-    let (mut report, present) = (report.clone(), existing.and_then(Topic::query));
+    let mut report = report.clone();
+    let present = existing.and_then(Topic::query);
     let QueryReport { shown: PlannedQuery { topic, keeps_state, notes, .. }, warnings, .. } = &mut report;
     *keeps_state = present.map(|present| query.continues(present));
     notes.push(match query.is_updating {

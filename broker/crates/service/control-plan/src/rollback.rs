@@ -28,7 +28,8 @@ pub struct Rollback {
 impl Rollback {
     /// Finds the last change of a file's plugins. The topic of a `repartition = N` stands only for itself.
     pub fn of(topic: &Topic, image: &Image, limits: StateLimits, builtins: &[Builtin]) -> Result<Self, String> {
-        let (name, file) = (topic.name.as_str(), topic_of_file(&topic.name));
+        let name = topic.name.as_str();
+        let file = topic_of_file(&topic.name);
         if is_merged(name) {
             return Err(format!("they belong to the file of {file}; use `millrace plugin rollback {file}`"));
         }
@@ -58,7 +59,8 @@ impl Rollback {
         };
         let mut all = Vec::from_iter(image.topics_of_file(file).map(|it| earlier(it)));
         successors::name_predecessors(all.iter_mut().map(|(name, steps)| (name.as_str(), steps)).collect(), image);
-        let (mut topics, mut created) = (Vec::new(), Vec::new());
+        let mut topics = Vec::new();
+        let mut created = Vec::new();
         for (name, previous_attachments) in all {
             match changed.iter().find(|it| it.name == name) {
                 Some(_) if name != file && previous_attachments.is_empty() => created.push(name),

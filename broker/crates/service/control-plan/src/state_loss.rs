@@ -19,7 +19,8 @@ pub(super) fn of_files(desired: &[Desired], before: &Image, after: &Image, built
     let files: BTreeSet<&str> = desired.iter().map(|topic| topic_of_file(&topic.file.name.value)).collect();
     let mut warnings = Vec::new();
     for file in files {
-        let (old, new) = (steps(before, file, builtins), steps(after, file, builtins));
+        let old = steps(before, file, builtins);
+        let new = steps(after, file, builtins);
         let mut added = new.clone();
         added.retain(|step| step.has_state() && step.within(&old).is_none());
         warnings.extend(compare(&old, &new, &added));
@@ -112,7 +113,8 @@ fn other_inputs(old: FileStep<'_>, new: FileStep<'_>) -> Vec<String> {
 
 /// Returns the warning about an aggregate whose state no plugin takes over.
 fn loss(old: FileStep<'_>, successor: Option<FileStep<'_>>, can_roll_back: bool) -> String {
-    let (name, topic) = (&old.follow.name, old.topic);
+    let name = &old.follow.name;
+    let topic = old.topic;
     let empty = "starts with an empty state, which it rebuilds only from records that it reads again";
     let reason = match successor {
         None => "it is removed; to prevent that, keep it attached".to_owned(),
@@ -151,7 +153,8 @@ fn loss(old: FileStep<'_>, successor: Option<FileStep<'_>>, can_roll_back: bool)
 
 /// Returns a warning if an aggregate keeps a state that it cannot use as before.
 fn misfit(old: FileStep<'_>, new: FileStep<'_>) -> Option<String> {
-    let (subject, plugin) = (old.subject(), old.attachment.plugin.name.as_str());
+    let subject = old.subject();
+    let plugin = old.attachment.plugin.name.as_str();
     if old.is_other_plugin(new) {
         let other = &new.attachment.plugin.name;
         return Some(format!(
@@ -209,7 +212,8 @@ impl<'a> FileStep<'a> {
     /// different names, because a component is named after its file.
     fn is_other_plugin(self, other: FileStep<'_>) -> bool {
         let is_any_first_party = self.is_first_party || other.is_first_party;
-        let (own, other) = (&self.attachment.plugin, &other.attachment.plugin);
+        let own = &self.attachment.plugin;
+        let other = &other.attachment.plugin;
         own.name != other.name && own.hash != other.hash && is_any_first_party
     }
 
@@ -244,7 +248,8 @@ impl<'a> FileStep<'a> {
     }
 
     fn calendar_windows(self) -> Option<WindowShape> {
-        let (unit, zone) = (self.setting("/window/calendar")?, self.setting("/window/zone"));
+        let unit = self.setting("/window/calendar")?;
+        let zone = self.setting("/window/zone");
         let rules = zone_rules(zone.as_ref().and_then(Value::as_str).unwrap_or("UTC")).ok();
         if unit == "day" && rules == zone_rules("UTC").ok() {
             let day = Duration::from_secs(86_400);

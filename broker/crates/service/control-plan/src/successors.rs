@@ -10,14 +10,14 @@ use millrace_metadata::{
 };
 use std::collections::BTreeSet;
 
-/// The most internal topics through which a record is followed.
-const MOST_TOPICS: usize = 64;
+/// Maximum number of internal topics through which a record is followed.
+const MAX_TOPICS: usize = 64;
 
 /// Returns the internal topics that the results of a step reach. `last_of` returns the last step that reads one.
 fn reached<'a>(step: &'a Attachment, last_of: impl Fn(&str) -> Option<&'a Attachment>) -> BTreeSet<&'a str> {
     let internal = |step: &'a Attachment| step.outputs.iter().find(|output| output.starts_with(REPARTITION_PREFIX));
     let topics = std::iter::successors(internal(step), |topic| internal(last_of(topic)?));
-    topics.take(MOST_TOPICS).map(String::as_str).collect()
+    topics.take(MAX_TOPICS).map(String::as_str).collect()
 }
 
 fn reached_in<'a>(image: &'a Image, step: &'a Attachment) -> BTreeSet<&'a str> {
@@ -46,11 +46,12 @@ pub(super) fn name_predecessors(topics: Vec<(&str, &mut Vec<Attachment>)>, image
     if image.version() < MetadataVersion::V12 {
         return;
     }
-    let all = Vec::from_iter(topics.iter().map(|(name, attachments)| (*name, attachments.to_vec())));
+    let all: Vec<_> = topics.iter().map(|(name, attachments)| (*name, attachments.to_vec())).collect();
     let of = |name: &str| all.iter().find(|it| it.0 == name).map(|it| &it.1[..]);
     let last_of = |name: &str| of(name)?.last();
     for (name, attachments) in topics {
-        let (wanted, existing) = (of(name).unwrap_or_default(), image.topic(name));
+        let wanted = of(name).unwrap_or_default();
+        let existing = image.topic(name);
         for chain in chains(wanted) {
             let Some((last, follow)) = chain.last().and_then(|last| Some((*last, last.follow.as_ref()?))) else {
                 continue;
@@ -64,7 +65,8 @@ pub(super) fn name_predecessors(topics: Vec<(&str, &mut Vec<Attachment>)>, image
             own.into_iter().for_each(|own| own.continues.clone_from(&continues));
         }
         // The copy of the file's topic is a chain of that topic.
-        let (source, readers) = (topic_of_file(name), attachments.iter_mut().filter_map(|it| it.follow.as_mut()));
+        let source = topic_of_file(name);
+        let readers = attachments.iter_mut().filter_map(|it| it.follow.as_mut());
         for input in readers.flat_map(|it| &mut it.inputs).filter(|input| input.topic == source) {
             let mut inputs = existing.into_iter().flat_map(|it| it.followers()).flat_map(|(_, it)| it.open_inputs());
             let mut internal = wanted.last().map(|last| reached(last, last_of)).unwrap_or_default();
@@ -98,7 +100,8 @@ pub(super) fn close_topic(topic: &Topic) -> Option<(Command, String)> {
     let mut attachments = topic.attachments.clone();
     let inputs = attachments.iter_mut().filter_map(|it| it.follow.as_mut()).flat_map(|it| &mut it.inputs);
     inputs.for_each(|input: &mut Input| input.closed = true);
-    let (name, internal) = (&reader.name, &topic.name);
+    let name = &reader.name;
+    let internal = &topic.name;
     let warning = format!("{name} still processes the rest of {internal}; then use `millrace topic delete {internal}`");
     Some((Command::SetAttachments { topic: topic.id, attachments }, warning))
 }

@@ -24,10 +24,11 @@ pub(super) fn of_aggregates(before: &Image, after: &Image) -> Vec<String> {
 }
 
 fn warning(image: &Image, topic: &Topic, aggregate: &Follow, source: &str) -> String {
-    let (name, file) = (&aggregate.name, topic_of_file(&topic.name));
+    let name = &aggregate.name;
+    let file = topic_of_file(&topic.name);
     let writers = writers(image, source);
-    let names =
-        Vec::from_iter(writers.iter().map(|(from, it)| format!("{} of {}", it.name, topic_of_file(&from.name))));
+    let names: Vec<_> =
+        writers.iter().map(|(from, it)| format!("{} of {}", it.name, topic_of_file(&from.name))).collect();
     let way_out = match names.as_slice() {
         [writer] if source.starts_with(REPARTITION_PREFIX) => {
             format!("remove `repartition` from {writer}, and give the next aggregate `partitions` instead")

@@ -121,7 +121,9 @@ pub(super) fn of_shared_outputs(desired: &[Desired], before: &Image) -> Vec<Stri
         writers.shared_sort_by_key(|it| it.place.line);
         for (at, later) in writers.iter().enumerate() {
             let Some(earlier) = writers.iter().take(at).rfind(|it| it.is_new || later.is_new) else { continue };
-            let (first, line, second) = (earlier.name, earlier.place.line, later.name);
+            let first = earlier.name;
+            let line = earlier.place.line;
+            let second = later.name;
             let reason = format!(
                 "{first} (line {line}) and {second} both write to {output}, but do not get each other's results, so \
                  what one of them masks or drops can still arrive there through the other; to run them in sequence, \
@@ -170,7 +172,8 @@ fn own_warning(attachment: &Attachment, topic: &Topic, image: &Image) -> Option<
 
 /// Returns a warning if a plugin at the follow stage leaves an internal topic behind, or if its new start has no effect.
 fn follower(attachment: &Attachment, old: &Follow, planned: &Topic, image: &Image) -> Option<String> {
-    let (topic, name) = (&planned.name, &old.name);
+    let topic = &planned.name;
+    let name = &old.name;
     let new = planned.followers().find(|(_, new)| new.name == old.name);
     if let Some(internal) = links::internal_output(attachment).filter(|name| image.topic(name).is_some())
         && !successors::in_use(image, topic_of_file(topic)).contains(internal.as_str())
@@ -190,7 +193,8 @@ fn moved_keys(existing: &Topic, planned: &Topic) -> Option<String> {
         |follow: &Follow| follow.state_bytes.is_some() && existing.followed_since.contains_key(&follow.name);
     let names: Vec<_> = planned.followers().filter(|(_, it)| continues(it)).map(|(_, it)| it.name.as_str()).collect();
     (planned.partitions.len() > existing.partitions.len() && !names.is_empty()).then(|| {
-        let (topic, names) = (&existing.name, names.join(", "));
+        let topic = &existing.name;
+        let names = names.join(", ");
         format!(
             "with more partitions, producers send keys of {topic} to partitions in which {names} has no state for them"
         )

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// The time after which a job begins no further step, so that other queries and searches get their turns.
 const JOB_TIME: Duration = Duration::from_millis(100);
-/// The most faulty records that are named.
+/// Maximum number of faulty records that are named.
 const NAMED_FAULTS: usize = 10;
 
 pub(super) struct Execution {

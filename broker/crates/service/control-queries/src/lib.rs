@@ -107,14 +107,17 @@ impl SqlService {
     /// Fails if the caller may not read a topic, if the request is wrong, or if the node or the caller has too many queries.
     pub async fn start(&self, caller: &Caller, request: SqlRequest) -> Result<(SqlQuery, StreamSlot), ControlError> {
         self.guard.admit(caller)?;
-        let (plugins, slot) = (required(&self.sandboxes)?, self.records.budget().query(caller)?);
+        let plugins = required(&self.sandboxes)?;
+        let slot = self.records.budget().query(caller)?;
         let SqlRequest { follow, on_fault, explain, .. } = request;
         // The jobs have the slot, because they continue if the client leaves.
         let (parsed, slot) =
             plugins.in_background(|_| (ParsedRequest::new(request), slot)).await.ok_or_else(panicked)?;
-        let (mut parsed, image) = (parsed?, self.metadata.image());
+        let mut parsed = parsed?;
+        let image = self.metadata.image();
         self.find_sources(caller, &image, &mut parsed).await?;
-        let ((times, time_limit), tables) = (bounds(&parsed.request)?, parsed.tables());
+        let (times, time_limit) = bounds(&parsed.request)?;
+        let tables = parsed.tables();
         let options = RunnerOptions {
             functions: self.functions(caller, &image, &parsed).await?,
             caller: caller

@@ -47,7 +47,9 @@ impl ParsedRequest {
     }
 
     pub fn plan(mut self, now: Timestamp) -> Result<(Plan, SqlPlan, BTreeMap<String, AdHocReads>), ControlError> {
-        let (catalog, settings, follows) = (self.catalog()?, self.settings(now), self.request.follow);
+        let catalog = self.catalog()?;
+        let settings = self.settings(now);
+        let follows = self.request.follow;
         let request = Request {
             text: &self.request.query,
             place: &Place::AdHoc { follows },
@@ -91,7 +93,8 @@ impl ParsedRequest {
     }
 
     fn settings(&self, now: Timestamp) -> Settings {
-        let (request, of_file) = (&self.request, self.file.as_ref().and_then(|file| file.query.as_ref()));
+        let request = &self.request;
+        let of_file = self.file.as_ref().and_then(|file| file.query.as_ref());
         Settings {
             grace: request.grace_ms.map(Duration::from_millis).or(of_file.map(|it| it.grace)).unwrap_or(GRACE),
             expiry: of_file.and_then(|it| it.expiry).filter(|_| request.follow),
@@ -105,7 +108,8 @@ impl ParsedRequest {
     }
 
     fn warnings(&self, plan: &Plan) -> Result<Vec<String>, ControlError> {
-        let (mut warnings, request) = (plan.warnings.clone(), &self.request);
+        let mut warnings = plan.warnings.clone();
+        let request = &self.request;
         for (topic, columns) in &self.sources {
             warnings.extend(columns.check(topic, plan).map_err(invalid)?);
         }

@@ -40,7 +40,8 @@ pub struct SqlQuery {
 
 impl SqlQuery {
     pub(super) fn new(records: Arc<RecordService>, plugins: Plugins, caller: Caller, prepared: PreparedQuery) -> Self {
-        let (began, readers) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let readers = Vec::new();
         Self {
             records,
             plugins,
@@ -106,8 +107,11 @@ impl SqlQuery {
             };
             self.readers.push((input.clone(), reader));
         }
-        let (rows, progress) = (ResultRows::new(plan, options.follows), SqlProgress::default());
-        let (plugins, memory_limit, halts) = (self.plugins.clone(), self.records.budget().query_bytes, options.halts);
+        let rows = ResultRows::new(plan, options.follows);
+        let progress = SqlProgress::default();
+        let plugins = self.plugins.clone();
+        let memory_limit = self.records.budget().query_bytes;
+        let halts = options.halts;
         self.execution =
             Some(Execution { plugins, runner, rows, progress, memory_limit, halts, is_busy: true, fault: None });
         Ok(())
@@ -150,7 +154,8 @@ impl SqlQuery {
 
     /// Gives the runner new work: the records of the partition that is furthest behind, the end of its input, or the next phase.
     async fn feed(&mut self) -> Result<(), ControlError> {
-        let (execution, follows) = (self.execution.as_mut().ok_or_else(panicked)?, self.prepared.options.follows);
+        let execution = self.execution.as_mut().ok_or_else(panicked)?;
+        let follows = self.prepared.options.follows;
         let runner = &mut execution.runner;
         if let Some((at, partition)) = furthest_behind(&self.readers, runner) {
             return self.read(at, partition).await;
@@ -180,7 +185,8 @@ impl SqlQuery {
         let mut reads = self.prepared.reads.get(&*input.topic).cloned().unwrap_or_default();
         let check = Box::new(move |part, writer: &_| reads.check(part, writer));
         let portion = reader.read(partition, (input.position, check), self.prepared.options.halts).await?;
-        let (input, merges) = (input.clone(), self.prepared.options.follows && reader.partitions() > 1);
+        let input = input.clone();
+        let merges = self.prepared.options.follows && reader.partitions() > 1;
         self.hold_time();
         self.compute(move |execution, cancel| {
             execution.add_faults(&portion.faults, portion.faulty);

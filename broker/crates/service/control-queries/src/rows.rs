@@ -59,7 +59,8 @@ impl ResultRows {
     pub fn add(&mut self, results: &TracedRecords) {
         for (record, _) in results.iter() {
             let header = self.is_ordered.then(|| record.headers().last(ORDER_HEADER.as_bytes())?.value);
-            let (order, value) = (header.flatten().unwrap_or_default().to_vec(), record.value().map(on_one_line));
+            let order = header.flatten().unwrap_or_default().to_vec();
+            let value = record.value().map(on_one_line);
             match value {
                 _ if self.is_updating => self.update(record.key().unwrap_or_default(), order, value),
                 Some(value) => self.append(order, value),
@@ -70,7 +71,8 @@ impl ResultRows {
 
     fn update(&mut self, key: &[u8], order: Vec<u8>, value: Option<String>) {
         let weight = |(order, value): &(Vec<u8>, String)| OVERHEAD + key.len() + order.len() + value.len();
-        let (shown, new) = (self.follows.then(|| value.clone()), value.map(|value| (order, value)));
+        let shown = self.follows.then(|| value.clone());
+        let new = value.map(|value| (order, value));
         self.bytes += new.as_ref().map_or(0, weight);
         let old = match new {
             Some(new) => self.latest.insert(key.to_vec(), new),
@@ -126,7 +128,8 @@ impl ResultRows {
 
     /// Takes the next rows that are ready.
     pub fn page(&mut self) -> Vec<SqlRow> {
-        let (mut page, before) = (Vec::new(), self.bytes);
+        let mut page = Vec::new();
+        let before = self.bytes;
         while before - self.bytes < PAGE_BYTES
             && let Some(row) = self.ready.pop_front()
         {

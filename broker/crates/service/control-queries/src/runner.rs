@@ -22,7 +22,7 @@ use time::TaskTime;
 
 /// The stream time after the last record. No sum of times overflows there.
 const END_OF_TIME: i64 = 1 << 60;
-/// The most absent fields that are named.
+/// Maximum number of absent fields that are named.
 const NAMED_FIELDS: usize = 10;
 
 /// A topic that a task reads. A plan can read one topic several times.
@@ -223,7 +223,8 @@ impl PlanRunner {
     fn advance(&mut self) -> Option<(usize, i64)> {
         let mut watermarks = vec![None; self.tasks.len()];
         for (position, task) in self.tasks.iter().enumerate() {
-            let (input, mut owes_results) = (task.input(watermarks.get(position).copied().flatten()), false);
+            let input = task.input(watermarks.get(position).copied().flatten());
+            let mut owes_results = false;
             for (at, step) in
                 self.steps.iter().enumerate().filter(|(_, it)| it.task == position && it.phase <= self.phase)
             {

@@ -112,7 +112,8 @@ fn forget(columns: &mut TopicColumns, cause: &str) {
 impl Pipeline<'_> {
     /// Plans its queries. The one at the position `writer` writes what is stored, and the others plain JSON.
     fn plan(&self, writer: Option<usize>) -> Result<Vec<(usize, Planned)>, Problem> {
-        let (mut columns, mut all) = (self.input.clone(), Vec::new());
+        let mut columns = self.input.clone();
+        let mut all = Vec::new();
         if self.file.name.value.starts_with(REPARTITION_PREFIX) {
             forget(&mut columns, "an earlier step");
         }
@@ -242,7 +243,7 @@ fn steps(
     planned: &Planned,
     reads: Option<&SourceReads>,
 ) -> Result<Vec<PluginUse>, Problem> {
-    let steps = Vec::from_iter(planned.plan.tasks.iter().flat_map(|task| &task.steps));
+    let steps: Vec<_> = planned.plan.tasks.iter().flat_map(|task| &task.steps).collect();
     if steps.len() > 1 && query.on_fault == FaultPolicy::Pass {
         let reason = "a query that calls a function has several steps, so a record cannot pass it unchanged; choose another on-fault than \"pass\"";
         return Err(planned.place.problem(reason));

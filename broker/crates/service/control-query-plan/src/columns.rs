@@ -83,7 +83,8 @@ impl TopicColumns {
     /// # Errors
     /// Fails if the schemas have too many tags.
     pub fn of(configs: &BTreeMap<String, String>, keys: &Versions, values: &Versions) -> Result<Self, String> {
-        let (TopicSchemas { key, value, .. }, mut columns) = (TopicSchemas::of("", configs), Self::plain(configs));
+        let TopicSchemas { key, value, .. } = TopicSchemas::of("", configs);
+        let mut columns = Self::plain(configs);
         if value.format == RecordFormat::Registry {
             columns.add_values(&value, values)?;
         }
@@ -111,7 +112,8 @@ impl TopicColumns {
             return Ok(());
         };
         let CommonShape { shape, conflicts, gaps } = common_shape(&schema.writers);
-        (self.conflicts, self.gaps) = (conflicts, gaps);
+        self.conflicts = conflicts;
+        self.gaps = gaps;
         if let Shape::Row(fields) = shape {
             self.source.columns = Some(fields.into_iter().map(|field| schema.tags.column(field)).collect());
         } else if schema.tags.all().next().is_some() {
@@ -124,7 +126,8 @@ impl TopicColumns {
     /// Adds declared columns. One with the name of a known column replaces it, and keeps its tags.
     pub fn declare(&mut self, declared: Vec<Column>) {
         for Column { mut field, .. } in declared {
-            let (name, mut inherited) = (field.name.clone(), self.loose_tags.clone());
+            let name = field.name.clone();
+            let mut inherited = self.loose_tags.clone();
             // The type alone does not say in which unit a time is, or what earlier versions have in place of the field.
             if let Some(known) = self.column(&name).filter(|_| name != KEY && !self.conflicts.contains_key(&name))
                 && field.shape == Shape::Plain(known.field.shape.sql_type())
@@ -171,7 +174,9 @@ impl TopicColumns {
         }
         self.conflicts.retain(|name, _| name == KEY);
         self.gaps.clear();
-        (self.source.columns, self.is_changed, self.unknown) = (columns, true, None);
+        self.source.columns = columns;
+        self.is_changed = true;
+        self.unknown = None;
     }
 
     /// Checks the columns that a plan reads of this topic, and returns warnings.
@@ -246,7 +251,8 @@ fn scans<'a>(plan: &'a Plan, topic: &'a str) -> impl Iterator<Item = (&'a StepCo
 
 /// Returns the parts that a plan reads of the records of a topic. The columns of applied events are within `after`.
 pub(super) fn parts_read(plan: &Plan, topic: &str) -> impl Iterator<Item = RecordPart> + use<> {
-    let (mut all, mut of_rows) = (Vec::new(), Vec::<Field>::new());
+    let mut all = Vec::new();
+    let mut of_rows = Vec::<Field>::new();
     for (config, parts) in scans(plan, topic) {
         for part in parts {
             match part {

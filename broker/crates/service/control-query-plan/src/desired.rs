@@ -24,9 +24,11 @@ pub fn add_queries(
     };
     desired.reports = attached.iter().map(report).collect();
     let (Some(planned), Some(written)) = (defining, &desired.file.query) else { return Ok(()) };
-    let (name, report, mut steps) = (&desired.file.name.value, report(&planned), Vec::new());
+    let name = &desired.file.name.value;
+    let report = report(&planned);
+    let mut steps = Vec::new();
     let present = image.topic(name).and_then(|topic| topic.query());
-    let present = Vec::from_iter(present.into_iter().flat_map(Query::attachments).cloned());
+    let present: Vec<_> = present.into_iter().flat_map(Query::attachments).cloned().collect();
     let of_plan = planned.plan.tasks.iter().flat_map(|task| &task.steps);
     for ((plugin, step), shown) in planned.plugins.iter().zip(of_plan).zip(&report.shown.steps) {
         let (attachment, register) = resolved(name, plugin, (&[], &present), image, uploads, builtins)?;
@@ -35,7 +37,8 @@ pub fn add_queries(
         desired.register.extend(register);
     }
     let state_id = state_id(&planned.plan, &steps);
-    let (mut steps, options) = (steps.into_iter(), written.plugin.follow.as_ref());
+    let mut steps = steps.into_iter();
+    let options = written.plugin.follow.as_ref();
     let query = Query {
         text: written.query.text.value.clone(),
         definition: serde_json::to_string(&planned.definition).unwrap_or_default(),

@@ -90,7 +90,8 @@ impl<'a> Planner<'a> {
 
     /// Returns the plan. It has no plugins and no types yet, because the forms of its results can still change.
     pub fn plan(&self, place: &Place) -> Result<Planned, Problem> {
-        let (text, functions) = (&self.query.text, self.file.functions.iter());
+        let text = &self.query.text;
+        let functions = self.file.functions.iter();
         if let Some(zone) = &self.query.zone {
             Zone::named(&zone.value).map_err(|error| zone.place.problem(error.to_string()))?;
         }

@@ -70,7 +70,7 @@ impl SourceReads {
     fn compare(&self, part: Part, versions: &[Writer], kin: &Kin) -> Result<(), String> {
         let CommonShape { shape, conflicts, .. } = common_shape(versions);
         let fields = if let Shape::Row(fields) = &shape { &fields[..] } else { &[] };
-        let columns = Vec::from_iter(self.columns.iter().filter(|it| (it.field.name == KEY) == (part == Part::Key)));
+        let columns: Vec<_> = self.columns.iter().filter(|it| (it.field.name == KEY) == (part == Part::Key)).collect();
         for StoredColumn { field, .. } in columns.iter().filter(|it| !it.is_declared) {
             if let Some(conflict) = part.of(conflicts.values().next(), conflicts.get(&field.name)) {
                 return Err(conflict.clone());

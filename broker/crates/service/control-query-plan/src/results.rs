@@ -53,7 +53,8 @@ impl GivenSchema {
         let fields = fit_version(plan, latest)?;
         for Column { field, tags } in &plan.columns {
             if let Some(tag) = tags::uncovered(tags, &self.tags.column(field.clone()).tags) {
-                let (name, id) = (&field.name, latest.registered.id);
+                let name = &field.name;
+                let id = latest.registered.id;
                 return Err(format!(
                     "the column {name} has the tag {tag} of its source, which its field in the schema {id} lacks"
                 ));
@@ -72,7 +73,8 @@ impl GivenSchema {
         for writer in self.writers.iter().rev().skip(1).filter(|_| has_columns(plan)) {
             let fields = fit_version(plan, writer).map_err(|reason| misfit = Some(reason)).unwrap_or_default();
             if let Some((field, _)) = fields.iter().zip(&plan.columns).find(|(field, column)| **field != column.field) {
-                let (name, id) = (&field.name, writer.registered.id);
+                let name = &field.name;
+                let id = writer.registered.id;
                 return Err(format!("the field {name} has another unit in the schema {id} than in the latest one"));
             }
         }
@@ -157,7 +159,8 @@ fn omit_nulls(own: &mut [Field], writer: &Writer, path: &[String]) {
     let types = FieldTypes::new(schema, writer.root).declared(path).into_iter();
     let records = types.filter_map(|of| if let SchemaType::Record { fields, .. } = of { Some(fields) } else { None });
     for Field { name, shape } in own {
-        let (mut inner, mut path) = (&mut *shape, [path, std::slice::from_ref(name)].concat());
+        let mut inner = &mut *shape;
+        let mut path = [path, std::slice::from_ref(name)].concat();
         loop {
             path.extend(matches!(inner, Shape::Map(_)).then(String::new));
             match inner {
@@ -176,7 +179,8 @@ fn omit_nulls(own: &mut [Field], writer: &Writer, path: &[String]) {
 
 /// Returns the columns of a plan in the forms that one version has for them.
 fn fit_version(plan: &Plan, writer: &Writer) -> Result<Vec<Field>, String> {
-    let (id, own) = (writer.registered.id, plan.columns.iter().map(|column| &column.field));
+    let id = writer.registered.id;
+    let own = plan.columns.iter().map(|column| &column.field);
     let Shape::Row(targets) = common_shape(std::slice::from_ref(writer)).shape else {
         return Ok(own.cloned().collect());
     };

@@ -50,7 +50,8 @@ struct Walk<'a> {
 /// Returns the shape of these versions, of which the latest is the last.
 pub(super) fn common_shape(writers: &[Writer]) -> CommonShape {
     let versions = writers.iter().enumerate().rev().map(|(at, writer)| {
-        let (schema, next) = (&writer.registered.schema, writers.get(at + 1));
+        let schema = &writer.registered.schema;
+        let next = writers.get(at + 1);
         let renames =
             |later: Option<&Writer>| later.map(|it| it.registered.schema.renamed_fields(schema)).unwrap_or_default();
         Version { id: writer.registered.id, schema, renames: [next, next.and(writers.last())].map(renames) }
@@ -65,7 +66,8 @@ pub(super) fn common_shape(writers: &[Writer]) -> CommonShape {
 impl<'a> Version<'a> {
     /// Replaces unions by their branches, and leaves out null.
     fn branches(&self, mut open: Vec<TypeId>) -> Vec<TypeId> {
-        let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+        let mut seen = BTreeSet::new();
+        let mut found = Vec::new();
         open.reverse();
         while let Some(id) = open.pop() {
             match self.schema.types().get(id) {
@@ -97,8 +99,9 @@ impl<'a> Version<'a> {
 impl<'a> Walk<'a> {
     fn shape(&mut self, candidates: Candidates) -> Shape {
         let versions = self.versions;
-        let candidates = Vec::from_iter(versions.iter().zip(candidates).map(|(version, ids)| version.branches(ids)));
-        let (outline, own) = (self.common_outline(&candidates), candidates.first().cloned().unwrap_or_default());
+        let candidates: Vec<_> = versions.iter().zip(candidates).map(|(version, ids)| version.branches(ids)).collect();
+        let outline = self.common_outline(&candidates);
+        let own = candidates.first().cloned().unwrap_or_default();
         if !matches!(outline, Shape::Array(_) | Shape::Map(_) | Shape::Row(_)) {
             return outline;
         } else if self.outer.len() == MAX_DEPTH || self.fields > MAX_FIELDS || self.outer.contains(&own) {
@@ -148,7 +151,8 @@ impl<'a> Walk<'a> {
     fn field(&mut self, records: &Candidates, name: &'a str) -> Field {
         self.fields += 1;
         self.path.push(name);
-        let (names, mut candidates) = (self.names(records, name), Vec::new());
+        let names = self.names(records, name);
+        let mut candidates = Vec::new();
         let mut former = BTreeSet::from_iter(names.iter().filter(|it| **it != name).map(|it| (*it).to_owned()));
         let mut default = None;
         for ((version, ids), own) in self.versions.iter().zip(records).zip(&names) {
@@ -188,7 +192,8 @@ impl<'a> Walk<'a> {
         let find = |renames: &'a Renames, ids: &[TypeId], name: &str| {
             ids.iter().find_map(|id| renames.get(&(*id, name.to_owned()))).map(String::as_str)
         };
-        let (mut names, mut name) = (vec![latest], latest);
+        let mut names = vec![latest];
+        let mut name = latest;
         for (Version { renames: [of_next, of_latest], .. }, next) in self.versions.iter().skip(1).zip(records) {
             name = find(of_next, next, name).or_else(|| find(of_latest, records.first()?, latest)).unwrap_or(name);
             names.push(name);

@@ -73,7 +73,8 @@ pub fn step_plugin(file: &TopicFile, query: &PluginUse, step: &Step) -> PluginUs
         table: table.map(|value| Located { value, place: place.clone() }),
         ..FollowOptions::new(place)
     });
-    let (dead_letter_topic, owner) = (query.dead_letter_topic.clone(), query.owner.clone());
+    let dead_letter_topic = query.dead_letter_topic.clone();
+    let owner = query.owner.clone();
     PluginUse { stage: query.stage, on_fault: query.on_fault, dead_letter_topic, owner, follow, ..plugin }
 }
 

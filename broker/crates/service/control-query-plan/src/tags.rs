@@ -20,7 +20,9 @@ pub(super) struct SubjectTags(Arc<[(String, TaggedFields)]>);
 impl SubjectTags {
     /// `writers` are those of the versions, the latest last.
     pub fn new(writers: &[Writer], Versions { kin, .. }: &Versions) -> Result<Self, String> {
-        let (tags, alone, mut all) = (kin.tags(), Kin::default(), Vec::new());
+        let tags = kin.tags();
+        let alone = Kin::default();
+        let mut all = Vec::new();
         if tags.len() > MAX_TAGS {
             return Err(format!("its schemas have {} different tags, and a query can follow {MAX_TAGS}", tags.len()));
         }

@@ -46,7 +46,8 @@ pub fn plan_topic(file: &TopicFile, sources: &BTreeMap<String, TopicColumns>) ->
 
 /// Plans the query of a topic file, and adds the configs that its results need to the file.
 pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Planned, Problem> {
-    let (query, name) = (query_of(file)?, &file.name.value);
+    let query = query_of(file)?;
+    let name = &file.name.value;
     let formats = TopicSchemas::of(name, &file.configs());
     let mut planner = planner(file, query, around.sources)?;
     planner.other_topics = around.other_topics;
@@ -67,7 +68,8 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
              that checked, set repartition = true in [query], which rebuilds it"
         )
     }));
-    let (target, place) = (if is_typed { around.typed } else { Target::Json }, planned.place.clone());
+    let target = if is_typed { around.typed } else { Target::Json };
+    let place = planned.place.clone();
     planned.write_to(&target, (name, name)).map_err(|reason| place.problem(reason))?;
     derive_key(&mut planned, name, &formats).map_err(|reason| place.problem(reason))?;
     let mut types = StoredTypes::new(&planned.plan, &planner.sources);
@@ -122,7 +124,9 @@ fn planner<'a>(
 ) -> Result<Planner<'a>, Problem> {
     let mut planner = Planner::new(file, &query.query, query.plugin.on_fault);
     let settings = &mut planner.settings;
-    (settings.grace, settings.expiry, settings.repartitions) = (query.grace, query.expiry, query.repartitions);
+    settings.grace = query.grace;
+    settings.expiry = query.expiry;
+    settings.repartitions = query.repartitions;
     settings.has_mini_batches = query.has_mini_batches;
     for (topic, mut columns) in sources {
         planner.declare(&topic, &mut columns)?;
@@ -170,7 +174,8 @@ fn derive_key(planned: &mut Planned, topic: &str, TopicSchemas { key, .. }: &Top
 
 /// Returns the config with which the topic keeps the results, unless its file decides that. Refuses a policy that cannot work.
 fn storage(file: &TopicFile, planned: &mut Planned) -> Result<Option<(&'static str, &'static str)>, Problem> {
-    let (configs, plan) = (file.configs(), &planned.plan);
+    let configs = file.configs();
+    let plan = &planned.plan;
     let is_compacted = has_policy(&configs, "compact");
     match file.config.get(POLICY).map(|policy| &policy.place) {
         None if plan.is_updating => return Ok(Some((POLICY, "compact"))),

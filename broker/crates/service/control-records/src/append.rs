@@ -18,7 +18,7 @@ use millrace_topic_io::output::{not_accepted, refusal};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most bytes of all copies of the key.
+/// Maximum number of bytes of all copies of the key.
 const KEY_BYTES: usize = 8 << 20;
 /// The number of attempts, and the pause between two, while a partition gets another leader.
 const ATTEMPTS: (usize, Duration) = (30, Duration::from_millis(100));
@@ -48,7 +48,8 @@ pub(super) fn first_batch<'a>(
     let settings = settings.map_err(|error| IngestError::NotNow(error.to_string()))?;
     let room = usize::try_from(settings.max_message_bytes.min(settings.segment_bytes)).unwrap_or(usize::MAX);
     let sizes = (0..).zip(values).scan(HEADER_LEN, |size, (offset_delta, value)| {
-        let (value, headers) = (Some(&**value), HeaderSource::None);
+        let value = Some(&**value);
+        let headers = HeaderSource::None;
         *size += encoded_len(&RecordParts { offset_delta, timestamp_delta: 0, key, value, headers });
         Some(*size)
     });
@@ -77,7 +78,8 @@ pub(super) async fn ingest(
         let reason = format!("{} has no partition {chosen}; choose one from 0 to {}", topic.name, partitions - 1);
         return Err(IngestError::NotFound(reason));
     };
-    let (mut batch, now) = (BatchBuilder::new(), io.clock.now());
+    let mut batch = BatchBuilder::new();
+    let now = io.clock.now();
     let appended = records.into_iter().try_for_each(|(value, headers)| batch.append(now, key, value, headers));
     let batch =
         appended.and_then(|()| batch.build()).map_err(|error| IngestError::Refused(error.to_string(), Vec::new()))?;

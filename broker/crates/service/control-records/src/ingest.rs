@@ -50,7 +50,8 @@ impl RecordService {
         let Some(limit) = limit else { return Ok(()) };
         let now = Duration::from_nanos(io.clock.monotonic_ns());
         let wait = quotas.reserve(&limit, bytes as f64, LONGEST_THROTTLE, now).map_err(|debt| {
-            let (principal, seconds) = (client.principal.escape_debug(), debt.as_secs());
+            let principal = client.principal.escape_debug();
+            let seconds = debt.as_secs();
             millrace_control::IngestError::NotNow(format!(
                 "{principal} has exceeded its producer_byte_rate for {seconds} seconds"
             ))

@@ -37,11 +37,12 @@ impl RecordService {
         });
         let key = self.stored_form(caller, topic, (Part::Key, exact), of_key, key).await?;
         let value = self.stored_form(caller, topic, (Part::Value, exact), of_value, value).await?;
-        let headers = Vec::from_iter(owned.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())));
+        let headers: Vec<_> = owned.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
         let of_headers = headers.iter().flat_map(|(name, value)| [Some(*name), *value]);
         let size = of_headers.chain([key.as_deref(), value.as_deref()]).flatten().map(<[u8]>::len).sum();
         self.await_quota(caller, size).await?;
-        let (io, records) = (required(&self.io)?, vec![(value.as_deref(), HeaderSource::Pairs(&headers))]);
+        let io = required(&self.io)?;
+        let records = vec![(value.as_deref(), HeaderSource::Pairs(&headers))];
         let (partition, offset) = append::ingest(io, caller, topic, partition, key.as_deref(), records).await?;
         Ok(IngestAnswer { offset: offset.get(), partition: partition.get(), records: 1, topic: topic.into() })
     }
@@ -56,7 +57,8 @@ impl RecordService {
         input: Option<PayloadInput>,
     ) -> Result<Option<Bytes>, ControlError> {
         let Some(input) = input else { return Ok(None) };
-        let (is_encoded, bytes) = (matches!(input, PayloadInput::Base64(_)), bytes_of(input, part.name())?);
+        let is_encoded = matches!(input, PayloadInput::Base64(_));
+        let bytes = bytes_of(input, part.name())?;
         Ok(if is_encoded {
             Some(bytes)
         } else {

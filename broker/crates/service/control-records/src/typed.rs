@@ -9,8 +9,8 @@ use millrace_partition::RecordRejection;
 use millrace_schema::{CatalogError, Input, Lookups, Part, ReadError};
 use std::sync::Arc;
 
-/// The most bytes of the records that are encoded together. A default in a schema can make a large record of `{}`.
-const MOST_BYTES: usize = 64 << 20;
+/// Maximum number of bytes of the records that are encoded together. A default in a schema can make a large record of `{}`.
+const MAX_BYTES: usize = 64 << 20;
 
 impl RecordService {
     /// Returns keys or values as a topic stores this JSON, which can be exact JSON. Unless the topic is typed, that is the JSON itself. `header` is
@@ -86,7 +86,9 @@ struct Encoding {
 impl Encoding {
     /// Encodes all of them. The outcome does not count if the lookups are pending afterwards.
     fn run(&mut self) -> Result<Vec<Bytes>, IngestError> {
-        let (mut encoded, mut refused, mut size) = (Vec::new(), Vec::new(), 0);
+        let mut encoded = Vec::new();
+        let mut refused = Vec::new();
+        let mut size = 0;
         for (index, json) in (0..).zip(&self.all) {
             let mut bytes = Vec::with_capacity(json.len());
             let outcome = self.input.encode(&mut self.lookups, json, self.header.as_deref(), &mut bytes);
@@ -102,8 +104,8 @@ impl Encoding {
                     refused.push(RecordRejection { index, reason });
                 }
             }
-            if size > MOST_BYTES {
-                let reason = format!("the encoded records have more than {MOST_BYTES} bytes; post fewer at a time");
+            if size > MAX_BYTES {
+                let reason = format!("the encoded records have more than {MAX_BYTES} bytes; post fewer at a time");
                 return Err(IngestError::Refused(reason, Vec::new()));
             }
         }

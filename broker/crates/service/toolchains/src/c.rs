@@ -18,7 +18,8 @@ pub(crate) fn build(sources: &Sources) -> Result<(), BuildError> {
     let mut files: Vec<_> = files.flatten().map(|file| Path::new(".").join(file.file_name())).collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "c"));
     files.shared_sort();
-    let (mut clang, module) = (sources.command(&program), module_path()?);
+    let mut clang = sources.command(&program);
+    let module = module_path()?;
     clang.args([target, "-O2", "-Wall", "-msimd128", "-mbulk-memory", "-mexec-model=reactor"]);
     // With the stack at the lowest addresses, its overflow traps instead of overwriting data.
     clang.args(["-Wl,--strip-all,--stack-first", "-o"]).arg(&module).args(files);

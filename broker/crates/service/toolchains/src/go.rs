@@ -7,7 +7,8 @@ use crate::{BuildError, Sources};
 pub(crate) fn build(sources: &Sources) -> Result<(), BuildError> {
     let install = "install Go 1.24 or later: https://go.dev/dl";
     check_version(sources.command("go").arg("version"), [1, 24], install)?;
-    let (mut go, module) = (sources.command("go"), module_path()?);
+    let mut go = sources.command("go");
+    let module = module_path()?;
     go.env("GOOS", "wasip1").env("GOARCH", "wasm");
     // The SDK calls a function of Go's runtime by its link name.
     go.args(["build", "-buildmode=c-shared", "-buildvcs=false", "-trimpath", "-ldflags=-checklinkname=0 -s -w"]);

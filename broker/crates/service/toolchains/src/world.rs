@@ -13,7 +13,8 @@ pub(crate) const OPTIONAL: [&str; 8] =
 
 /// Replaces a directory by a copy of the project's `wit/`, whose world also imports these interfaces.
 pub(crate) fn write_with_imports(sources: &Sources, interfaces: &[&str], to: &Path) -> Result<(), BuildError> {
-    let (wit, world) = (sources.path("wit"), to.join("world.wit"));
+    let wit = sources.path("wit");
+    let world = to.join("world.wit");
     drop(fs::remove_dir_all(to));
     copy(&wit, to).map_err(|error| BuildError::of_path(&wit, error))?;
     // The author may have given the file another name, and a project of an earlier release lacks the newer interfaces.
@@ -36,7 +37,7 @@ pub(crate) fn of_python(sources: &Sources) -> Vec<&'static str> {
     let files = fs::read_dir(&sources.dir).into_iter().flatten().flatten();
     let own = files.filter(|file| !file.file_name().as_encoded_bytes().starts_with(b"millrace")).map(|it| it.path());
     let own = own.filter(|path| path.extension().is_some_and(|extension| extension == "py"));
-    let texts = Vec::from_iter(own.filter_map(|path| fs::read_to_string(path).ok()));
+    let texts: Vec<_> = own.filter_map(|path| fs::read_to_string(path).ok()).collect();
     OPTIONAL.into_iter().filter(|name| texts.iter().any(|text| imports_module(text, name))).collect()
 }
 

@@ -60,7 +60,8 @@ pub fn tail(subject: &str, options: &TailOptions, output: &mut Output) -> Result
         output.note("no plugin has logged anything yet");
     }
     options.connection.run(async |mut kafka| {
-        let (mut next, mut most) = (Offset::ZERO, options.last);
+        let mut next = Offset::ZERO;
+        let mut most = options.last;
         loop {
             let mut lines = VecDeque::new();
             exists = exists || kafka.partitions(PLUGIN_LOGS).await.is_ok();
@@ -87,10 +88,12 @@ pub fn tail(subject: &str, options: &TailOptions, output: &mut Output) -> Result
 
 /// Asks the broker for the lines of one subject, which needs no right on those of others.
 fn tail_over_http(subject: &str, options: &TailOptions, output: &mut Output) -> Result<(), CliError> {
-    let (http, connector) = (&options.connection.http, subject.strip_prefix(&connector_subject("")));
+    let http = &options.connection.http;
+    let connector = subject.strip_prefix(&connector_subject(""));
     let (kind, name) = connector.map_or(("topics", subject), |name| ("connectors", name));
     let names = if connector.is_some() { vec![name.to_owned()] } else { with_internal_topics(name, http)? };
-    let (client, mut answers) = (Client::new(http)?, Vec::<(String, LogsAnswer)>::new());
+    let client = Client::new(http)?;
+    let mut answers = Vec::<(String, LogsAnswer)>::new();
     for other in names {
         let path = format!("/v1/{kind}/{}/logs", path_segment(&other));
         match client.get::<LogsAnswer>(&format!("{path}?last={}", options.last)) {

@@ -111,7 +111,8 @@ fn control(of: &FollowerOptions, action: FollowAction, result: &str, output: &mu
 
 /// Says what a reset has done to the steps that are attached to other topics of the file.
 fn note_other_steps(steps: &[FileStep], (topic, name): (&str, &str), output: &mut Output) {
-    let (file, is_it) = (topic_of_file(topic), |step: &FileStep| step.topic == topic && step.name() == Some(name));
+    let file = topic_of_file(topic);
+    let is_it = |step: &FileStep| step.topic == topic && step.name() == Some(name);
     let pipeline = pipelines(steps, file).into_iter().find(|all| all.iter().any(is_it)).unwrap_or_default();
     if pipeline.iter().any(|step| is_merged(&step.topic)) {
         let names = Vec::from_iter(pipeline.iter().filter_map(FileStep::name)).join(", ");

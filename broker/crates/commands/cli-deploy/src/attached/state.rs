@@ -94,11 +94,13 @@ pub fn run(command: &StateCommand, output: &mut Output) -> Result<(), CliError> 
     let client = Client::new(&of.connection.http)?;
     let (topic, name) = find_aggregate(&client, &of.plugin)?;
     // A backslash may begin an escape or stand for itself, so the node gets only the text before it.
-    let (exact, text) = (key.filter(|key| !key.contains('\\')), key.or(range.prefix.as_deref()));
+    let exact = key.filter(|key| !key.contains('\\'));
+    let text = key.or(range.prefix.as_deref());
     let prefix = text.and_then(|text| text.split('\\').next()).map(str::to_owned);
     let query = query(exact, &KeyRange { prefix, ..range.clone() }, of.partition, false);
     let path = format!("/v1/topics/{}/plugins/{}/state?{query}", path_segment(&topic), path_segment(&name));
-    let (mut found, mut next) = (false, None::<String>);
+    let mut found = false;
+    let mut next = None::<String>;
     loop {
         let page: StateAnswer = get_page(&client, &path, next.as_deref(), output)?;
         for entry in &page.entries {
@@ -129,9 +131,11 @@ pub fn run(command: &StateCommand, output: &mut Output) -> Result<(), CliError> 
 /// `millrace lookup`
 pub fn lookup(options: &LookupOptions, output: &mut Output) -> Result<(), CliError> {
     let LookupOptions { topic, key, range, hex, partition, connection } = options;
-    let (client, query) = (Client::new(connection)?, query(key.as_deref(), range, *partition, *hex));
+    let client = Client::new(connection)?;
+    let query = query(key.as_deref(), range, *partition, *hex);
     let path = format!("/v1/topics/{}/keys?{query}", path_segment(topic));
-    let (mut found, mut next) = (false, None::<String>);
+    let mut found = false;
+    let mut next = None::<String>;
     loop {
         let page: KeysAnswer = get_page(&client, &path, next.as_deref(), output)?;
         found |= !page.records.is_empty();
@@ -178,7 +182,7 @@ fn find_aggregate(client: &Client, plugin: &FollowerName) -> Result<(String, Str
     }
     // The aggregates of the topic itself come first, so that a later step does not make its name necessary.
     let searched = if has_it(&own) { std::slice::from_ref(own) } else { topics.as_slice() };
-    let plugins = Vec::from_iter(searched.iter().flat_map(|topic| topic.plugins.iter().cloned()));
+    let plugins: Vec<_> = searched.iter().flat_map(|topic| topic.plugins.iter().cloned()).collect();
     let follow = plugin.find(&plugins, "with state", |follow| follow.state_bytes.is_some())?;
     Ok((topics.iter().find(has_it).unwrap_or(own).name.clone(), follow.name))
 }

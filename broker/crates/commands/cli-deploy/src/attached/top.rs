@@ -85,7 +85,8 @@ fn row(one: PluginUsage, topics: &[TopicInfo]) -> Vec<String> {
     let lag = cell(one.lag);
     let others =
         [one.refused.to_string(), one.failed.to_string(), lag, show_bytes(one.bytes), show_bytes(one.memory_bytes)];
-    let (times, others) = (times.map(own), others.map(own));
+    let times = times.map(own);
+    let others = others.map(own);
     let stage = match one.task {
         Some(task) => format!("{} (task {task})", one.stage),
         None => follower(&one, topics).unwrap_or(one.stage),

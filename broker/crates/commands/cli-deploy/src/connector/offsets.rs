@@ -50,7 +50,8 @@ fn assignment(text: &str) -> Result<(ConnectorKind, ConnectorOffset), String> {
 pub(super) fn run(options: &OffsetsOptions, output: &mut Output) -> Result<(), CliError> {
     let ConnectorOptions { name, connection } = &options.of;
     let connector = RemoteConnector::new(name, connection)?;
-    let (status, changes) = (connector.get::<Status>("/status")?, options.reset || !options.set.is_empty());
+    let status = connector.get::<Status>("/status")?;
+    let changes = options.reset || !options.set.is_empty();
     if changes {
         check(&connector, &status, options)?;
         let offsets =

@@ -70,7 +70,9 @@ fn changing(status: &Status) -> Option<String> {
 
 /// Waits until a connector and its tasks have reported their new states, and prints the result. Fails if one of them does not work.
 fn report(connector: &RemoteConnector<'_>, of: &ConnectorOptions, output: &mut Output) -> Result<(), CliError> {
-    let (name, deadline, mut status) = (connector.name, Instant::now() + PATIENCE, connector.get::<Status>("/status")?);
+    let name = connector.name;
+    let deadline = Instant::now() + PATIENCE;
+    let mut status = connector.get::<Status>("/status")?;
     while let Some(late) = changing(&status) {
         if Instant::now() > deadline {
             let error = format!("the change of {name} is stored, but {late} has not followed within {PATIENCE:?}");

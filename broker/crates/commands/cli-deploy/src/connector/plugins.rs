@@ -26,7 +26,8 @@ pub(super) fn list(connection: &Connection, output: &mut Output) -> Result<(), C
 
 /// Shows the settings that a connector with this plugin has.
 pub(super) fn settings(plugin: &str, connection: &Connection, output: &mut Output) -> Result<(), CliError> {
-    let (client, working) = (Client::new(connection)?, progress("starting the plugin on the broker".to_owned()));
+    let client = Client::new(connection)?;
+    let working = progress("starting the plugin on the broker".to_owned());
     let fields = client.get::<Vec<Value>>(&format!("/connector-plugins/{}/config", path_segment(plugin)));
     working.finish_and_clear();
     let fields = fields.map_err(|error| match error.kind {

@@ -66,6 +66,7 @@ pub(super) fn saved(connector: &RemoteConnector<'_>) -> Result<Vec<ConnectorOffs
 
 /// Returns the topic, the partition and the offset of a sink.
 pub(super) fn sink_offset(saved: &ConnectorOffset) -> Option<((&str, i64), i64)> {
-    let (partition, offset) = (saved.partition.as_ref()?, saved.offset.as_ref()?.get("kafka_offset")?.as_i64()?);
+    let partition = saved.partition.as_ref()?;
+    let offset = saved.offset.as_ref()?.get("kafka_offset")?.as_i64()?;
     Some(((partition.get("kafka_topic")?.as_str()?, partition.get("kafka_partition")?.as_i64()?), offset))
 }

@@ -151,7 +151,8 @@ pub(super) fn list(connection: &Connection, output: &mut Output) -> Result<(), C
     let row = |Description { status, plugin, .. }| {
         let nodes: BTreeSet<_> = status.tasks.iter().filter_map(|task| task.node).collect();
         let nodes = or_dash(joined(nodes, ", "));
-        let (state, tasks) = (word(status.state()), or_dash(status.task_counts()));
+        let state = word(status.state());
+        let tasks = or_dash(status.task_counts());
         vec![status.name, word(status.kind), plugin, state, tasks, nodes]
     };
     output.table(&["connector", "type", "plugin", "state", "tasks", "nodes"], all.into_iter().map(row));
@@ -191,7 +192,8 @@ pub(super) fn advice(connector: &RemoteConnector<'_>) -> String {
 }
 
 fn print(Description { status, plugin, positions, backlog, iceberg_tables }: &Description, output: &mut Output) {
-    let (name, state) = (output.paint(Paint::Bold, printable(&status.name)), painted(status.state(), output));
+    let name = output.paint(Paint::Bold, printable(&status.name));
+    let state = painted(status.state(), output);
     let owner = status.owner.as_ref().map(|owner| format!(", owner {}", printable(owner))).unwrap_or_default();
     output.line(format!("{name}  {state}, {} {}{owner}\n", word(status.kind), printable(plugin)));
     let row = |run: &RunStatus| {
@@ -201,7 +203,8 @@ fn print(Description { status, plugin, positions, backlog, iceberg_tables }: &De
     output.table(&["task", "state", "node", "address"], status.runs().map(row));
     if let Some(positions) = positions.as_ref().filter(|positions| !positions.is_empty()) {
         let row = |it: &PartitionLag| {
-            let (committed, end) = (cell(it.committed_offset), it.end_offset.to_string());
+            let committed = cell(it.committed_offset);
+            let end = it.end_offset.to_string();
             vec![it.topic.clone(), it.partition.to_string(), committed, end, cell(it.lag)]
         };
         output.line("");
@@ -252,7 +255,8 @@ fn lags(
         let mut lags = Vec::new();
         for topic in names().filter(|topic| settings.topics.contains(topic)) {
             for (partition, stored) in kafka.ranges(topic, None).await? {
-                let (start, end_offset) = (stored.start.get(), stored.end.get());
+                let start = stored.start.get();
+                let end_offset = stored.end.get();
                 let committed_offset = saved.get(&(topic, partition.into())).copied();
                 let next = committed_offset.or((!settings.begins_at_end).then_some(start));
                 let lag = next.map(|next| (end_offset - next.max(start)).max(0));

@@ -33,7 +33,10 @@ impl Challenge {
 
 /// Splits a header at the commas that are not quoted, and removes the quotes.
 fn items(header: &str) -> Vec<String> {
-    let (mut items, mut item, mut is_quoted, mut chars) = (Vec::new(), String::new(), false, header.chars());
+    let mut items = Vec::new();
+    let mut item = String::new();
+    let mut is_quoted = false;
+    let mut chars = header.chars();
     while let Some(next) = chars.next() {
         match next {
             '"' => is_quoted = !is_quoted,

@@ -122,7 +122,8 @@ fn run_helper(program: &str, server: &str) -> io::Result<(bool, Vec<u8>)> {
 }
 
 fn read_bounded(from: impl Read) -> io::Result<Vec<u8>> {
-    let (mut bounded, mut bytes) = (from.take(MAX_TEXT + 1), Vec::new());
+    let mut bounded = from.take(MAX_TEXT + 1);
+    let mut bytes = Vec::new();
     bounded.read_to_end(&mut bytes)?;
     if bounded.limit() == 0 {
         return Err(io::Error::other(format!("the text has more than {MAX_TEXT} bytes")));

@@ -45,7 +45,8 @@ impl<'a> Registry<'a> {
         let root = |scheme: &str| {
             Url::parse(&format!("{scheme}://{host}/v2/")).map_err(|error| format!("the host is invalid: {error}"))
         };
-        let (secure, plain) = (root("https")?, root("http")?);
+        let secure = root("https")?;
+        let plain = root("http")?;
         let mut transport = Transport::new(&secure);
         // A port with TLS answers plain HTTP with status 400, or not at all.
         let is_plain = is_loopback(&plain)

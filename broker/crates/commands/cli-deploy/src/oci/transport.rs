@@ -124,7 +124,8 @@ impl Transport {
         let client = match self.clients.entry(origin(url)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
-                let (host, port) = (url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(443));
+                let host = url.host_str().unwrap_or_default();
+                let port = url.port_or_known_default().unwrap_or(443);
                 let tls = (url.scheme() == "https").then(system_tls).transpose()?;
                 let client = dial::client(format!("{host}:{port}"), tls);
                 new.insert(client.map_err(|error| format!("no threads can be started: {error}"))?)

@@ -109,14 +109,16 @@ impl SqlOptions {
 pub fn run(options: &SqlOptions, output: &mut Output) -> Result<(), CliError> {
     output.divert_text();
     let source = QuerySource::read(options.query.as_deref(), options.file.as_deref(), output)?;
-    let (request, client) = (options.request(&source)?, Client::new(&options.connection)?);
+    let request = options.request(&source)?;
+    let client = Client::new(&options.connection)?;
     source.bundle.iter().try_for_each(|bundle| upload(bundle, &client))?;
     let format = match (output.is_json(), options.csv) {
         (true, _) => Format::Json,
         (false, true) => Format::Csv,
         (false, false) => Format::Table,
     };
-    let (printer, spinner) = (RowPrinter::new(format, options.follow), progress("starting the query".to_owned()));
+    let printer = RowPrinter::new(format, options.follow);
+    let spinner = progress("starting the query".to_owned());
     let mut session =
         QuerySession { options, printer, spinner: spinner.clone(), known: SqlProgress::default(), rows: 0 };
     let outcome = client.post_for_events("/v1/sql", &request, &mut |event| session.handle(event, output));
@@ -168,7 +170,8 @@ impl QuerySession<'_> {
             SqlEvent::End(progress) => {
                 self.printer.flush(output);
                 if output.is_terminal() {
-                    let (rows, read) = (counted(HumanCount(progress.rows), "row"), show_bytes(progress.scanned_bytes));
+                    let rows = counted(HumanCount(progress.rows), "row");
+                    let read = show_bytes(progress.scanned_bytes);
                     output.note(format!("{rows}; read {read} in {elapsed:.1?}"));
                 }
                 self.warn(progress, output);

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 const LOOK_AHEAD: (usize, usize) = (1 << 20, 64 << 20);
 /// A longer cell does not widen its column for the other rows.
 const WIDEST: usize = 60;
-/// The most columns of a table or of CSV. With `*`, each record can add some.
-const MOST_COLUMNS: usize = 2000;
+/// Maximum number of columns of a table or of CSV. With `*`, each record can add some.
+const MAX_COLUMNS: usize = 2000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Format {
@@ -69,7 +69,8 @@ impl RowPrinter {
     }
 
     fn add_column(&mut self, name: &[u8]) -> usize {
-        let (title, position) = (self.text(&String::from_utf8_lossy(name)), self.columns.len());
+        let title = self.text(&String::from_utf8_lossy(name));
+        let position = self.columns.len();
         self.positions.insert(name.to_vec(), position);
         self.columns.push(Column { width: width(&title).min(WIDEST), title, is_numeric: true });
         position
@@ -127,7 +128,7 @@ impl RowPrinter {
     fn position(&mut self, name: &[u8]) -> Result<usize, CliError> {
         let reason = match self.positions.get(name) {
             Some(position) => return Ok(*position),
-            None if self.columns.len() >= MOST_COLUMNS => format!("the rows have more than {MOST_COLUMNS} columns"),
+            None if self.columns.len() >= MAX_COLUMNS => format!("the rows have more than {MAX_COLUMNS} columns"),
             None if self.format == Format::Csv && self.heading.is_some() => {
                 format!(
                     "a row has the field {:.100}, which is not in the header of the CSV",

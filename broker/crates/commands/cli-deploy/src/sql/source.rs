@@ -12,9 +12,9 @@ use millrace_files::query::SqlText;
 use std::io::{IsTerminal as _, Read};
 use std::path::Path;
 
-/// The most bytes that are read. The broker has a lower limit for a query.
+/// Maximum number of bytes that are read. The broker has a lower limit for a query.
 const LONGEST: u64 = 1 << 20;
-/// The most characters that are shown on each side of the place of an error.
+/// Maximum number of characters that are shown on each side of the place of an error.
 const CONTEXT: usize = 60;
 
 /// A query, and where it comes from.
@@ -92,7 +92,8 @@ impl QuerySource {
 }
 
 fn read_text(input: impl Read, name: &Path) -> Result<String, CliError> {
-    let (mut bytes, invalid) = (Vec::new(), |reason: String| CliError::of_path(name, reason).of_class(INVALID_INPUT));
+    let mut bytes = Vec::new();
+    let invalid = |reason: String| CliError::of_path(name, reason).of_class(INVALID_INPUT);
     if input.take(LONGEST + 1).read_to_end(&mut bytes).map_err(|error| CliError::of_path(name, error))? as u64 > LONGEST
     {
         return Err(invalid(format!("it has more than {LONGEST} bytes, which is too long for a query")));
@@ -103,7 +104,8 @@ fn read_text(input: impl Read, name: &Path) -> Result<String, CliError> {
 
 /// Returns the part of a line around a character, and below it a caret at that one.
 fn with_caret(line: &str, column: usize) -> String {
-    let (line, at) = (line.replace('\t', " "), column.saturating_sub(1));
+    let line = line.replace('\t', " ");
+    let at = column.saturating_sub(1);
     let part = |from: usize, count: usize| printable(&String::from_iter(line.chars().skip(from).take(count)));
     let before = part(at.saturating_sub(CONTEXT), at.min(CONTEXT));
     format!("  {before}{}\n  {}^", part(at, CONTEXT), " ".repeat(super::printer::width(&before)))

@@ -95,8 +95,8 @@ pub(super) async fn alter_offsets(
     let open = node.catalog_of(sink).await?;
     let all = node.iceberg_tables(&image, sink);
     for listed @ IcebergTable { name, topics, .. } in &all {
-        let names = Vec::from_iter(topics.iter().flat_map(|topic| [inbox_name(topic, &sink.group()), topic.clone()]));
-        let own = Vec::from_iter(offsets.iter().filter(|it| names.iter().any(|name| **name == *it.topic)));
+        let names: Vec<_> = topics.iter().flat_map(|topic| [inbox_name(topic, &sink.group()), topic.clone()]).collect();
+        let own: Vec<_> = offsets.iter().filter(|it| names.iter().any(|name| **name == *it.topic)).collect();
         if own.is_empty() {
             continue;
         }
@@ -104,7 +104,8 @@ pub(super) async fn alter_offsets(
             reason: format!("the offsets cannot be committed to the table {name}: {}", open.shown(&error)),
             retriable: error.is_retriable(),
         };
-        let (environment, catalog) = (node.lake.environment(None), Arc::clone(&open.catalog));
+        let environment = node.lake.environment(None);
+        let catalog = Arc::clone(&open.catalog);
         let stored_name = listed.own_name(&open, &all).await.map_err(failure)?;
         let layout = settings.of_table(name).layout.clone();
         let mut table = Table::open(environment, catalog, stored_name, layout).await.map_err(failure)?;
@@ -126,10 +127,13 @@ async fn with_offsets(
     mut progress: Progress,
     offsets: &[&GroupOffset],
 ) -> Result<Progress, ConnectError> {
-    let (image, before) = (io.cluster.image(), offsets_in(&progress));
+    let image = io.cluster.image();
+    let before = offsets_in(&progress);
     for GroupOffset { topic: name, partition, offset, .. } in offsets {
         let Some(topic) = image.topic(name) else { continue };
-        let (source, partition, next) = (image.source(topic), PartitionId::new(*partition), Offset::new(*offset));
+        let source = image.source(topic);
+        let partition = PartitionId::new(*partition);
+        let next = Offset::new(*offset);
         let epoch =
             match next > Offset::ZERO && next > io.client.offset(source, partition, OffsetSpec::LogStart).await? {
                 // The operator may be skipping a batch that cannot be read.

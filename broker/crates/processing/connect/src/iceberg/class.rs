@@ -32,7 +32,8 @@ impl ConnectorClass for Iceberg {
         _secrets: Vec<String>,
         config: Option<StoredAndResolved<'a>>,
     ) -> BoxFuture<'a, Result<(Described, Vec<FieldProblem>), ConnectError>> {
-        let (described, mut problems) = (Described { plugin, kind: ConnectorKind::Sink, fields: fields() }, Vec::new());
+        let described = Described { plugin, kind: ConnectorKind::Sink, fields: fields() };
+        let mut problems = Vec::new();
         if let Some((stored, resolved)) = config {
             problems = check_types(&described.fields, stored);
             problems.extend(IcebergSettings::read(stored, node.lake.column_parser()).1);
@@ -83,7 +84,8 @@ async fn prepare(worker: &mut Worker) -> Result<Box<SinkTask<'_>>, Failure> {
     if !problems.is_empty() {
         return Err(Failure::fatal(ConnectError::Config(problems)));
     }
-    let (settings, common) = (Arc::new(settings), Arc::new(common));
+    let settings = Arc::new(settings);
+    let common = Arc::new(common);
     let registries = Registries::new(io, &worker.schemas, owner.caller.clone(), &common, &config);
     let converters = Converters::new(io, ConnectorKind::Sink, &common, registries, true);
     // A router only chooses the table.

@@ -20,9 +20,11 @@ impl OpenTable {
             return Ok(());
         }
         let partitions = i32::try_from(self.merge.queues.len()).unwrap_or(i32::MAX);
-        let (mut offsets, mut changes) = (chunk.offsets.iter(), changes.iter_mut().peekable());
+        let mut offsets = chunk.offsets.iter();
+        let mut changes = changes.iter_mut().peekable();
         Ok(chunk.for_each(|record| {
-            let (offset, usual) = (offsets.next(), record.key().map(|key| usual_partitions_of_key(key, partitions)));
+            let offset = offsets.next();
+            let usual = record.key().map(|key| usual_partitions_of_key(key, partitions));
             while let Some(change) = changes.next_if(|it| Some(&it.offset) == offset) {
                 change.is_stray = usual.map_or([true; 2], |usual| usual.map(|it| it != at.partition.get()));
             }
@@ -32,7 +34,8 @@ impl OpenTable {
     /// Reads what the table has got since the time of the doubtful changes, and tells the merge about their rows.
     pub async fn search_rivals(&mut self, feed: &Feed) -> Result<(), Failure> {
         let Some((mut rivals, since)) = self.merge.doubtful_rows() else { return Ok(()) };
-        let (io, first) = (Arc::clone(&self.context.io), OffsetSpec::Time(since.max(0), Isolation::ReadCommitted));
+        let io = Arc::clone(&self.context.io);
+        let first = OffsetSpec::Time(since.max(0), Isolation::ReadCommitted);
         for (queue, at) in Vec::from_iter(self.merge.queues.iter().map(|it| it.at)).into_iter().enumerate() {
             let source = (at, feed.partitions.get(&at).ok_or(TaskError::TopicDeleted)?);
             let start = retried(|| boundary(&io, at, first)).await?;

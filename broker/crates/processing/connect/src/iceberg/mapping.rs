@@ -152,7 +152,8 @@ impl Mapping {
     }
 
     fn push_all(&mut self, rows: &Rows, room: usize) -> Result<(), Interruption> {
-        let (mut current, mut mark) = (None, self.changes.rows.mark());
+        let mut current = None;
+        let mut mark = self.changes.rows.mark();
         for (bookmark @ Bookmark { row, .. }, source, record) in rows.iter_from(self.bookmark) {
             if current.replace(source) != Some(source) {
                 (self.receipt.taken, self.bookmark, mark) = (row, bookmark, self.changes.rows.mark());
@@ -192,9 +193,13 @@ impl Mapping {
         }
         self.preview = Some(Preview { only_keys: purpose != Purpose::Redrive, places: Vec::new() });
         self.run(ROOM);
-        let (rows, changes) = (&self.rows, &self.changes);
-        let (columns, places) = (self.mapper.schema().and_then(key_of), self.preview.take()?.places);
-        let (mut starts, mut offset, mut key) = (self.starts.iter().peekable(), Offset::ZERO, Vec::new());
+        let rows = &self.rows;
+        let changes = &self.changes;
+        let columns = self.mapper.schema().and_then(key_of);
+        let places = self.preview.take()?.places;
+        let mut starts = self.starts.iter().peekable();
+        let mut offset = Offset::ZERO;
+        let mut key = Vec::new();
         all.reserve(changes.len());
         for (index, ((operation, row), (place, is_tombstone, event_columns))) in changes.iter().zip(places).enumerate()
         {
@@ -228,7 +233,8 @@ impl Mapping {
                 Ok(Converted::Null) | Err(_) => None,
             };
             self.receipt.taken += 1;
-            let (offset, place) = (*self.offsets.get(source)?, Place::of_record(record.timestamp));
+            let offset = *self.offsets.get(source)?;
+            let place = Place::of_record(record.timestamp);
             let change = KeyChange::new(offset, key, Operation::Delete, place);
             all.push(KeyChange { is_tombstone: record.value.is_none(), ..change });
         }
@@ -240,7 +246,8 @@ impl Mapping {
         let record_of = |change: &RefusedChange| self.starts.partition_point(|it| it.0 <= change.index) - 1;
         changes.dedup_by_key(|change| record_of(change));
         for change in changes {
-            let (row, reason) = (self.starts.get(record_of(&change))?.1, change.reason);
+            let row = self.starts.get(record_of(&change))?.1;
+            let reason = change.reason;
             if !self.tolerates {
                 self.receipt.taken = row;
                 return Some(Interruption::Refused(reason));
@@ -253,7 +260,8 @@ impl Mapping {
     fn convert<'a>(&mut self, part: Part, record: &NewRecord<'a>) -> Result<Converted<'a>, Interruption> {
         let Some(bytes) = part.of(record.key, record.value) else { return Ok(Converted::Null) };
         let refusal = |reason| Interruption::Refused(format!("its {} cannot be converted: {reason}", part.name()));
-        let ([key_frames, value_frames], [of_key, of_value]) = (&mut self.frames, self.converters);
+        let [key_frames, value_frames] = &mut self.frames;
+        let [of_key, of_value] = self.converters;
         let header = || match record.headers {
             HeaderSource::Encoded(headers) => headers.last(part.header())?.value,
             _ => None,
@@ -272,7 +280,8 @@ impl Mapping {
     }
 
     fn push(&mut self, (row, source): (usize, usize), record: &NewRecord<'_>) -> Result<(), Interruption> {
-        let (key, value) = (self.convert(Part::Key, record)?, self.convert(Part::Value, record)?);
+        let key = self.convert(Part::Key, record)?;
+        let value = self.convert(Part::Value, record)?;
         let [of_key, of_value] = self.schemas.get(row).unwrap_or(const { &[None, None] });
         let record = Record {
             key: key.content(of_key.as_deref()),
@@ -327,7 +336,8 @@ impl OpenTable {
             } else {
                 ((), mapping) = self.context.io.compute(move || (mapping.run(ROOM), mapping)).await?;
             }
-            let (changes, interruption) = (std::mem::take(&mut mapping.changes), mapping.interruption.take());
+            let changes = std::mem::take(&mut mapping.changes);
+            let interruption = mapping.interruption.take();
             if let Some(schema) = mapping.mapper.take_schema() {
                 self.writer.evolve(schema).await.map_err(|error| self.failure(&error))?;
                 self.describe_to(&mut mapping.mapper);
@@ -379,7 +389,8 @@ impl OpenTable {
         purpose: Purpose,
     ) -> Result<(Vec<KeyChange>, Option<usize>), Failure> {
         let mapper = self.previewer.take().unwrap_or_else(|| self.new_mapper());
-        let (mut mapping, mut all) = (self.begin(offer, mapper)?, Vec::new());
+        let mut mapping = self.begin(offer, mapper)?;
+        let mut all = Vec::new();
         mapping.tolerates = true;
         // The keys must have their cells where the writer has them, so no old record may drop a column.
         mapping.is_redriven |= purpose == Purpose::Recount;
@@ -411,7 +422,9 @@ impl OpenTable {
 
     fn begin(&self, offer: Offer<'_>, mapper: Mapper) -> Result<Box<Mapping>, Failure> {
         let is_raw = self.context.transforms.is_none();
-        let (context, topic, image) = (&self.context, &offer.known_as.0, self.context.io.cluster.image());
+        let context = &self.context;
+        let topic = &offer.known_as.0;
+        let image = self.context.io.cluster.image();
         let stored = image.topic(topic).map(|it| TopicSettings::of(image.source(it), &context.io.broker_keys(&image)));
         let stored = stored.transpose().map_err(TopicError::from)?;
         Ok(Box::new(Mapping {
@@ -444,9 +457,10 @@ impl OpenTable {
         let source = offer.rows.sources.get(mapping.receipt.taken);
         let offset = source.and_then(|source| mapping.offsets.get(*source)).copied().unwrap_or(Offset::ZERO);
         let record = format!("the record at offset {offset} of {}-{}", mapping.topic, mapping.partition);
-        let (io, converters) = (&self.context.io, &self.context.converters);
-        let (after, ways_on) =
-            ([((Arc::clone(&mapping.topic), mapping.partition), Some(offset.next()))].into(), &self.ways_on);
+        let io = &self.context.io;
+        let converters = &self.context.converters;
+        let after = [((Arc::clone(&mapping.topic), mapping.partition), Some(offset.next()))].into();
+        let ways_on = &self.ways_on;
         let way_on = if mapping.is_redriven {
             "stop the connector, and delete its inbox".to_owned()
         } else {

@@ -25,8 +25,8 @@ use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
-/// The most rows that a round changes. The last changes of at least so many rows are remembered.
-const MOST_ROWS: usize = 1 << 14;
+/// Maximum number of rows that a round changes. The last changes of at least so many rows are remembered.
+const MAX_ROWS: usize = 1 << 14;
 
 /// What the record at an offset does to the row with a key.
 pub(super) struct KeyChange {
@@ -132,7 +132,9 @@ pub(super) struct Queue {
 
 impl Queue {
     pub fn new(at: TopicPartition, next: Offset, log_ends: (Offset, Offset)) -> Self {
-        let (chunks, changes, overtaken) = (VecDeque::new(), VecDeque::new(), Vec::new());
+        let chunks = VecDeque::new();
+        let changes = VecDeque::new();
+        let overtaken = Vec::new();
         Self {
             at,
             next,
@@ -204,7 +206,8 @@ impl Queue {
 
     /// Removes the records before the first one that waits.
     fn take(&mut self) -> Result<Fetched, TaskError> {
-        let (mut taken, mut records) = (Chunk::empty(self.first_waiting()), BatchBuilder::new());
+        let mut taken = Chunk::empty(self.first_waiting());
+        let mut records = BatchBuilder::new();
         while let Some(Cursor { chunk, taken: count, section }) = self.chunks.front_mut() {
             if let Some(batch) = &chunk.records {
                 let offsets = chunk.offsets.iter().skip(*count).take_while(|it| **it < taken.next);
@@ -287,7 +290,7 @@ impl LastChanges {
 
     fn insert(&mut self, change: LastChange) {
         if 2 * self.all.len() >= self.slots.len() {
-            self.slots = vec![u32::MAX; (2 * self.slots.len()).max(2 * MOST_ROWS)];
+            self.slots = vec![u32::MAX; (2 * self.slots.len()).max(2 * MAX_ROWS)];
             std::mem::take(&mut self.all).into_iter().for_each(|it| self.insert(it));
         }
         let (slot, _) = self.find(change.row);
@@ -341,7 +344,8 @@ impl Merge {
     pub fn new(queues: Vec<Queue>, room: Room, checks: &Checks) -> Self {
         let forgotten = checks.newest.values().max().copied();
         let strays = checks.strays.map(|(_, strays)| strays).unwrap_or_default();
-        let (newest, truncation) = (checks.newest.clone(), checks.truncation);
+        let newest = checks.newest.clone();
+        let truncation = checks.truncation;
         Self { queues, room, forgotten, strays, newest, truncation, ..Self::default() }
     }
 
@@ -352,7 +356,8 @@ impl Merge {
     }
 
     pub fn save(&self, checks: &mut Checks) {
-        (checks.newest, checks.truncation) = (self.newest.clone(), self.truncation);
+        checks.newest = self.newest.clone();
+        checks.truncation = self.truncation;
         checks.strays = Some((self.queues.len(), self.strays));
     }
 
@@ -412,9 +417,11 @@ impl Merge {
 
     /// Returns the next round, which ends early when `is_enough`. The table must have got the last one.
     pub fn next_round(&mut self, is_enough: &dyn Fn(&Self) -> bool) -> Result<Vec<Fetched>, TaskError> {
-        (self.round, self.truncating, self.disorder) = (self.round + 1, None, None);
+        self.round += 1;
+        self.truncating = None;
+        self.disorder = None;
         self.needs_search = false;
-        if self.recent.all.len() >= MOST_ROWS {
+        if self.recent.all.len() >= MAX_ROWS {
             let latest = self.recent.all.iter().map(|it| it.place).max();
             (self.generation, self.forgotten) = (self.generation + 1, self.forgotten.max(self.earlier.1.map(stored)));
             self.earlier = (std::mem::take(&mut self.recent), latest);
@@ -431,12 +438,14 @@ impl Merge {
             Some(Reverse((queue.changes.front().filter(|it| it.offset < queue.log_ends.1)?.place, index)))
         };
         let mut heads = BinaryHeap::from_iter(self.queues.iter().enumerate().filter_map(head));
-        let (mut due, mut count) = (self.queues.iter().filter(|it| it.is_due()).count(), 0);
-        while due > 0 && count < self.room.records && self.recent.all.len() < MOST_ROWS && self.truncating.is_none() {
+        let mut due = self.queues.iter().filter(|it| it.is_due()).count();
+        let mut count = 0;
+        while due > 0 && count < self.room.records && self.recent.all.len() < MAX_ROWS && self.truncating.is_none() {
             let mut first = heads.peek_mut()?;
             let Reverse((_, index)) = *first;
             let queue = self.queues.get(index)?;
-            let (at, offset) = (queue.at, queue.first_waiting());
+            let at = queue.at;
+            let offset = queue.first_waiting();
             let changes = queue.changes.iter().take_while(|it| it.offset == offset);
             let turn = changes.map(|it| self.turn((index, at), it, count == 0)).find(|it| !matches!(it, Turn::Now));
             match turn {
@@ -490,7 +499,8 @@ impl Merge {
     }
 
     fn turn(&self, (queue, at): (usize, TopicPartition), change: &Change, is_first: bool) -> Turn {
-        let (place, sibling) = (stored(change.place), |partition| TopicPartition { partition, ..at });
+        let place = stored(change.place);
+        let sibling = |partition| TopicPartition { partition, ..at };
         if let Some((partition, truncation)) = self.truncation
             && (partition != at.partition && place <= truncation && !change.is_trailing)
         {

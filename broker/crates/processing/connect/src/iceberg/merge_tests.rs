@@ -60,9 +60,13 @@ fn fetch(queue: &mut Queue, log: &[usize], most: usize, all: &[Record]) {
 fn run(mut seed: u64, all: &[Record], early: usize) -> (Vec<usize>, Option<usize>) {
     let mut below = |limit| below(&mut seed, limit);
     let queues = (0..5).map(|it| queue(it, Offset::ZERO)).collect();
-    let (room, most) = (Room { bytes: 1 << below(16), records: 1 << below(8) }, 1 << below(6));
-    let (mut merge, mut logs) = (Merge::new(queues, room, &Checks::default()), vec![Vec::new(); 5]);
-    let (mut written, mut arrived, mut left) = (Vec::new(), 0, 0);
+    let room = Room { bytes: 1 << below(16), records: 1 << below(8) };
+    let most = 1 << below(6);
+    let mut merge = Merge::new(queues, room, &Checks::default());
+    let mut logs = vec![Vec::new(); 5];
+    let mut written = Vec::new();
+    let mut arrived = 0;
+    let mut left = 0;
     for _ in 0..100 + 20 * all.len() {
         let count = if left < early { early - arrived } else { below(most + 1) };
         for (partition, ..) in all.iter().skip(arrived).take(count) {
@@ -109,7 +113,10 @@ fn each_row_gets_its_changes_once_and_by_their_places() {
     for mut seed in (0..200).map(|it| first.wrapping_add(it)) {
         println!("MILLRACE_SEED={seed}");
         let mut below = |limit| below(&mut seed, limit);
-        let (partitions, keys, moves, mut all) = (2 + below(4), 1 + below(12), 1 + below(9), Vec::new());
+        let partitions = 2 + below(4);
+        let keys = 1 + below(12);
+        let moves = 1 + below(9);
+        let mut all = Vec::new();
         for time in 1..100 {
             let key = below(keys) as u64;
             let partition = if below(moves) == 0 { below(partitions) } else { key as usize % partitions };

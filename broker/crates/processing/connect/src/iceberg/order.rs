@@ -53,7 +53,9 @@ impl OpenTable {
 
     /// Returns the records, unless they wait for their turn or must be fetched again.
     pub async fn admit(&mut self, feed: &mut Feed, mut fetched: Fetched) -> Result<Option<Fetched>, Failure> {
-        let (at, from, room) = (fetched.at, fetched.from, self.merge.room);
+        let at = fetched.at;
+        let from = fetched.from;
+        let room = self.merge.room;
         let is_next = |feed: &Feed| feed.partitions.get(&at).is_some_and(|it| it.fetch_position().0 == from);
         if self.checks.doubt.is_some() || !is_next(feed) {
             return Ok(None);
@@ -73,7 +75,8 @@ impl OpenTable {
         let bytes = fetched.chunk.records.as_ref().map_or(1, |it| it.records_section().len());
         let count = (fetched.chunk.offsets.len() * OVERFILL * room.bytes).div_ceil(bytes);
         let rows = shorten(&mut fetched.chunk, count)?;
-        let (source, count) = ((at, feed.partitions.get(&at).ok_or(TaskError::TopicDeleted)?), rows.sources.len());
+        let source = (at, feed.partitions.get(&at).ok_or(TaskError::TopicDeleted)?);
+        let count = rows.sources.len();
         let (mut changes, unseen) = match self.key_changes(source, rows, &fetched.chunk.offsets, Purpose::Order).await {
             Ok(seen) => seen,
             Err(failure) => {
@@ -95,7 +98,8 @@ impl OpenTable {
             }
         }
         let previewer = self.previewer();
-        let (has_events, needs_order) = (previewer.takes_events(), previewer.needs_order());
+        let has_events = previewer.takes_events();
+        let needs_order = previewer.needs_order();
         let has_schema = previewer.schema().is_some();
         // The first row tells the key. The deletions before it were read without that, so they are fetched again.
         if !needs_order || std::mem::replace(&mut self.merge.has_schema, has_schema) != has_schema {
@@ -114,7 +118,8 @@ impl OpenTable {
 
     /// Gives the records of a view a tombstone for each one that it hides. Transforms would show their keys.
     pub async fn with_deletions(&self, at: TopicPartition, from: Offset, shown: Chunk) -> Result<Chunk, Failure> {
-        let (io, image) = (&self.context.io, self.context.io.cluster.image());
+        let io = &self.context.io;
+        let image = self.context.io.cluster.image();
         let is_wanted = self.context.transforms.is_none() && self.may_have_key();
         let view = image.topic_by_id(at.topic).filter(|it| is_wanted && hidden::deletes_hidden_rows(&image, it));
         let Some(view) = view else { return Ok(shown) };
@@ -135,10 +140,12 @@ impl OpenTable {
             // The record that has ended a transaction can be among those that leave again.
             self.merge.is_unfinished |= assigned.next != queue.next;
             if empties_all || assigned.next != queue.next {
-                (*queue, assigned.queued_until) = (Queue::new(queue.at, assigned.next, queue.log_ends), None);
+                *queue = Queue::new(queue.at, assigned.next, queue.log_ends);
+                assigned.queued_until = None;
             }
             queue.is_inside = self.transactions.partitions.get(&queue.at).is_some_and(|it| it.state_at(queue.next).0);
-            (assigned.is_queue_full, queue.is_dry) = (queue.is_full(self.merge.room), assigned.is_at_end);
+            assigned.is_queue_full = queue.is_full(self.merge.room);
+            queue.is_dry = assigned.is_at_end;
             assigned.is_urgent = if assigned.is_queue_full {
                 waited < URGENT.end
             } else {
@@ -201,7 +208,8 @@ impl OpenTable {
 
     /// Returns an offset of each partition, or `None` if a leader does not answer.
     pub async fn log_ends(&mut self, spec: OffsetSpec) -> Option<Vec<(TopicPartition, Offset)>> {
-        let (io, mut ends) = (&self.context.io, Vec::new());
+        let io = &self.context.io;
+        let mut ends = Vec::new();
         let (image, mut leaders) = (io.cluster.image(), BTreeMap::<_, (Vec<_>, Vec<_>)>::new());
         for at in self.ways_on.partitions.keys() {
             let (own, stored) = leaders.entry(leader_of(&image, *at)?).or_default();
@@ -255,7 +263,8 @@ pub(super) fn shorten(chunk: &mut Chunk, count: usize) -> Result<Rows, TaskError
     if let Some(next) = chunk.offsets.get(count).copied() {
         rows = Rows::collect(rows.iter().take(count))?;
         chunk.offsets.truncate(count);
-        (chunk.records, chunk.next) = (rows.batch.clone(), next);
+        chunk.records = rows.batch.clone();
+        chunk.next = next;
     }
     Ok(rows)
 }

@@ -51,11 +51,13 @@ pub(super) fn probe(Worker { io, lake, connector, latest, .. }: &Worker) -> Opti
 
 impl Probe for OverdueErasure {
     fn check(&self) {
-        let (now, mut last_running) = (self.io.clock.now(), lock(&self.last_running));
+        let now = self.io.clock.now();
+        let mut last_running = lock(&self.last_running);
         if self.connector.borrow().runs().all(|(_, run)| run.state == RunState::Running && run.error().is_none()) {
             *last_running = now;
         }
-        let (idle, mut search) = (now.since(*last_running), lock(&self.search));
+        let idle = now.since(*last_running);
+        let mut search = lock(&self.search);
         if idle <= self.spare_ms {
             *search = None;
             return self.problem.clear();

@@ -137,7 +137,8 @@ impl OpenTable {
         let all = all.into_map();
         let records = all.values().filter(|it| matches!(it, Exclusion::Needless)).count();
         if records > 0 {
-            let (connector, topic) = (&self.context.connector.name, &*source.1.topic);
+            let connector = &self.context.connector.name;
+            let topic = &*source.1.topic;
             tracing::info!(connector, topic, records, "a sink leaves out redriven records that it does not need");
         }
         Ok(all)
@@ -189,7 +190,9 @@ impl OpenTable {
         mut offsets: &[Offset],
         purpose: Purpose,
     ) -> Result<(Vec<KeyChange>, usize), Failure> {
-        let (known_as, count, mut all) = (&source.for_sink(at), offsets.len(), Vec::<KeyChange>::new());
+        let known_as = &source.for_sink(at);
+        let count = offsets.len();
+        let mut all = Vec::<KeyChange>::new();
         while !offsets.is_empty() {
             let (rows, Effects { refused, rest, schemas, .. }) = match &self.context.transforms {
                 Some(transforms) => {
@@ -235,8 +238,8 @@ async fn fetch(
     let unreadable = || TopicError::Uncommitted { topic: source.topic.to_string(), partition: at.partition, offset };
     let leader = Destination::Broker(leader_of(&io.cluster.image(), at).ok_or_else(unreadable)?);
     let partition = PartitionRef { topic: source.topic.clone(), topic_id: at.topic, index: at.partition };
-    let (client, wanted) =
-        (io.client.acting_for(&owner.caller), [FetchPosition { partition, offset, last_epoch: None }]);
+    let client = io.client.acting_for(&owner.caller);
+    let wanted = [FetchPosition { partition, offset, last_epoch: None }];
     let fetched = client.fetch(leader, &wanted, FetchOptions::COMMITTED).await?.pop().transpose()?;
     fetched.map(|it| it.into_batches()).filter(|(batches, _)| !batches.is_empty()).ok_or_else(unreadable)
 }

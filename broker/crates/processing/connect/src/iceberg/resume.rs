@@ -22,7 +22,8 @@ type TableEnd = (Offset, LeaderEpoch);
 impl OpenTable {
     /// Moves the partitions of the table to its offsets. Fails if the table cannot simply continue.
     pub async fn resume(&mut self, feed: &mut Feed) -> Result<(), Failure> {
-        let (context, mark) = (Arc::clone(&self.context), self.mark());
+        let context = Arc::clone(&self.context);
+        let mark = self.mark();
         let image = context.io.cluster.image();
         let own = own_progress(&image, &context.connector.name, self.committed.as_ref());
         let is_restored = self.check_writer(&image, &own).map_err(|error| self.failure(&error))?;
@@ -38,7 +39,8 @@ impl OpenTable {
             let Some(assigned) = feed.partitions.get_mut(&at) else { continue };
             if let Some((next, epoch)) = self.end_of(at) {
                 if assigned.mark.is_none() && !assigned.is_tentative && assigned.next != next {
-                    let (topic, partition) = (&*assigned.topic, at.partition.get());
+                    let topic = &*assigned.topic;
+                    let partition = at.partition.get();
                     tracing::warn!(topic, partition, %next, "a sink continues at the offset in its table, not at that of its group");
                 }
                 (assigned.next, assigned.last_epoch) = (next, Some(epoch.get()).filter(|epoch| *epoch >= 0));
@@ -105,7 +107,8 @@ impl OpenTable {
 
     /// Fails if the saved offsets show that the table has lost records.
     fn check_marks(&self, feed: &Feed) -> Result<(), TableError> {
-        let (own, uuid) = (self.mark(), self.writer.metadata().map(|it| it.table_uuid.to_string()));
+        let own = self.mark();
+        let uuid = self.writer.metadata().map(|it| it.table_uuid.to_string());
         for (at, assigned) in self.assigned(feed).filter(|(_, it)| it.inbox_of.is_none()) {
             let saved = assigned.mark.as_ref().filter(|it| own.starts_with(&table_in(it)) && !it.ends_with('/'));
             match saved {
@@ -154,7 +157,8 @@ impl OpenTable {
     /// Fails if the logs lack records that the table has. A leader that does not answer is left to the fetches, which
     /// have the epochs as well. Only a restored cluster must know before it takes the table over.
     async fn check_logs(&mut self, stored: &Progress, is_restored: bool) -> Result<(), Failure> {
-        let (io, mut questions) = (&self.context.io, Vec::new());
+        let io = &self.context.io;
+        let mut questions = Vec::new();
         for (id, topic) in &stored.topics {
             let is_read = self.partitions.iter().any(|at| at.topic == *id);
             for (partition, end) in &topic.partitions {
@@ -164,7 +168,8 @@ impl OpenTable {
                 }
             }
         }
-        let (mut offsets, mut first) = (NewOffsets::new(), None);
+        let mut offsets = NewOffsets::new();
+        let mut first = None;
         for (name, at, end, answer) in join_all(questions).await {
             let Some(common) = (if is_restored { answer? } else { answer.unwrap_or_default() }) else { continue };
             first.get_or_insert_with(|| format!("offsets {common} to {} of {name}-{}", end.plus(-1), at.partition));

@@ -262,7 +262,8 @@ impl IcebergSettings {
 
     /// Returns the layout for a table whose topics erase deleted rows within some time. That shortens the default times.
     pub fn layout_within(&self, deadline: Option<Duration>) -> TableOptions {
-        let (mut layout, [has_erasure, has_retention]) = (self.layout.clone(), self.has_times);
+        let mut layout = self.layout.clone();
+        let [has_erasure, has_retention] = self.has_times;
         if let Some(deadline) = deadline.filter(|it| !has_erasure && *it < layout.erase_within) {
             if !has_retention {
                 layout.snapshot_retention = layout.snapshot_retention.min(deadline / 2).max(Duration::from_secs(1));
@@ -349,7 +350,8 @@ impl IcebergSettings {
 
     /// Returns true if it has topics, and neither they nor its converter give the values a schema.
     fn reads_plain_json(&self, image: &Image) -> bool {
-        let ([_, typing], [_, converter]) = (&self.common.typed.parts, self.common.converters);
+        let [_, typing] = &self.common.typed.parts;
+        let [_, converter] = self.common.converters;
         let format = |topic: &Topic| TopicSchemas::of(&topic.name, &topic.config).value.format;
         let mut topics = image.topics().filter(|topic| self.common.topics.contains(&topic.name)).peekable();
         typing.converter().is_none()

@@ -312,7 +312,8 @@ impl OpenTable {
     }
 
     fn is_commit_due(&self) -> bool {
-        let (clock, interval) = (&*self.context.io.clock, self.settings.commit_interval);
+        let clock = &*self.context.io.clock;
+        let interval = self.settings.commit_interval;
         let has_passed = |watch: Option<Stopwatch>, time| watch.is_none_or(|it| it.elapsed(clock) >= time);
         match &self.outage {
             Some(outage) => outage.next_attempt <= Instant::now(),
@@ -332,8 +333,8 @@ impl OpenTable {
             self.merge.save(&mut self.checks);
             progress.checks = self.checks.clone();
         }
-        let (began, since) =
-            (Stopwatch::start(&*io.clock), self.outage.take().map_or_else(Instant::now, |it| it.since));
+        let began = Stopwatch::start(&*io.clock);
+        let since = self.outage.take().map_or_else(Instant::now, |it| it.since);
         let Err(error) = self.writer.commit(progress).await else {
             self.committed = self.writer.progress().cloned();
             self.transactions.note_commit();

@@ -18,10 +18,10 @@ use millrace_problems::PARTLY_STOPPED;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most tables that are loaded or committed at once.
+/// Maximum number of tables that are loaded or committed at once.
 const AT_ONCE: usize = 8;
-/// The most stopped tables whose errors a task shows.
-const MOST_SHOWN: usize = 3;
+/// Maximum number of stopped tables whose errors a task shows.
+const MAX_SHOWN: usize = 3;
 
 pub(super) struct Tables {
     context: Arc<TaskContext>,
@@ -68,7 +68,8 @@ impl Tables {
             return Err(failure);
         }
         self.tables.remove(name);
-        let (connector, reason) = (&self.context.connector.name, failure.reason);
+        let connector = &self.context.connector.name;
+        let reason = failure.reason;
         let mut own = self.names.iter().filter(|(_, table)| *table == name).peekable();
         if own.peek().is_none() {
             // Anybody may drop or change such a table.
@@ -92,8 +93,8 @@ impl Tables {
     }
 
     fn errors(&self) -> String {
-        let mut shown = self.stopped.iter().take(MOST_SHOWN).map(String::as_str).collect::<Vec<_>>().join(". ");
-        if let more @ 1.. = self.stopped.len().saturating_sub(MOST_SHOWN) {
+        let mut shown = self.stopped.iter().take(MAX_SHOWN).map(String::as_str).collect::<Vec<_>>().join(". ");
+        if let more @ 1.. = self.stopped.len().saturating_sub(MAX_SHOWN) {
             shown += &format!(". {more} more tables have stopped");
         }
         shown
@@ -153,7 +154,9 @@ impl Tables {
         for table in self.tables.values_mut() {
             jobs.push(Box::pin(table.flush(feed, force)));
         }
-        let (outcomes, mut flushed, mut failures) = (for_all(jobs).await, Flushed::default(), Vec::new());
+        let outcomes = for_all(jobs).await;
+        let mut flushed = Flushed::default();
+        let mut failures = Vec::new();
         for ((name, table), outcome) in self.tables.iter().zip(outcomes) {
             let Ok(has_committed) = outcome.map_err(|failure| failures.push((name.clone(), failure))) else { continue };
             if has_committed {

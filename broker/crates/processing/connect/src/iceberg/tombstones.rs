@@ -33,15 +33,17 @@ const IDLE_COMMITS_MS: i64 = 600_000;
 /// The time after which a recount lets the other tables of its task have their turn.
 const TURN: Duration = Duration::from_millis(300);
 /// How often a recount reads on to the ends of the logs. A new record can have replaced one that it has not read yet.
-const MOST_PASSES: u32 = 4;
+const MAX_PASSES: u32 = 4;
 
 impl OpenTable {
     /// Follows the configs of the topics, and returns what holds for a table that has caught up now.
     fn caught_up_now(&mut self) -> CaughtUp {
-        let (io, watch) = (&self.context.io, &mut self.tombstones);
+        let io = &self.context.io;
+        let watch = &mut self.tombstones;
         let image = io.cluster.image();
         if watch.index.replace(image.index()) != Some(image.index()) {
-            let (ids, keys) = (self.ways_on.partitions.keys().map(|at| at.topic).into_set(), io.broker_keys(&image));
+            let ids = self.ways_on.partitions.keys().map(|at| at.topic).into_set();
+            let keys = io.broker_keys(&image);
             let settings = |id| TopicSettings::of(image.source(image.topic_by_id(id)?), &keys).ok();
             let compacted = ids.into_iter().filter_map(settings).filter(|it| it.compact);
             let shortest = compacted.filter_map(|it| i64::try_from(it.delete_retention.as_millis()).ok()).min();
@@ -64,7 +66,8 @@ impl OpenTable {
         let pause = (now.retention_ms / SAMPLES as i64).max(500);
         let pause = if self.tombstones.samples.is_empty() { pause.min(60_000) } else { pause };
         if !is_closing && self.tombstones.sampled.is_none_or(|last| now.at_ms.since(last) >= pause) {
-            let (ends, watch) = (self.log_ends(OffsetSpec::LastStable).await, &mut self.tombstones);
+            let ends = self.log_ends(OffsetSpec::LastStable).await;
+            let watch = &mut self.tombstones;
             if watch.samples.len() == SAMPLES {
                 watch.samples.pop_front();
             }
@@ -85,7 +88,8 @@ impl OpenTable {
 
     /// Notes if tombstones can be missing among these records.
     pub async fn check_tombstones(&mut self, fetched: &Fetched) -> Result<(), Failure> {
-        let (Fetched { at, from, chunk, missing, .. }, io) = (fetched, Arc::clone(&self.context.io));
+        let Fetched { at, from, chunk, missing, .. } = fetched;
+        let io = Arc::clone(&self.context.io);
         if missing.is_some() || !self.previewer().needs_order() || !self.ways_on.partitions.contains_key(at) {
             return Ok(());
         }
@@ -115,7 +119,8 @@ impl OpenTable {
     /// Reads the logs for one turn, and ends the recount if its result is known.
     pub async fn continue_recount(&mut self, feed: &Feed) -> Result<(), Failure> {
         let Some(mut recount) = self.tombstones.recount.take() else { return Ok(()) };
-        let (context, began) = (Arc::clone(&self.context), Instant::now());
+        let context = Arc::clone(&self.context);
+        let began = Instant::now();
         while began.elapsed() < TURN {
             if let Some((at, unread)) = recount.unread.iter_mut().find(|(_, it)| !it.is_empty()) {
                 let source = (*at, feed.partitions.get(at).ok_or(TaskError::TopicDeleted)?);
@@ -127,7 +132,7 @@ impl OpenTable {
             }
             // Without a number, another engine has moved the rows, and the next flush begins again.
             let Some(unconfirmed) = self.writer.unconfirmed_rows() else { return Ok(()) };
-            if unconfirmed == 0 || recount.passes == MOST_PASSES {
+            if unconfirmed == 0 || recount.passes == MAX_PASSES {
                 self.end_recount(feed, unconfirmed);
                 return Ok(());
             }
@@ -169,7 +174,9 @@ async fn has_gap(io: &TopicIo, at: TopicPartition, mut offsets: Range<Offset>) -
     while !offsets.is_empty() {
         let (batches, _) = io.client.stable_batches(PartitionRef::of(topic, at.partition), offsets.start).await?;
         if batches.is_empty() {
-            let (topic, partition, offset) = (topic.name.clone(), at.partition, offsets.start);
+            let topic = topic.name.clone();
+            let partition = at.partition;
+            let offset = offsets.start;
             return Err(TopicError::Uncommitted { topic, partition, offset }.into());
         }
         for header in batches.iter().map(|it| it.header()) {

@@ -44,7 +44,8 @@ pub(super) async fn run(task: &MirrorTask) {
     if task.share.0 != 0 || !(wanted.acls || wanted.quotas) {
         return std::future::pending().await;
     }
-    let (mut logged, mut lists_users) = (BTreeSet::new(), true);
+    let mut logged = BTreeSet::new();
+    let mut lists_users = true;
     loop {
         let copied = copy(task).await;
         let failure = match &copied {
@@ -80,16 +81,20 @@ async fn copy(task: &MirrorTask) -> Result<Option<ClientError>, NotCopied> {
         return Err(NotCopied::Outbound);
     }
     // The image is older than the responses, so a task that was replaced cannot undo what its successor has copied.
-    let (image, wanted, caller) = (task.io.cluster.image(), task.settings.access, &task.owner.caller);
+    let image = task.io.cluster.image();
+    let wanted = task.settings.access;
+    let caller = &task.owner.caller;
     let needed = [(wanted.acls, Operation::Alter), (wanted.quotas, Operation::AlterConfigs)];
     let needed =
         needed.into_iter().filter(|(is_wanted, _)| *is_wanted).map(|(_, it)| Right::new(it, Resource::CLUSTER));
     task.io.authorizer.require(&image, caller, &Vec::from_iter(needed))?;
 
-    let (prefix, here) = (task.settings.prefix_of_copies(), image.security());
+    let prefix = task.settings.prefix_of_copies();
+    let here = image.security();
     let source = format!("{}/{}", task.topics.borrow().source.cluster_id, prefix.as_deref().unwrap_or_default());
     let before = here.copied.get(&source).cloned().unwrap_or_default();
-    let (mut copied, mut changes) = (Copied::clone(&before), Vec::new());
+    let mut copied = Copied::clone(&before);
+    let mut changes = Vec::new();
     if wanted.acls {
         let acls = task.source.acls().await?.into_iter();
         let acls: BTreeSet<_> = match &prefix {
@@ -116,7 +121,9 @@ async fn copy(task: &MirrorTask) -> Result<Option<ClientError>, NotCopied> {
 }
 
 fn summary(changes: &[SecurityChange]) -> String {
-    let (mut added, mut removed, mut quotas) = (0, 0, 0);
+    let mut added = 0;
+    let mut removed = 0;
+    let mut quotas = 0;
     for change in changes {
         match change {
             SecurityChange::CreateAcls(acls) => added += acls.len(),
@@ -172,7 +179,7 @@ async fn name_users(task: &MirrorTask, logged: &mut BTreeSet<String>) -> Result<
         tracing::warn!(connector = task.connector, ?user, next = IMPORT, "a user of the source has no password here");
     }
     let principals = acls.all().into_iter().map(|acl| acl.rule.principal).into_set();
-    let with_rights = Vec::from_iter(lacking.iter().filter(|user| principals.contains(&format!("User:{user}"))));
+    let with_rights: Vec<_> = lacking.iter().filter(|user| principals.contains(&format!("User:{user}"))).collect();
     let problem = format!("Kafka gives out no passwords; {IMPORT}. These users need one: {with_rights:?}");
     let problem = (!with_rights.is_empty()).then_some(problem);
     *logged = lacking;

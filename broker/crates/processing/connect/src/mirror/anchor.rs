@@ -24,7 +24,8 @@ impl Anchor {
 
     /// Returns the last record of a batch whose offset is at most `limit`.
     pub fn last_upto(batch: &Batch, limit: i64) -> Option<Self> {
-        let (header, plain) = (batch.header(), rewrite::plain_records(batch, DECOMPRESSED_LIMIT).ok()?);
+        let header = batch.header();
+        let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).ok()?;
         let offset = |record: &RecordView<'_>| header.base_offset.plus(record.offset_delta().into()).get();
         let records = Records::new(&plain, header.records_count).map_while(Result::ok);
         let record = records.take_while(|record| offset(record) <= limit).last()?;

@@ -50,8 +50,10 @@ pub(super) struct Intact {
 ///
 /// Messages of the formats v0 and v1 become batches, none of which has messages from both sides of `boundary`.
 pub(super) fn intact(data: &FetchedPartition, from: Offset, boundary: Offset) -> Result<Intact, MirrorError> {
-    let (mut rest, mut found) = (data.records.clone(), Intact::default());
-    let (mut converter, mut outcome) = (Converter::new(DECOMPRESSED_LIMIT), Ok(()));
+    let mut rest = data.records.clone();
+    let mut found = Intact::default();
+    let mut converter = Converter::new(DECOMPRESSED_LIMIT);
+    let mut outcome = Ok(());
     while let (Ok(()), Some(prefix)) = (&outcome, rest.first_chunk()) {
         let is_message = entry_magic(prefix) < MAGIC;
         outcome = match entry_len(prefix) {
@@ -99,8 +101,11 @@ pub(super) fn with_offsets(
     mut end: Offset,
     lacks_id: bool,
 ) -> Result<Option<Parcel>, MirrorError> {
-    let (Intact { batches, has_converted }, mut aborted) = (intact(&data, from, end)?, data.aborted);
-    let (mut records, mut count, mut next) = (Vec::with_capacity(data.records.len()), 0, from);
+    let Intact { batches, has_converted } = intact(&data, from, end)?;
+    let mut aborted = data.aborted;
+    let mut records = Vec::with_capacity(data.records.len());
+    let mut count = 0;
+    let mut next = from;
     for batch in &batches {
         let header = batch.header();
         next = next.max(header.next_offset());
@@ -118,7 +123,8 @@ pub(super) fn with_offsets(
     if end < next && (next > from || next == data.high_watermark) {
         records.extend_from_slice(rewrite::placeholder(next.plus(-1))?.bytes());
     }
-    let (epoch, is_new) = (epoch_before(&batches, next), next > from || !records.is_empty());
+    let epoch = epoch_before(&batches, next);
+    let is_new = next > from || !records.is_empty();
     let anchor = if lacks_id || has_converted { Anchor::last_of(&batches) } else { None };
     Ok(is_new.then(|| Parcel { records: records.into(), count, offsets: Vec::new(), next: next.get(), epoch, anchor }))
 }
@@ -137,14 +143,17 @@ pub(super) fn as_produced(
     }
     let parcel = |next: Offset| Parcel { next: next.get(), epoch: epoch_before(&batches, next), ..Parcel::default() };
     let Some(merged) = &chunk.records else { return Ok([parcel(chunk.next)].into()) };
-    let (most_bytes, section) = (LARGEST_BATCH.min(most_bytes - most_bytes / GROWTH), merged.records_section());
+    let most_bytes = LARGEST_BATCH.min(most_bytes - most_bytes / GROWTH);
+    let section = merged.records_section();
     let mut records = Records::new(&section, merged.header().records_count).zip(&chunk.offsets).peekable();
     // With a weaker codec than its own, a record could be too large for the copy.
     let is_used = |codec: &Compression| batches.iter().any(|it| it.header().attributes.codec() == codec.id());
     let codecs = [Compression::Zstd, Compression::Gzip, Compression::Lz4, Compression::Snappy];
-    let (codec, mut parcels) = (codecs.into_iter().find(is_used).unwrap_or(Compression::None), VecDeque::new());
+    let codec = codecs.into_iter().find(is_used).unwrap_or(Compression::None);
+    let mut parcels = VecDeque::new();
     while records.peek().is_some() {
-        let (mut batch, mut offsets) = (BatchBuilder::new().compression(codec, None), Vec::new());
+        let mut batch = BatchBuilder::new().compression(codec, None);
+        let mut offsets = Vec::new();
         while let Some((record, offset)) = records.peek() {
             let record = NewRecord::of(merged.header(), record.as_ref().map_err(RecordError::clone)?);
             if !batch.is_empty() && batch.len() + record.bytes() > most_bytes {

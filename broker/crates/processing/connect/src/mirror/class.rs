@@ -75,7 +75,8 @@ async fn run(worker: &mut Worker, index: u32) -> Result<(), Failure> {
     if let Some(problem) = problems.first() {
         return Err(Failure::retriable(format!("{}: {}", problem.field, problem.reason)));
     }
-    let (io, memory) = (Arc::clone(&worker.io), usize::try_from(common.limits.memory).unwrap_or(usize::MAX));
+    let io = Arc::clone(&worker.io);
+    let memory = usize::try_from(common.limits.memory).unwrap_or(usize::MAX);
     let registries = match settings.schemas.is_some() && index == 0 {
         true => Some(schemas::open(&io, &worker.connector.spec.settings, &config).await?),
         false => None,
@@ -113,8 +114,8 @@ impl MirrorTask {
         // A cluster that cannot be reached at the start probably has another address.
         planner.refresh().await?;
         worker.advanced().await;
-        let (stop, mut lag) =
-            (self.stop_or_refusal(worker.stop()), worker.node_metrics.connectors.mirror_lag(&self.connector));
+        let stop = self.stop_or_refusal(worker.stop());
+        let mut lag = worker.node_metrics.connectors.mirror_lag(&self.connector);
         let is_copying = watch::Sender::new(true);
         let copy = async {
             copy::run(self, stop).await;
@@ -122,7 +123,8 @@ impl MirrorTask {
             std::future::pending().await
         };
         let supervise = async {
-            let (mut copying, mut topics) = (is_copying.subscribe(), self.topics.subscribe());
+            let mut copying = is_copying.subscribe();
+            let mut topics = self.topics.subscribe();
             loop {
                 let is_last = !*copying.borrow();
                 saver.save(self, worker).await?;
@@ -152,7 +154,8 @@ impl MirrorTask {
     }
 
     fn lasting_problem(&self) -> Option<String> {
-        let (topics, mut problems) = (Arc::clone(&self.topics.borrow()), lock(&self.problems));
+        let topics = Arc::clone(&self.topics.borrow());
+        let mut problems = lock(&self.problems);
         problems.retain(|subject, _| !matches!(subject, Subject::Partition(it) if !topics.partitions.contains_key(it)));
         let mut lasting = problems.iter().filter(|(_, (since, _))| since.elapsed() > REPORTED);
         let first = match lasting.next()? {
@@ -182,14 +185,16 @@ impl MirrorTask {
     }
 
     fn lag(&self) -> i64 {
-        let (topics, progress) = (Arc::clone(&self.topics.borrow()), lock(&self.progress));
+        let topics = Arc::clone(&self.topics.borrow());
+        let progress = lock(&self.progress);
         let lags = topics.partitions.keys().filter_map(|partition| Some(progress.get(partition)?.lag));
         lags.fold(0, i64::saturating_add)
     }
 
     /// Adds the topics of this cluster that the task uses to those of the connector.
     async fn report_topics(&self, worker: &Worker) -> Result<(), Failure> {
-        let (topics, image) = (Arc::clone(&self.topics.borrow()), self.io.cluster.image());
+        let topics = Arc::clone(&self.topics.borrow());
+        let image = self.io.cluster.image();
         let known = image.connector(&self.connector).map(|connector| &connector.topics);
         let here = topics.partitions.values().map(|it| if self.settings.is_inbound { &it.target } else { &it.source });
         let new = here.map(|it| it.name.as_ref()).filter(|name| known.is_none_or(|it| !it.contains(*name))).into_set();
@@ -224,7 +229,8 @@ impl Saver {
                 }
             }
         }
-        let (mut all, mut is_ready) = (lock(&task.progress), false);
+        let mut all = lock(&task.progress);
+        let mut is_ready = false;
         all.retain(|name, progress| !progress.is_deleted || self.saved.entries.contains_key(&name.json()));
         for (name, progress) in all.iter_mut().filter(|(_, progress)| progress.is_new) {
             progress.is_new = self.saved.entries.get(&name.json()) != progress.json(version).as_ref();

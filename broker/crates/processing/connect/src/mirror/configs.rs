@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// The type of topics among the resources that have configs.
 const TOPIC: i8 = 2;
-/// The most topics whose configs are read with one request.
+/// Maximum number of topics whose configs are read with one request.
 const DESCRIBED: usize = 200;
 
 /// What is known about the configs of a task's copies.
@@ -46,7 +46,8 @@ impl Configs {
             let mut originals = describe(&task.source, some.iter().map(|pair| &*pair.source.name).collect()).await?;
             let mut copies = describe(&task.target, some.iter().map(|pair| &*pair.target.name).collect()).await?;
             for pair in some {
-                let (topic, copy) = (&pair.source, &pair.target);
+                let topic = &pair.source;
+                let copy = &pair.target;
                 match copy_configs(task, pair, originals.remove(&*topic.name), copies.remove(&*copy.name)).await {
                     Ok(most_bytes) => drop(self.configured.insert(Arc::clone(&copy.name), (copy.id, most_bytes))),
                     Err(error) => {
@@ -56,7 +57,8 @@ impl Configs {
             }
         }
         if is_due {
-            (self.due, self.problem) = (Instant::now() + task.settings.topics_interval, None);
+            self.due = Instant::now() + task.settings.topics_interval;
+            self.problem = None;
             // Configs of new copies are tried again at each look.
             if wanted.iter().all(|pair| self.configured.contains_key(&pair.target.name)) {
                 self.problem = problem.as_ref().map(ToString::to_string);
@@ -74,7 +76,8 @@ async fn copy_configs(
     present: Option<Result<Settings, MirrorError>>,
 ) -> Result<usize, MirrorError> {
     let missing = || Err(MirrorError::NotDescribed);
-    let (mut wanted, present) = (original.unwrap_or_else(missing)?, present.unwrap_or_else(missing)?);
+    let mut wanted = original.unwrap_or_else(missing)?;
+    let present = present.unwrap_or_else(missing)?;
     wanted.retain(|key, value| {
         if let Some(valid) = as_of_today(key, value) {
             *value = valid;

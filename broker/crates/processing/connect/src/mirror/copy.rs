@@ -30,13 +30,15 @@ type Leaders = (Destination, Destination);
 
 /// Copies until the future completes and the rounds have ended.
 pub(super) async fn run(task: &Arc<MirrorTask>, stop: impl Future<Output = ()>) {
-    let (mut stop, mut plans) = (std::pin::pin!(stop), task.topics.subscribe());
+    let mut stop = std::pin::pin!(stop);
+    let mut plans = task.topics.subscribe();
     let (mut rounds, mut busy) = (JoinSet::new(), BTreeMap::<Leaders, Vec<PartitionName>>::new());
     let (mut held, mut due) = (BTreeMap::<PartitionName, Instant>::new(), Instant::now());
     let (mut turns, mut paces) = (BTreeMap::<Leaders, usize>::new(), BTreeMap::<Leaders, Pace>::new());
     let is_stopped = watch::Sender::new(false);
     loop {
-        let (topics, now) = (Arc::clone(&plans.borrow_and_update()), Instant::now());
+        let topics = Arc::clone(&plans.borrow_and_update());
+        let now = Instant::now();
         held.retain(|_, until| *until > now);
         let mut ready = BTreeMap::<Leaders, Vec<Member>>::new();
         let (running, mut lanes): (BTreeSet<_>, _) = (busy.values().flatten().into_set(), BTreeSet::new());
@@ -105,7 +107,8 @@ impl Round {
             let is_known = !is_withheld || error.is_some();
             let pause = is_known.then(|| self.task.note(Subject::Partition(name.clone()), error)).flatten();
             if let Some(pause) = pause {
-                (progress.is_end_current, progress.compared) = (false, None);
+                progress.is_end_current = false;
+                progress.compared = None;
                 failed.push((name.clone(), Instant::now() + pause));
                 self.task.outdated.notify_one();
             }
@@ -190,7 +193,8 @@ impl Round {
 
     /// Sends the next parcel of each partition.
     async fn produce(&mut self) -> Result<(), MirrorError> {
-        let (mut records, mut sent) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut sent = Vec::new();
         for member in &mut self.members {
             let Some(parcel) = member.parcels.pop_front() else { continue };
             if parcel.records.is_empty() {

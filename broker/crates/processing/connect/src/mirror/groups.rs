@@ -11,7 +11,7 @@ use millrace_protocol::messages::ListGroupsRequest;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most groups of one request.
+/// Maximum number of groups of one request.
 const AT_ONCE: usize = 100;
 /// The errors with which a group that has members refuses a commit from outside.
 const HAS_MEMBERS: [ErrorCode; 4] = [
@@ -25,7 +25,8 @@ const HAS_MEMBERS: [ErrorCode; 4] = [
 pub(super) async fn run(task: &MirrorTask) {
     let Some(interval) = task.settings.groups_interval else { return std::future::pending().await };
     loop {
-        let (topics, mut outcome) = (Arc::clone(&task.topics.borrow()), Ok(()));
+        let topics = Arc::clone(&task.topics.borrow());
+        let mut outcome = Ok(());
         for broker in topics.source.brokers.iter().filter(|_| !topics.partitions.is_empty()) {
             outcome = outcome.and(copy_from(task, &topics, Destination::Broker(*broker)).await);
         }

@@ -42,8 +42,12 @@ impl Member {
     /// Returns `None` if the partition is not ready for records.
     pub fn new(task: &MirrorTask, name: &PartitionName, pair: &Arc<Pair>) -> Option<Self> {
         let progress = lock(&task.progress).get(name).filter(|it| it.ids == Some(pair.ids()) && !it.is_new)?.clone();
-        let (may_copy, name, pair) = (task.may_copy(pair), name.clone(), Arc::clone(pair));
-        let (parcels, differs_at, lacks_id) = (VecDeque::new(), progress.differs_at, pair.lacks_id());
+        let may_copy = task.may_copy(pair);
+        let name = name.clone();
+        let pair = Arc::clone(pair);
+        let parcels = VecDeque::new();
+        let differs_at = progress.differs_at;
+        let lacks_id = pair.lacks_id();
         let mut member =
             Self { name, pair, progress, parcels, outcome: Ok(()), is_withheld: false, lacks_id, start: 0 };
         differs_at.into_iter().for_each(|offset| member.refute(task, offset));
@@ -51,13 +55,15 @@ impl Member {
     }
 
     pub fn position(&self) -> FetchPosition {
-        let (partition, offset) = (self.pair.source.partition(self.name.partition), Offset::new(self.progress.offset));
+        let partition = self.pair.source.partition(self.name.partition);
+        let offset = Offset::new(self.progress.offset);
         FetchPosition { partition, offset, last_epoch: self.progress.epoch }
     }
 
     /// Continues where the log of its mirror topic ends.
     pub async fn resume(&mut self, task: &MirrorTask, end: Offset) -> Result<(), MirrorError> {
-        let (progress, copy) = (&mut self.progress, self.pair.target.partition(self.name.partition));
+        let progress = &mut self.progress;
+        let copy = self.pair.target.partition(self.name.partition);
         // The copy may be ahead of the saved progress, or another connector may have made it.
         if !progress.skips && (progress.offset < end.get() || self.lacks_id && progress.anchor.is_none()) {
             progress.anchor = verify::of_copy(task, copy).await?.or(progress.anchor);
@@ -89,16 +95,21 @@ impl Member {
 
     /// Continues at the beginning of the source if that has deleted the records before it.
     async fn out_of_range(&mut self, task: &MirrorTask, leader: Destination) -> Result<(), MirrorError> {
-        let (topic, name, progress) = (&self.pair.source, &self.name, &mut self.progress);
+        let topic = &self.pair.source;
+        let name = &self.name;
+        let progress = &mut self.progress;
         let find = |spec| task.source.list_offset(leader, topic.partition(name.partition), spec);
         let start = find(OffsetSpec::LogStart).await??.get();
         if start > progress.offset {
-            let (connector, from) = (&task.connector, progress.offset.max(progress.end.map_or(0, Offset::get)));
+            let connector = &task.connector;
+            let from = progress.offset.max(progress.end.map_or(0, Offset::get));
             if (1..start).contains(&from) {
                 tracing::warn!(connector, partition = %name, from, to = start, "the source has deleted records before they were copied");
                 task.metrics.skipped.inc_by(start.abs_diff(from));
             }
-            (progress.offset, progress.epoch, progress.skips) = (start.max(from), None, true);
+            progress.offset = start.max(from);
+            progress.epoch = None;
+            progress.skips = true;
             if self.lacks_id && progress.anchor.is_none_or(|it| it.offset < start) {
                 progress.anchor = Some(Anchor { offset: start - 1, checksum: None });
             }
@@ -123,7 +134,8 @@ impl Member {
 
     /// Stops the partition for good, because the topic in the other cluster is not the one that it was.
     fn refute(&mut self, task: &MirrorTask, offset: i64) {
-        let (copy, partition) = (Arc::clone(&self.pair.target.name), self.name.partition);
+        let copy = Arc::clone(&self.pair.target.name);
+        let partition = self.name.partition;
         self.progress.differs_at = Some(offset);
         self.parcels.clear();
         self.outcome = Err(match task.settings.is_inbound {
@@ -144,8 +156,10 @@ impl Member {
 
     /// Sets the outcome to what the comparison of its anchor means for a response.
     async fn judge(&mut self, task: &MirrorTask, data: &FetchedPartition, verdict: Result<Verdict, MirrorError>) {
-        let (anchor, pair) = (self.progress.anchor, &self.pair);
-        let (offset, is_set_by_operator) = (anchor.map_or(0, |it| it.offset), anchor.is_none() && self.progress.skips);
+        let anchor = self.progress.anchor;
+        let pair = &self.pair;
+        let offset = anchor.map_or(0, |it| it.offset);
+        let is_set_by_operator = anchor.is_none() && self.progress.skips;
         self.outcome = match verdict {
             // Without an election nothing is lost, but a view can show a record differently each time.
             Ok(Verdict::Other(epoch)) if !self.lacks_id && self.progress.epoch == Some(epoch.get()) => Ok(()),
@@ -153,7 +167,8 @@ impl Member {
             Ok(Verdict::Short) => Err(MirrorError::Replaced(offset)),
             Ok(Verdict::Unknown) if self.lacks_id && self.is_extended_by(data) && !is_set_by_operator => {
                 if anchor.is_some_and(|it| it.checksum.is_some() && it.offset >= data.log_start.get()) {
-                    let (connector, partition) = (&task.connector, &self.name);
+                    let connector = &task.connector;
+                    let partition = &self.name;
                     tracing::warn!(connector, %partition, offset, "compaction has removed the record that identifies the original");
                 }
                 verify::check_topic(task, &pair.source, &pair.target).await
@@ -170,7 +185,9 @@ impl Member {
         if !self.is_extended_by(&data) {
             return Ok(());
         }
-        let (end, most_bytes, lacks_id) = (self.progress.end, self.pair.most_bytes, self.lacks_id);
+        let end = self.progress.end;
+        let most_bytes = self.pair.most_bytes;
+        let lacks_id = self.lacks_id;
         let convert = move || match end {
             Some(end) => batches::with_offsets(data, from, end, lacks_id).map(VecDeque::from_iter),
             None => batches::as_produced(data, from, most_bytes),
@@ -182,7 +199,8 @@ impl Member {
     pub fn advance(&mut self, parcel: &Parcel) {
         let progress = &mut self.progress;
         progress.lag = progress.lag.saturating_sub(parcel.next.saturating_sub(progress.offset)).max(0);
-        (progress.offset, progress.epoch) = (parcel.next, parcel.epoch);
+        progress.offset = parcel.next;
+        progress.epoch = parcel.epoch;
         progress.anchor = parcel.anchor.or(progress.anchor.filter(|_| self.lacks_id));
         progress.skips = false;
     }
@@ -217,7 +235,8 @@ pub(super) async fn compare_anchors(
     most_bytes: usize,
 ) -> Result<(), MirrorError> {
     let due: Vec<_> = fetched.iter_mut().filter(|(member, data)| member.must_compare(data)).collect();
-    let (mut anchors, mut bytes) = (Vec::new(), ANCHOR_BYTES);
+    let mut anchors = Vec::new();
+    let mut bytes = ANCHOR_BYTES;
     for (member, data) in &due {
         let anchor = member.progress.anchor.filter(|anchor| anchor.offset >= data.log_start.get());
         anchors.push((member.position().partition, anchor));

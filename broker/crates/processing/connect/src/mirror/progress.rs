@@ -11,8 +11,8 @@ use std::fmt;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// The most runs of a partition that are remembered.
-const MOST_RUNS: usize = 32;
+/// Maximum number of runs of a partition that are remembered.
+const MAX_RUNS: usize = 32;
 
 /// A partition of the source.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,9 +89,11 @@ impl Progress {
     pub fn continue_at(&mut self, end: Offset) {
         // What was appended after the last save is fetched again, so that the source compares the leader epoch.
         if self.offset > end.get() && !self.skips || self.offset < end.get() && self.epoch.is_none() {
-            (self.offset, self.epoch) = (end.get(), None);
+            self.offset = end.get();
+            self.epoch = None;
         }
-        (self.end, self.is_end_current) = (Some(end), true);
+        self.end = Some(end);
+        self.is_end_current = true;
     }
 
     /// Returns the offset in the target for that of a group in the source, or `None` if there is none yet.
@@ -172,7 +174,7 @@ impl Runs {
                 _ => self.0.push((source, target, count)),
             }
             target = target.saturating_add(count.into());
-            if self.0.len() > MOST_RUNS {
+            if self.0.len() > MAX_RUNS {
                 self.thin_out(source);
             }
         }
@@ -218,7 +220,7 @@ mod tests {
     fn the_error_of_a_translation_is_less_than_the_lag_of_its_group() {
         let mut runs = Runs::default();
         runs.add(&offsets((0..100_000).map(|record| 2 * record)), 0);
-        assert_eq!(runs.0.len(), MOST_RUNS);
+        assert_eq!(runs.0.len(), MAX_RUNS);
         for record in 0..100_000 {
             let early = record - runs.translate(2 * record).unwrap();
             assert!(early >= 0 && early <= 2 * (100_000 - record), "record {record} is translated {early} too early");

@@ -25,7 +25,8 @@ pub(super) async fn client(
 ) -> Result<Client, Failure> {
     let dial: Arc<dyn Dial> = Arc::new(GrantedDial(Arc::new(config.grants.clone())));
     let seams = Seams { dial, random: Arc::clone(&io.random), offload: Some(io.partitions.heavy().offload()) };
-    let (stored, is_inbound) = (stored.clone(), settings.is_inbound);
+    let stored = stored.clone();
+    let is_inbound = settings.is_inbound;
     let read = move || match granted_security(&stored, &config, is_inbound)? {
         Some(read) => Security::new(&read, seams).map_err(|error| without(&config.secrets, &error.to_string())),
         None => Ok(Security::none(seams.dial)),

@@ -15,7 +15,8 @@ impl MirrorTask {
     /// # Errors
     /// Fails if the owner may not copy it.
     pub(super) fn authorize_topic(&self, original: &str, copy: &str) -> Result<bool, Denied> {
-        let (image, owner) = (self.io.cluster.image(), &self.owner);
+        let image = self.io.cluster.image();
+        let owner = &self.owner;
         if !self.settings.is_inbound {
             let is_seen = owner.sees(&image, &self.connector, original);
             return if is_seen { owner.check_topic(&image, ON_ORIGINAL, original).map(|()| true) } else { Ok(false) };

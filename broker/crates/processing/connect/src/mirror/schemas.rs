@@ -22,7 +22,9 @@ use std::sync::Arc;
 /// Returns a client of the source's registry that uses only the granted addresses and files, and a handle to the registry of this cluster. That
 /// is one of its own, so the registrations of clients do not wait for an import.
 pub(super) async fn open(io: &TopicIo, stored: &Settings, config: &Resolved) -> Result<(Rest, Registry), Failure> {
-    let (dial, stored, config) = (GrantedDial(Arc::new(config.grants.clone())), stored.clone(), config.clone());
+    let dial = GrantedDial(Arc::new(config.grants.clone()));
+    let stored = stored.clone();
+    let config = config.clone();
     let settings =
         io.compute(move || CopiedSchemas::granted_registry(&stored, &config)).await?.map_err(Failure::retriable)?;
     let offload = io.partitions.heavy().offload();
@@ -57,11 +59,13 @@ async fn import(
     known: &mut Arc<Export>,
 ) -> Result<ImportAnswer, CatalogError> {
     *known = Export::read(source, known, false).await?.into();
-    let (export, context) = (Arc::clone(known), context.map(str::to_owned));
+    let export = Arc::clone(known);
+    let context = context.map(str::to_owned);
     let planned =
         task.io.compute(move || (export.reservations(context.as_deref()), export.steps(context.as_deref()))).await;
     let (mut steps, (copies, skipped)) = planned.map_err(|error| CatalogError::Unavailable(error.to_string()))?;
-    let (promoted, image) = (promoted(task), task.io.cluster.image());
+    let promoted = promoted(task);
+    let image = task.io.cluster.image();
     let is_promoted = |scope: &str| {
         let name = split(scope).1;
         name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).is_some_and(|topic| promoted.contains(topic))
@@ -85,7 +89,8 @@ async fn import(
 
 /// Returns the topics of the source whose copies were promoted.
 fn promoted(task: &MirrorTask) -> BTreeSet<String> {
-    let (image, topics) = (task.io.cluster.image(), Arc::clone(&task.topics.borrow()));
+    let image = task.io.cluster.image();
+    let topics = Arc::clone(&task.topics.borrow());
     let origins = image.topics().filter_map(|topic| topic.mirror_of.as_ref());
     origins.filter(|it| it.promoted && it.cluster == topics.source.cluster_id).map(|it| it.topic.clone()).into_set()
 }

@@ -62,7 +62,8 @@ impl<'a> Planner<'a> {
     /// Looks at the topics once. Fails if a cluster does not answer, but not because of a single topic.
     pub async fn refresh(&mut self) -> Result<(), Failure> {
         let task = self.task;
-        let (source, mut target) = (self.metadata(&task.source).await?, self.metadata(&task.target).await?);
+        let source = self.metadata(&task.source).await?;
+        let mut target = self.metadata(&task.target).await?;
         if source.cluster_id == target.cluster_id {
             return Err(Failure::fatal("the bootstrap servers belong to this cluster; name those of the other one"));
         }
@@ -71,7 +72,9 @@ impl<'a> Planner<'a> {
         if wanted.len() > MOST_CONNECTOR_TOPICS {
             return Err(Failure::fatal(format!("a connector can use at most {MOST_CONNECTOR_TOPICS} topics")));
         }
-        let (mut problems, mut is_changed, mut admitted) = (Vec::new(), false, Vec::new());
+        let mut problems = Vec::new();
+        let mut is_changed = false;
+        let mut admitted = Vec::new();
         let not_copied = |topic: &str, error: MirrorError| format!("{topic:.250} is not copied: {error}");
         for (topic, copy) in wanted {
             match self.admits((&source, &target), topic, &copy) {
@@ -108,7 +111,8 @@ impl<'a> Planner<'a> {
         }
         let configured = self.configs.copy(task, &pairs).await;
         problems.extend(configured.err().map(|error| error.to_string()).or_else(|| self.configs.problem.clone()));
-        let (partitions, image) = (self.partitions(pairs), task.io.cluster.image());
+        let partitions = self.partitions(pairs);
+        let image = task.io.cluster.image();
         // Without an id, the progress tells a later topic of that name from the original, as long as the copy exists.
         let is_needed =
             |[id, copy]: [TopicId; 2]| id == TopicId::NIL && image.topic_by_id(copy).is_some_and(|it| it.is_mirror());
@@ -195,7 +199,9 @@ impl<'a> Planner<'a> {
     /// Gives the partitions of a copy their first progress. Fails if one of another cluster has records that may not be this mirror's, because
     /// the topic would get other configs, and its groups other offsets.
     async fn begin(&self, pair: &Pair) -> Result<(), MirrorError> {
-        let (task, ids, Pair { source: topic, target: copy, .. }) = (self.task, Some(pair.ids()), pair);
+        let task = self.task;
+        let ids = Some(pair.ids());
+        let Pair { source: topic, target: copy, .. } = pair;
         let name = |partition| PartitionName { topic: Arc::clone(&topic.name), partition };
         let mut leaders = BTreeMap::<NodeId, Vec<(PartitionId, Option<i64>)>>::new();
         let all = (0..).take(copy.leaders.len()).map(PartitionId::new);
@@ -228,7 +234,8 @@ impl<'a> Planner<'a> {
                 if end > 0 && by_operator.is_none() {
                     return Err(MirrorError::OtherRecords { copy: Arc::clone(&copy.name), partition });
                 }
-                let (offset, skips) = (by_operator.unwrap_or(0), by_operator.is_some());
+                let offset = by_operator.unwrap_or(0);
+                let skips = by_operator.is_some();
                 let runs = if task.settings.is_inbound { Runs::default() } else { Runs::new(offset, end) };
                 all.insert(name(partition), Progress { offset, ids, skips, runs, is_new: true, ..Progress::default() });
             }
@@ -238,12 +245,14 @@ impl<'a> Planner<'a> {
 
     /// Creates a copy. Other tasks may do the same.
     async fn create(&self, source: &ClusterMetadata, topic: &TopicMetadata, copy: &str) -> Result<(), MirrorError> {
-        let (task, partitions) = (self.task, i32::try_from(topic.leaders.len()).unwrap_or(i32::MAX));
+        let task = self.task;
+        let partitions = i32::try_from(topic.leaders.len()).unwrap_or(i32::MAX);
         if task.settings.is_inbound {
             let creation =
                 TopicCreation { partitions: Some(partitions), factor: task.settings.factor, ..Default::default() };
             let new = new_topic(&task.io, copy, &creation)?;
-            let (cluster, name) = (source.cluster_id.clone(), topic.name.to_string());
+            let cluster = source.cluster_id.clone();
+            let name = topic.name.to_string();
             let source = MirrorSource { cluster, topic: name, id: topic.id, promoted: false, incarnation: None };
             let mark = Command::SetMirror { topic: new.id, source };
             let both = Command::All(vec![Command::CreateTopics { topics: vec![new] }, mark]);
@@ -263,7 +272,8 @@ impl<'a> Planner<'a> {
     }
 
     async fn enlarge(&self, pair: &Pair) -> Result<(), MirrorError> {
-        let (topic, copy) = (&pair.source, &pair.target);
+        let topic = &pair.source;
+        let copy = &pair.target;
         if pair.lacks_id() {
             verify::check_topic(self.task, topic, copy).await?;
         }

@@ -11,7 +11,8 @@ use millrace_model::PartitionId;
 impl Connectors {
     /// Returns the number of offsets that the original of a mirror topic has after the end of the copy.
     pub async fn uncopied(&self, copy: &Topic, original: &MirrorSource) -> Result<u64, MirrorError> {
-        let (image, mut error) = (self.io.cluster.image(), MirrorError::NoConnector);
+        let image = self.io.cluster.image();
+        let mut error = MirrorError::NoConnector;
         for connector in image.connectors().filter(|it| it.spec.plugin.is_mirror() && it.topics.contains(&copy.name)) {
             match self.uncopied_by(connector, copy, original).await {
                 Ok(count) => return Ok(count),
@@ -37,11 +38,12 @@ impl Connectors {
         let topic = layout.topics.get(original.topic.as_str()).filter(|_| layout.cluster_id == original.cluster);
         let topic = topic.ok_or(MirrorError::NoOriginal)?;
 
-        let (copied, mut count) = (self.io.offsets(copy, OffsetSpec::HighWatermark).await?, 0);
+        let copied = self.io.offsets(copy, OffsetSpec::HighWatermark).await?;
+        let mut count = 0;
         for (partition, leader) in (0..).map(PartitionId::new).zip(&topic.leaders) {
             let find = |spec| other.list_offset(Destination::Broker(*leader), topic.partition(partition), spec);
-            let (start, end) =
-                (find(OffsetSpec::LogStart).await??.get(), find(OffsetSpec::HighWatermark).await??.get());
+            let start = find(OffsetSpec::LogStart).await??.get();
+            let end = find(OffsetSpec::HighWatermark).await??.get();
             count += (end - copied.get(&partition).map_or(start, |next| next.get().max(start))).max(0).unsigned_abs();
         }
         Ok(count)

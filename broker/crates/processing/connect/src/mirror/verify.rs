@@ -16,9 +16,9 @@ use millrace_client::{
 use millrace_model::{LeaderEpoch, Offset, PartitionId};
 use millrace_protocol::ErrorCode;
 
-/// The most partitions of a fetch of anchors.
+/// Maximum number of partitions of a fetch of anchors.
 const AT_ONCE: usize = 256;
-/// The most partitions whose records are compared to recognise a topic.
+/// Maximum number of partitions whose records are compared to recognise a topic.
 const WITNESSES: usize = 8;
 
 /// What the source has at the offset of an anchor now.
@@ -76,7 +76,9 @@ pub(super) async fn compare(
             return Ok(verdicts.into_iter().map(|verdict| verdict.unwrap_or(Ok(Verdict::Unknown))).collect());
         }
         let results = task.source.fetch(leader, &positions, options).await?;
-        let (mut is_first, mut is_throttled, mut is_cut) = (true, false, false);
+        let mut is_first = true;
+        let mut is_throttled = false;
+        let mut is_cut = false;
         for ((position, (anchor, verdict)), result) in positions.into_iter().zip(open).zip(results) {
             *verdict = match result {
                 Ok(data) => {
@@ -107,7 +109,8 @@ pub(super) async fn compare(
 pub(super) async fn of_copy(task: &MirrorTask, partition: PartitionRef) -> Result<Option<Anchor>, MirrorError> {
     let leader = task.target.leader(&partition).await?;
     let find = |spec| task.target.list_offset(leader, partition.clone(), spec);
-    let (start, mut from) = (find(OffsetSpec::LogStart).await??, find(OffsetSpec::HighWatermark).await??);
+    let start = find(OffsetSpec::LogStart).await??;
+    let mut from = find(OffsetSpec::HighWatermark).await??;
     // Markers and aborted records leave gaps.
     let mut step = 1_i64;
     while from > start {
@@ -127,15 +130,16 @@ pub(super) async fn check_topic(
     topic: &TopicMetadata,
     copy: &TopicMetadata,
 ) -> Result<(), MirrorError> {
-    let (mut outcome, mut witnesses) = (Ok(()), 0);
+    let mut outcome = Ok(());
+    let mut witnesses = 0;
     for index in (0..).take(copy.leaders.len()).map(PartitionId::new) {
         let compared = async {
             let Some(anchor) = of_copy(task, copy.partition(index)).await? else { return Ok(None) };
             if index.get() as usize >= topic.leaders.len() {
                 return Ok(Some(Verdict::Short));
             }
-            let (leader, anchors) =
-                (Destination::Broker(topic.leader(index)), [(topic.partition(index), Some(anchor))]);
+            let leader = Destination::Broker(topic.leader(index));
+            let anchors = [(topic.partition(index), Some(anchor))];
             compare(task, leader, &anchors, (1, 1)).await?.pop().transpose()
         };
         match compared.await {

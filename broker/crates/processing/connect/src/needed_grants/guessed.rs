@@ -15,7 +15,8 @@ pub(super) fn needs<'a>(
     stored: &Settings,
 ) -> Vec<(&'a str, Access)> {
     let has = |prefix: &str| imports.iter().any(|name| name.starts_with(prefix));
-    let (calls_services, has_files) = (has("millrace:plugin/http@"), has("wasi:filesystem/"));
+    let calls_services = has("millrace:plugin/http@");
+    let has_files = has("wasi:filesystem/");
     // The address in the config of a server may be its own.
     let is_server = Access::Listen(None).lacking_in(stored).is_none();
     let is_client = !is_server && (calls_services || has("wasi:http/") || has("wasi:sockets/"));
@@ -28,7 +29,8 @@ pub(super) fn needs<'a>(
     let mut all: Vec<(&'a str, Access)> = Vec::new();
     // The default of a setting may belong to a feature that is not used.
     for (key, text) in config.iter().filter(|(key, _)| stored.contains_key(*key)) {
-        let (text, last) = (text.trim(), key.rsplit(['.', '_', '-']).next().unwrap_or_default());
+        let text = text.trim();
+        let last = key.rsplit(['.', '_', '-']).next().unwrap_or_default();
         let connect = |address: Address| Access::Connect(Some(address));
         let access = match last {
             "url" | "uri" | "endpoint" if is_client => address_of(text).map(connect),

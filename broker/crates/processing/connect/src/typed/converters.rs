@@ -122,7 +122,8 @@ impl Converters {
 
     /// Returns the targets for the keys and for the values of a topic, if those are converted.
     pub(super) fn targets(&self, name: &str) -> [Option<Target>; 2] {
-        let (image, typed) = (self.io.cluster.image(), &self.settings.typed);
+        let image = self.io.cluster.image();
+        let typed = &self.settings.typed;
         let topic = image.topic(name);
         // The records of a view are those of its topic, and a source creates a missing topic.
         let stored = topic.map(|topic| image.source(topic));
@@ -150,7 +151,8 @@ impl Converters {
 
 /// The settings of a converter take precedence over those of the topic.
 fn target(topic: &str, of_topic: &TopicSchemas, part: Part, converter: Option<&RegistryConverter>) -> Target {
-    let (own, context) = (part.of(&of_topic.key, &of_topic.value), &of_topic.context);
+    let own = part.of(&of_topic.key, &of_topic.value);
+    let context = &of_topic.context;
     let prefix = if &**context == "." { String::new() } else { format!(":{context}:") };
     let subject = match converter.and_then(|converter| converter.strategy) {
         Some(SubjectStrategy::Topic) => SubjectName::Fixed(format!("{prefix}{topic}-{}", part.name()).into()),

@@ -58,11 +58,13 @@ impl Converters {
         // The first attempt asks only for the schema at which it stops. Unknown ids of later records cannot crowd that out.
         let mut looks_ahead = false;
         loop {
-            let (converters, rows) = (Arc::clone(self), rows.clone());
+            let converters = Arc::clone(self);
+            let rows = rows.clone();
             let attempt = move || (converters.decode_known(&rows, &mut decoders, looks_ahead), decoders);
             let decoded;
             (decoded, decoders) = self.io.compute(attempt).await?;
-            let (decoded, mut is_complete) = (decoded?, true);
+            let decoded = decoded?;
+            let mut is_complete = true;
             for decoder in decoders.iter_mut().flatten() {
                 is_complete &= !self.load_schemas(&mut decoder.frames).await?;
             }
@@ -81,7 +83,8 @@ impl Converters {
         [key, value]: &mut [Option<Decoder>; 2],
         looks_ahead: bool,
     ) -> Result<Decoded, TaskError> {
-        let (mut effects, mut schemas) = (Effects::default(), Vec::<Schemas>::new());
+        let mut effects = Effects::default();
+        let mut schemas = Vec::<Schemas>::new();
         let (decoded, _) = map(rows, &mut effects, ROOM, |item, out| {
             let Some(decoder) = item.part.of(&mut *key, &mut *value) else { return Mapped::Same };
             let mapped = decoder.decode(self, item, out);

@@ -39,7 +39,10 @@ impl RecordSchema {
 
 /// Adds the headers with the schemas, wherever these change. Returns the first records that have about `most` bytes with them.
 pub(crate) fn announce(rows: &Rows, schemas: &[Schemas], most: usize) -> Result<Rows, TaskError> {
-    let (mut batch, mut sources, mut bytes, mut known) = (BatchBuilder::new(), Vec::new(), 0, [None, None]);
+    let mut batch = BatchBuilder::new();
+    let mut sources = Vec::new();
+    let mut bytes = 0;
+    let mut known = [None, None];
     for ((source, record), of_row) in rows.iter().zip(schemas) {
         if bytes > most && sources.last() != Some(&source) {
             break;

@@ -53,7 +53,8 @@ impl Converters {
     ) -> Result<Rows, TaskError> {
         let encoders = self.encoders(&rows, schemas, routing).await?;
         let encode_all = move || {
-            let (mut effects, mut converted) = (Effects::default(), Vec::new());
+            let mut effects = Effects::default();
+            let mut converted = Vec::new();
             let step = |item: Item<'_>, out: &mut Vec<u8>| match item.of(encoders.get(item.row)) {
                 Some(encoder) => encoder.encode(item, &mut converted, out).into(),
                 None => Mapped::Same,
@@ -72,12 +73,16 @@ impl Converters {
         schemas: &[Schemas],
         routing: &Routing,
     ) -> Result<Vec<[Option<Arc<Encoder>>; 2]>, TaskError> {
-        let (mut targets, mut known, mut all) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        let mut targets = BTreeMap::new();
+        let mut known = BTreeMap::new();
+        let mut all = Vec::new();
         for (row, (source, record)) in rows.iter().enumerate() {
-            let (topic, mut both) = (routing.topic(source).unwrap_or_default(), [None, None]);
+            let topic = routing.topic(source).unwrap_or_default();
+            let mut both = [None, None];
             for (target, slot) in targets.entry(topic).or_insert_with(|| self.targets(topic)).iter().zip(&mut both) {
                 let Some(target) = target else { continue };
-                let (part, headers) = (target.part, &record.headers.to_pairs());
+                let part = target.part;
+                let headers = &record.headers.to_pairs();
                 let Some(bytes) = part.of(record.key, record.value) else { continue };
                 let item = Item { row, source, part, bytes, headers };
                 // Without a converter, what is encoded already stays as it is.

@@ -55,14 +55,18 @@ pub(super) fn map(
     room: usize,
     mut step: impl FnMut(Item<'_>, &mut Vec<u8>) -> Mapped,
 ) -> Result<(Rows, Vec<usize>), TaskError> {
-    let (mut batch, mut sources, mut kept, mut bytes) = (BatchBuilder::new(), Vec::new(), Vec::new(), 0);
+    let mut batch = BatchBuilder::new();
+    let mut sources = Vec::new();
+    let mut kept = Vec::new();
+    let mut bytes = 0;
     let mut buffers = [Vec::new(), Vec::new()];
     'rows: for (row, (source, record)) in rows.iter().enumerate() {
         if bytes > room && sources.last() != Some(&source) {
             effects.defer(source);
             break;
         }
-        let (mut headers, mut parts) = (record.headers.to_pairs(), [record.key, record.value]);
+        let mut headers = record.headers.to_pairs();
+        let mut parts = [record.key, record.value];
         for ((part, slot), out) in Part::BOTH.into_iter().zip(&mut parts).zip(&mut buffers) {
             out.clear();
             match slot.map_or(Mapped::Same, |bytes| step(Item { row, source, part, bytes, headers: &headers }, out)) {

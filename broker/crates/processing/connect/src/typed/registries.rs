@@ -80,13 +80,14 @@ impl Registries {
         settings: &ConnectorSettings,
         config: &Resolved,
     ) -> Self {
-        let (own, image) = (schemas.own.catalog(owner), io.cluster.image());
+        let own = schemas.own.catalog(owner);
+        let image = io.cluster.image();
         let open = |registry: &RegistrySettings| -> Arc<dyn Catalog> {
             if schemas.is_own(&image, registry) {
                 return Arc::clone(&own);
             }
-            let (dial, offload) =
-                (Arc::new(GrantedDial(config.grants.clone().into())), io.partitions.heavy().offload());
+            let dial = Arc::new(GrantedDial(config.grants.clone().into()));
+            let offload = io.partitions.heavy().offload();
             let rest = Rest::new(Arc::new(Network::new(registry.clone(), dial, Some(Arc::clone(&offload)))));
             Arc::new(OutsideCatalog::new(Arc::new(rest), Some(offload), None))
         };

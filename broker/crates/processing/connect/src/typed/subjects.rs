@@ -26,7 +26,8 @@ impl Converters {
         target: &Target,
         declared: Option<&Arc<RecordSchema>>,
     ) -> Result<Arc<Writer>, TaskError> {
-        let (converter, catalog) = (self.typing(target.part).converter(), self.registries.catalog(target)?);
+        let converter = self.typing(target.part).converter();
+        let catalog = self.registries.catalog(target)?;
         let name = converter.zip(declared).map(|(converter, it)| it.schema.record_name(format_of(converter)));
         let subject = || {
             match (&target.subject, name.as_ref().or(target.message.as_ref())) {
@@ -53,9 +54,11 @@ impl Converters {
         let found = found.ok_or_else(|| {
             self.registries.wait(advice(&query, converter.is_some() || !self.exchanges_schemas, target))
         })?;
-        let (id, format) = (found.id, found.schema.format());
+        let id = found.id;
+        let format = found.schema.format();
         if let Some(wanted) = converter.map(format_of).filter(|wanted| *wanted != format) {
-            let (found, wanted) = (format.name(), wanted.name());
+            let found = format.name();
+            let wanted = wanted.name();
             return Err(self
                 .registries
                 .fail(format!("the schema {id} is {found}, and the converter writes {wanted}; change one of them")));
@@ -71,8 +74,8 @@ impl Converters {
         message: Option<&str>,
         declared: Option<&Arc<RecordSchema>>,
     ) -> Result<Arc<Writer>, TaskError> {
-        let (id, writer) =
-            (registered.id, Writer::new(registered, message).map(Arc::new).map_err(|it| self.registries.fail(it))?);
+        let id = registered.id;
+        let writer = Writer::new(registered, message).map(Arc::new).map_err(|it| self.registries.fail(it))?;
         match declared.and_then(|declared| declared.schema.conflict_with(&self.schema_of(&writer).schema)) {
             Some(conflict) => Err(self.registries.fail(format!(
                 "the schema {id} cannot be used: {conflict}; register one that has this type, or let the converter register it"
@@ -93,7 +96,8 @@ impl Converters {
         if let Some((_, writer)) = self.registered.get(&key) {
             return Ok(writer);
         }
-        let (format, query) = (format_of(converter), Query::Latest { subject: Arc::clone(&subject) });
+        let format = format_of(converter);
+        let query = Query::Latest { subject: Arc::clone(&subject) };
         let latest = catalog.fetch(&query).await.map_err(|error| self.refusal(&subject, &error, &[]))?;
         let latest =
             latest.filter(|it| it.schema.format() == format).and_then(|it| Writer::new(it, None).ok()).map(Arc::new);
@@ -102,7 +106,8 @@ impl Converters {
             wraps_nullables: converter.wraps_nullables,
             has_numeric_decimals: converter.has_numeric_decimals,
         };
-        let (own, earlier) = (Arc::clone(declared), latest.as_ref().map(|latest| self.schema_of(latest)));
+        let own = Arc::clone(declared);
+        let earlier = latest.as_ref().map(|latest| self.schema_of(latest));
         let derived =
             self.io.compute(move || own.schema.derive(format, style, earlier.as_ref().map(|it| &it.schema))).await?;
         let Derivation { text, changes } = derived.map_err(|it| self.registries.fail(format!("{subject}: {it}")))?;

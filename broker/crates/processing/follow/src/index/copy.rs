@@ -100,8 +100,10 @@ pub(super) struct IndexCopy {
 impl IndexCopy {
     pub fn new() -> Self {
         // The limit of a store binds only guests.
-        let (store, partitions) = (KeyedStore::new(0), BTreeMap::new());
-        let (swept_at, delete_retention) = (Instant::now(), Duration::MAX);
+        let store = KeyedStore::new(0);
+        let partitions = BTreeMap::new();
+        let swept_at = Instant::now();
+        let delete_retention = Duration::MAX;
         Self {
             store,
             partitions,
@@ -155,10 +157,12 @@ impl IndexCopy {
         wanted: &[PartitionId],
         progress: &ReadOffsets,
     ) -> Result<u64, Interruption> {
-        let (began, ends) = (Instant::now(), self.locate(&context.io, source, wanted).await?);
+        let began = Instant::now();
+        let ends = self.locate(&context.io, source, wanted).await?;
         let total = self.unread(&ends);
-        let (mut left, mut advanced, mut decoder) =
-            (total, began, source.decoder(context).map_err(Interruption::Failed)?);
+        let mut left = total;
+        let mut advanced = began;
+        let mut decoder = source.decoder(context).map_err(Interruption::Failed)?;
         loop {
             let fetches = self.fetches(source, &ends);
             if fetches.is_empty() {
@@ -218,7 +222,8 @@ impl IndexCopy {
             self.needs_sweep |= start > copy.indexed.start;
             copy.indexed.start = start;
             if start >= copy.indexed.end {
-                (copy.indexed.end, copy.last_epoch) = (start, None);
+                copy.indexed.end = start;
+                copy.last_epoch = None;
             }
         }
         Ok(ends)
@@ -232,9 +237,10 @@ impl IndexCopy {
     /// Returns the next fetches with their ends. A new leader is asked about the last batch even if nothing is unread.
     fn fetches(&self, source: &IndexSource, ends: &BTreeMap<PartitionId, Offset>) -> Vec<(FetchPosition, Offset)> {
         let fetch = |(partition, end): (&PartitionId, &Offset)| {
-            let (copy, led) = (self.partitions.get(partition)?, source.stored.partition(*partition)?);
-            let (offset, last_epoch) =
-                (copy.indexed.end, copy.last_epoch.filter(|_| copy.leader_epoch != led.leader_epoch));
+            let copy = self.partitions.get(partition)?;
+            let led = source.stored.partition(*partition)?;
+            let offset = copy.indexed.end;
+            let last_epoch = copy.last_epoch.filter(|_| copy.leader_epoch != led.leader_epoch);
             let position =
                 || FetchPosition { partition: PartitionRef::of(&source.topic, *partition), offset, last_epoch };
             (offset < *end || last_epoch.is_some()).then(|| (position(), *end))
@@ -250,10 +256,11 @@ impl IndexCopy {
         fetched: Vec<FetchedRange>,
         began: Instant,
     ) -> Result<EntryDecoder, Interruption> {
-        let (store, files) = (self.store.clone(), Arc::clone(&context.files));
+        let store = self.store.clone();
+        let files = Arc::clone(&context.files);
         let job = move || {
             let most = JOB.0 / fetched.len().max(1);
-            let applied = Vec::from_iter(fetched.into_iter().map(|it| apply_range(&store, &mut decoder, it, most)));
+            let applied: Vec<_> = fetched.into_iter().map(|it| apply_range(&store, &mut decoder, it, most)).collect();
             files.spill(&store).map(|()| (decoder, applied))
         };
         let outcome = context.io.compute(job).await.map_err(crate::FollowError::from).flatten();
@@ -275,7 +282,8 @@ impl IndexCopy {
             }
             copy.read_since = copy.read_since.or_else(|| (next > copy.indexed.end).then_some(began));
             (copy.indexed.end, copy.indexed.checkpoint) = (next, checkpoint.or(copy.indexed.checkpoint));
-            (copy.last_epoch, copy.leader_epoch) = (last_epoch.or(copy.last_epoch), led.leader_epoch);
+            copy.last_epoch = last_epoch.or(copy.last_epoch);
+            copy.leader_epoch = led.leader_epoch;
         }
         Ok(decoder)
     }
@@ -285,7 +293,8 @@ impl IndexCopy {
         let Some(from) = self.sweep_at.take().or_else(|| std::mem::take(&mut self.needs_sweep).then(Vec::new)) else {
             return;
         };
-        let (store, starts) = (self.store.clone(), self.partitions().map(|it| (it.partition, it.start)).into_map());
+        let store = self.store.clone();
+        let starts = self.partitions().map(|it| (it.partition, it.start)).into_map();
         let kept = i64::try_from(self.delete_retention.as_millis()).ok().filter(|_| self.has_all_partitions);
         let deleted_before = kept.map_or(Timestamp::new(i64::MIN), |kept| context.io.clock.now().plus_ms(-kept));
         self.swept_at = Instant::now();
@@ -308,8 +317,9 @@ async fn fetch(
     end: Offset,
     bytes: i32,
 ) -> Result<FetchedRange, Interruption> {
-    let (partition, offset, asks_for_epoch) =
-        (position.partition.index, position.offset, position.last_epoch.is_some());
+    let partition = position.partition.index;
+    let offset = position.offset;
+    let asks_for_epoch = position.last_epoch.is_some();
     let leader = source.stored.partition(partition).ok_or(TopicError::Deleted)?.leader;
     let options = FetchOptions { partition_max_bytes: bytes, ..FetchOptions::COMMITTED };
     let answer = source.client.fetch(Destination::Broker(leader), &[position], options).await?.pop();

@@ -197,7 +197,9 @@ impl Selection<'_> {
     /// Adds the entries of a topic, or of one partition of a state.
     fn add_range(&mut self, query: &IndexQuery, of_state: Option<PartitionId>) -> Result<(), IndexError> {
         let Some(least) = query.start(of_state).filter(|_| self.is_complete) else { return Ok(()) };
-        let (store, prefix, mut outcome) = (self.store, prefix_of(of_state), Ok(()));
+        let store = self.store;
+        let prefix = prefix_of(of_state);
+        let mut outcome = Ok(());
         let mut visit = |name: &[u8], value: &StoredValue| {
             let Some(key) = name.strip_prefix(prefix.as_slice()).filter(|key| query.reaches(key)) else { return false };
             outcome = self.add(key, &value.bytes);
@@ -233,7 +235,8 @@ impl Selection<'_> {
             })?,
         };
         let Some((row, of)) = row.and_then(|row| Some((row, self.partition(&row)?))) else { return Ok(None) };
-        let ((offset, bytes), timestamp) = (split_value(row.value), Timestamp::new(row.place.time));
+        let (offset, bytes) = split_value(row.value);
+        let timestamp = Timestamp::new(row.place.time);
         let entry = IndexEntry { partition: of.partition, key: key.to_vec(), offset, timestamp, bytes: bytes.to_vec() };
         let has_expired = of.checkpoint.is_some_and(|(_, time)| entry.expires().is_some_and(|at| at <= time));
         Ok(Some(entry).filter(|_| !has_expired))
@@ -242,7 +245,8 @@ impl Selection<'_> {
     /// Adds the entries whose keys are the same JSON as a key.
     fn add_other_spellings(&mut self, key: &[u8]) -> Result<(), IndexError> {
         let Some(compact) = compact_json(key) else { return Ok(()) };
-        let (prefix, mut spellings) = ([&[SPACED], compact.as_slice(), &[0]].concat(), vec![compact]);
+        let prefix = [&[SPACED], compact.as_slice(), &[0]].concat();
+        let mut spellings = vec![compact];
         let mut visit = |name: &[u8], _: &StoredValue| {
             name.strip_prefix(prefix.as_slice()).map(|spelling| spellings.push(spelling.to_vec())).is_some()
         };
@@ -289,7 +293,9 @@ pub(super) fn sweep(
     (starts, deleted_before): (&BTreeMap<PartitionId, Offset>, Timestamp),
     from: &[u8],
 ) -> Result<Option<Vec<u8>>, FollowError> {
-    let (mut needless, mut seen, mut rest) = (Vec::<Arc<[u8]>>::new(), 0, None);
+    let mut needless = Vec::<Arc<[u8]>>::new();
+    let mut seen = 0;
+    let mut rest = None;
     let is_in_log =
         |row: Row<'_>| starts.get(&PartitionId::new(row.partition)).is_none_or(|it| *it <= split_value(row.value).0);
     let mut visit = |name: &[u8], value: &StoredValue| {

@@ -100,9 +100,11 @@ impl IndexSource {
 
 /// Returns a record with the hash of a value in its place. That tells equal rows of two partitions from a tie.
 fn with_hash(key: &[u8], value: &[u8]) -> Vec<u8> {
-    let (mut hasher, mut bytes) = (DefaultHasher::new(), Vec::new());
+    let mut hasher = DefaultHasher::new();
+    let mut bytes = Vec::new();
     hasher.write(value);
-    let (hash, headers) = (hasher.finish().to_be_bytes(), HeaderSource::Pairs(&[]));
+    let hash = hasher.finish().to_be_bytes();
+    let headers = HeaderSource::Pairs(&[]);
     let parts = RecordParts { offset_delta: 0, timestamp_delta: 0, key: Some(key), value: Some(&hash), headers };
     // The key comes from a record, so it fits into one.
     encode::record(&mut bytes, &parts).map(|()| bytes).unwrap_or_default()
@@ -133,8 +135,10 @@ impl EntryDecoder {
     /// Returns `None` if [`Self::load_schemas`] must be awaited first.
     pub fn decode(&mut self, partition: PartitionId, chunk: &Chunk) -> Result<Option<DecodedChanges>, TopicError> {
         let Some(batch) = &chunk.records else { return Ok(Some(DecodedChanges::default())) };
-        let (mut decoded, mut offsets) = (DecodedChanges::default(), chunk.offsets.iter());
-        let (base, is_view) = (batch.header().base_timestamp, matches!(self.kind, IndexKind::View(_)));
+        let mut decoded = DecodedChanges::default();
+        let mut offsets = chunk.offsets.iter();
+        let base = batch.header().base_timestamp;
+        let is_view = matches!(self.kind, IndexKind::View(_));
         let is_changelog = self.is_of_state();
         chunk.for_each(|record| {
             let (Some(offset), Some(key)) = (offsets.next(), record.key()) else { return };
@@ -156,7 +160,8 @@ impl EntryDecoder {
 
     /// Returns `None` unless the key is typed and fits its schema. It is then indexed as it is stored.
     fn json_of(&mut self, record: &RecordView<'_>, key: &[u8]) -> Option<Vec<u8>> {
-        let (lookups, mut json) = (self.lookups.as_mut()?, Vec::new());
+        let lookups = self.lookups.as_mut()?;
+        let mut json = Vec::new();
         let frame = record.headers().last(Part::Key.header()).and_then(|header| header.value);
         lookups.open(Part::Key, key, frame).ok()?.decode(Part::Key, &mut json).ok()?;
         Some(without_spaces(&json))

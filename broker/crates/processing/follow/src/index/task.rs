@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 /// The time after its last answer at which an index is dropped.
 const UNUSED: Duration = Duration::from_secs(600);
-/// The most requests that are answered together.
+/// Maximum number of requests that are answered together.
 const TOGETHER: usize = 32;
 /// The shortest and the longest pause between two reads of the topic.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_secs(1));
@@ -41,7 +41,9 @@ pub(super) async fn run(
     progress: Arc<ReadOffsets>,
 ) {
     let mut task = IndexTask { context, topic, progress, copy: IndexCopy::new() };
-    let (mut used, mut pause, mut followed) = (Instant::now(), PAUSES.1, None::<IndexKind>);
+    let mut used = Instant::now();
+    let mut pause = PAUSES.1;
+    let mut followed = None::<IndexKind>;
     while used.elapsed() < UNUSED && task.context.io.cluster.image().topic_by_id(topic).is_some() {
         let mut requests = Vec::<IndexRequest>::new();
         if timeout(pause, queue.recv_many(&mut requests, TOGETHER)).await.is_ok_and(|count| count == 0) {
@@ -87,7 +89,8 @@ impl IndexTask {
                 return 0;
             }
         };
-        let (store, partitions) = (self.copy.store.clone(), Vec::from_iter(self.copy.partitions()));
+        let store = self.copy.store.clone();
+        let partitions = Vec::from_iter(self.copy.partitions());
         let job = move || {
             let mut is_intact = true;
             for IndexRequest { mut query, reply, .. } in requests {

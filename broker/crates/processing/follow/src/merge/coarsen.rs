@@ -20,7 +20,7 @@ impl Merge {
     /// Joins the runs of a full index, except for those with the earliest turns.
     pub(super) fn coarsen(&mut self) {
         let early = self.most_runs.div_ceil(EARLY_SHARE);
-        let mut runs = Vec::from_iter(std::mem::take(&mut self.runs).into_iter().map(|run| run.0));
+        let mut runs: Vec<_> = std::mem::take(&mut self.runs).into_iter().map(|run| run.0).collect();
         let first_late = runs.select_nth_unstable(early).1.next.clone();
         let is_late = |run: &Run| run.next >= first_late;
         for run in runs.iter_mut().filter(|run| is_late(run)) {

@@ -25,7 +25,8 @@ impl Merged {
     }
 
     fn without_first(&self, count: usize) -> Result<Self, FollowError> {
-        let (header, mut records) = (self.records.header(), BatchBuilder::new());
+        let header = self.records.header();
+        let mut records = BatchBuilder::new();
         for record in Records::new(&self.records.records_section(), header.records_count).skip(count) {
             NewRecord::of(header, &record?).append_to(&mut records)?;
         }

@@ -88,7 +88,8 @@ impl SealedFile {
             new.push(Some((write, tag)));
         }
         self.file.write_all_at((first * PAGE) as u64, &mut [IoSlice::new(pages)])?;
-        let (mut seals, end) = (lock(&self.seals), first + new.len());
+        let mut seals = lock(&self.seals);
+        let end = first + new.len();
         if seals.len() < end {
             seals.resize(end, None);
         }

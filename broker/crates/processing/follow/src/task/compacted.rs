@@ -143,7 +143,8 @@ impl Task {
 
     /// Counts a replaced record as dropped, and keeps the reason.
     pub(super) fn leave_out(&self, record: Offset, work: &mut Work<'_>) {
-        let (topic, partition) = (&self.keys.main.topic, self.at.partition);
+        let topic = &self.keys.main.topic;
+        let partition = self.at.partition;
         let reason = format!("{topic}/{partition}@{record} is left out, because its row was replaced or deleted since");
         self.chain.main.stage.keep_refusal(&self.context(RecordOffsets::From(record)), reason, Effect::Dropped);
         work.count(0, RecordBalance::all_faulty(1, false));
@@ -157,7 +158,8 @@ impl Task {
         (offset, chunk): (Offset, &Chunk),
         claim: &mut Claim,
     ) {
-        let (now, compacted) = (self.io.clock.now(), log.compactable_end());
+        let now = self.io.clock.now();
+        let compacted = log.compactable_end();
         let behind = now.since(*claim.ahead_of_cleaner.get_or_insert(now)).max(0).unsigned_abs();
         let end = chunk.next.min(compacted);
         if end == compacted {
@@ -168,7 +170,9 @@ impl Task {
         if !has_gaps || Duration::from_millis(behind) <= log.settings().delete_retention {
             return;
         }
-        let (subject, source, (topic, _, partition)) = (self.subject(), &self.keys.main.topic, self.names());
+        let subject = self.subject();
+        let source = &self.keys.main.topic;
+        let (topic, _, partition) = self.names();
         self.io.cluster.report_deleted((subject.as_str(), self.at), offset..end, |_, start| {
             let cause = format!(
                 "compaction may have removed records from offset {start} of partition {partition} of {source} before the \

@@ -65,7 +65,8 @@ impl Task {
     ) -> Result<Offset, FollowError> {
         let began = Instant::now();
         let offset = loop {
-            let (before, most) = (work.timekeeper.released_before(), self.chain.chunk_records());
+            let before = work.timekeeper.released_before();
+            let most = self.chain.chunk_records();
             let owes_calls = self.owes_calls(work);
             let merge = work.timekeeper.merge_mut()?;
             // Further records could add work for these calls faster than they do it, until the state is full.
@@ -116,7 +117,8 @@ impl Task {
     /// Passes records through the chain, and returns how many of them the aggregate has handled. Those that have missed their
     /// turns do not advance the stream time.
     async fn process_taken(&self, taken: &Merged, is_in_turn: bool, work: &mut Work<'_>) -> Result<usize, FollowError> {
-        let (Merged { records, offsets, origins }, began) = (taken, Instant::now());
+        let Merged { records, offsets, origins } = taken;
+        let began = Instant::now();
         let most = if is_in_turn { work.timekeeper.most_time_of_records() } else { 0 };
         let limited = origins.records.iter().map(|origin| RecordOrigin { time: origin.time.min(most), ..*origin });
         let passage = Passage {

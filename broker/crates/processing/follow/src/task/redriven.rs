@@ -61,7 +61,8 @@ impl InboxWatch {
 }
 
 async fn watch(io: Arc<TopicIo>, key: OffsetKey) -> Arrival {
-    let (name, partition) = (inbox::name(&key.topic, &key.group), PartitionId::new(key.partition));
+    let name = inbox::name(&key.topic, &key.group);
+    let partition = PartitionId::new(key.partition);
     let find = |image: &Image| image.topic(&name).filter(|inbox| inbox.partition(partition).is_some()).cloned();
     let mut images = io.cluster.watch();
     loop {
@@ -77,7 +78,8 @@ async fn watch(io: Arc<TopicIo>, key: OffsetKey) -> Arrival {
 }
 
 async fn look(io: &TopicIo, inbox: &Arc<Topic>, key: &OffsetKey) -> Result<Option<Arrival>, FollowError> {
-    let (partition, wanted) = (PartitionId::new(key.partition), [(inbox.name.as_str().into(), key.partition)]);
+    let partition = PartitionId::new(key.partition);
+    let wanted = [(inbox.name.as_str().into(), key.partition)];
     let saved = io.client.group_offsets(&key.group, Some(&wanted), PendingOffsets::Fail).await?.pop();
     let saved = saved.filter(|saved| saved.metadata == inbox.id.get().to_string());
     let offset = saved.map_or(Offset::ZERO, |saved| Offset::new(saved.offset));
@@ -111,7 +113,8 @@ impl Task {
         }
         let of_step = self.keys.steps.get(at).zip(work.claim.histories.get(at));
         let (key, history) = of_step.ok_or(FollowError::Internal("an inbox belongs to no step"))?;
-        let (name, start) = (&inbox.name, self.control.reset.map_or(self.chain.start(), |(start, _)| start));
+        let name = &inbox.name;
+        let start = self.control.reset.map_or(self.chain.start(), |(start, _)| start);
         // A plugin that has begun anew since the redrive may read the record from its topic.
         let is_wanted =
             |offset, since| (since == key.since || !history.reads(start, offset)) && !replaced.contains(&offset);
@@ -122,7 +125,8 @@ impl Task {
                 Some(offset) => FollowError::RedrivenHalted { offset, inbox: name.clone(), source: Box::new(error) },
                 None => error,
             };
-            let (first, passage) = (if are_results { at } else { 0 }, self.redriven(records, origins, are_results)?);
+            let first = if are_results { at } else { 0 };
+            let passage = self.redriven(records, origins, are_results)?;
             let passage = self.with_causes(passage, &work)?;
             let processed = self.call(first, &passage, &work).await.map_err(failed)?;
             next = processed.deferred.and_then(|at| offsets.get(at).copied()).unwrap_or(next);
@@ -150,7 +154,8 @@ impl Task {
             let topic = topic_of_file(&self.keys.main.topic);
             return Ok(Passage { are_results, ..Passage::stored(records, offsets, topic, self.at.partition.get()) });
         }
-        let (header, mut all) = (records.header(), Collector::default());
+        let header = records.header();
+        let mut all = Collector::default();
         for (record, offset) in Records::new(&records.records_section(), header.records_count).zip(offsets) {
             let record = record?;
             let own = Stamp { time: 0, partition: 0, offset: 0, topic: topic_of_file(&self.keys.main.topic) };

@@ -30,7 +30,8 @@ impl Task {
         mut processed: Processed,
         work: &mut Work<'_>,
     ) -> Result<(), FollowError> {
-        let (step, offsets) = (self.step(at)?, &passage.offsets);
+        let step = self.step(at)?;
+        let offsets = &passage.offsets;
         let mut balance = processed.balances.first().copied().unwrap_or_default();
         let mut refused = std::mem::take(&mut processed.unfit);
         let mut dead_letters = std::mem::take(&mut processed.dead_letters);
@@ -50,7 +51,9 @@ impl Task {
         // Several outputs may refuse the same record.
         dead_letters.shared_sort_by_key(|refusal| refusal.index);
         dead_letters.dedup_by_key(|refusal| refusal.index);
-        let (now, rejections, producer) = (self.io.clock.now(), dead_letters.clone(), &mut work.claim.producer);
+        let now = self.io.clock.now();
+        let rejections = dead_letters.clone();
+        let producer = &mut work.claim.producer;
         let sources = self.source_records(step, &passage.origins, &rejections);
         let from = Origin { sources, ..self.origin(at, Arc::clone(offsets), passage.are_results)? };
         // After a redrive, an aggregate must still know the input of a record.
@@ -77,7 +80,9 @@ impl Task {
         Processed { batch, routes, deferred, .. }: Processed,
         work: &mut Work<'_>,
     ) -> Result<Vec<OutputBatch>, FollowError> {
-        let (partition, codec, to) = (self.at.partition, work.codec, self.chain.outputs(&self.io)?);
+        let partition = self.at.partition;
+        let codec = work.codec;
+        let to = self.chain.outputs(&self.io)?;
         let kept = batch.unwrap_or_else(|| passage.records.clone());
         if !self.chain.writes_merged_topic() {
             // A second tombstone for a redriven record would delete the values that came after it.
@@ -99,7 +104,8 @@ impl Task {
             ordering: work.timekeeper.ordering,
             progress: work.timekeeper.current(),
         };
-        let (causes, now) = (Arc::clone(&passage.causes), passage.offsets.first().copied().unwrap_or(Offset::ZERO));
+        let causes = Arc::clone(&passage.causes);
+        let now = passage.offsets.first().copied().unwrap_or(Offset::ZERO);
         let distribute = move || {
             let cause_of = |position| causes.get(usize::try_from(position).ok()?).copied();
             let output = to.results.first().ok_or(TopicError::NoOutput)?;
@@ -154,16 +160,19 @@ impl Task {
         codec: Compression,
         dead_letters: impl FnOnce() -> Result<Batch, TopicError> + Send + 'static,
     ) -> Result<Vec<RecordRejection>, FollowError> {
-        let (partition, output) = (self.at.partition, self.chain.outputs(&self.io)?.dead_letters.get(step).cloned());
+        let partition = self.at.partition;
+        let output = self.chain.outputs(&self.io)?.dead_letters.get(step).cloned();
         let output = output.flatten().ok_or(FollowError::NoDeadLetterTopic)?;
         let distribute = move || output::distribute(&dead_letters()?, &[], partition, codec, &[output]);
         Ok(self.io.produce(producer, self.io.compute(distribute).await??).await?)
     }
 
     fn origin(&self, at: usize, offsets: Arc<[Offset]>, is_result: bool) -> Result<Origin, FollowError> {
-        let (step, since) = (self.step(at)?, self.keys.steps.get(at).map_or(0, |key| key.since));
+        let step = self.step(at)?;
+        let since = self.keys.steps.get(at).map_or(0, |key| key.since);
         let mark = AttachmentMark { topic: self.at.topic, since, name: step.follow.name.clone(), is_result };
-        let (topic, plugin) = (Arc::clone(&self.keys.main.topic), step.attachment.plugin.clone());
+        let topic = Arc::clone(&self.keys.main.topic);
+        let plugin = step.attachment.plugin.clone();
         let name = step.attachment.query_mark().map(|it| (QUERY_HEADER, format!("{} {}", it.topic, it.step)));
         let mut of_query = Vec::from_iter(name);
         if let Some(StepInput::Rows { columns, layout, .. }) = step.query_input() {
@@ -182,7 +191,8 @@ impl Task {
     ) -> BTreeMap<i32, String> {
         let image = self.io.cluster.image();
         let source = |&RecordRejection { index, .. }: &RecordRejection| {
-            let (mark, origin) = (step.attachment.query_mark()?, origins.records.get(usize::try_from(index).ok()?)?);
+            let mark = step.attachment.query_mark()?;
+            let origin = origins.records.get(usize::try_from(index).ok()?)?;
             let query = image.topic(&mark.topic)?.query()?;
             let topic = query.source_of(&mark.step, origins.topics.get(origin.topic as usize)?)?;
             Some((index, format!("{topic} {}:{}", origin.partition, origin.offset)))
@@ -193,7 +203,9 @@ impl Task {
 
 /// Returns records with the stamps of their origins.
 fn with_stamps(records: &Batch, origins: &RecordOrigins) -> Result<Batch, FollowError> {
-    let (header, mut stamped, mut text) = (records.header(), BatchBuilder::new(), String::new());
+    let header = records.header();
+    let mut stamped = BatchBuilder::new();
+    let mut text = String::new();
     for (record, origin) in Records::new(&records.records_section(), header.records_count).zip(&origins.records) {
         let topic = origins.topics.get(origin.topic as usize).map_or("", |topic| topic);
         let stamp = Stamp { time: origin.time, partition: origin.partition, offset: origin.offset, topic };

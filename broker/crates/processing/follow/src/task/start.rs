@@ -26,7 +26,8 @@ impl Task {
 
     /// Reads the state at the committed offset, if the plugin has state.
     async fn restore(&self, offset: Option<Offset>, attempt: &mut Attempt) -> Result<Option<Changelog>, FollowError> {
-        let (Chain { creating, turns, .. }, follow) = (&*self.chain, &self.chain.main.follow);
+        let Chain { creating, turns, .. } = &*self.chain;
+        let follow = &self.chain.main.follow;
         if follow.state_bytes.is_none() {
             return Ok(None);
         }

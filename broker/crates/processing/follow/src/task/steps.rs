@@ -42,7 +42,9 @@ impl Passage {
 
     /// Returns those records of a batch whose offset deltas are at least `first`. The deltas are positions among these records.
     fn select(&self, batch: &Batch, first: usize) -> Result<Option<Self>, FollowError> {
-        let (header, mut records, mut sources) = (batch.header(), BatchBuilder::new(), Vec::new());
+        let header = batch.header();
+        let mut records = BatchBuilder::new();
+        let mut sources = Vec::new();
         for record in Records::new(&batch.records_section(), header.records_count) {
             let record = record?;
             if let Some(source) = usize::try_from(record.offset_delta()).ok().filter(|source| *source >= first) {
@@ -66,7 +68,8 @@ impl Passage {
 
     /// Returns the position of the first of these records whose result has another key.
     fn changed_key(&self, results: &Batch) -> Result<Option<i32>, FollowError> {
-        let (section, count) = (self.records.records_section(), self.records.header().records_count);
+        let section = self.records.records_section();
+        let count = self.records.header().records_count;
         let keys = Records::new(&section, count).map(|it| it.map(|it| it.key())).collect::<Result<Vec<_>, _>>()?;
         for result in Records::new(&results.records_section(), results.header().records_count) {
             let result = result?;
@@ -110,7 +113,8 @@ impl Task {
         if !self.chain.writes_merged_topic() {
             return Ok(passage);
         }
-        let (keeper, first) = (&*work.timekeeper, passage.offsets.first().copied().unwrap_or(Offset::ZERO));
+        let keeper = &*work.timekeeper;
+        let first = passage.offsets.first().copied().unwrap_or(Offset::ZERO);
         let mut reached = if keeper.is_mixed() { keeper.stream_time(first) } else { keeper.current().read };
         let records = timestamps(&passage.records)?.into_iter().zip(&*passage.offsets).zip(&passage.origins.records);
         let causes = records.map(|((timestamp, &offset), origin)| {
@@ -126,7 +130,8 @@ impl Task {
 
     /// Calls the step at a position. The transaction does not change, but the state may.
     pub(super) async fn call(&self, at: usize, passage: &Passage, work: &Work<'_>) -> Result<Processed, FollowError> {
-        let (step, Passage { records, offsets, origins, .. }) = (self.step(at)?, passage);
+        let step = self.step(at)?;
+        let Passage { records, offsets, origins, .. } = passage;
         let stores = Stores { origins: Some(Arc::clone(origins)), ..work.stores.get(at).cloned().unwrap_or_default() };
         let context = self.context(RecordOffsets::Each(Arc::clone(offsets)));
         let processed = step.stage.follow(records.clone(), context, stores).await;
@@ -144,7 +149,8 @@ impl Task {
 
     /// Reports a key that a step has changed before an aggregate. No fault policy applies, because the topic file is wrong.
     fn refuse_new_key(&self, step: &Step, record: Option<Offset>) -> FollowError {
-        let (name, aggregate) = (&step.follow.name, &self.chain.main.follow.name);
+        let name = &step.follow.name;
+        let aggregate = &self.chain.main.follow.name;
         let reason = format!(
             "{name} has changed the key of the record, so {aggregate} would count it in the wrong partition; remove \
              `repartition = false` from {name}, or give {aggregate} `partitions`"
@@ -160,7 +166,8 @@ impl Task {
         (mut at, mut passage, mut processed): (usize, Passage, Processed),
         work: &mut Work<'_>,
     ) -> Result<(), FollowError> {
-        let (first, mut waiting) = (at, Vec::new());
+        let first = at;
+        let mut waiting = Vec::new();
         loop {
             if let Some(deferred) = processed.deferred.filter(|_| at > first) {
                 waiting.extend(passage.select(&passage.records, deferred)?.map(|rest| (at, rest)));

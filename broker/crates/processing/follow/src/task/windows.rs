@@ -33,7 +33,8 @@ impl Task {
         range: Range<Offset>,
         work: &mut Work<'_>,
     ) -> Result<Chunk, FollowError> {
-        let (offset, stable) = (range.start, partition.last_stable_offset());
+        let offset = range.start;
+        let stable = partition.last_stable_offset();
         let mut chunk = self.read(partition, range).await?;
         if self.chain.reads_table() {
             self.check_tombstones(partition, (offset, &chunk), work.claim).await;
@@ -62,7 +63,9 @@ impl Task {
 
     /// Does the same for the calls that are [due](KeyedStore::is_due) up to a time.
     pub(super) async fn wake(&self, offset: Offset, until: i64, work: &mut Work<'_>) -> Result<bool, FollowError> {
-        let (stage, stores, began) = (&self.chain.main.stage, self.stores_of_main(work), Instant::now());
+        let stage = &self.chain.main.stage;
+        let stores = self.stores_of_main(work);
+        let began = Instant::now();
         let mut has_called = false;
         while stores.state.as_ref().is_some_and(|state| state.is_due(until)) && began.elapsed() < LONGEST_TRANSACTION {
             let first_end = stores.state.as_ref().and_then(KeyedStore::first_window_end);

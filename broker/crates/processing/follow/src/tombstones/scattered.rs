@@ -5,10 +5,10 @@ use millrace_model::{Offset, PartitionId, Timestamp};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::ops::RangeInclusive;
 
-/// The most pairs of a key and a place that one reading of the topic notes. Each takes eight bytes.
-const MOST_PAIRS: usize = 4 << 20;
-/// The most keys that a check takes on. The next one finds the others.
-const MOST_KEYS: usize = 1 << 20;
+/// Maximum number of pairs of a key and a place that one reading of the topic notes. Each takes eight bytes.
+const MAX_PAIRS: usize = 4 << 20;
+/// Maximum number of keys that a check takes on. The next one finds the others.
+const MAX_KEYS: usize = 1 << 20;
 /// The low bits of a pair, which have the hash of its place.
 const PLACE: u64 = 0xffff;
 
@@ -38,7 +38,7 @@ impl ScatteredKeys {
     pub fn note(&mut self, (partition, ..): (PartitionId, Offset, Timestamp), key: &[u8], record: &RecordView<'_>) {
         let frame = record.key().and_then(|stored| stored.strip_suffix(key)).unwrap_or_default();
         let place = hash_of(frame).wrapping_add(partition.get().unsigned_abs().into());
-        self.add(hash_of(key) & !PLACE | place & PLACE, MOST_PAIRS);
+        self.add(hash_of(key) & !PLACE | place & PLACE, MAX_PAIRS);
     }
 
     fn add(&mut self, pair: u64, room: usize) {
@@ -65,7 +65,7 @@ impl ScatteredKeys {
         self.sort();
         let keys = self.pairs.chunk_by(|one, next| one & !PLACE == next & !PLACE);
         self.hashes.extend(keys.filter_map(|places| Some(places.get(1)? & !PLACE)));
-        let next = self.range.and_then(|range| range.end().checked_add(1)).filter(|_| self.hashes.len() < MOST_KEYS);
+        let next = self.range.and_then(|range| range.end().checked_add(1)).filter(|_| self.hashes.len() < MAX_KEYS);
         Self { hashes: self.hashes, range: next.map(|start| start..=u64::MAX), pairs: Vec::new() }
     }
 

@@ -44,7 +44,8 @@ impl DistantSurveys {
         if !is_held && lock(&self.overdue.0).is_none_or(|noted| noted.elapsed() >= NOTED) {
             return None;
         }
-        let (began, began_ms) = (Instant::now(), io.clock.monotonic());
+        let began = Instant::now();
+        let began_ms = io.clock.monotonic();
         let mut survey = Survey { lineage: 0, began, began_ms, partitions: BTreeMap::new() };
         for feeder in Feeder::all_before(image, self.topic) {
             add(io, image, &feeder, last.as_ref(), &mut survey).await.ok()?;
@@ -55,13 +56,14 @@ impl DistantSurveys {
 
 /// Describes the slowest plugin that has long been paused, or has open windows that nothing closes.
 fn standing(survey: &Survey, image: &Image) -> Option<(String, String)> {
-    let mut all = Vec::from_iter(survey.partitions.iter().filter(|(_, it)| it.unchanged_since.elapsed() >= HELD.0));
+    let mut all: Vec<_> = survey.partitions.iter().filter(|(_, it)| it.unchanged_since.elapsed() >= HELD.0).collect();
     all.shared_sort_by_key(|(_, it)| it.progress.time);
     all.into_iter().find_map(|((topic, name, _), it)| {
         let chain = image.topic(topic)?.chain_of(name);
         let mut steps = chain.iter().filter_map(|step| step.follow.as_ref());
         let main = steps.clone().find(|step| step.state_bytes.is_some()).or(steps.next_back())?;
-        let ((file, name), is_query) = (main.known_as(topic_of_file(topic)), main.query.is_some());
+        let (file, name) = main.known_as(topic_of_file(topic));
+        let is_query = main.query.is_some();
         let (state, next_step) = match it.activity {
             Activity::Paused => ("is paused", format!("run `millrace plugin resume {file} --name {name}`")),
             Activity::Waiting if it.progress.has_open_windows && main.time.idle_timeout_ms.is_none() => {

@@ -22,8 +22,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-/// The most paths of one source, and the most bytes of one.
-const MOST_PATHS: usize = 1000;
+/// Maximum number of paths of one source, and the most bytes of one.
+const MAX_PATHS: usize = 1000;
 const LONGEST_PATH: usize = 4096;
 
 /// A hash of the state of some files. It is `None` if they cannot be checked, which counts as a change.
@@ -144,7 +144,7 @@ impl FileWatch {
 
     /// Sets the paths, or none unless all of them can be watched.
     pub(super) fn set(&mut self, paths: &[String]) {
-        let is_allowed = paths.len() <= MOST_PATHS && paths.iter().all(|it| self.device_of(Path::new(it)).is_some());
+        let is_allowed = paths.len() <= MAX_PATHS && paths.iter().all(|it| self.device_of(Path::new(it)).is_some());
         self.paths = paths.iter().filter(|_| is_allowed).map(PathBuf::from).collect();
     }
 
@@ -156,7 +156,8 @@ impl FileWatch {
         interval: Duration,
     ) -> Option<impl Future<Output = ()> + use<'_>> {
         let paths = std::mem::take(&mut self.paths);
-        let (device, (wake, woken)) = (self.device_of(paths.first()?)?, oneshot::channel());
+        let device = self.device_of(paths.first()?)?;
+        let (wake, woken) = oneshot::channel();
         sleepers.add((device, interval), Sleeper { paths, seen: self.seen, wake }, threads);
         Some(async move { self.seen = woken.await.ok().flatten() })
     }

@@ -75,7 +75,8 @@ fn wait_for<T>((threads, cancel, is_in_request): CallContext, call: impl Future<
     will_take_long();
     threads.block_on(async {
         // A stall of the node counts as one check, because it is not the fault of a record.
-        let (mut call, mut waited) = (pin!(call), Duration::ZERO);
+        let mut call = pin!(call);
+        let mut waited = Duration::ZERO;
         loop {
             match timeout(CHECK, &mut call).await {
                 Ok(result) => return result,

@@ -22,8 +22,8 @@ const METADATA_SERVICES: [IpAddr; 5] = [
     IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
 ];
 
-/// The most addresses that are remembered for a granted name.
-const MOST_FOUND: usize = 64;
+/// Maximum number of addresses that are remembered for a granted name.
+const MAX_FOUND: usize = 64;
 
 /// Returns true if this machine has the address, or if that cannot be found out. It sends nothing.
 fn is_own(ip: IpAddr) -> bool {
@@ -38,7 +38,8 @@ fn is_own(ip: IpAddr) -> bool {
 /// Fails if the address, or all to which its name leads, are not granted, or if there is no connection.
 pub fn connect_granted<'a>(grants: &'a Grants, address: &'a Address) -> BoxFuture<'a, io::Result<TcpStream>> {
     Box::pin(async move {
-        let (gate, mut allowed) = (Gate::new(grants), Vec::new());
+        let gate = Gate::new(grants);
+        let mut allowed = Vec::new();
         if gate.may_request(address) {
             let found = tokio::net::lookup_host((address.host.as_str(), address.port)).await?;
             allowed.extend(found.filter(|found| gate.may_resolve_to(address, *found)));
@@ -89,7 +90,7 @@ impl Gate {
             let found = found.entry(host).or_default();
             found.retain(|known| *known != ip);
             found.push_front(ip);
-            found.truncate(MOST_FOUND);
+            found.truncate(MAX_FOUND);
         }
     }
 

@@ -16,7 +16,7 @@ use wasmtime::Engine;
 
 /// The time for which an instance computes before others get its thread.
 const TICK: Duration = Duration::from_millis(5);
-/// The most threads that wait for files and name lookups of connectors.
+/// Maximum number of threads that wait for files and name lookups of connectors.
 const BLOCKING_THREADS: usize = 256;
 
 /// What all instances of connectors share.

@@ -32,7 +32,7 @@ const FILE_WATCH: &str = "millrace:plugin/file-watch@0.1.0";
 const SINK: &str = "millrace:plugin/sink@0.1.0";
 /// Maximum number of the settings that a connector defines or translates.
 const MAX_SETTINGS: usize = 5000;
-/// The most bytes of a reason that are kept.
+/// Maximum number of bytes of a reason that are kept.
 const REASON: usize = 2048;
 
 type Settings = Vec<(String, String)>;
@@ -82,7 +82,8 @@ impl Guest {
         R: ComponentNamedList + Lift + Send + Sync + 'static,
     {
         let missing = || Fault::Answer(format!("it does not export {name} of {interface}"));
-        let (instance, store) = (self.instance.ok_or_else(missing)?, &mut self.store);
+        let instance = self.instance.ok_or_else(missing)?;
+        let store = &mut self.store;
         let parent = instance.get_export_index(&mut *store, None, interface).ok_or_else(missing)?;
         let index = instance.get_export_index(&mut *store, Some(&parent), name).ok_or_else(missing)?;
         instance.get_typed_func::<P, R>(&mut *store, index)?.call_async(store, arguments).await
@@ -137,7 +138,8 @@ impl ConnectorInstance {
         store.limiter(|state| &mut state.base.memory);
         store.set_hostcall_fuel(usize::try_from(limits.memory).unwrap_or(usize::MAX));
         store.epoch_deadline_callback(|_| Ok(UpdateDeadline::YieldCustom(1, Box::pin(tokio::task::yield_now()))));
-        let (guest, watch) = (Some(Guest { store, instance: None }), FileWatch::new(&grants));
+        let guest = Some(Guest { store, instance: None });
+        let watch = FileWatch::new(&grants);
         let mut started = Self { host: connectors, limits, guest, watch };
         let pre = pre.clone();
         let start = started.run(|guest| {
@@ -164,7 +166,8 @@ impl ConnectorInstance {
 
     async fn run_any(&mut self, call: AnyCall) -> Result<AnyAnswer, Failure> {
         let mut guest = self.guest.take().ok_or_else(|| Failure::retriable("the instance has ended"))?;
-        let (host, limits) = (Arc::clone(&self.host), self.limits);
+        let host = Arc::clone(&self.host);
+        let limits = self.limits;
         let work = async move {
             guest.allow(&host.execution, limits.time)?;
             guest.store.data_mut().base.last_error = None;

@@ -28,9 +28,9 @@ use wasmtime_wasi_http::p2::bindings::http::types::{HostOutgoingRequest as _, Me
 
 /// The version of WASI that wasmtime defines.
 const VERSION: &str = "0.2.12";
-/// The most bytes of one write. Each stream may hold that much.
+/// Maximum number of bytes of one write. Each stream may hold that much.
 const WRITE: u64 = 256 << 10;
-/// The most bytes of the method and of the authority of an HTTP request.
+/// Maximum number of bytes of the method and of the authority of an HTTP request.
 const NAME: usize = 1024;
 
 type Store<'a> = StoreContextMut<'a, ConnectorState>;
@@ -125,7 +125,8 @@ fn restrict_sockets(linker: &mut Linker<ConnectorState>) -> Result<()> {
     names.func_wrap(
         "[method]resolve-address-stream.resolve-next-address",
         |mut store: Store<'_>, (stream,): (Resource<ResolveAddressStream>,)| {
-            let (state, number) = (store.data_mut(), stream.rep());
+            let state = store.data_mut();
+            let number = stream.rep();
             let mut sockets = state.sockets();
             let next = separate(sockets.resolve_next_address(stream), |error| sockets.convert_error_code(error))?;
             if let (Ok(Some(address)), Some(name)) = (next, state.look_ups.get(&number)) {

@@ -8,10 +8,10 @@ use wasmtime::component::{ComponentType, Lift};
 
 /// The number of index words for each record.
 const WORDS: usize = 10;
-/// The most bytes of one poll. Records may share their bytes in the answer, so its size alone is no limit.
+/// Maximum number of bytes of one poll. Records may share their bytes in the answer, so its size alone is no limit.
 const MOST_BYTES: usize = 64 << 20;
-/// The most bytes of its offsets, which the broker parses.
-const MOST_OFFSET_BYTES: usize = 2 << 20;
+/// Maximum number of bytes of its offsets, which the broker parses.
+const MAX_OFFSET_BYTES: usize = 2 << 20;
 
 /// The records and offsets of one poll.
 #[derive(Clone, Debug, ComponentType, Lift)]
@@ -105,9 +105,9 @@ impl Polled {
         if !self.index.len().is_multiple_of(WORDS) {
             return Err(format!("its index has {} words, and a record has {WORDS}", self.index.len()));
         }
-        if self.offset_bytes() > MOST_OFFSET_BYTES {
+        if self.offset_bytes() > MAX_OFFSET_BYTES {
             return Err(format!(
-                "its offsets have {} bytes, and a poll may have {MOST_OFFSET_BYTES}",
+                "its offsets have {} bytes, and a poll may have {MAX_OFFSET_BYTES}",
                 self.offset_bytes()
             ));
         }

@@ -17,16 +17,16 @@ use wasmtime::component::{
 };
 use wasmtime::{Result, StoreContextMut, bail, ensure};
 
-/// The most configs and sessions of an instance.
+/// Maximum number of configs and sessions of an instance.
 const RESOURCES: usize = 512;
 /// The memory that is counted for each of them.
 const RESOURCE_BYTES: u64 = 128 << 10;
 /// A config holds its certificates as bytes, as parsed fields and as trust anchors.
 const COPIES_OF_STORES: u64 = 4;
-/// The most bytes of a store, and of the argument of `encrypt` or `decrypt`.
+/// Maximum number of bytes of a store, and of the argument of `encrypt` or `decrypt`.
 const MOST_BYTES: usize = 1 << 20;
 const LONGEST_NAME: usize = 255;
-const MOST_PROTOCOLS: usize = 16;
+const MAX_PROTOCOLS: usize = 16;
 
 /// The configs and sessions of an instance.
 pub(super) struct Sessions {
@@ -189,8 +189,8 @@ fn client(
     verification: Verification,
     protocols: Vec<String>,
 ) -> Result<Side, Failure> {
-    if protocols.len() > MOST_PROTOCOLS || protocols.iter().any(|name| !(1..=LONGEST_NAME).contains(&name.len())) {
-        return Err(Failure::fatal(format!("ALPN takes at most {MOST_PROTOCOLS} names of 1 to {LONGEST_NAME} bytes")));
+    if protocols.len() > MAX_PROTOCOLS || protocols.iter().any(|name| !(1..=LONGEST_NAME).contains(&name.len())) {
+        return Err(Failure::fatal(format!("ALPN takes at most {MAX_PROTOCOLS} names of 1 to {LONGEST_NAME} bytes")));
     }
     let mut config = certificates.client(stores, verification)?;
     config.alpn_protocols = protocols.into_iter().map(String::into_bytes).collect();
@@ -225,12 +225,14 @@ fn define_config(instance: &mut LinkerInstance<'_, ConnectorState>) -> Result<()
         instance,
         "[static]config.client",
         |host, (stores, checks, protocols): (wit::Stores, wit::Verification, _)| {
-            let (stores, checks) = (stores.into(), checks.into());
+            let stores = stores.into();
+            let checks = checks.into();
             Ok((host.add_config(&stores, |certificates| client(certificates, &stores, checks, protocols)),))
         },
     )?;
     define_function(instance, "[static]config.server", |host, (stores, auth): (wit::Stores, wit::ClientAuth)| {
-        let (stores, auth) = (stores.into(), auth.into());
+        let stores = stores.into();
+        let auth = auth.into();
         Ok((host.add_config(&stores, |it| Ok(Side::Server(Arc::new(it.server(&stores, auth)?)))),))
     })?;
     define_function(instance, "[method]config.use-for-https", |host, (config,): (ConfigHandle,)| {

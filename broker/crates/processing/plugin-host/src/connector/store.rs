@@ -25,9 +25,9 @@ use wasmtime_wasi::{
 };
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
-/// The most resources of an instance: files, sockets, their streams and the like.
+/// Maximum number of resources of an instance: files, sockets, their streams and the like.
 const RESOURCES: usize = 1024;
-/// The most bytes of a standard stream that are kept during a call.
+/// Maximum number of bytes of a standard stream that are kept during a call.
 const PRINTED: usize = 16 << 10;
 
 /// The data of a [`wasmtime::Store`].
@@ -51,7 +51,9 @@ pub(crate) struct ConnectorState {
 impl ConnectorState {
     /// Opens the granted directories. Blocks.
     pub(super) fn new(base: State, grants: &Grants, host: &ConnectorHost) -> Result<Self, String> {
-        let (gate, stdout, stderr) = (Arc::new(Gate::new(grants)), Printed::default(), Printed::default());
+        let gate = Arc::new(Gate::new(grants));
+        let stdout = Printed::default();
+        let stderr = Printed::default();
         let mut wasi = WasiCtx::builder();
         wasi.stdout(stdout.clone()).stderr(stderr.clone()).envs(&grants.env).max_random_size(64 << 10);
         if let Execution::Simulated { clock, random, .. } = &host.execution {
@@ -74,7 +76,8 @@ impl ConnectorState {
         }
         let mut table = ResourceTable::new();
         table.set_max_capacity(RESOURCES);
-        let (client, printed) = (Client::new(Arc::clone(&gate)), [(Output::Stdout, stdout), (Output::Stderr, stderr)]);
+        let client = Client::new(Arc::clone(&gate));
+        let printed = [(Output::Stdout, stdout), (Output::Stderr, stderr)];
         Ok(Self {
             base,
             gate,

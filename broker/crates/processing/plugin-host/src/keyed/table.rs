@@ -144,7 +144,8 @@ impl Entries {
     }
 
     fn value_at(&mut self, key: &[u8], time: i64) -> Result<Result<Row, String>, Fault> {
-        let (found, mut versions) = (self.versions_at(&prefix_of(key), time), Versions::default());
+        let found = self.versions_at(&prefix_of(key), time);
+        let mut versions = Versions::default();
         for (name, value) in &found {
             let Some((_, partition, timestamp)) = parse_version_key(name) else { continue };
             versions.add(partition, Place::at(timestamp), value.bytes.strip_prefix(&[VALUE]));
@@ -166,7 +167,8 @@ impl Entries {
 
     /// Returns the version of a row that each partition had at a time.
     fn versions_at(&mut self, prefix: &[u8], time: i64) -> Vec<Entry> {
-        let (mut found, mut from) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut from = 0;
         while let Some((entry, partition, timestamp)) = self.next_version(prefix, from, time) {
             from = partition;
             if timestamp <= time {

@@ -24,11 +24,11 @@ use millrace_plugin_types::Fault;
 use std::sync::MutexGuard;
 use wasmtime::component::{ComponentType, LinkerInstance, Lower};
 
-/// The most timers in a call with records. It is more than in one without, because the call is in vain if they do not suffice.
-const MOST_WITH_RECORDS: usize = 10_000;
-/// The most timers in a call without records.
-const MOST_WITHOUT_RECORDS: usize = 1000;
-/// The most bytes of the key and the value of a timer.
+/// Maximum number of timers in a call with records. It is more than in one without, because the call is in vain if they do not suffice.
+const MAX_WITH_RECORDS: usize = 10_000;
+/// Maximum number of timers in a call without records.
+const MAX_WITHOUT_RECORDS: usize = 1000;
+/// Maximum number of bytes of the key and the value of a timer.
 const LARGEST: usize = 64 << 10;
 /// The digits of a time.
 const DIGITS: usize = 19;
@@ -93,7 +93,9 @@ pub(crate) fn define<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_
         if host.stores.state.is_some() {
             return Err(Fault::Trap("it can set up its timers only while it is configured".to_owned()).into());
         }
-        (host.has_timers, host.can_wake, host.can_close_windows) = (true, true, true);
+        host.has_timers = true;
+        host.can_wake = true;
+        host.can_close_windows = true;
         Ok(())
     })?;
     define_function(instance, "set", |host, (key, time, value): (Vec<u8>, i64, Vec<u8>)| {
@@ -170,7 +172,8 @@ impl Entries {
 
     /// Removes the next timer that is due, and applies the changes before it.
     fn next_timer(&mut self) -> Result<Option<Timer>, Fault> {
-        let (is_waking, earlier) = (self.event_time.is_waking, self.event_time.timers.firing.take());
+        let is_waking = self.event_time.is_waking;
+        let earlier = self.event_time.timers.firing.take();
         let (until, timestamp, mut reached) = match earlier {
             Some(firing) => (firing.stream_time, firing.timestamp, self.time),
             None => (self.time, self.event_time.timestamp, self.time_before_record()),
@@ -186,24 +189,26 @@ impl Entries {
         {
             let (time, rest) = split_time(rest)?;
             let timers = &mut self.event_time.timers;
-            if time > until || is_waking && timers.taken >= MOST_WITHOUT_RECORDS {
+            if time > until || is_waking && timers.taken >= MAX_WITHOUT_RECORDS {
                 // The earlier requests are forgotten before a call without records.
                 self.wake_at(time);
                 break;
             }
             timers.unfinished += usize::from(!has_begun);
             (timers.target, has_begun, reached) = (until, true, reached.max(time));
-            if timers.taken >= MOST_WITH_RECORDS {
-                return Err(Fault::Trap(format!("more than {MOST_WITH_RECORDS} timers fire before one record")));
+            if timers.taken >= MAX_WITH_RECORDS {
+                return Err(Fault::Trap(format!("more than {MAX_WITH_RECORDS} timers fire before one record")));
             }
             if let Some((key, value)) = self.take_queued(&name, rest)? {
                 self.event_time.timers.firing = Some(Firing { time, stream_time: until, timestamp });
-                (self.time, self.event_time.timestamp) = (reached, reached);
+                self.time = reached;
+                self.event_time.timestamp = reached;
                 return Ok(Some(Timer { key: key.to_vec(), time, value, stream_time: reached }));
             }
         }
         self.event_time.timers.unfinished = self.event_time.timers.unfinished.saturating_sub(usize::from(has_begun));
-        (self.time, self.event_time.timestamp) = (until, timestamp);
+        self.time = until;
+        self.event_time.timestamp = timestamp;
         Ok(None)
     }
 

@@ -8,7 +8,7 @@ use crate::keyed::{Entries, OVERHEAD};
 use millrace_plugin_types::Fault;
 use wasmtime::component::{ComponentType, Lower};
 
-/// The most bytes of a key. An entry of the state may have 512 KiB, including times and the value.
+/// Maximum number of bytes of a key. An entry of the state may have 512 KiB, including times and the value.
 const LONGEST_KEY: usize = 500 << 10;
 
 /// A value that the guest must compute; see `wit/windows.wit`.
@@ -57,7 +57,8 @@ impl Windows {
             let reason = format!("the key has {} bytes; that of a window may have {LONGEST_KEY}", key.len());
             return Err(WindowError::Rejected(reason));
         }
-        let (closed, addition) = (entries.time.saturating_sub(self.grace), Addition { key, ..Addition::default() });
+        let closed = entries.time.saturating_sub(self.grace);
+        let addition = Addition { key, ..Addition::default() };
         let mut search = Search { entries, time, closed, grace: self.grace, memory, read: 0, addition, merges: vec![] };
         match self.shape {
             Shape::Hopping { size, every } => search.hopping(size, every)?,
@@ -113,7 +114,7 @@ struct Search<'a> {
     /// Windows that end at this time or before are closed.
     closed: i64,
     grace: i64,
-    /// The most bytes that may be read, and those that were.
+    /// Maximum number of bytes that may be read, and those that were.
     memory: u64,
     read: u64,
     addition: Addition,
@@ -134,7 +135,8 @@ impl Search<'_> {
         let ending_with = |last: i64| ((last + 1 - size).max(0), last + 1);
         let [mut from, own, until] =
             [ending_with(time).0, time, time + size].map(|at| keys::time(&self.addition.key, at));
-        let (mut earlier, mut later) = (Vec::new(), Vec::new());
+        let mut earlier = Vec::new();
+        let mut later = Vec::new();
         loop {
             let page = self.entries.scan(&from, Some(&until), u32::MAX)?;
             let Some((last, _)) = page.last() else { break };
@@ -165,8 +167,10 @@ impl Search<'_> {
             return Ok(());
         }
         sessions.retain(|(_, end)| *end >= closed_until);
-        let (time, mut stored) = (self.time, Vec::new());
-        let (mut start, mut end) = (time, time + gap);
+        let time = self.time;
+        let mut stored = Vec::new();
+        let mut start = time;
+        let mut end = time + gap;
         for joined in sessions.extract_if(.., |(start, end)| *start < time + gap && time < *end) {
             stored.extend(self.get(&keys::window(&self.addition.key, joined))?);
             self.addition.joined.push(joined);

@@ -22,8 +22,10 @@ impl Windows {
     pub(super) fn parse(config: &str) -> Result<Self, String> {
         let parsed = serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(config));
         parsed.map(|config: Config| config.window).map_err(|error| {
-            let (path, error) = (error.path().to_string(), error.into_inner());
-            let (message, place) = (error.to_string(), format!(" at line {} column {}", error.line(), error.column()));
+            let path = error.path().to_string();
+            let error = error.into_inner();
+            let message = error.to_string();
+            let place = format!(" at line {} column {}", error.line(), error.column());
             let message = message.strip_suffix(&place).unwrap_or(&message);
             if path == "." { message.to_owned() } else { format!("`{path}`: {message}") }
         })

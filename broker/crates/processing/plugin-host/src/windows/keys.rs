@@ -40,7 +40,8 @@ pub(super) fn time(key: &[u8], time: i64) -> Vec<u8> {
 /// Returns the key and the bounds in a result of [`window`].
 pub(super) fn read_window(name: &[u8]) -> Result<(&[u8], Bounds), WindowError> {
     let mut parts = name.splitn(4, |byte| *byte == b'/').skip(1);
-    let (end, start) = (read_digits(parts.next())?, read_digits(parts.next())?);
+    let end = read_digits(parts.next())?;
+    let start = read_digits(parts.next())?;
     Ok((parts.next().unwrap_or_default(), (start, end)))
 }
 
@@ -55,7 +56,7 @@ pub(super) fn read_sessions(list: &[u8]) -> Result<Vec<Bounds>, WindowError> {
 }
 
 pub(super) fn write_sessions(sessions: &[Bounds]) -> Vec<u8> {
-    let pairs = Vec::from_iter(sessions.iter().map(|(start, end)| format!("[{start},{end}]")));
+    let pairs: Vec<_> = sessions.iter().map(|(start, end)| format!("[{start},{end}]")).collect();
     format!("[{}]", pairs.join(",")).into_bytes()
 }
 

@@ -32,9 +32,9 @@ use crate::state::State;
 use millrace_plugin_types::Fault;
 use wasmtime::component::{ComponentType, LinkerInstance, Lower};
 
-/// The most windows that close in one call of a guest, whose memory and time are limited. Each window that a record changes lets another
+/// Maximum number of windows that close in one call of a guest, whose memory and time are limited. Each window that a record changes lets another
 /// one close.
-const MOST_CLOSED: usize = 10_000;
+const MAX_CLOSED: usize = 10_000;
 
 /// A closed window; see `wit/windows.wit`.
 #[derive(Debug, PartialEq, ComponentType, Lower)]
@@ -77,7 +77,8 @@ fn declare(host: &mut State, config: &str) -> Result<(), String> {
         return Err("a plugin can set up its windows only once, while it is configured".to_owned());
     }
     host.windows = Some(Windows::parse(config)?);
-    (host.can_wake, host.can_close_windows) = (true, true);
+    host.can_wake = true;
+    host.can_close_windows = true;
     Ok(())
 }
 
@@ -93,7 +94,7 @@ fn for_guest<T>(result: Result<T, WindowError>) -> wasmtime::Result<(Result<T, S
     }
 }
 
-/// Returns how much a window counts towards [`MOST_CLOSED`]. A large one counts as several, so that those of a call fit the guest's memory.
+/// Returns how much a window counts towards [`MAX_CLOSED`]. A large one counts as several, so that those of a call fit the guest's memory.
 fn weight(name: &[u8], value: &[u8]) -> usize {
     1 + (name.len() + value.len()) / 256
 }
@@ -101,7 +102,8 @@ fn weight(name: &[u8], value: &[u8]) -> usize {
 impl KeyedStore {
     /// Returns the earliest end of the windows in the accepted state, whether the host or the Rust SDK has stored them.
     pub fn first_window_end(&self) -> Option<i64> {
-        let ([first, _], mut entries) = (keys::WINDOWS, self.lock());
+        let [first, _] = keys::WINDOWS;
+        let mut entries = self.lock();
         entries.undo_call();
         let name = entries.key_from(first).filter(|name| name.starts_with(first))?;
         keys::read_window(&name).ok().map(|(_, (_, end))| end)
@@ -112,9 +114,10 @@ impl Windows {
     /// Removes the closed windows that this call of the guest may still get, and returns them in the order of their ends.
     fn take_closed(&self, entries: &mut Entries) -> Result<Vec<Window>, WindowError> {
         let [first, after_last] = keys::WINDOWS;
-        let (open, mut closed) = (keys::after_windows(entries.time.saturating_sub(self.grace)), Vec::new());
+        let open = keys::after_windows(entries.time.saturating_sub(self.grace));
+        let mut closed = Vec::new();
         let mut from = first.to_vec();
-        while entries.event_time.closed < MOST_CLOSED
+        while entries.event_time.closed < MAX_CLOSED
             && let Some((name, value)) = entries.scan(&from, Some(&open), 1)?.pop()
         {
             entries.delete(&name)?;

@@ -4,7 +4,7 @@
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// The most characters of an unknown name that are compared and shown. No zone has as many.
+/// Maximum number of characters of an unknown name that are compared and shown. No zone has as many.
 const LONGEST_NAME: usize = 64;
 
 /// Returns the rules of a time zone in the format TZif. The case of the name does not matter.
@@ -32,7 +32,8 @@ fn similar_zone(name: &str) -> Option<&'static str> {
 /// Returns the entries of the `context` for the zones that a config names (`wit/lifecycle.wit`).
 pub(crate) fn zones_for_guest(config: &str) -> Vec<(String, String)> {
     let config: Value = serde_json::from_str(config).unwrap_or_default();
-    let (mut values, mut names) = (vec![&config], BTreeSet::<&str>::new());
+    let mut values = vec![&config];
+    let mut names = BTreeSet::<&str>::new();
     while let Some(value) = values.pop() {
         match value {
             Value::Array(items) => values.extend(items),

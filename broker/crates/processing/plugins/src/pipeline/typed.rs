@@ -134,7 +134,8 @@ impl BatchRun<'_> {
 
     /// Returns the records that are at fault before any call, and the offset delta of the first one that has to wait.
     fn screen(&self, session: &mut Session, decoded: &Decoded<'_>) -> Result<(KnownFaults, Option<i32>), TypedError> {
-        let (mut faults, mut end) = (KnownFaults::of_unreadable(&decoded.unreadable), decoded.deferred);
+        let mut faults = KnownFaults::of_unreadable(&decoded.unreadable);
+        let mut end = decoded.deferred;
         if let Some(node) = &self.pipeline.plugins.options.node {
             for step in &self.pipeline.planned {
                 let waiting = step.screen((node.schema_check, &self.context.topic), decoded, session, &mut faults)?;

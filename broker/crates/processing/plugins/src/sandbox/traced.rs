@@ -24,7 +24,8 @@ impl TracedRecords {
     /// # Errors
     /// Fails if the records would not fit into a batch.
     pub fn push(&mut self, record: NewRecord<'_>, origin: RecordOrigin) -> Result<(), BuildError> {
-        let (NewRecord { timestamp, key, value, headers }, offset_delta) = (record, self.section.count());
+        let NewRecord { timestamp, key, value, headers } = record;
+        let offset_delta = self.section.count();
         self.section.push(&RecordParts { offset_delta, timestamp_delta: timestamp.get(), key, value, headers })?;
         self.origins.push(origin);
         Ok(())
@@ -59,11 +60,14 @@ impl TracedRecords {
     /// Fails like [`Self::push`].
     pub fn merged(&self) -> Result<Self, BuildError> {
         let mut reached = BTreeMap::<i32, i64>::new();
-        let mut all = Vec::from_iter(self.iter().map(|(record, origin)| {
-            let time = reached.entry(origin.partition).or_default();
-            *time = record.timestamp_delta().max(*time);
-            (*time, record, origin)
-        }));
+        let mut all: Vec<_> = self
+            .iter()
+            .map(|(record, origin)| {
+                let time = reached.entry(origin.partition).or_default();
+                *time = record.timestamp_delta().max(*time);
+                (*time, record, origin)
+            })
+            .collect();
         all.shared_sort_by_key(|(time, ..)| *time);
         Self::copy_of(&mut all.into_iter().map(|(_, record, origin)| (record, origin)))
     }
@@ -79,7 +83,8 @@ impl TracedRecords {
     fn copy_of(records: &mut dyn Iterator<Item = (RecordView<'_>, &RecordOrigin)>) -> Result<Self, BuildError> {
         let mut all = Self::default();
         for (record, origin) in records {
-            let (timestamp, headers) = (Timestamp::new(record.timestamp_delta()), record.headers().into());
+            let timestamp = Timestamp::new(record.timestamp_delta());
+            let headers = record.headers().into();
             all.push(NewRecord { timestamp, key: record.key(), value: record.value(), headers }, *origin)?;
         }
         Ok(all)
@@ -87,7 +92,9 @@ impl TracedRecords {
 
     /// Returns the records of an uncompressed batch for whose offset deltas there is an origin.
     pub(super) fn of_batch(batch: &Batch, origin_of: &dyn Fn(usize) -> Option<RecordOrigin>) -> Result<Self, String> {
-        let (section, header, mut all) = (batch.records_section(), batch.header(), Self::default());
+        let section = batch.records_section();
+        let header = batch.header();
+        let mut all = Self::default();
         for record in Records::new(&section, header.records_count) {
             let record = record.map_err(|error| error.to_string())?;
             if let Some(origin) = usize::try_from(record.offset_delta()).ok().and_then(origin_of) {

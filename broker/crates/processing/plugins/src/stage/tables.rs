@@ -18,10 +18,13 @@ impl TopicStage {
         let mut all = Vec::new();
         for (state, attachment) in self.states.iter().zip(&self.attachments) {
             let Some(table) = &state.table else { continue };
-            let (plugins, topic) = (Arc::clone(&self.plugins), Arc::clone(&self.topic));
-            let (plugin, partition) = (attachment.plugin.to_string(), partition.get());
+            let plugins = Arc::clone(&self.plugins);
+            let topic = Arc::clone(&self.topic);
+            let plugin = attachment.plugin.to_string();
+            let partition = partition.get();
             let report = move |reason: String, effect: Effect| {
-                let (time_ms, plugin) = (plugins.clock.now().get(), plugin.clone());
+                let time_ms = plugins.clock.now().get();
+                let plugin = plugin.clone();
                 let refusal = RefusalInfo { time_ms, plugin, partition, record: None, offset: None, reason, effect };
                 plugins.refusals.keep(&topic, None, vec![refusal]);
             };

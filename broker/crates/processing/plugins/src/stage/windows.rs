@@ -64,7 +64,8 @@ pub(crate) fn wake(
     cancel: &CancelToken,
 ) -> Result<Processed, Halt> {
     let Some((attached, state)) = pipeline.attachments.first() else { return Ok(Processed::default()) };
-    let (clock, metrics) = (&pipeline.plugins.clock, &state.metrics);
+    let clock = &pipeline.plugins.clock;
+    let metrics = &state.metrics;
     let began = clock.monotonic_ns();
     let Woken { mut emitted, base_timestamp, calls } = attached.wake(stores, until, cancel).map_err(|fault| {
         metrics.fault(fault.kind());
@@ -82,7 +83,8 @@ pub(crate) fn wake(
     // The results take the place of the record that the calls stand for.
     let mut original = BatchBuilder::new();
     original.append(Timestamp::new(base_timestamp), None, None, HeaderSource::None).map_err(halt)?;
-    let (count, latest) = (emitted.count, emitted.max_timestamp.saturating_sub(base_timestamp));
+    let count = emitted.count;
+    let latest = emitted.max_timestamp.saturating_sub(base_timestamp);
     let routes = std::mem::take(&mut emitted.routes);
     let (section, routes, unfit) = match session {
         Some(mut session) => {

@@ -80,13 +80,15 @@ impl Decoder<'_> {
     /// Decodes the key and the value of a record into `self.json`, and returns their schemas.
     fn parts<'a>(&mut self, stored: &RecordView<'a>) -> Result<[Option<Datum<'a>>; 2], (Part, ReadError)> {
         // Both are tried, so that both schemas are fetched at once.
-        let (key, value) = (self.part(stored, Part::Key), self.part(stored, Part::Value));
+        let key = self.part(stored, Part::Key);
+        let value = self.part(stored, Part::Value);
         Ok([key.map_err(|error| (Part::Key, error))?, value.map_err(|error| (Part::Value, error))?])
     }
 
     /// Appends the record that was decoded last.
     fn append(&self, Origin { stored, data, .. }: &Origin<'_>, out: &mut Vec<u8>) -> Result<(), RecordError> {
-        let ([key, value], [key_json, value_json]) = (data, &self.json);
+        let [key, value] = data;
+        let [key_json, value_json] = &self.json;
         // The step before a `repartition` has left the tags of a value that no longer fits its schema.
         let has_tags = self.typing.uses_tags() && (value.is_some() || !self.typing.source.is_mixed());
         let pairs = (has_tags || data.iter().flatten().any(|datum| datum.is_in_header)).then(|| {
@@ -135,7 +137,8 @@ impl Decoder<'_> {
         if hides && self.last.as_ref().is_none_or(|last| !Arc::ptr_eq(&last.named, &datum.writer)) {
             self.last = Some(self.hidden_in(&datum.writer)?);
         }
-        let (last, [_, json]) = (self.last.as_ref().filter(|_| hides), &mut self.json);
+        let last = self.last.as_ref().filter(|_| hides);
+        let [_, json] = &mut self.json;
         if let Some(last) = last.filter(|last| !Arc::ptr_eq(&last.writer, &datum.writer)) {
             datum.writer = Arc::clone(&last.writer);
         }
@@ -157,7 +160,8 @@ impl Decoder<'_> {
             (Some(fields), _) => fields,
             (None, None) => return Err(ReadError::NoFrame),
             (None, Some(lookups)) => {
-                let (Typing { origin, traits, tagged, later, .. }, none) = (self.typing, Hiding::default());
+                let Typing { origin, traits, tagged, later, .. } = self.typing;
+                let none = Hiding::default();
                 let Hiding { paths, configs, opaque_configs, .. } = self.hiding.unwrap_or(&none);
                 let configs = &format!("{configs}{}", later.configs);
                 let selection = Selection { tags: &traits.tags, paths, configs, opaque_configs };
@@ -192,8 +196,11 @@ impl Decoded<'_> {
                 continue;
             };
             let value = [if datum.is_in_header { &[] } else { datum.writer.frame() }, payload].concat();
-            let (offset_delta, timestamp_delta) = (stored.offset_delta(), stored.timestamp_delta());
-            let (key, value, headers) = (stored.key(), Some(&value[..]), stored.headers().into());
+            let offset_delta = stored.offset_delta();
+            let timestamp_delta = stored.timestamp_delta();
+            let key = stored.key();
+            let value = Some(&value[..]);
+            let headers = stored.headers().into();
             encode::record(&mut section, &RecordParts { offset_delta, timestamp_delta, key, value, headers })?;
         }
         Ok(Some(section))
@@ -224,7 +231,8 @@ impl Session {
     /// Fails if a schema is not loaded, if that of the first stored record is missing, or if the JSON of a producer's records exceeds the limit.
     pub fn decode<'a>(&mut self, section: &'a [u8], count: i32, limit: usize) -> Result<Decoded<'a>, TypedError> {
         let typing = Arc::clone(&self.typing);
-        let (lookups, is_stored) = (self.source.as_mut(), typing.stage != Stage::Produce);
+        let lookups = self.source.as_mut();
+        let is_stored = typing.stage != Stage::Produce;
         let mut decoder = Decoder {
             typing: &typing,
             lookups,
@@ -239,8 +247,12 @@ impl Session {
         };
         let records = Records::new(section, count);
         let mut origins = Vec::with_capacity(records.size_hint().1.unwrap_or(0));
-        let (mut json, mut unreadable, mut deferred) = (Vec::with_capacity(section.len() * 2), Vec::new(), None);
-        let (mut yield_point, mut wasted, mut seen) = (between_records(self.yield_point.as_ref()), 0, BTreeMap::new());
+        let mut json = Vec::with_capacity(section.len() * 2);
+        let mut unreadable = Vec::new();
+        let mut deferred = None;
+        let mut yield_point = between_records(self.yield_point.as_ref());
+        let mut wasted = 0;
+        let mut seen = BTreeMap::new();
         for stored in records {
             yield_point()?;
             let (stored, index) = stored.map(|stored| (stored, stored.offset_delta()))?;
@@ -275,7 +287,9 @@ impl Session {
             unreadable.push(RecordRejection { index, reason });
         }
         drop(yield_point);
-        let (ends, hidden, encoders) = (decoder.ends, decoder.hidden, self.encoders(&origins));
+        let ends = decoder.ends;
+        let hidden = decoder.hidden;
+        let encoders = self.encoders(&origins);
         if self.is_pending() {
             return Err(TypedError::Pending);
         }

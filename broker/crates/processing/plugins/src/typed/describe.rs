@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex};
 
 /// The number of descriptions that a pipeline keeps.
 const KEPT: usize = 32;
-/// The most types that every record of a schema gets. Beyond it, a record gets those of the fields that it has.
+/// Maximum number of types that every record of a schema gets. Beyond it, a record gets those of the fields that it has.
 const COMMON: usize = 100;
 
 /// What the plugins of a pipeline have asked for, and the last answers.
@@ -61,7 +61,9 @@ pub struct Described {
 impl Describer {
     /// Returns `None` if none of these plugins, which run in this order, has asked for types.
     pub fn of<'a>(plugins: impl IntoIterator<Item = &'a Attached>) -> Option<Self> {
-        let (mut all, mut is_chained, mut may_have_moved) = (None::<WantedTypes>, false, false);
+        let mut all = None::<WantedTypes>;
+        let mut is_chained = false;
+        let mut may_have_moved = false;
         for plugin in plugins {
             if let Some(own) = plugin.wanted_types().cloned() {
                 is_chained |= may_have_moved && !(own.key.is_empty() && own.value.is_empty());
@@ -69,7 +71,8 @@ impl Describer {
                 all.key.extend(own.key);
                 all.value.extend(own.value);
                 all.texts.extend(own.texts);
-                (all.tagged, all.zeros) = (all.tagged || own.tagged, all.zeros || own.zeros);
+                all.tagged = all.tagged || own.tagged;
+                all.zeros = all.zeros || own.zeros;
             }
             may_have_moved |= plugin.kind() == PluginKind::Transform;
         }
@@ -103,9 +106,11 @@ impl Describer {
         if let Some(known) = lock(&self.recent).iter().find(is_it) {
             return Arc::clone(known);
         }
-        let ([key, value], paths) = (schemas, |paths: &[Vec<String>]| paths.iter().cloned().into_set());
+        let [key, value] = schemas;
+        let paths = |paths: &[Vec<String>]| paths.iter().cloned().into_set();
         let by_tag: BTreeMap<String, Vec<Vec<String>>> = serde_json::from_slice(tagged).unwrap_or_default();
-        let (in_key, asked) = (paths(&self.wanted.key), paths(&self.wanted.value));
+        let in_key = paths(&self.wanted.key);
+        let asked = paths(&self.wanted.value);
         let in_value = asked.iter().cloned().chain(by_tag.into_values().flatten()).into_set();
         let (of_key, key_varies) = self.own(key.0, &in_key);
         let (of_value, value_varies) = self.own(value.0, if self.wanted.zeros { &in_value } else { &asked });
@@ -224,9 +229,12 @@ fn narrow(fields: &mut Vec<Field>, found: Vec<Field>) {
 /// Appends a record with this header in place of any that it has.
 fn append(record: &RecordView<'_>, header: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), RecordError> {
     let others = record.headers().iter().filter(|it| it.key != HEADER.as_bytes()).map(|it| (it.key, it.value));
-    let pairs = Vec::from_iter(others.chain(header.map(|header| (HEADER.as_bytes(), Some(header)))));
-    let (offset_delta, timestamp_delta) = (record.offset_delta(), record.timestamp_delta());
-    let (key, value, headers) = (record.key(), record.value(), HeaderSource::Pairs(&pairs));
+    let pairs: Vec<_> = others.chain(header.map(|header| (HEADER.as_bytes(), Some(header)))).collect();
+    let offset_delta = record.offset_delta();
+    let timestamp_delta = record.timestamp_delta();
+    let key = record.key();
+    let value = record.value();
+    let headers = HeaderSource::Pairs(&pairs);
     encode::record(out, &RecordParts { offset_delta, timestamp_delta, key, value, headers })
 }
 
@@ -247,15 +255,18 @@ impl Decoded<'_> {
         session: &Session,
         limit: usize,
     ) -> Result<Option<Described>, TypedError> {
-        let (mut out, mut deferred, mut position) = (Vec::new(), None, 0);
+        let mut out = Vec::new();
+        let mut deferred = None;
+        let mut position = 0;
         let masks = describer.wanted.tagged || describer.wanted.zeros;
-        let (mut last, mut yield_point) =
-            (None::<(&Origin<'_>, Arc<Description>)>, between_records(session.yield_point.as_ref()));
+        let mut last = None::<(&Origin<'_>, Arc<Description>)>;
+        let mut yield_point = between_records(session.yield_point.as_ref());
         for (origin, record) in self.origins.iter().zip(Records::new(&self.section, self.count)) {
             yield_point()?;
             let record = record?;
             let tagged = describer.wanted.tagged.then(|| record.headers().last(tags::HEADER.as_bytes())?.value);
-            let (tagged, writers) = (tagged.flatten().unwrap_or_default(), origin.writers());
+            let tagged = tagged.flatten().unwrap_or_default();
+            let writers = origin.writers();
             let address = |writers: [Option<&Arc<Writer>>; 2]| writers.map(|it| it.map(Arc::as_ptr));
             last.take_if(|(other, it)| address(other.writers()) != address(writers) || it.tagged != tagged);
             let (_, description) = last

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The bytes to which results can grow however small they are. A default in a schema can make a large record of `{}`.
-const MOST_BYTES: usize = 64 << 20;
+const MAX_BYTES: usize = 64 << 20;
 
 /// How the keys or the values for one target are encoded.
 #[derive(Debug)]
@@ -49,7 +49,8 @@ impl Encoder {
         lookups: Option<&mut Lookups>,
         ids: &BTreeSet<SchemaId>,
     ) -> Self {
-        let (source, settings) = (&typing.source.schemas, target.part(part));
+        let source = &typing.source.schemas;
+        let settings = target.part(part);
         let mut encoder = Self {
             format: settings.format,
             latest: None,
@@ -193,7 +194,8 @@ impl Encoding<'_> {
             (Err(Failure::Unfit(part, reason)), Some((first, _))) => {
                 self.out.bytes.truncate(before.0);
                 self.out.routes.truncate(before.3);
-                (self.out.count, self.out.latest) = (before.1, before.2);
+                self.out.count = before.1;
+                self.out.latest = before.2;
                 self.out.unfit.push(Unfit { index: first.offset_delta(), part, reason });
                 Ok(())
             }
@@ -268,7 +270,8 @@ impl Encoding<'_> {
         else {
             return Ok(Form::Result);
         };
-        let ([keys, values], encoder) = (&mut self.buffers, part.of(of_keys, of_values));
+        let [keys, values] = &mut self.buffers;
+        let encoder = part.of(of_keys, of_values);
         let out = part.of(keys, values);
         let datum = source.and_then(|(origin, _)| part.of(&origin.data[0], &origin.data[1]).as_ref());
         let given = source.and_then(|(_, given)| part.of(given.key(), given.value())).unwrap_or_default();
@@ -334,7 +337,9 @@ fn latest(
     part: Part,
     lookups: Option<&mut Lookups>,
 ) -> Result<Result<Writer, ReadError>, Failure> {
-    let (settings, name, topic) = (target.part(part), part.name(), &target.name);
+    let settings = target.part(part);
+    let name = part.name();
+    let topic = &target.name;
     let missing = match (&settings.subject, lookups) {
         (SubjectName::Fixed(subject), Some(lookups)) => {
             let found = (!typing.traits.is_aggregate).then(|| lookups.latest(subject, settings.message.as_deref()));
@@ -356,7 +361,8 @@ fn latest(
 
 #[cold]
 fn unfit(typing: &Typing, target: &TypedTopic, part: Part, error: &ReadError) -> Failure {
-    let (name, topic) = (part.name(), &target.name);
+    let name = part.name();
+    let topic = &target.name;
     let cause = match error {
         ReadError::Mismatch { id, error } => format!("the schema {id}: {error}"),
         error => format!("its schema: {error}"),
@@ -386,7 +392,7 @@ impl Session {
         let encoders = |(target, lookups): (&TypedTopic, &mut Option<Lookups>)| {
             Part::BOTH.map(|part| Encoder::new(typing, target, part, lookups.as_mut(), part.of(&key_ids, &value_ids)))
         };
-        let mut all = Vec::from_iter(typing.targets.iter().zip(&mut self.targets).map(encoders));
+        let mut all: Vec<_> = typing.targets.iter().zip(&mut self.targets).map(encoders).collect();
         for (target, both) in typing.targets.iter().zip(&mut all) {
             for (part, encoder) in Part::BOTH.into_iter().zip(both) {
                 let Some(Ok(latest)) = encoder.latest.clone() else { continue };
@@ -429,7 +435,7 @@ impl Decoded<'_> {
         count: i32,
         routes: &[Route],
     ) -> Result<Encoded, TypedError> {
-        let limit = MOST_BYTES.max(results.len() * 2 * session.typing.targets.len());
+        let limit = MAX_BYTES.max(results.len() * 2 * session.typing.targets.len());
         let mut bytes = Vec::with_capacity(HEADER_LEN + results.len());
         bytes.resize(HEADER_LEN, 0);
         let mut encoding = Encoding {
@@ -443,9 +449,10 @@ impl Decoded<'_> {
         };
         let mut sources = self.origins.iter().zip(Records::new(&self.section, self.count).flatten()).peekable();
         let mut routes = routes.chunk_by(|one, next| one.record == next.record);
-        let (mut results, mut of_one) = (Records::new(results, count).peekable(), Vec::new());
-        let (mut yield_point, is_aggregate) =
-            (between_records(session.yield_point.as_ref()), session.typing.traits.is_aggregate);
+        let mut results = Records::new(results, count).peekable();
+        let mut of_one = Vec::new();
+        let mut yield_point = between_records(session.yield_point.as_ref());
+        let is_aggregate = session.typing.traits.is_aggregate;
         while let Some(result) = results.next().transpose()? {
             yield_point()?;
             if encoding.out.bytes.len() > limit {

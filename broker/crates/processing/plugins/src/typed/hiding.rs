@@ -46,9 +46,12 @@ pub(crate) struct Hiding {
 impl Hiding {
     pub fn of<'a>(stage: Stage, plugins: impl Iterator<Item = (&'a Attachment, &'a Attached)>) -> Self {
         let config = |attachment: &Attachment| serde_json::from_str::<Value>(&attachment.config).unwrap_or_default();
-        let (mut all, mut configs, mut opaque_configs) = (Vec::new(), String::new(), String::new());
+        let mut all = Vec::new();
+        let mut configs = String::new();
+        let mut opaque_configs = String::new();
         for (attachment, attached) in plugins {
-            let (text, effects) = (naming_fields(attachment), Effects::of(attached));
+            let text = naming_fields(attachment);
+            let effects = Effects::of(attached);
             configs += text;
             // The results of an aggregate are new records.
             opaque_configs += if effects.is_none() && attached.kind() != Kind::Aggregate { text } else { "" };

@@ -42,8 +42,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use thiserror::Error;
 
-/// The most steps of a chain that are followed. `plan` refuses a circle.
-const MOST_STEPS: usize = 100;
+/// Maximum number of steps of a chain that are followed. `plan` refuses a circle.
+const MAX_STEPS: usize = 100;
 
 /// Returns the catalog that has the schemas of a topic.
 type CatalogOf<'a> = dyn Fn(&TypedTopic) -> Result<Arc<dyn Catalog>, CatalogError> + 'a;
@@ -82,7 +82,8 @@ impl TypedTopic {
     fn without_inherited_schemas(mut self) -> Self {
         for part in [&mut self.schemas.key, &mut self.schemas.value] {
             if part.format != RecordFormat::Registry {
-                (part.format, part.is_declared) = (RecordFormat::Json, true);
+                part.format = RecordFormat::Json;
+                part.is_declared = true;
             }
         }
         self
@@ -227,7 +228,8 @@ impl Typing {
                 attachments.iter().flat_map(|it| &it.outputs).map(|name| TypedTopic::in_image(image, name)).collect()
             }
         };
-        let (mut traits, later) = (PipelineTraits::of(attachments), LaterSteps::of(image, attachments, &chain));
+        let mut traits = PipelineTraits::of(attachments);
+        let later = LaterSteps::of(image, attachments, &chain);
         // The records can lose their schemas on the way to those steps, so their tags are found here.
         traits.tags.extend(later.with_tags.iter().flat_map(PipelineTraits::tags_in));
         traits.tags.shared_sort();
@@ -343,8 +345,8 @@ impl LaterSteps {
     /// `chain` has the steps that run with the first of these plugins.
     fn of(image: &Image, attachments: &[Attachment], chain: &[&Attachment]) -> Self {
         let name = attachments.first().and_then(|it| it.follow.as_ref()).map_or("", |follow| &follow.name);
-        let mut steps = Vec::from_iter(chain.iter().copied().skip_while(|step| !step.is_step(name)).skip(1));
-        while steps.len() < MOST_STEPS
+        let mut steps: Vec<_> = chain.iter().copied().skip_while(|step| !step.is_step(name)).skip(1).collect();
+        while steps.len() < MAX_STEPS
             && let Some(last) = steps.last().copied().or(attachments.first())
             && let Some(internal) = last.outputs.iter().find(|output| output.starts_with(REPARTITION_PREFIX))
             && let Some(next) = image.topic(internal).and_then(|topic| topic.chains().into_iter().next())
@@ -403,7 +405,7 @@ impl Session {
     /// # Errors
     /// Fails if a registry gives no answer.
     pub async fn fetch(&mut self) -> Result<(), TypedError> {
-        let all = Vec::from_iter(self.targets.iter_mut().chain([&mut self.source]).flatten());
+        let all: Vec<_> = self.targets.iter_mut().chain([&mut self.source]).flatten().collect();
         for lookups in all {
             lookups.fetch().await?;
         }
@@ -433,6 +435,7 @@ pub enum TypedError {
 
 /// Returns the key or the value of a record, and the frame in its headers.
 fn part_of<'a>(record: &RecordView<'a>, part: Part) -> Option<(&'a [u8], Option<&'a [u8]>)> {
-    let (bytes, headers) = (part.of(record.key(), record.value())?, record.headers());
+    let bytes = part.of(record.key(), record.value())?;
+    let headers = record.headers();
     Some((bytes, if headers.is_empty() { None } else { headers.last(part.header()).and_then(|it| it.value) }))
 }

@@ -37,7 +37,7 @@ impl Check {
     /// Returns `None` if nothing has to be checked. `later` are the configs of the plugins that follow.
     pub fn new<'a>(effects: Option<&Effects>, later: impl Iterator<Item = &'a Value>) -> Option<Self> {
         let later = Vec::from_iter(later.filter(|config| !PipelineTraits::tags_in(config).is_empty()));
-        let tags = Vec::from_iter(later.iter().flat_map(|config| PipelineTraits::tags_in(config)));
+        let tags: Vec<_> = later.iter().flat_map(|config| PipelineTraits::tags_in(config)).collect();
         let copies = effects.filter(|it| it.in_place).map(|it| exposed_paths(it, later.into_iter()));
         (!tags.is_empty() && copies.as_ref().is_none_or(|it| !it.is_empty())).then_some(Self { tags, copies })
     }
@@ -72,9 +72,11 @@ fn escaped<'a, T>(
     record: &RecordView<'_>,
     result: &RecordView<'_>,
 ) -> Option<&'a (T, Vec<String>)> {
-    let (old, new) = (record.value()?, result.value().unwrap_or_default());
-    let paths = Vec::from_iter(tagged.iter().map(|(_, path)| &path[..]));
-    let (before, after) = (Rest::of(record, &paths), Rest::of(result, &paths));
+    let old = record.value()?;
+    let new = result.value().unwrap_or_default();
+    let paths: Vec<_> = tagged.iter().map(|(_, path)| &path[..]).collect();
+    let before = Rest::of(record, &paths);
+    let after = Rest::of(result, &paths);
     let has_new_fields = !after.paths.is_subset(&before.paths);
     tagged.iter().find(|(_, path)| {
         let mut scalars = Vec::new();
@@ -116,7 +118,8 @@ struct Rest {
 
 impl Rest {
     fn of(record: &RecordView<'_>, tagged: &[&[String]]) -> Self {
-        let (mut rest, value) = (Self::default(), record.value().unwrap_or_default());
+        let mut rest = Self::default();
+        let value = record.value().unwrap_or_default();
         let headers = record.headers().iter().flat_map(|header| [Some(header.key), header.value]);
         rest.texts.extend(headers.chain([record.key()]).flatten().map(<[u8]>::to_vec));
         let is_tagged = |path: &[Vec<u8>]| {

@@ -169,7 +169,8 @@ impl PlannedStep {
 
 impl Misfit {
     fn reason(&self, topic: &str) -> String {
-        let (cause, file) = (&self.cause, topic_of_file(topic));
+        let cause = &self.cause;
+        let file = topic_of_file(topic);
         match self.is_outdated {
             true => {
                 format!("{cause}; apply the file of {file} again, so that its query is planned for the present columns")

@@ -109,7 +109,8 @@ impl Session {
         count: i32,
         turn: Turn,
     ) -> Result<Vec<RecordRejection>, TypedError> {
-        let (topic, mut refused) = (&self.typing.source, Vec::<RecordRejection>::new());
+        let topic = &self.typing.source;
+        let mut refused = Vec::<RecordRejection>::new();
         let Some(lookups) = self.source.as_mut().filter(|_| self.typing.validates()) else { return Ok(refused) };
         let mut checks = Part::BOTH.map(|part| {
             let validation = topic.part(part).validation;
@@ -122,12 +123,13 @@ impl Session {
                 accepted: None,
             })
         });
-        let (is_due, mut yield_point) =
-            (checks.iter().any(Option::is_some), between_records(self.yield_point.as_ref()));
+        let is_due = checks.iter().any(Option::is_some);
+        let mut yield_point = between_records(self.yield_point.as_ref());
         let mut records = Records::new(section, count);
         while let Some(record) = records.next().filter(|_| is_due) {
             yield_point()?;
-            let (record, mut reason) = (record?, None);
+            let record = record?;
+            let mut reason = None;
             for check in checks.iter_mut().flatten() {
                 let Some((bytes, header)) = part_of(&record, check.part) else { continue };
                 if let Err(Refusal::Invalid(cause)) = check.run(lookups, bytes, header) {

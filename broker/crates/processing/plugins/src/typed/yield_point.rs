@@ -21,7 +21,8 @@ pub(crate) struct YieldPoint {
 
 /// Returns what a loop calls before each record.
 pub(super) fn between_records(yield_point: Option<&YieldPoint>) -> impl FnMut() -> Result<(), TypedError> {
-    let (mut records, mut began) = (0, None);
+    let mut records = 0;
+    let mut began = None;
     move || {
         records += 1;
         let Some(YieldPoint { threads, clock, cancel }) = yield_point.filter(|_| records % RECORDS == 0) else {

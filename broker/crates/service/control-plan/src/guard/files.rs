@@ -75,7 +75,8 @@ impl FileGuard<'_> {
         attachments: &mut [Attachment],
     ) -> Result<(), ControlError> {
         let existing = image.topic(topic);
-        let (mut present, mut new) = (existing.map_or_else(Vec::new, |it| it.attachments.iter().collect()), Vec::new());
+        let mut present = existing.map_or_else(Vec::new, |it| it.attachments.iter().collect());
+        let mut new = Vec::new();
         for attachment in attachments.iter_mut() {
             attachment.owner = match present.iter().position(|old| old.is_like(attachment)) {
                 Some(at) => present.remove(at).owner.clone(),
@@ -88,7 +89,7 @@ impl FileGuard<'_> {
         // Each step gets what the steps before it have added. So whoever changes a chain takes over all of it.
         let known = existing.map(|it| chains(&it.attachments)).unwrap_or_default();
         let changed = chains(&*attachments).into_iter().filter(|chain| chain.len() > 1 && !known.contains(chain));
-        let steps = Vec::from_iter(changed.flatten().filter_map(|step| Some(step.follow.as_ref()?.name.clone())));
+        let steps: Vec<_> = changed.flatten().filter_map(|step| Some(step.follow.as_ref()?.name.clone())).collect();
         for step in attachments.iter_mut().filter(|it| steps.iter().any(|name| it.is_step(name))) {
             new.extend(rights::of_attachment(image, topic, input, step));
             step.owner = self.authorizer().owner(image, caller);
@@ -124,10 +125,12 @@ impl FileGuard<'_> {
 
     /// Returns a warning if the owner of a plugin lacks a right that it needs only after a change.
     fn stop_of(&self, images: [&Image; 2], topic: &str, attachment: &Attachment) -> Option<String> {
-        let (owner, name) = (attachment.owner.as_ref()?, &attachment.follow.as_ref()?.name);
+        let owner = attachment.owner.as_ref()?;
+        let name = &attachment.follow.as_ref()?.name;
         let [before, after] = images.map(|it| rights::of_attachment(it, topic, rights::input(it, topic), attachment));
         let lacks = |it: &Right| !before.contains(it) && !self.may(&owner.into(), it.operation, it.resource());
-        let (missing, principal) = (after.into_iter().find(lacks)?, owner.principal.escape_debug());
+        let missing = after.into_iter().find(lacks)?;
+        let principal = owner.principal.escape_debug();
         Some(format!(
             "the plugin {name} of {topic} will stop, because its owner {principal} lacks {missing}; grant the right, or change a \
              setting of that plugin to take it over"

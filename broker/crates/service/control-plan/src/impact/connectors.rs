@@ -63,7 +63,8 @@ impl Counter<'_> {
         let reason = |role, topic: &Topic| {
             format!("{role} {} is deleted; it creates the topic again without its configs, or stops", topic.name)
         };
-        let (mut impacts, dead_letters) = (Vec::new(), settings(connector).dead_letter_topic);
+        let mut impacts = Vec::new();
+        let dead_letters = settings(connector).dead_letter_topic;
         if let Some(topic) = dead_letters.as_ref().and_then(deleted) {
             let counts = async {
                 let waiting = self.next_offsets(topic, &redrive_group(&topic.name), StartAt::Beginning).await?;
@@ -150,8 +151,8 @@ impl Counter<'_> {
                     continue;
                 }
                 let counts = async {
-                    let (before, fresh) =
-                        (self.sink_offsets(connector, &topic).await?, self.starts(&topic, start_of(connector)).await?);
+                    let before = self.sink_offsets(connector, &topic).await?;
+                    let fresh = self.starts(&topic, start_of(connector)).await?;
                     let after = match &changes {
                         Some(changes) => {
                             changes.iter().filter_map(|(at, to)| Some((*at, to.or(fresh.get(at).copied())?))).into_map()

@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use tokio::time::{Instant, timeout_at};
 
-/// The most readers of a topic that are named.
-const MOST_NAMED: usize = 20;
+/// Maximum number of readers of a topic that are named.
+const MAX_NAMED: usize = 20;
 
 /// The offsets that are deleted, by partition.
 pub type DeletedOffsets = BTreeMap<i32, Range<i64>>;
@@ -106,10 +106,11 @@ impl Deletions<'_> {
             if deletions.is_empty() {
                 return Vec::new();
             }
-            let topics = Vec::from_iter(deletions.iter().map(|(topic, _)| *topic));
-            let (readers, logs) =
-                (self.stats.all_readers(self.image).await, self.stats.logs(self.image, &topics).await);
-            let (until, mut impacts) = (Instant::now() + LIMIT, Vec::new());
+            let topics: Vec<_> = deletions.iter().map(|(topic, _)| *topic).collect();
+            let readers = self.stats.all_readers(self.image).await;
+            let logs = self.stats.logs(self.image, &topics).await;
+            let until = Instant::now() + LIMIT;
+            let mut impacts = Vec::new();
             for (topic, deletion) in &deletions {
                 let mut concerned = with_redrive(readers.of(self.image, topic), self.image, topic);
                 // A view that is deleted with its source has an entry of its own.
@@ -139,8 +140,9 @@ impl Deletions<'_> {
                 .topics_of(group)
                 .into_iter()
                 .filter(|name| self.guard.may_topic(self.caller, Operation::Describe, name));
-            let topics = Vec::from_iter(names.filter_map(|name| self.image.topic(name)).map(|topic| &**topic));
-            let (logs, mut impacts) = (self.stats.logs(self.image, &topics).await, Vec::new());
+            let topics: Vec<_> = names.filter_map(|name| self.image.topic(name)).map(|topic| &**topic).collect();
+            let logs = self.stats.logs(self.image, &topics).await;
+            let mut impacts = Vec::new();
             for topic in topics {
                 let is_it = |it: &TopicReader| it.group == group && it.topic == topic.name;
                 let Some(reader) = readers.of(self.image, topic).into_iter().find(is_it) else { continue };
@@ -181,7 +183,8 @@ impl Deletions<'_> {
             } else if old.config == new.config && !is_released {
                 return None;
             }
-            let (old, new) = (TopicSettings::of(old, &keys).ok()?, Box::new(TopicSettings::of(new, &keys).ok()?));
+            let old = TopicSettings::of(old, &keys).ok()?;
+            let new = Box::new(TopicSettings::of(new, &keys).ok()?);
             if keeps_less(&old, &new) {
                 Some(Deletion::Retention(new))
             } else if deletes_history(&new) && !deletes_history(&old) {
@@ -216,7 +219,8 @@ impl Deletions<'_> {
             }
         };
         let counted = readers.into_iter().map(|reader| {
-            let (bytes, mut lost) = (hold(after, &reader.group, &reader.topic), deleted.clone());
+            let bytes = hold(after, &reader.group, &reader.topic);
+            let mut lost = deleted.clone();
             for held in leaders.iter().filter(|it| can_hold && it.total_bytes() <= bytes) {
                 lost.remove(&held.partition);
             }
@@ -270,7 +274,7 @@ impl Deletions<'_> {
             self.guard.may(self.caller, Operation::Describe, Resource::group(&reader.group))
                 && self.guard.may_topic(self.caller, Operation::Describe, &reader.topic)
         });
-        let mut named = Vec::from_iter(visible.take(MOST_NAMED).map(|(it, offsets)| (subject(it, topic), *offsets)));
+        let mut named = Vec::from_iter(visible.take(MAX_NAMED).map(|(it, offsets)| (subject(it, topic), *offsets)));
         if named.len() < readers.len() {
             named.push(("at least one reader that is not named here".to_owned(), None));
         }

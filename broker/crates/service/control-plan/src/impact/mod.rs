@@ -137,7 +137,8 @@ impl<'a> Counter<'a> {
     async fn between(&self, topic: &Topic, from: &Offsets, to: &Offsets) -> Result<Count, TopicError> {
         let ranges = from.iter().filter_map(|(partition, from)| Some((*partition, *from..*to.get(partition)?)));
         let ranges: BTreeMap<_, Range<Offset>> = ranges.filter(|(_, range)| !range.is_empty()).into_map();
-        let (source, partitions) = (self.image.source(topic), Vec::from_iter(ranges.keys().copied()));
+        let source = self.image.source(topic);
+        let partitions: Vec<_> = ranges.keys().copied().collect();
         let starts = self.io.client.offsets(source, &partitions, OffsetSpec::LogStart).await?;
         let ends = self.io.client.offsets(source, &partitions, OffsetSpec::LastStable).await?;
         let mut count = Count::default();
@@ -151,7 +152,8 @@ impl<'a> Counter<'a> {
     /// Counts the committed records at offsets that a partition has. If they cannot be read in time, the offsets count.
     pub fn in_partition<'f>(&'f self, topic: &'f Topic, partition: i32, offsets: Range<i64>) -> BoxFuture<'f, Count> {
         Box::pin(async move {
-            let (source, partition) = (self.image.source(topic), PartitionId::new(partition));
+            let source = self.image.source(topic);
+            let partition = PartitionId::new(partition);
             let mut rest = Offset::new(offsets.start)..Offset::new(offsets.end);
             // The plugins of a view may drop records.
             let mut count = Count { records: 0, is_bound: topic.view_of.is_some() && !rest.is_empty() };

@@ -44,7 +44,8 @@ impl<'a> Attached<'a> {
 
     /// Returns the steps of its chain, among the present attachments of its topic or else the previous ones.
     fn chain(self) -> impl Iterator<Item = Self> {
-        let (topic, name) = (self.topic, &self.follow.name);
+        let topic = self.topic;
+        let name = &self.follow.name;
         let is_present = topic.followers().any(|(it, _)| std::ptr::eq(it, self.attachment));
         let steps = if is_present { topic.chain_of(name) } else { chain_of(&topic.previous_attachments, name) };
         steps
@@ -84,7 +85,8 @@ impl<'a> Attached<'a> {
     }
 
     fn subject(self) -> String {
-        let (name, topic) = (&self.follow.name, self.topic.name.as_str());
+        let name = &self.follow.name;
+        let topic = self.topic.name.as_str();
         match self.attachment.fed_aggregate() {
             Some((file, step)) => format!("the input {topic} of the plugin {step} of {file}"),
             None if is_merged(topic) => format!("the plugin {name} of {}", topic_of_file(topic)),
@@ -104,8 +106,8 @@ struct Progress {
 impl Counter<'_> {
     pub(super) async fn of_plugins(&self, after: &Image) -> Vec<Impact> {
         let mut removed = Attached::all(self.image);
-        let successors =
-            Vec::from_iter(Attached::all(after).into_iter().filter(|new| new.within(self.image).is_none()));
+        let successors: Vec<_> =
+            Attached::all(after).into_iter().filter(|new| new.within(self.image).is_none()).collect();
         let is_continued = |old: &Attached<'_>| {
             let names = |new: &Attached<'_>| new.follow.continues.as_ref().is_some_and(|it| it.name == old.follow.name);
             successors.iter().any(|new| new.topic.id == old.topic.id && names(new))
@@ -114,7 +116,8 @@ impl Counter<'_> {
         removed.retain(|old| !old.attachment.passes_on() && !old.has_chain_in(after) && !is_continued(old));
         let mut restarted = Attached::all(after);
         restarted.retain(|new| new.within(self.image).is_some_and(|old| old.since() != new.since()));
-        let (mut impacts, mut replaced) = (Vec::new(), Vec::new());
+        let mut impacts = Vec::new();
+        let mut replaced = Vec::new();
         for new in Attached::all(after) {
             let old = new.within(self.image);
             let is_replaced = |old: &&Attached<'_>| old.shares_output(new);
@@ -172,7 +175,8 @@ impl Counter<'_> {
     /// Compares the start of a plugin with what its predecessor on the same topic has processed.
     async fn taken_over(&self, old: Attached<'_>, new: Attached<'_>) -> Counts {
         let topic = self.image.topic_by_id(new.topic.id).map_or(new.topic, |topic| &**topic);
-        let (mut starts, own) = (self.starts(topic, new.start()).await?, self.progress(new).await?);
+        let mut starts = self.starts(topic, new.start()).await?;
+        let own = self.progress(new).await?;
         if own.since == new.since() {
             starts.extend(own.next);
         }
@@ -222,7 +226,8 @@ impl Counter<'_> {
     async fn moved(&self, old: Attached<'_>, new: Attached<'_>) -> Impact {
         let counts = async {
             let Progress { first, next, .. } = self.progress(old).await?;
-            let (mut stored, mut skipped) = (self.between(old.topic, &first, &next).await?, Count::default());
+            let mut stored = self.between(old.topic, &first, &next).await?;
+            let mut skipped = Count::default();
             if let Some(topic) = self.image.topic_by_id(new.topic.id) {
                 let starts = self.starts(topic, new.start()).await?;
                 skipped = self.between(topic, &self.starts(topic, StartAt::Beginning).await?, &starts).await?;
@@ -230,7 +235,9 @@ impl Counter<'_> {
             stored = if new.start() == StartAt::Now { Count::default() } else { Count { is_bound: true, ..stored } };
             Ok([stored, skipped])
         };
-        let (before, from, to) = (old.subject(), &old.topic.name, &new.topic.name);
+        let before = old.subject();
+        let from = &old.topic.name;
+        let to = &new.topic.name;
         let reason = format!(
             "it starts over with an output of {before}, which gets a record of {from} again if {to} has it, too"
         );
@@ -292,7 +299,8 @@ impl Counter<'_> {
     /// had. They follow the command that attaches them.
     pub fn continuations<'f>(&'f self, topic: &'f Topic) -> BoxFuture<'f, Result<Vec<Command>, TopicError>> {
         Box::pin(async move {
-            let (image, mut commands) = (self.image, Vec::new());
+            let image = self.image;
+            let mut commands = Vec::new();
             let mut returning: Vec<_> = Attached::of(topic, &topic.previous_attachments).collect();
             // A step that returns to a chain which has run on begins at the offsets of that.
             returning.retain(|old| !old.has_chain_in(image) && image.version() >= MetadataVersion::V9);
@@ -306,7 +314,8 @@ impl Counter<'_> {
                     && Attached::of(topic, &topic.attachments).any(|it| it.shares_output(old));
                 let progress = retried(|| self.progress(old)).await?;
                 if let Some(since) = progress.since.filter(|_| has_state && !is_behind) {
-                    let (name, action) = (old.follow.name.clone(), FollowAction::Continue(since));
+                    let name = old.follow.name.clone();
+                    let action = FollowAction::Continue(since);
                     commands.push(Command::ControlFollower { topic: topic.id, name, action });
                 }
             }

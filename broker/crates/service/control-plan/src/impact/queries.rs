@@ -65,13 +65,14 @@ impl Counter<'_> {
         for name in if new.is_empty() { old.keys() } else { new.keys() } {
             let Some(source) = self.image.topic(name) else { continue };
             let starts = self.starts(source, new.get(name).map_or(StartAt::Now, |step| step.from)).await?;
-            let (mut next, mut again) = (self.starts(source, StartAt::Beginning).await?, Offsets::new());
+            let mut next = self.starts(source, StartAt::Beginning).await?;
+            let mut again = Offsets::new();
             if let Some(step) = old.get(name) {
                 let saved = self.saved(&step.group(name), name).await?;
                 next.extend(offsets(&saved));
                 for saved in saved {
-                    let (partition, first) =
-                        (PartitionId::new(saved.partition), VersionHistory::parse(&saved.metadata).1.first());
+                    let partition = PartitionId::new(saved.partition);
+                    let first = VersionHistory::parse(&saved.metadata).1.first();
                     again.extend(first.max(starts.get(&partition).copied()).map(|first| (partition, first)));
                 }
             }

@@ -27,7 +27,9 @@ pub(super) fn misfit(step: FileStep<'_>, before: &Image, after: &Image, builtins
 
 /// Returns the last step with windows on each path to a topic.
 fn windows_before<'a>(image: &'a Image, topic: &'a str, builtins: &[Builtin]) -> Vec<FileStep<'a>> {
-    let (mut found, mut seen, mut next) = (Vec::new(), BTreeSet::from([topic]), vec![topic]);
+    let mut found = Vec::new();
+    let mut seen = BTreeSet::from([topic]);
+    let mut next = vec![topic];
     while let Some(output) = next.pop() {
         for source in image.topics() {
             let topic = source.name.as_str();

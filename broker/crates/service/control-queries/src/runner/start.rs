@@ -26,7 +26,7 @@ pub struct RunnerOptions {
     pub follows: bool,
     /// Whether the first faulty record ends the query.
     pub halts: bool,
-    /// The most bytes of each state.
+    /// Maximum number of bytes of each state.
     pub state_bytes: u64,
 }
 
@@ -38,7 +38,9 @@ impl PlanRunner {
     pub async fn start(plugins: &Plugins, plan: &Plan, options: &RunnerOptions) -> Result<Self, String> {
         let phases = phases(plan);
         let (topics, inputs) = inputs(plan, &phases);
-        let (mut steps, mut tasks, mut tables) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let mut steps = Vec::new();
+        let mut tasks = Vec::new();
+        let mut tables = BTreeMap::new();
         let mut table = |name: &String| tables.entry(name.clone()).or_insert_with(|| KeyedStore::table(None)).clone();
         for ((position, task), phase) in plan.tasks.iter().enumerate().zip(phases) {
             let writes_to = reader_of(plan, task);
@@ -62,7 +64,8 @@ impl PlanRunner {
                     TaskOutput::Table(name) => Destination::Table(table(name)),
                     TaskOutput::Results => Destination::Results,
                 };
-                let (state, caller) = (step.state.as_ref().map(|_| new_state(options)), options.caller.clone());
+                let state = step.state.as_ref().map(|_| new_state(options));
+                let caller = options.caller.clone();
                 let stores = Stores { state, table: step.table.as_ref().map(&mut table), caller, origins: None };
                 steps.push(RunningStep {
                     name,
@@ -76,7 +79,8 @@ impl PlanRunner {
                 });
             }
         }
-        let (tables, RunnerOptions { follows, halts, .. }) = (tables.into_values().collect(), options);
+        let tables = tables.into_values().collect();
+        let RunnerOptions { follows, halts, .. } = options;
         Ok(Self { steps, tasks, inputs, tables, follows: *follows, halts: *halts, phase: 0, ended: 0, halted: None })
     }
 }
@@ -97,7 +101,7 @@ fn reader_of(plan: &Plan, task: &Task) -> Option<usize> {
 
 /// Returns the phase of each task.
 fn phases(plan: &Plan) -> Vec<usize> {
-    let fillers = Vec::from_iter(plan.tasks.iter().filter(|task| matches!(task.output, TaskOutput::Table(_))));
+    let fillers: Vec<_> = plan.tasks.iter().filter(|task| matches!(task.output, TaskOutput::Table(_))).collect();
     let phase_of = |task: &millrace_sql::Task| {
         let last = std::iter::successors(Some(task), |task| plan.tasks.get(reader_of(plan, task)?)).last();
         fillers.iter().take_while(|filler| last.is_none_or(|last| last.name != filler.name)).count()
@@ -107,10 +111,12 @@ fn phases(plan: &Plan) -> Vec<usize> {
 
 /// Returns the topics of a plan, and the tasks that read them.
 fn inputs(plan: &Plan, phases: &[usize]) -> (Vec<Arc<str>>, Vec<PlanInput>) {
-    let (mut topics, mut inputs) = (Vec::new(), Vec::new());
+    let mut topics = Vec::new();
+    let mut inputs = Vec::new();
     for ((task, planned), &phase) in plan.tasks.iter().enumerate().zip(phases) {
         if let TaskInput::Topic(name) = &planned.input {
-            let (topic, position) = (Arc::<str>::from(name.as_str()), topics.len().try_into().unwrap_or(u32::MAX));
+            let topic = Arc::<str>::from(name.as_str());
+            let position = topics.len().try_into().unwrap_or(u32::MAX);
             topics.push(Arc::clone(&topic));
             inputs.push(PlanInput { topic, position, phase, task });
         }

@@ -14,7 +14,7 @@ use millrace_metadata::{Command, Image, Property, Topic, topic_of_file};
 use millrace_schema::{Catalog as _, Query};
 use std::collections::BTreeMap;
 
-/// The most versions of a subject whose types a query compares. They are the latest ones.
+/// Maximum number of versions of a subject whose types a query compares. They are the latest ones.
 const VERSIONS: usize = 100;
 
 /// The name and the configs of a topic, which may not exist yet.

@@ -30,9 +30,9 @@ use millrace_schema::{
 const AS_JSON: &str = "run the plugin in a view or at the follow stage, and set \"millrace.value.format\" = \"json\" \
     in [topic.config] of that view or of the output topic";
 
-/// The most versions of a subject that are compared. They are the latest ones.
+/// Maximum number of versions of a subject that are compared. They are the latest ones.
 const VERSIONS: usize = 32;
-/// The most internal topics through which a record is followed back.
+/// Maximum number of internal topics through which a record is followed back.
 const REPARTITIONS: usize = 16;
 
 /// What is known about the values that a plugin gets and writes.
@@ -59,7 +59,8 @@ impl Values<'_> {
 
     /// Returns the fields of the latest version that have these tags in any.
     fn tagged(&self, tags: &[String]) -> Option<TaggedFields> {
-        let (latest, all) = (self.read.last()?, Vec::from_iter(self.read.iter().map(|it| it.registered.clone())));
+        let latest = self.read.last()?;
+        let all: Vec<_> = self.read.iter().map(|it| it.registered.clone()).collect();
         Some(TaggedFields::new(latest.registered.clone(), latest.root, tags, &all))
     }
 
@@ -108,7 +109,8 @@ impl SchemaChecks {
             let (planned, _) = image.apply(image.index() + 1, &Command::All(plan.commands.clone()));
             for wanted in desired {
                 let Some(topic) = planned.topic(&wanted.file.name.value) else { continue };
-                let (mut problems, mut is_new) = (Vec::new(), image.topic(&topic.name) != Some(topic));
+                let mut problems = Vec::new();
+                let mut is_new = image.topic(&topic.name) != Some(topic);
                 plan.warnings.extend(self.warning_about_formats(&planned, topic, wanted).await);
                 for (at, plugin) in wanted.file.plugins.iter().enumerate() {
                     let (findings, values) = self.findings(&planned, topic, at).await;
@@ -141,8 +143,9 @@ impl SchemaChecks {
     /// Returns a warning if the configs of a topic or a view do not fit the schemas that there are.
     async fn warning_about_formats(&self, image: &Image, topic: &Topic, wanted: &Desired) -> Option<String> {
         const LINE: &str = "\"millrace.value.format\" = \"registry\"";
-        let (name, source, value) =
-            (&topic.name, image.source(topic), TopicSchemas::of(&topic.name, &topic.config).value);
+        let name = &topic.name;
+        let source = image.source(topic);
+        let value = TopicSchemas::of(&topic.name, &topic.config).value;
         let SubjectName::Fixed(subject) = &value.subject else { return None };
         if topic.view_of.is_some() {
             let is_futile = value.format == RecordFormat::Json && !is_typed(source);
@@ -201,7 +204,8 @@ impl SchemaChecks {
             let needs_own = attachment.stage == Stage::Follow && (is_aggregate || !is_typed(source));
             if let (None, SubjectName::Fixed(subject), true) = (&own, &settings.subject, needs_own && is_typed(target))
             {
-                let (name, output) = (&attachment.plugin.name, &target.name);
+                let name = &attachment.plugin.name;
+                let output = &target.name;
                 findings
                     .warnings
                     .push(format!("{name} waits with JSON for {output} until the subject {subject} has a schema"));

@@ -12,8 +12,8 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::jobs::{JobAction, JobReceipt, JobsRequest, ReceiptError};
 use std::collections::BTreeMap;
 
-/// The most receipts of a request.
-const MOST_RECEIPTS: usize = 1000;
+/// Maximum number of receipts of a request.
+const MAX_RECEIPTS: usize = 1000;
 /// The longest delay of a released job. It uses one of the offset ranges of its partition meanwhile.
 const LONGEST_DELAY_MS: u32 = 12 * 3_600_000;
 
@@ -31,12 +31,13 @@ impl RecordService {
         receipts: &[String],
     ) -> Result<Vec<FailedReceipt>, ControlError> {
         let queue = self.queue(caller, names)?;
-        if !(1..=MOST_RECEIPTS).contains(&receipts.len()) {
-            return Err(invalid(format!("`receipts` must have from 1 to {MOST_RECEIPTS} receipts")));
+        if !(1..=MAX_RECEIPTS).contains(&receipts.len()) {
+            return Err(invalid(format!("`receipts` must have from 1 to {MAX_RECEIPTS} receipts")));
         } else if delay_ms > Some(LONGEST_DELAY_MS) {
             return Err(invalid(format!("`delay_ms` can be {LONGEST_DELAY_MS} at most, which is 12 hours")));
         }
-        let (format, mut failed) = (ReceiptFormat::new(names.0, names.1), Vec::new());
+        let format = ReceiptFormat::new(names.0, names.1);
+        let mut failed = Vec::new();
         let mut by_leader = BTreeMap::<NodeId, (Vec<usize>, Vec<JobReceipt>)>::new();
         for (index, text) in receipts.iter().enumerate() {
             match locate(&queue, &format, text) {
@@ -88,7 +89,8 @@ async fn send(
     match ask(&queue.client, leader, &request).await {
         Ok(response) => response.errors.iter().filter_map(|error| failure(error, &indexes)).collect(),
         Err(error) => {
-            let (code, reason) = (ReceiptFault::Unavailable, explain(leader, &error));
+            let code = ReceiptFault::Unavailable;
+            let reason = explain(leader, &error);
             indexes.into_iter().map(|index| FailedReceipt { index, code, reason: reason.clone() }).collect()
         }
     }

@@ -21,10 +21,10 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// The most members. A further one replaces the one that has been unused for the longest time.
-const MOST_MEMBERS: usize = 1024;
-/// The most requests that wait for jobs. The HTTP port has 250 connections, and streams can use 64.
-const MOST_WAITING: usize = 128;
+/// Maximum number of members. A further one replaces the one that has been unused for the longest time.
+const MAX_MEMBERS: usize = 1024;
+/// Maximum number of requests that wait for jobs. The HTTP port has 250 connections, and streams can use 64.
+const MAX_WAITING: usize = 128;
 /// The time in which a member must join its group. The cluster may have to create the coordinator's topic first.
 const JOIN_TIME: Duration = Duration::from_secs(10);
 /// The time for a later heartbeat, which delays one request.
@@ -49,7 +49,7 @@ pub(crate) struct Members {
 
 impl Default for Members {
     fn default() -> Self {
-        Self { table: Mutex::default(), waiting: Arc::new(Semaphore::new(MOST_WAITING)) }
+        Self { table: Mutex::default(), waiting: Arc::new(Semaphore::new(MAX_WAITING)) }
     }
 }
 
@@ -83,8 +83,9 @@ impl Members {
     pub(super) fn of(&self, queue: &QueueAccess<'_>, random: &dyn Random) -> Arc<Member> {
         let principal = queue.caller.client().map(|client| client.principal.clone()).unwrap_or_default();
         let key = [queue.topic.name.clone(), queue.group.to_owned(), principal];
-        let (mut table, now) = (lock(&self.table), Instant::now());
-        if table.len() >= MOST_MEMBERS && !table.contains_key(&key) {
+        let mut table = lock(&self.table);
+        let now = Instant::now();
+        if table.len() >= MAX_MEMBERS && !table.contains_key(&key) {
             let oldest = table.iter().min_by_key(|(_, (_, used))| *used).map(|(key, _)| key.clone());
             oldest.and_then(|key| table.remove(&key));
         }
@@ -96,7 +97,7 @@ impl Members {
     pub(super) fn place(&self, member: &Arc<Member>) -> Result<WaitingRequest, ControlError> {
         let place = Arc::clone(&self.waiting).try_acquire_owned().map_err(|_| {
             ControlError::Unavailable(format!(
-                "there is no job now, and {MOST_WAITING} requests already wait for jobs on this node; try again later, \
+                "there is no job now, and {MAX_WAITING} requests already wait for jobs on this node; try again later, \
                  or ask another node"
             ))
         })?;
@@ -182,7 +183,8 @@ impl Member {
                 continue;
             };
             let request = queue.request(JobAction::Watch).with_partitions(partitions).with_time_ms(WATCH_MS);
-            let (member, client) = (Arc::clone(self), queue.client.clone());
+            let member = Arc::clone(self);
+            let client = queue.client.clone();
             // The watch outlives this request, because the leader keeps the connection busy until it answers.
             tokio::spawn(async move {
                 sleep_until(start).await;

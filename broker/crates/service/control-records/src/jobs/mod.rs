@@ -45,7 +45,8 @@ impl RecordService {
     fn queue<'a>(&self, caller: &'a Caller, (topic, group): (&str, &'a str)) -> Result<QueueAccess<'a>, ControlError> {
         self.guard.authorize(caller, Operation::Read, Resource::topic(topic))?;
         self.guard.authorize(caller, Operation::Read, Resource::group(group))?;
-        let (client, image) = (required(&self.io)?.client.acting_for(caller), self.metadata.image());
+        let client = required(&self.io)?.client.acting_for(caller);
+        let image = self.metadata.image();
         let topic = image.topic(topic).cloned().ok_or_else(|| ControlError::UnknownTopic(format!("{topic:.250}")))?;
         Ok(QueueAccess { caller, group, image, topic, client })
     }

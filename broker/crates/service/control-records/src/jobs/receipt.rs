@@ -40,7 +40,8 @@ impl ReceiptFormat {
 
     /// Returns `None` unless the text is a receipt of this queue.
     pub fn read(&self, text: &str) -> Option<JobReceipt> {
-        let (text, mut bytes) = (Some(text).filter(|text| text.len() == CHARACTERS)?, [0_u8; BYTES]);
+        let text = Some(text).filter(|text| text.len() == CHARACTERS)?;
+        let mut bytes = [0_u8; BYTES];
         let length = URL_SAFE_NO_PAD.decode_slice(text, &mut bytes).ok()?;
         let (mut fields, checksum) = bytes.split_last_chunk::<4>().filter(|_| length == BYTES)?;
         if crc(fields) ^ self.queue != u32::from_be_bytes(*checksum) {

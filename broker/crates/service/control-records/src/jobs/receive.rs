@@ -17,8 +17,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
-/// The most jobs of a response.
-const MOST_JOBS: i32 = 500;
+/// Maximum number of jobs of a response.
+const MAX_JOBS: i32 = 500;
 /// How long a request waits by default, and at most.
 const DEFAULT_WAIT_MS: u32 = 20_000;
 const LONGEST_WAIT_MS: u32 = 30_000;
@@ -66,7 +66,9 @@ impl Drop for UnsentJobs {
         if !self.request.receipts.is_empty()
             && let Ok(runtime) = Handle::try_current()
         {
-            let (client, leader, request) = (self.client.clone(), self.leader, std::mem::take(&mut self.request));
+            let client = self.client.clone();
+            let leader = self.leader;
+            let request = std::mem::take(&mut self.request);
             // If the leader does not get this, the locks expire.
             runtime.spawn(async move { drop(ask(&client, leader, &request).await) });
         }
@@ -96,7 +98,8 @@ impl RecordService {
         let mut queue = self.queue(caller, names)?;
         let (max_jobs, wait) = limits(request)?;
         let member = self.members.of(&queue, &*required(&self.io)?.random);
-        let (deadline, mut place) = (Instant::now() + wait, None);
+        let deadline = Instant::now() + wait;
+        let mut place = None;
         loop {
             member.attend(&queue).await?;
             let Round { received, failure } = self.ask_leaders(&queue, &member, (max_jobs, request)).await?;
@@ -124,7 +127,8 @@ impl RecordService {
         member: &Member,
         (max_jobs, request): (i32, ReceiveRequest),
     ) -> Result<Round, ControlError> {
-        let (mut leaders, mut round) = (queue.leaders(), Round::default());
+        let mut leaders = queue.leaders();
+        let mut round = Round::default();
         let first = member.next_turn().checked_rem(leaders.len()).unwrap_or(0);
         leaders.rotate_left(first);
         for (leader, partitions) in leaders {
@@ -167,10 +171,14 @@ impl RecordService {
         // The delivery of an unreadable record counts, as with a share consumer. Otherwise it would come back for ever.
         let action = if decoded.is_full() { JobAction::Withdraw } else { JobAction::Release };
         let format = ReceiptFormat::new(&queue.topic.name, queue.group);
-        let jobs = Vec::from_iter(decoded.jobs.into_iter().map(|(record, delivery)| {
-            let receipt = format.write(&JobReceipt { partition: record.partition, offset: record.offset, lease });
-            Job { receipt, delivery, record }
-        }));
+        let jobs: Vec<_> = decoded
+            .jobs
+            .into_iter()
+            .map(|(record, delivery)| {
+                let receipt = format.write(&JobReceipt { partition: record.partition, offset: record.offset, lease });
+                Job { receipt, delivery, record }
+            })
+            .collect();
         unsent.keep_only(&jobs, action);
         let Some(reason) = decoded.fault else { return Ok(jobs) };
         tracing::warn!(group = ?queue.group, topic = queue.topic.name, reason, "jobs cannot be read, and are released");
@@ -185,8 +193,8 @@ impl RecordService {
 
 /// Returns the number of jobs and the time to wait.
 fn limits(request: ReceiveRequest) -> Result<(i32, Duration), ControlError> {
-    let max_jobs = i32::try_from(request.max_jobs.unwrap_or(1)).ok().filter(|jobs| (1..=MOST_JOBS).contains(jobs));
-    let max_jobs = max_jobs.ok_or_else(|| invalid(format!("`max_jobs` must be from 1 to {MOST_JOBS}")))?;
+    let max_jobs = i32::try_from(request.max_jobs.unwrap_or(1)).ok().filter(|jobs| (1..=MAX_JOBS).contains(jobs));
+    let max_jobs = max_jobs.ok_or_else(|| invalid(format!("`max_jobs` must be from 1 to {MAX_JOBS}")))?;
     let wait_ms = request.wait_ms.unwrap_or(DEFAULT_WAIT_MS);
     if wait_ms > LONGEST_WAIT_MS {
         return Err(invalid(format!("`wait_ms` can be {LONGEST_WAIT_MS} at most")));
@@ -195,7 +203,9 @@ fn limits(request: ReceiveRequest) -> Result<(i32, Duration), ControlError> {
 }
 
 async fn take(client: Client, leader: NodeId, request: JobsRequest) -> Result<(JobsResponse, UnsentJobs), ClientError> {
-    let (response, lease, mut receipts) = (ask(&client, leader, &request).await?, request.lease, Vec::new());
+    let response = ask(&client, leader, &request).await?;
+    let lease = request.lease;
+    let mut receipts = Vec::new();
     for taken in &response.partitions {
         let offsets = taken.acquired.iter().flat_map(|it| it.first_offset..=it.last_offset);
         receipts.extend(offsets.map(|offset| JobReceipt { partition: taken.partition, offset, lease }));

@@ -14,7 +14,7 @@ const TURNS: usize = 3;
 const REQUESTS: usize = 32;
 /// The trials at the same time. Others wait.
 const TRIALS: usize = 2;
-/// The most streams of the node, and of one principal. The HTTP port has 250 connections.
+/// Maximum number of streams of the node, and of one principal. The HTTP port has 250 connections.
 const STREAMS: (usize, usize) = (64, 16);
 /// The most ad hoc queries of the node, and of one principal.
 const QUERIES: (usize, usize) = (16, 8);
@@ -39,7 +39,7 @@ pub struct ReadBudget {
     unread: Arc<Semaphore>,
     streams: OpenStreams,
     queries: OpenStreams,
-    /// The most bytes of one query.
+    /// Maximum number of bytes of one query.
     pub query_bytes: u64,
     /// The memory of all queries, in KiB.
     query_memory: Arc<Semaphore>,

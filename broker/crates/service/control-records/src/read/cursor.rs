@@ -50,7 +50,8 @@ impl Cursor {
             Start::Offset(offset) => (2, offset.get()),
             Start::Time(time) => (3, time),
         };
-        let (topic, partition) = (self.topic.unwrap_or(0), self.partition.map_or(-1, i64::from));
+        let topic = self.topic.unwrap_or(0);
+        let partition = self.partition.map_or(-1, i64::from);
         let head = [VERSION, topic, self.is_newest.into(), partition, kind, start, self.first.try_into().unwrap_or(0)];
         let edges = self.edges.iter().map(|edge| edge.map_or(-1, Offset::get));
         let differences = edges.scan(0, |last, edge| Some(edge.wrapping_sub(std::mem::replace(last, edge))));
@@ -60,7 +61,8 @@ impl Cursor {
     }
 
     pub fn parse(text: &str) -> Option<Self> {
-        let (bytes, mut numbers) = (URL_SAFE_NO_PAD.decode(text).ok()?, Vec::new());
+        let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+        let mut numbers = Vec::new();
         let mut rest = &bytes[..];
         while !rest.is_empty() {
             numbers.push(read_varlong(&mut rest).ok()?);

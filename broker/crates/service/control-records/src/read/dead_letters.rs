@@ -24,7 +24,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// The most headers that make a record a dead letter.
+/// Maximum number of headers that make a record a dead letter.
 const DEAD_LETTER_HEADERS: usize = 32;
 /// The bytes after which the text of such a header is cut.
 const HEADER_BYTES: usize = 4 << 10;
@@ -90,7 +90,7 @@ pub(crate) fn read(record: &RecordView<'_>, timestamp: Timestamp) -> Option<(Dea
 /// Returns the rows of a record as JSON, if it is the dead letter of a later step of a query.
 pub(super) fn rows(record: &RecordView<'_>) -> Option<Vec<u8>> {
     record.headers().last(COLUMNS_HEADER.as_bytes())?;
-    let headers = Vec::from_iter(record.headers().iter().map(|header| (header.key, header.value)));
+    let headers: Vec<_> = record.headers().iter().map(|header| (header.key, header.value)).collect();
     millrace_query_rows::dead_letter_rows(&headers, record.value())
 }
 
@@ -183,11 +183,14 @@ impl RecordService {
         let all = Vec::from_iter(leaders.partitions());
         let bounds = join(leaders.offsets(&all, OffsetSpec::LogStart), leaders.offsets(&all, OffsetSpec::LastStable));
         let ((starts, ends), redriven) = join(bounds, self.redriven(name)).await;
-        let tiered = Vec::from_iter(all.iter().copied().filter(|partition| leaders.has_history(*partition)));
+        let tiered: Vec<_> = all.iter().copied().filter(|partition| leaders.has_history(*partition)).collect();
         let local_starts = leaders.offsets(&tiered, OffsetSpec::LocalStart).await;
-        let (mut redriven, mut waiting) = (redriven?, Waiting { is_exact: true, ..Waiting::default() });
+        let mut redriven = redriven?;
+        let mut waiting = Waiting { is_exact: true, ..Waiting::default() };
         for ((partition, start), end) in starts.into_iter().zip(ends.into_values()) {
-            let (at, start, end) = (leaders.topic.at(partition), start?, end?);
+            let at = leaders.topic.at(partition);
+            let start = start?;
+            let end = end?;
             let mut progress = redriven.remove(&partition).unwrap_or_default();
             waiting.partitions.insert(at, (start, progress.clone()));
             progress.pass(Offset::ZERO..start);
@@ -197,7 +200,8 @@ impl RecordService {
             while is_local && counted < end && Instant::now() < until && leaders.charge(0).is_zero() {
                 let found = self.count_batches(&leaders, (partition, counted), &progress).await;
                 let Some((next, more)) = found else { break };
-                (counted, dead_letters) = (next, dead_letters + more);
+                counted = next;
+                dead_letters += more;
             }
             waiting.count += dead_letters + progress.remaining(&(counted..end));
             waiting.is_exact &= counted >= end;
@@ -233,7 +237,8 @@ impl RecordService {
         if self.metadata.image().topic(CONSUMER_OFFSETS).is_none() {
             return Ok(BTreeMap::new());
         }
-        let (client, group) = (&required(&self.io).map_err(|error| error.to_string())?.client, redrive_group(topic));
+        let client = &required(&self.io).map_err(|error| error.to_string())?.client;
+        let group = redrive_group(topic);
         let unknown = |reason: &dyn std::fmt::Display| format!("the progress of redrives cannot be read: {reason}");
         let offsets = timeout(PATIENCE, client.group_offsets(&group, None, PendingOffsets::Ignore)).await;
         let offsets =

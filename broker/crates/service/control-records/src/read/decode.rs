@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
-/// The most schemas of a page that are asked for in vain. Random bytes can name any number of them.
-const MOST_MISSING: usize = 16;
+/// Maximum number of schemas of a page that are asked for in vain. Random bytes can name any number of them.
+const MAX_MISSING: usize = 16;
 
 /// A key or a value as it is shown and searched.
 #[derive(Debug)]
@@ -81,7 +81,9 @@ fn framed<'a>(record: &RecordView<'a>, part: Part) -> Option<(&'a [u8], Option<&
 
 impl Decoder {
     pub fn new(service: &Arc<RecordService>, caller: &Caller, image: &Arc<Image>, topic: &Arc<Topic>) -> Self {
-        let (service, image, topic) = (Arc::clone(service), Arc::clone(image), Arc::clone(topic));
+        let service = Arc::clone(service);
+        let image = Arc::clone(image);
+        let topic = Arc::clone(topic);
         Self {
             service,
             caller: caller.clone(),
@@ -120,7 +122,8 @@ impl Decoder {
             let [stored, shown] = [&settings, &own].map(|it| part.of(&it.key, &it.value).format);
             is_uniform && stored == RecordFormat::Registry && shown != RecordFormat::Json
         });
-        let (name, context) = (settings.registry.as_deref(), Arc::clone(&settings.context));
+        let name = settings.registry.as_deref();
+        let context = Arc::clone(&settings.context);
         let catalog = self.service.schemas.catalog(&self.caller, name).map_err(|error| error.to_string());
         SchemaSource {
             is_typed,
@@ -176,7 +179,8 @@ impl Decoder {
 
     /// Returns the key and the value of a record that was prepared.
     pub fn decode<'a>(&mut self, record: &RecordView<'a>, is_exact: bool) -> [Decoded<'a>; 2] {
-        let ([of_key, of_value], topic) = (self.chosen, Arc::clone(&self.topic));
+        let [of_key, of_value] = self.chosen;
+        let topic = Arc::clone(&self.topic);
         let mut source = self.source(record);
         Part::BOTH.map(|part| {
             let bytes = (record.key(), record.value());
@@ -226,7 +230,7 @@ impl SchemaSource {
         let query = Query::Id { context: Arc::clone(&self.context), id };
         if matches!(catalog.cached(&query), Cached::Found(_)) && matches!(lookups.get(query), Ok(Some(_))) {
             self.loaded.insert(id);
-        } else if self.missing.len() + self.wanted.len() < MOST_MISSING {
+        } else if self.missing.len() + self.wanted.len() < MAX_MISSING {
             self.wanted.insert(id);
         }
     }
@@ -263,7 +267,7 @@ impl SchemaSource {
         let lookups = match &mut self.registry {
             Ok((_, lookups)) if self.loaded.contains(&id) => lookups,
             Ok(_) => {
-                let unasked = || format!("more than {MOST_MISSING} schemas are missing, so {id} was not looked up");
+                let unasked = || format!("more than {MAX_MISSING} schemas are missing, so {id} was not looked up");
                 return Some(Err(self.missing.get(&id).cloned().unwrap_or_else(unasked)));
             }
             Err(reason) => return Some(Err(reason.clone())),

@@ -41,7 +41,8 @@ fn group(record: GroupRecord) -> Result<KeyAndValue, String> {
         GroupRecord::Streams { group, record } => ("streams", group, streams(record)),
         GroupRecord::Other { kind } => return Err(format!("the type {kind} is not known")),
     };
-    let (kind, group) = (format!("{kind}-{part}"), &**group);
+    let kind = format!("{kind}-{part}");
+    let group = &**group;
     let key = match member {
         Some(member) => json!({"type": kind, "group": group, "id": member}),
         None => json!({"type": kind, "group": group}),
@@ -134,10 +135,12 @@ fn transaction(txn: &Txn) -> Value {
 
 fn queue(key: &[u8], value: Option<&[u8]>) -> Result<KeyAndValue, DecodeError> {
     let (kind, group, topic, partition, state) = if key.starts_with(&ShareUpdateKey::PREFIX.to_be_bytes()) {
-        let (key, value) = (ShareUpdateKey::from_bytes(key)?, value.map(ShareUpdateValue::from_bytes).transpose()?);
+        let key = ShareUpdateKey::from_bytes(key)?;
+        let value = value.map(ShareUpdateValue::from_bytes).transpose()?;
         ("update", key.group_id, key.topic_id, key.partition, value.map(|it| (it.start_offset, it.state_batches)))
     } else {
-        let (key, value) = (ShareSnapshotKey::from_bytes(key)?, value.map(ShareSnapshotValue::from_bytes).transpose()?);
+        let key = ShareSnapshotKey::from_bytes(key)?;
+        let value = value.map(ShareSnapshotValue::from_bytes).transpose()?;
         ("snapshot", key.group_id, key.topic_id, key.partition, value.map(|it| (it.start_offset, it.state_batches)))
     };
     let batch = |it: &StateBatch| {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// A response gets no further job when it has this many bytes.
 const RESPONSE_BYTES: usize = 4 << 20;
-/// The most bytes of batches that are decoded in the task of the request.
+/// Maximum number of bytes of batches that are decoded in the task of the request.
 const INLINE_BYTES: usize = 64 << 10;
 
 /// The jobs of one response.
@@ -54,7 +54,8 @@ impl RecordService {
         request: ReceiveRequest,
     ) -> Result<DecodedJobs, ControlError> {
         let decoder = Decoder::new(self, caller, image, topic).with([request.key_decoder, request.value_decoder]);
-        let (io, mut work) = (required(&self.io)?, JobDecoder { decoder, partitions, is_exact: request.exact });
+        let io = required(&self.io)?;
+        let mut work = JobDecoder { decoder, partitions, is_exact: request.exact };
         // For a few plain records, the change of threads costs more than the work.
         if work.partitions.iter().map(|it| it.records.len()).sum::<usize>() <= INLINE_BYTES
             && let Some(decoded) = work.run(true)
@@ -109,7 +110,8 @@ fn add_batch(
     }
     batch.check_crc().map_err(|error| error.to_string())?;
     let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).map_err(|error| error.to_string())?;
-    let (header, mut acquired) = (batch.header(), Vec::new());
+    let header = batch.header();
+    let mut acquired = Vec::new();
     for record in Records::new(&plain, header.records_count) {
         let record = record.map_err(|error| error.to_string())?;
         let offset = header.base_offset.plus(record.offset_delta().into()).get();

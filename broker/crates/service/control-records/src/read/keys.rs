@@ -53,13 +53,16 @@ impl RecordService {
             leaders.charge(page.entries.iter().map(|entry| entry.bytes.len()).sum());
             page
         };
-        let (complete, next, offsets) = (page.is_complete, index::next_of(&page), index::offsets_of(&page));
+        let complete = page.is_complete;
+        let next = index::next_of(&page);
+        let offsets = index::offsets_of(&page);
         let records = self.decode(Decoder::new(self, caller, &leaders.image, &leaders.topic), page.entries).await?;
         Ok(KeysAnswer { complete, records, next, offsets })
     }
 
     fn require_compaction(&self, Leaders { image, topic, .. }: &Leaders) -> Result<(), ControlError> {
-        let (stored, io) = (image.source(topic), required(&self.io)?);
+        let stored = image.source(topic);
+        let io = required(&self.io)?;
         let by_default = || TopicSettings::of(stored, &io.broker_keys(image)).is_ok_and(|settings| settings.compact);
         if stored.has_policy("compact").unwrap_or_else(by_default) {
             return Ok(());
@@ -82,7 +85,8 @@ impl RecordService {
         leaders: &Leaders,
         mut query: IndexQuery,
     ) -> Result<IndexPage, ControlError> {
-        let (began, mut bytes) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut bytes = 0;
         loop {
             let mut page = self.page(leaders, IndexKind::View(caller.clone()), query.clone()).await?;
             for entry in std::mem::take(&mut page.entries) {
@@ -108,7 +112,8 @@ impl RecordService {
         entry: IndexEntry,
         until: Instant,
     ) -> Result<Option<IndexEntry>, ControlError> {
-        let (_turn, from) = (self.readers.turn().await?, [(entry.partition, entry.offset)]);
+        let _turn = self.readers.turn().await?;
+        let from = [(entry.partition, entry.offset)];
         while Instant::now() < until {
             let fetched = leaders.fetch_at_most(&from, 1).await?.pop().transpose();
             let fetched = fetched.map_err(|failure| ControlError::Unavailable(failure.reason))?;
@@ -118,7 +123,8 @@ impl RecordService {
                 continue;
             };
             let job = move || -> Result<Option<IndexEntry>, TopicError> {
-                let (chunk, mut bytes) = (chunk::merge(batches, aborted, entry.offset..entry.offset.next(), 1)?, None);
+                let chunk = chunk::merge(batches, aborted, entry.offset..entry.offset.next(), 1)?;
+                let mut bytes = None;
                 chunk.for_each(|record| {
                     let is_same = record.key() == entry.record().and_then(|it| it.key()) && record.value().is_some();
                     bytes = is_same.then(|| record.bytes().to_vec());

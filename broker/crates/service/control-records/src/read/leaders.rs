@@ -51,8 +51,9 @@ pub(super) fn partition_bytes(partitions: usize) -> usize {
 
 impl Leaders {
     pub fn new(service: &RecordService, caller: &Caller, name: &str) -> Result<Self, ControlError> {
-        let (image, io, quotas) =
-            (service.metadata.image(), required(&service.io)?, Arc::clone(required(&service.quotas)?));
+        let image = service.metadata.image();
+        let io = required(&service.io)?;
+        let quotas = Arc::clone(required(&service.quotas)?);
         let topic = image.topic(name).cloned().ok_or_else(|| ControlError::UnknownTopic(format!("{name:.250}")))?;
         Ok(Self {
             image,
@@ -136,11 +137,14 @@ impl Leaders {
         most: usize,
     ) -> Result<Vec<Result<FetchedPartition, FetchFailure>>, ControlError> {
         let leader = from.first().map_or(NO_LEADER, |(partition, _)| self.leader(*partition));
-        let positions = Vec::from_iter(from.iter().map(|&(partition, offset)| FetchPosition {
-            partition: PartitionRef::of(&self.topic, partition),
-            offset,
-            last_epoch: None,
-        }));
+        let positions: Vec<_> = from
+            .iter()
+            .map(|&(partition, offset)| FetchPosition {
+                partition: PartitionRef::of(&self.topic, partition),
+                offset,
+                last_epoch: None,
+            })
+            .collect();
         let [max_bytes, partition_max_bytes] =
             [FETCH_BYTES, most].map(|bytes| i32::try_from(bytes).unwrap_or(i32::MAX));
         let options = FetchOptions { max_bytes, partition_max_bytes, ..FetchOptions::COMMITTED };

@@ -70,7 +70,8 @@ impl RecordService {
             let caller = Caller::Node(node);
             loop {
                 sleep(INTERVAL).await;
-                let (image, mut before) = (cluster.image(), std::mem::take(&mut watched));
+                let image = cluster.image();
+                let mut before = std::mem::take(&mut watched);
                 lock(&self.dead_letter_counts).retain(|at, _| image.topic_by_id(at.topic).is_some());
                 for name in self.dead_letter_sources(&caller, &image).into_keys() {
                     let leader =

@@ -129,7 +129,8 @@ impl RecordService {
         &self,
         job: impl FnOnce(&CancelToken) -> T + Send + 'static,
     ) -> Result<T, ControlError> {
-        let (_searching, began) = (self.readers.search().await?, tokio::time::Instant::now());
+        let _searching = self.readers.search().await?;
+        let began = tokio::time::Instant::now();
         let result = required(&self.sandboxes)?.in_background(job).await.ok_or_else(panicked)?;
         tokio::time::sleep(began.elapsed()).await;
         Ok(result)
@@ -154,7 +155,8 @@ impl RecordService {
         RecordQuery { exact, key_decoder, value_decoder, .. }: RecordQuery,
     ) -> Result<Found, ControlError> {
         self.guard.authorize(caller, Operation::Read, Resource::topic(topic))?;
-        let (partition, max_bytes) = (Some(partition), Some(max_bytes));
+        let partition = Some(partition);
+        let max_bytes = Some(max_bytes);
         let query = RecordsQuery {
             partition,
             offset: Some(offset),
@@ -167,7 +169,8 @@ impl RecordService {
         let until = Some(Offset::new(offset.saturating_add(1)));
         let options = ReadOptions { keeps_whole, until, ..ReadOptions::of(&query)? };
         let Page { mut found, answer } = Reader::open(self, caller, topic, options).await?.page(1, RECORD_TIME).await?;
-        let (progress, place) = (answer.progress, format!("the offset {offset} of this partition of {topic}"));
+        let progress = answer.progress;
+        let place = format!("the offset {offset} of this partition of {topic}");
         found.pop().ok_or_else(|| match (progress.unanswered.first(), progress.skipped_records.first()) {
             (Some(failed), _) => ControlError::Unavailable(format!("{place} cannot be read now: {}", failed.reason)),
             (None, Some(skipped)) => ControlError::Access {

@@ -9,9 +9,9 @@ use millrace_model::Offset;
 
 /// The bytes after which keys and values are cut by default.
 const CUT: u32 = 16 << 10;
-/// The most bytes of a key or a value that a response has.
+/// Maximum number of bytes of a key or a value that a response has.
 pub(crate) const LONGEST_CUT: u32 = 1 << 20;
-/// The most bytes of a condition, and of the text of a search.
+/// Maximum number of bytes of a condition, and of the text of a search.
 const LONGEST_CONDITION: usize = 16 << 10;
 
 /// What a reader reads, and what it keeps of a record.
@@ -59,7 +59,8 @@ impl ReadOptions {
             return Err(invalid(format!("`text` has more than {LONGEST_CONDITION} bytes")));
         }
         let phrase = query.text.as_deref().filter(|text| !text.is_empty()).map(Phrase::new);
-        let (is_waiting_only, cut) = (query.waiting, cut as usize);
+        let is_waiting_only = query.waiting;
+        let cut = cut as usize;
         Ok(Self {
             cursor,
             condition,

@@ -43,7 +43,8 @@ fn folded(text: &str) -> String {
 
 /// Replaces the escapes of JSON strings by their characters. Other backslashes stay.
 fn unescaped(text: &str) -> String {
-    let (mut plain, mut rest) = (String::with_capacity(text.len()), text);
+    let mut plain = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once('\\') {
         let (character, length) = escaped_character(after).unwrap_or(('\\', 0));
         plain.push_str(before);

@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 const PAGE_BYTES: (usize, usize) = (1 << 20, 8 << 20);
 /// A page ends after it has fetched so many bytes.
 const SCANNED_BYTES: u64 = 256 << 20;
-/// The most partitions of a fetch.
+/// Maximum number of partitions of a fetch.
 pub(super) const FETCH_PARTITIONS: usize = 256;
 /// The least time of a job, so that a fetch at the end of a page is not wasted.
 const JOB_TIME: Duration = Duration::from_millis(200);
@@ -71,7 +71,8 @@ impl Reader {
         name: &str,
         mut options: ReadOptions,
     ) -> Result<Self, ControlError> {
-        let (leaders, cursor) = (Leaders::new(service, caller, name)?, &mut options.cursor);
+        let leaders = Leaders::new(service, caller, name)?;
+        let cursor = &mut options.cursor;
         let mut partitions = Vec::from_iter(leaders.partitions());
         let count = partitions.len();
         partitions.retain(|partition| cursor.partition.is_none_or(|wanted| wanted == partition.get()));
@@ -94,7 +95,9 @@ impl Reader {
             Some(condition) => Some(Arc::new(Search::start(service, caller, name, condition).await?)),
             None => None,
         };
-        let (service, caller, topic) = (Arc::clone(service), caller.clone(), (name.to_owned(), leaders.topic.id));
+        let service = Arc::clone(service);
+        let caller = caller.clone();
+        let topic = (name.to_owned(), leaders.topic.id);
         Ok(Self { service, caller, topic, options, search, tracks, newer: None, progress: ReadProgress::default() })
     }
 
@@ -112,7 +115,7 @@ impl Reader {
         let leaders = self.leaders().await?;
         let added = leaders.partitions().skip(self.tracks.len()).filter(|_| self.options.cursor.partition.is_none());
         self.tracks.extend(added.map(|partition| PartitionCursor::new(partition, Some(Offset::ZERO))));
-        let known = Vec::from_iter(self.tracks.iter().filter(|it| it.bounds.is_some()).map(|it| it.partition));
+        let known: Vec<_> = self.tracks.iter().filter(|it| it.bounds.is_some()).map(|it| it.partition).collect();
         let mut ends = leaders.offsets(&known, OffsetSpec::LastStable).await;
         for track in &mut self.tracks {
             let end = ends.remove(&track.partition).and_then(Result::ok);
@@ -128,11 +131,14 @@ impl Reader {
         let room = (limit, if keeps_whole { PAGE_BYTES.1 } else { PAGE_BYTES.0 });
         let mut selection = Selection::new(is_newest, std::mem::take(&mut self.tracks), room);
         self.locate(&leaders, &mut selection, limit).await?;
-        let (until, remaining) = (Instant::now() + time, selection.remaining());
+        let until = Instant::now() + time;
+        let remaining = selection.remaining();
         let decoder =
             Decoder::new(&self.service, &self.caller, &leaders.image, &leaders.topic).with(self.options.decoders);
-        let (search, most_bytes) = (self.search.clone(), self.progress.scanned_bytes + SCANNED_BYTES);
-        let (phrase, pieces) = (self.options.phrase.clone(), VecDeque::new());
+        let search = self.search.clone();
+        let most_bytes = self.progress.scanned_bytes + SCANNED_BYTES;
+        let phrase = self.options.phrase.clone();
+        let pieces = VecDeque::new();
         let mut scan = Scan { selection, decoder, search, phrase, pieces, cut, keeps_whole, is_exact, until };
         self.progress.throttled_ms = 0;
         while Instant::now() < until && self.progress.scanned_bytes < most_bytes {
@@ -150,10 +156,11 @@ impl Reader {
 
     /// Finds the bounds and the edges that are not known.
     async fn locate(&mut self, leaders: &Leaders, selection: &mut Selection, limit: usize) -> Result<(), ControlError> {
-        let unknown = Vec::from_iter(selection.tracks.iter().filter(|it| it.bounds.is_none()).map(|it| it.partition));
-        let (began, start) = (required(&self.service.io)?.clock.now(), self.options.cursor.start);
-        let without_edge =
-            Vec::from_iter(selection.tracks.iter().filter(|it| it.edge.is_none()).map(|it| it.partition));
+        let unknown: Vec<_> = selection.tracks.iter().filter(|it| it.bounds.is_none()).map(|it| it.partition).collect();
+        let began = required(&self.service.io)?.clock.now();
+        let start = self.options.cursor.start;
+        let without_edge: Vec<_> =
+            selection.tracks.iter().filter(|it| it.edge.is_none()).map(|it| it.partition).collect();
         let (timed, time) = if let Start::Time(time) = start { (&without_edge[..], time) } else { (&[][..], 0) };
         let (mut starts, mut ends, mut times) = join3(
             leaders.offsets(&unknown, OffsetSpec::LogStart),
@@ -240,11 +247,13 @@ impl Reader {
 
     /// Fetches some partitions once, and scans their batches.
     async fn round(&mut self, leaders: &Leaders, mut scan: Scan, chosen: &[usize]) -> Result<Scan, ControlError> {
-        let (readers, plugins) = (&self.service.readers, required(&self.service.sandboxes)?);
+        let readers = &self.service.readers;
+        let plugins = required(&self.service.sandboxes)?;
         let searching = if scan.is_search() { Some(readers.search().await?) } else { None };
         let mut turn = readers.turn().await?;
-        let from = Vec::from_iter(chosen.iter().filter_map(|at| fetch_offset(&scan.selection, *at)));
-        let (fetched, mut is_stalled) = (leaders.fetch(&from).await?, false);
+        let from: Vec<_> = chosen.iter().filter_map(|at| fetch_offset(&scan.selection, *at)).collect();
+        let fetched = leaders.fetch(&from).await?;
+        let mut is_stalled = false;
         for ((&at, &(_, offset)), fetched) in chosen.iter().zip(&from).zip(fetched) {
             let size = fetched.as_ref().map_or(0, |fetched| fetched.records.len());
             self.progress.scanned_bytes += size as u64;
@@ -258,7 +267,8 @@ impl Reader {
                 failed => is_stalled |= stall(&mut scan.selection, at, failed.err().map(|it| it.reason)),
             }
         }
-        let (began, page_end) = (Instant::now(), scan.until);
+        let began = Instant::now();
+        let page_end = scan.until;
         while !scan.pieces.is_empty() {
             scan.decoder.load().await;
             scan.until = page_end.max(Instant::now() + JOB_TIME);
@@ -286,7 +296,8 @@ impl Reader {
     }
 
     fn end_page(&mut self, mut selection: Selection) -> Page {
-        let ((found, skipped, skips), progress) = (selection.take(), &mut self.progress);
+        let (found, skipped, skips) = selection.take();
+        let progress = &mut self.progress;
         progress.total = progress.scanned.saturating_add(selection.remaining());
         progress.matched += found.len() as u64;
         progress.skipped = progress.skipped.saturating_add(skipped);
@@ -303,11 +314,14 @@ impl Reader {
         let complete = failures.is_empty() && selection.remaining() == 0;
         let unanswered = failures.into_iter().map(|(reason, partitions)| UnansweredPartitions { partitions, reason });
         progress.unanswered = unanswered.collect();
-        let (tracks, first) = (&selection.tracks, self.options.cursor.first);
+        let tracks = &selection.tracks;
+        let first = self.options.cursor.first;
         let is_unread =
             |at: &usize| tracks.get(*at).is_some_and(|it| it.rank == i64::MIN) && selection.wanted(*at).is_some();
         self.options.cursor.first = (first..tracks.len()).chain(0..tracks.len()).find(is_unread).unwrap_or(0);
-        let (next, newer, progress) = (self.cursor(tracks).text(), self.newer.clone(), self.progress.clone());
+        let next = self.cursor(tracks).text();
+        let newer = self.newer.clone();
+        let progress = self.progress.clone();
         self.tracks = selection.tracks;
         Page {
             found,
@@ -341,7 +355,8 @@ impl Reader {
 }
 
 fn fetch_offset(selection: &Selection, at: usize) -> Option<(PartitionId, Offset)> {
-    let (rest, track) = (selection.wanted(at)?, selection.tracks.get(at)?);
+    let rest = selection.wanted(at)?;
+    let track = selection.tracks.get(at)?;
     let offset = if selection.is_newest { rest.end.plus(-track.window).max(rest.start) } else { rest.start };
     Some((track.partition, offset))
 }
@@ -362,8 +377,10 @@ fn piece(
     fetched: FetchedPartition,
     (has_room, is_view): (bool, bool),
 ) -> Option<FetchedBatches> {
-    let (rest, (batches, mut aborted)) = (selection.wanted(at)?, fetched.into_batches());
-    let (first, end) = (batches.first()?.header().base_offset, batches.last()?.header().next_offset());
+    let rest = selection.wanted(at)?;
+    let (batches, mut aborted) = fetched.into_batches();
+    let first = batches.first()?.header().base_offset;
+    let end = batches.last()?.header().next_offset();
     let with_records = batches.into_iter().map(|batch| {
         let has_records = aborted.admits(&batch) && !batch.header().attributes.is_control();
         (batch, has_records)

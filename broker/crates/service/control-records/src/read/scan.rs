@@ -16,13 +16,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// The most bytes to which a batch is decompressed.
+/// Maximum number of bytes to which a batch is decompressed.
 pub(super) const DECOMPRESSED_BYTES: usize = 64 << 20;
-/// The most records of a batch that one job looks at. A small compressed batch can have millions.
+/// Maximum number of records of a batch that one job looks at. A small compressed batch can have millions.
 const BATCH_RECORDS: usize = 1 << 16;
 /// The records that are decoded together end after so many bytes.
 const SLICE_BYTES: usize = 1 << 20;
-/// The most records that are decoded together: for a search, and otherwise.
+/// Maximum number of records that are decoded together: for a search, and otherwise.
 const SLICE_RECORDS: (usize, usize) = (4096, 16);
 
 /// The fetched batches of one partition.
@@ -81,12 +81,14 @@ impl Row<'_> {
         let [key, value] = self.parts.each_ref().map(|part| part.bytes.as_deref());
         let Some(types) = types else { return batch.append(self.timestamp, key, value, self.record.headers().into()) };
         let own = self.record.headers().iter().map(|header| (header.key, header.value));
-        let pairs = Vec::from_iter(own.chain([(json_scan::types::HEADER.as_bytes(), Some(&types[..]))]));
+        let pairs: Vec<_> = own.chain([(json_scan::types::HEADER.as_bytes(), Some(&types[..]))]).collect();
         batch.append(self.timestamp, key, value, HeaderSource::Pairs(&pairs))
     }
 
     fn whole(&self) -> Result<WholeRecord, BuildError> {
-        let (mut stored, mut decoded, record) = (BatchBuilder::new(), BatchBuilder::new(), &self.record);
+        let mut stored = BatchBuilder::new();
+        let mut decoded = BatchBuilder::new();
+        let record = &self.record;
         stored.append(self.timestamp, record.key(), record.value(), record.headers().into())?;
         let stored = stored.build()?;
         if self.parts.iter().all(|part| part.schema.is_none()) {
@@ -143,7 +145,8 @@ impl Scan {
     }
 
     fn batch(&mut self, piece: &FetchedBatches, batch: &Batch, cancel: &CancelToken) -> Result<BatchEnd, String> {
-        let (header, is_newest) = (batch.header(), self.selection.is_newest);
+        let header = batch.header();
+        let is_newest = self.selection.is_newest;
         let Some(rest) = self.selection.wanted(piece.at) else { return Ok(BatchEnd::Left) };
         let wanted = rest.start.max(piece.offsets.start).max(header.base_offset)..rest.end.min(header.next_offset());
         let plain = rewrite::plain_records(batch, DECOMPRESSED_BYTES).map_err(|error| error.to_string());
@@ -173,7 +176,8 @@ impl Scan {
     /// Decodes the next slice of records.
     fn decode<'a>(&mut self, header: &BatchHeader, records: &mut impl Iterator<Item = RecordView<'a>>) -> Vec<Row<'a>> {
         let most = if self.is_search() { SLICE_RECORDS.0 } else { SLICE_RECORDS.1 };
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         while rows.len() < most
             && bytes < SLICE_BYTES
             && let Some(record) = records.next()
@@ -255,7 +259,8 @@ pub(super) fn nearest<'a>(
     wanted: &Range<Offset>,
     is_newest: bool,
 ) -> Result<(Vec<RecordView<'a>>, bool), String> {
-    let (mut records, mut are_all) = (VecDeque::new(), true);
+    let mut records = VecDeque::new();
+    let mut are_all = true;
     let mut possible = header.base_offset..header.next_offset();
     for record in Records::new(plain, header.records_count) {
         let record = record.map_err(|error| error.to_string())?;

@@ -9,7 +9,7 @@ use millrace_model::{Batch, Offset, PartitionId, Timestamp};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The most skipped records that are named.
+/// Maximum number of skipped records that are named.
 pub(super) const NAMED_SKIPS: usize = 10;
 
 /// The place of a reader in one partition.
@@ -39,7 +39,8 @@ impl PartitionCursor {
 
     /// Returns the offsets that are left, unless they are unknown.
     pub fn rest(&self, is_newest: bool) -> Option<Range<Offset>> {
-        let (edge, bounds) = (self.edge?, self.bounds.as_ref()?);
+        let edge = self.edge?;
+        let bounds = self.bounds.as_ref()?;
         Some(if is_newest { bounds.start.min(edge)..edge } else { edge..bounds.end.max(edge) })
     }
 }
@@ -75,7 +76,7 @@ struct Candidate {
 pub(super) struct Selection {
     pub is_newest: bool,
     pub tracks: Vec<PartitionCursor>,
-    /// The most records and the most bytes. One record always fits.
+    /// Maximum number of records and the most bytes. One record always fits.
     room: (usize, usize),
     bytes: usize,
     candidates: BTreeMap<SortKey, Candidate>,
@@ -87,7 +88,9 @@ pub(super) struct Selection {
 impl Selection {
     pub fn new(is_newest: bool, mut tracks: Vec<PartitionCursor>, room: (usize, usize)) -> Self {
         for track in &mut tracks {
-            (track.failure, track.stalls, track.skipped) = (None, 0, 0);
+            track.failure = None;
+            track.stalls = 0;
+            track.skipped = 0;
         }
         Self { is_newest, tracks, room, ..Self::default() }
     }
@@ -134,7 +137,9 @@ impl Selection {
         let Some(track) = self.tracks.get_mut(at) else { return };
         track.skipped = track.skipped.saturating_add(records);
         if self.skips.len() < NAMED_SKIPS {
-            let (partition, offset, reason) = (track.partition.get(), offset.get(), format!("{reason:.500}"));
+            let partition = track.partition.get();
+            let offset = offset.get();
+            let reason = format!("{reason:.500}");
             self.skips.push((at, SkippedRecord { partition, offset, reason }));
         }
     }
@@ -161,7 +166,9 @@ impl Selection {
         (self.bytes, self.cutoff) = (self.bytes - bytes, Some(key));
         if let Some(track) = self.tracks.get_mut(at) {
             let edge = Offset::new(found.info.offset).plus(self.is_newest.into());
-            (track.edge, track.rank, track.skipped) = (Some(edge), rank, skipped);
+            track.edge = Some(edge);
+            track.rank = rank;
+            track.skipped = skipped;
         }
     }
 

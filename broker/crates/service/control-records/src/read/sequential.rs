@@ -83,7 +83,7 @@ impl SequentialReader {
     pub fn await_transactions(&mut self) -> BoxFuture<'_, Result<(), ControlError>> {
         Box::pin(async move {
             let stored = loop {
-                let all = Vec::from_iter(self.backlog.offsets.keys().copied());
+                let all: Vec<_> = self.backlog.offsets.keys().copied().collect();
                 let ends = self.leaders().await?.offsets(&all, OffsetSpec::HighWatermark).await;
                 let failure = ends.iter().find_map(|(partition, end)| Some((*partition, end.clone().err()?)));
                 let Some((partition, reason)) = failure else { break ends };
@@ -107,7 +107,8 @@ impl SequentialReader {
     /// gives up if the keys need more than so many bytes of memory. For a view, it fails then.
     pub fn skip_replaced(&mut self, memory: u64) -> BoxFuture<'_, Result<(), ControlError>> {
         Box::pin(async move {
-            let (mut first, leaders) = (self.clone(), self.leaders().await?);
+            let mut first = self.clone();
+            let leaders = self.leaders().await?;
             // A record that a view leaves out also replaces the earlier ones of its key. Only offsets leave the survey.
             if leaders.topic.view_of.is_some() {
                 let source = leaders.image.source(&leaders.topic);
@@ -184,14 +185,16 @@ impl SequentialReader {
                 let Err((partition, reason)) = self.locate(&leaders).await else { break };
                 self.fail(partition, &reason).await?;
             }
-            (self.total, self.failure) = (self.total + self.backlog.remaining().saturating_sub(before), None);
+            self.total += self.backlog.remaining().saturating_sub(before);
+            self.failure = None;
             Ok(())
         })
     }
 
     async fn locate(&mut self, leaders: &Leaders) -> Result<(), (PartitionId, String)> {
-        let (all, from) = (Vec::from_iter(leaders.partitions()), *self.times.start());
-        let new = Vec::from_iter(all.iter().copied().filter(|it| !self.backlog.offsets.contains_key(it)));
+        let all = Vec::from_iter(leaders.partitions());
+        let from = *self.times.start();
+        let new: Vec<_> = all.iter().copied().filter(|it| !self.backlog.offsets.contains_key(it)).collect();
         // The ends come first. Otherwise a record that arrives in between would be before the start of its partition.
         let ends = leaders.offsets(&all, OffsetSpec::LastStable).await;
         let first = if from > 0 { OffsetSpec::Time(from, Isolation::ReadCommitted) } else { OffsetSpec::LogStart };
@@ -231,7 +234,8 @@ impl SequentialReader {
         halts: bool,
     ) -> BoxFuture<'_, Result<Portion, ControlError>> {
         Box::pin(async move {
-            let (leaders, mut portion) = (self.leaders().await?, Portion::new(topic, check, self.times.clone(), halts));
+            let leaders = self.leaders().await?;
+            let mut portion = Portion::new(topic, check, self.times.clone(), halts);
             if self.backlog.batches.is_empty() {
                 self.fetch(&leaders, first, &mut portion).await?;
             }
@@ -267,7 +271,7 @@ impl SequentialReader {
         }
         let others = self.unread().filter(|it| *it != first && leaders.leader(*it) == leaders.leader(first));
         let chosen = [first].into_iter().chain(others).take(FETCH_PARTITIONS);
-        let from = Vec::from_iter(chosen.filter_map(|it| Some((it, self.backlog.offsets.get(&it)?.start))));
+        let from: Vec<_> = chosen.filter_map(|it| Some((it, self.backlog.offsets.get(&it)?.start))).collect();
         let turn = self.service.readers.turn().await?;
         let all = leaders.fetch(&from).await?;
         drop(turn);

@@ -8,7 +8,7 @@ use millrace_api::{HeaderInfo, Payload, PayloadEncoding};
 use millrace_model::record::Headers;
 use millrace_schema::Format;
 
-/// The most headers of a record that are shown.
+/// Maximum number of headers of a record that are shown.
 const HEADERS: usize = 100;
 /// The bytes after which the name of a header is cut, and the least bytes after which its value is.
 const HEADER_BYTES: usize = 256;

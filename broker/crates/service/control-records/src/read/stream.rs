@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 /// The time after which a page ends, so that the client sees the progress.
 const PAGE_TIME: Duration = Duration::from_secs(1);
-/// The most records of a page.
+/// Maximum number of records of a page.
 const PAGE_RECORDS: usize = 1000;
 /// The pause before the leaders are asked again, and what each partition adds to it. A fetch that waited for records would
 /// either keep a turn of the budget, or get batches without one.
@@ -50,9 +50,11 @@ impl RecordService {
     ) -> Result<(RecordStream, StreamSlot), ControlError> {
         self.guard.authorize(caller, Operation::Read, Resource::topic(topic))?;
         let left = query.limit.map(|_| options::limit(query, (1, u32::MAX))).transpose()?;
-        let (options, slot) = (ReadOptions::of(query)?, self.readers.stream(caller)?);
+        let options = ReadOptions::of(query)?;
+        let slot = self.readers.stream(caller)?;
         let reader = Reader::open(self, caller, topic, options).await?;
-        let (follows, scanned) = (query.follow, (0, Instant::now()));
+        let follows = query.follow;
+        let scanned = (0, Instant::now());
         Ok((RecordStream { reader, follows, left, is_idle: false, scanned, has_ended: false }, slot))
     }
 }
@@ -79,7 +81,8 @@ impl RecordStream {
         if let Some(failed) =
             progress.unanswered.first().filter(|_| !self.follows && self.scanned.1.elapsed() > PATIENCE)
         {
-            let (count, reason) = (failed.partitions.len(), &failed.reason);
+            let count = failed.partitions.len();
+            let reason = &failed.reason;
             return Err(ControlError::Unavailable(format!("{count} partitions cannot be read: {reason}")));
         }
         self.left = self.left.map(|left| left - page.records.len());

@@ -139,7 +139,8 @@ impl Upload<'_> {
     }
 
     async fn store(&mut self, Part { lines, values }: Part) -> Result<(), Failure> {
-        let (call, mut done) = (self.call, 0);
+        let call = self.call;
+        let mut done = 0;
         let key = self
             .encode(RecordPart::Key, Vec::from_iter(self.key.clone()))
             .await
@@ -149,9 +150,10 @@ impl Upload<'_> {
         while let Some(rest @ [_, ..]) = values.get(done..) {
             let lines = lines.get(done..).unwrap_or_default();
             let batch = self.service.ingest(&call.caller, call.name(), (self.partition, key.as_deref()), rest).await;
-            let (batch, line) =
-                (batch.map_err(|error| Failure::new(error, lines))?, |index: usize| lines.get(index).copied());
-            let (count, last) = (batch.records, line(batch.records - 1).unwrap_or_default());
+            let batch = batch.map_err(|error| Failure::new(error, lines))?;
+            let line = |index: usize| lines.get(index).copied();
+            let count = batch.records;
+            let last = line(batch.records - 1).unwrap_or_default();
             self.partition = Some(batch.partition);
             let all = self.stored.take().map_or(batch, |(it, _)| IngestAnswer { records: it.records + count, ..it });
             self.stored = Some((all, last));

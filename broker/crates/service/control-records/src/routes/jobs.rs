@@ -18,7 +18,8 @@ pub(super) fn routes(service: &Arc<RecordService>) -> Vec<Route> {
         Route::new(Method::POST, path, to_service(Topic(Read), service, receive), "Waits for jobs, and locks them")
             .takes(Content::json::<ReceiveRequest>())
             .returns(Content::json::<ReceiveAnswer>());
-    let (plain, delayed) = (Content::json::<ReceiptsRequest>(), Content::json::<ReleaseRequest>());
+    let plain = Content::json::<ReceiptsRequest>();
+    let delayed = Content::json::<ReleaseRequest>();
     let others = [
         (
             "/v1/topics/{name}/queues/{group}/accept",
@@ -52,7 +53,8 @@ pub(super) fn routes(service: &Arc<RecordService>) -> Vec<Route> {
 
 /// The server drops this future if the client closes its connection.
 async fn receive(service: Arc<RecordService>, call: Call) -> Answer {
-    let (request, port) = (call.json().await?, call.lasting());
+    let request = call.json().await?;
+    let port = call.lasting();
     let names = (call.name(), call.segment("group"));
     let received = tokio::select! {
         biased;

@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use std::borrow::Cow;
 use text_lines::Form;
 
-/// The most records of a part.
+/// Maximum number of records of a part.
 const MOST: usize = 100_000;
 
 /// Values, and the numbers of their lines.
@@ -81,11 +81,13 @@ impl<'a> JsonLines<'a> {
 
     /// Takes complete lines from the bytes that have arrived.
     fn split(&mut self) -> Result<Part, ApiError> {
-        let (mut part, mut start) = (Part::default(), 0);
+        let mut part = Part::default();
+        let mut start = 0;
         while let Some(form) = self.form.as_mut().filter(|_| part.values.len() < MOST)
             && let Some((line, used)) = form.line(self.rest.get(start..).unwrap_or_default(), self.is_all)
         {
-            (start, self.line) = (start + used, self.line + 1);
+            start += used;
+            self.line += 1;
             let line = form.to_utf8(line).map_err(|error| invalid(format!("line {} {error}", self.line)))?;
             let Some(value) = text_lines::json_line(&line).map(<[u8]>::trim_ascii) else { continue };
             check(self.line, value)?;

@@ -35,7 +35,7 @@ const READ_TIME: Duration = Duration::from_secs(3);
 const RUN_TIME: Duration = Duration::from_secs(10);
 /// A response ends after the record with which it has about so many bytes.
 const ANSWER_BYTES: usize = 4 << 20;
-/// The most bytes of a table, and of the states of an aggregate.
+/// Maximum number of bytes of a table, and of the states of an aggregate.
 const STORE_BYTES: u64 = 32 << 20;
 
 /// A started pipeline of the file.
@@ -173,11 +173,13 @@ impl Pipeline {
 impl Trial<'_> {
     async fn start(&mut self, bundle: &ApplyRequest) -> Result<(), ControlError> {
         let (desired, planned) = self.service.files.plan_trial(self.caller, self.name, bundle).await?;
-        let (plugins, mut problems) = (required(&self.service.sandboxes)?, Vec::new());
+        let plugins = required(&self.service.sandboxes)?;
+        let mut problems = Vec::new();
         for Desired { file, attachments, .. } in &desired {
             let left_out = "a trial does not run the query that defines the topic; `millrace sql --file FILE` does";
             self.notes.extend(file.query.as_ref().map(|_| left_out.to_owned()));
-            let (topic, all) = (&file.name.value, file.plugins.iter().zip(attachments));
+            let topic = &file.name.value;
+            let all = file.plugins.iter().zip(attachments);
             let (followers, chained): (Vec<_>, Vec<_>) = all.partition(|(_, it)| it.stage == Stage::Follow);
             let groups = Vec::from_iter([chained].into_iter().chain(followers.into_iter().map(|one| vec![one])));
             for group in groups {
@@ -192,9 +194,12 @@ impl Trial<'_> {
                                 sandbox.set_table(at, table);
                             }
                         }
-                        let (topic, sandbox, table) = (topic.clone(), Arc::new(sandbox), self.table(first).await?);
+                        let topic = topic.clone();
+                        let sandbox = Arc::new(sandbox);
+                        let table = self.table(first).await?;
                         let is_later_step = self.pipelines.last().is_some_and(Pipeline::passes_on);
-                        let (states, at_end) = (BTreeMap::new(), None);
+                        let states = BTreeMap::new();
+                        let at_end = None;
                         self.pipelines.push(Pipeline {
                             topic,
                             attachments,
@@ -215,7 +220,8 @@ impl Trial<'_> {
     /// Reads the table of a plugin, if it has one.
     async fn table(&mut self, attachment: &Attachment) -> Result<Option<KeyedStore>, ControlError> {
         let Some(lookup) = attachment.lookup_table() else { return Ok(None) };
-        let (name, table) = (&lookup.topic, KeyedStore::table(lookup.history_ms));
+        let name = &lookup.topic;
+        let table = KeyedStore::table(lookup.history_ms);
         // The same files may create it.
         if self.service.metadata.image().topic(name).is_none() {
             return Ok(Some(table));

@@ -14,9 +14,9 @@ use millrace_plugins::{Route, SandboxOutput};
 use millrace_schema::Part;
 use std::sync::Arc;
 
-/// The most results of a record that are shown.
+/// Maximum number of results of a record that are shown.
 const RESULTS: usize = 20;
-/// The most results of a record that the next step gets.
+/// Maximum number of results of a record that the next step gets.
 pub(super) const PASSED_ON: usize = 200;
 
 /// The runs of one pipeline for one stored record, or for the end of the input.
@@ -49,7 +49,7 @@ fn single(timestamp: Timestamp, record: &RecordView<'_>, headers: HeaderSource<'
 pub(super) fn without_dead_letter_headers(dead_letter: &Batch) -> Result<Batch, &'static str> {
     let original = with_record(dead_letter, |record| {
         let (info, own) = dead_letters::read(record, dead_letter.header().base_timestamp)?;
-        let mut headers = Vec::from_iter(record.headers().iter().take(own).map(|header| (header.key, header.value)));
+        let mut headers: Vec<_> = record.headers().iter().take(own).map(|header| (header.key, header.value)).collect();
         millrace_dead_letter_format::times::restore_delivery_time(&mut headers, |name| name.as_bytes());
         single(Timestamp::new(info.timestamp), record, HeaderSource::Pairs(&headers))
     });
@@ -60,7 +60,7 @@ pub(super) fn without_dead_letter_headers(dead_letter: &Batch) -> Result<Batch, 
 /// names.
 pub(super) fn without_origin(batch: &Batch) -> Option<(Batch, (String, i32, i64))> {
     let found = with_record(batch, |record| {
-        let mut headers = Vec::from_iter(record.headers().iter().map(|header| (header.key, header.value)));
+        let mut headers: Vec<_> = record.headers().iter().map(|header| (header.key, header.value)).collect();
         let (name, value) = headers.pop()?;
         let (topic, partition, offset) = origin_in_header(name, value?)?;
         let plain = single(batch.header().base_timestamp, record, HeaderSource::Pairs(&headers))?;
@@ -81,7 +81,8 @@ pub(super) fn step_of_dead_letter(dead_letter: &Batch) -> Option<String> {
 impl PipelineRuns {
     /// Returns the result, and the first records for the next step, each as a batch.
     pub fn show(&self) -> (TrialResult, Vec<Batch>) {
-        let (mut passed_on, mut is_same) = (Vec::new(), true);
+        let mut passed_on = Vec::new();
+        let mut is_same = true;
         let mut result = not_run("no record reaches it".to_owned());
         if self.runs.is_empty() {
             return (result, passed_on);
@@ -94,7 +95,8 @@ impl PipelineRuns {
             };
             result.refusals.extend(refusals.iter().take(RESULTS).map(|(at, it)| self.refusal(*at, &it.reason)));
             let Some(batch) = batch else { continue };
-            let (section, header) = (batch.records_section(), batch.header());
+            let section = batch.records_section();
+            let header = batch.header();
             result.record_count += u64::from(header.records_count.unsigned_abs());
             let room = PASSED_ON.saturating_sub(passed_on.len());
             for (at, record) in Records::new(&section, header.records_count).flatten().take(room).enumerate() {
@@ -159,7 +161,8 @@ impl PipelineRuns {
         let is_own = |name: &[u8]| Part::BOTH.iter().all(|part| name != part.header());
         let is_unchanged = with_record(input, |input| {
             let is_given = |part: Part| part.of(input.key(), input.value()) == part.of(result.key(), result.value());
-            let (given, returned) = (input.headers().iter(), result.headers().iter());
+            let given = input.headers().iter();
+            let returned = result.headers().iter();
             Part::BOTH.into_iter().all(|part| is_given(part) || self.is_stored(result, part))
                 && given.filter(|it| is_own(it.key)).eq(returned.filter(|it| is_own(it.key)))
         });
@@ -183,7 +186,8 @@ pub(super) fn weight(record: &TrialRecord) -> usize {
 
 /// Returns how a plugin of a topic runs differently in a trial. It gets at most `memory` bytes.
 pub(super) fn notes_on_plugin(topic: &str, attachment: &Attachment, memory: u64) -> Vec<String> {
-    let (grants, follow) = (&attachment.grants, attachment.follow.as_ref());
+    let grants = &attachment.grants;
+    let follow = attachment.follow.as_ref();
     let has_state = follow.is_some_and(|follow| follow.state_bytes.is_some());
     let is_repartitioned = topic.starts_with(REPARTITION_PREFIX);
     let notes = [

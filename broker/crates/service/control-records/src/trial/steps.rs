@@ -80,11 +80,15 @@ impl Trial<'_> {
             }
         }
         let found = merged(topics);
-        let (mut records, mut bytes, until, all) = (Vec::new(), 0, Instant::now() + RUN_TIME, found.len());
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        let until = Instant::now() + RUN_TIME;
+        let all = found.len();
         for (input, found) in found {
             let tried = timeout_at(until, self.record(input, found, are_dead_letters)).await;
             let Some(record) = tried.ok().transpose()?.filter(|_| bytes < ANSWER_BYTES) else {
-                let (seconds, left) = (RUN_TIME.as_secs(), all - records.len());
+                let seconds = RUN_TIME.as_secs();
+                let left = all - records.len();
                 self.notes
                     .push(format!("{left} records are left out, because a trial ends after {seconds} s or 4 MiB"));
                 return Ok(records);
@@ -151,17 +155,21 @@ impl Trial<'_> {
         found: Option<Arc<Found>>,
     ) -> Result<Vec<Option<TrialResult>>, ControlError> {
         let service = self.service;
-        let (plugins, clock) = (required(&service.sandboxes)?, required(&service.clock)?);
+        let plugins = required(&service.sandboxes)?;
+        let clock = required(&service.clock)?;
         let caller = self.caller.with_roles(&service.metadata.image()).client().cloned().map(Arc::new);
-        let (until, mut all) = (if found.is_some() { 0 } else { END_OF_INPUT }, Vec::new());
+        let until = if found.is_some() { 0 } else { END_OF_INPUT };
+        let mut all = Vec::new();
         for at in 0..self.pipelines.len() {
             let next = self.step_after(at);
             let Some(pipeline) = self.pipelines.get_mut(at) else { break };
-            let (is_internal, mut runs) = (pipeline.topic.starts_with(REPARTITION_PREFIX), Vec::new());
+            let is_internal = pipeline.topic.starts_with(REPARTITION_PREFIX);
+            let mut runs = Vec::new();
             let mut last = (self.name.to_owned(), 0, 0);
             for StepInput { record, origin } in waiting.remove(&at).unwrap_or_default() {
                 let partition = PartitionId::new(if is_internal { 0 } else { origin.1 });
-                let (topic, now) = (pipeline.topic.as_str().into(), clock.now());
+                let topic = pipeline.topic.as_str().into();
+                let now = clock.now();
                 let context =
                     StageContext { topic, partition, now, offsets: RecordOffsets::None, caller: caller.clone() };
                 let stores = Stores { origins: pipeline.origins(&origin), ..pipeline.stores(partition) };
@@ -215,7 +223,8 @@ impl Trial<'_> {
     /// Returns the pipelines that get a stored record of a topic.
     fn readers_of_stored(&self, topic: &str, found: &Found) -> Result<Waiting, String> {
         let whole = found.whole.as_ref().ok_or("the record was not kept")?;
-        let (origin, mut waiting) = ((topic.to_owned(), found.info.partition, found.info.offset), Waiting::new());
+        let origin = (topic.to_owned(), found.info.partition, found.info.offset);
+        let mut waiting = Waiting::new();
         for (at, pipeline) in self.pipelines.iter().enumerate() {
             let record = match pipeline.has_input(topic) {
                 true => whole.decoded.clone(),
@@ -232,7 +241,8 @@ impl Trial<'_> {
     async fn readers_of_dead_letter(&self, found: &Found) -> Result<Waiting, String> {
         let dead_letter =
             found.info.dead_letter.as_ref().ok_or("it is not a dead letter: no headers name its topic")?;
-        let (topic, partition) = (dead_letter.topic.as_str(), dead_letter.partition.unwrap_or(0));
+        let topic = dead_letter.topic.as_str();
+        let partition = dead_letter.partition.unwrap_or(0);
         if rights::topic_of_file(topic) != self.name {
             return Err(format!("it is a dead letter of another topic, {topic:.250}"));
         }

@@ -27,13 +27,14 @@ impl Libraries {
         shared: &Path,
         note: &mut dyn FnMut(&str),
     ) -> Result<Self, BuildError> {
-        let (requirements, dependencies) = (requirements(sources)?, dependencies(sources, venv)?);
+        let requirements = requirements(sources)?;
+        let dependencies = dependencies(sources, venv)?;
         let listed: Vec<_> = requirements.lines().chain(dependencies.lines()).map(str::trim).collect();
         let listed: Vec<_> = listed.into_iter().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
         let work = absolute(&sources.path("target/millrace-python"))?;
         let libraries = Self { packages: work.join("packages"), work, are_listed: !listed.is_empty() };
-        let (stamp, wanted) =
-            (libraries.work.join("installed.txt"), format!("{}\n{}", shared.display(), listed.join("\n")));
+        let stamp = libraries.work.join("installed.txt");
+        let wanted = format!("{}\n{}", shared.display(), listed.join("\n"));
         if fs::read_to_string(&stamp).is_ok_and(|text| text == wanted) && !listed.iter().any(|line| names_a_file(line))
         {
             return Ok(libraries);

@@ -29,7 +29,7 @@ const SCRIPTS: [(&str, &str); 3] = [
     ("_millrace_main.py", include_str!("_millrace_main.py")),
     ("_millrace_pack.py", include_str!("_millrace_pack.py")),
 ];
-/// The most lines that are shown of an error of componentize-py.
+/// Maximum number of lines that are shown of an error of componentize-py.
 const LINES: usize = 20;
 
 pub(super) fn build(sources: &Sources, note: &mut dyn FnMut(&str)) -> Result<(), BuildError> {
@@ -91,7 +91,8 @@ impl Tool<'_> {
         if !is_covered || digest::hash_files(self.sources, &self.libraries.packages) != Some(before) {
             return Ok(());
         }
-        let ([project, packages], mut component) = (before, self.sources.read_component()?);
+        let [project, packages] = before;
+        let mut component = self.sources.read_component()?;
         let tool = ContentHash::of(COMPONENTIZE_PY.as_bytes());
         inputs::append(&mut component, &[tool, shared_hash(), project, packages]);
         self.sources.write_component(&component)

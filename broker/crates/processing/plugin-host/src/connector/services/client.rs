@@ -61,12 +61,14 @@ impl Services {
 
     /// Sends a request until it is answered or has no attempt left. `seed` is a random number.
     pub(super) async fn send(&self, client: &Client, request: &Prepared, seed: u64) -> Outcome {
-        let (address, limit) = (&request.origin.0, self.options.timeout);
+        let address = &request.origin.0;
+        let limit = self.options.timeout;
         if !client.gate.may_request(address) {
             return Outcome::Refused(format!("the grant `network` does not have {:.300}", address.to_string()));
         }
         // Requests that have failed together should not come back together.
-        let (mut pause, mut attempts) = (PAUSE.0 + Duration::from_millis(seed % 50), 0);
+        let mut pause = PAUSE.0 + Duration::from_millis(seed % 50);
+        let mut attempts = 0;
         loop {
             if let Err(left) = self.await_retry_after(&request.origin).await {
                 let seconds = left.as_secs();
@@ -103,7 +105,8 @@ impl Services {
 
     /// Sends a request once. The text of an outage continues a sentence that begins with the address.
     async fn attempt(&self, client: &Client, request: &Prepared) -> Outcome {
-        let (origin, most) = (&request.origin, self.options.most_bytes);
+        let origin = &request.origin;
+        let most = self.options.most_bytes;
         let mut connection = match self.connection(client, origin).await {
             Ok(connection) => connection,
             Err(cause) => return Outcome::Outage(cause.to_owned()),
@@ -152,7 +155,8 @@ impl Services {
 
     /// Returns the connection to an origin that was used last, and closes those that have been idle for too long.
     fn take_idle(&self, origin: &Origin) -> Option<Connection> {
-        let (mut idle, now) = (lock(&self.idle), Instant::now());
+        let mut idle = lock(&self.idle);
+        let now = Instant::now();
         idle.retain(|(.., used)| now.saturating_duration_since(*used) < KEPT);
         let position = idle.iter().rposition(|(to, ..)| to == origin)?;
         Some(idle.remove(position).1)

@@ -114,7 +114,9 @@ fn send(state: &mut ConnectorState, request: Request) -> Result<(), Fault> {
     let prepared = Prepared::new(request, requests.services.most_bytes());
     let bytes = prepared.as_ref().map_or(0, |prepared| prepared.bytes as u64);
     state.base.memory.take(bytes)?;
-    let (services, client, seed) = (Arc::clone(&requests.services), state.client.clone(), state.base.random()?.u64());
+    let services = Arc::clone(&requests.services);
+    let client = state.client.clone();
+    let seed = state.base.random()?.u64();
     let exchange = async move {
         let (outcome, permit) = match prepared {
             Ok(prepared) => {

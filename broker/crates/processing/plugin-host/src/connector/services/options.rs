@@ -4,19 +4,19 @@ use serde_json::{Map, Value};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// The most bytes of all responses that an attachment may hold at the same time.
-const MOST_HELD: usize = 1 << 30;
+/// Maximum number of bytes of all responses that an attachment may hold at the same time.
+const MAX_HELD: usize = 1 << 30;
 
 /// How the requests of an attachment are sent.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Options {
-    /// The most requests that are under way on this node.
+    /// Maximum number of requests that are under way on this node.
     pub concurrency: usize,
     /// How often a request is sent before its service counts as down.
     pub attempts: usize,
     /// The time for one attempt, from connecting to the end of the response.
     pub timeout: Duration,
-    /// The most bytes of a request, and of the body of a response.
+    /// Maximum number of bytes of a request, and of the body of a response.
     pub most_bytes: usize,
     /// The statuses that the plugin gets although they usually mean an outage.
     pub no_retry: Vec<u16>,
@@ -44,7 +44,7 @@ impl Options {
         for (key, value) in table {
             options.set(key, value).map_err(|expected| format!("`http.{key}`: {expected}"))?;
         }
-        if options.concurrency.saturating_mul(options.most_bytes) > MOST_HELD {
+        if options.concurrency.saturating_mul(options.most_bytes) > MAX_HELD {
             return Err("`http`: `concurrency` times `max-size` can be at most 1 GiB; lower one of them".to_owned());
         }
         *config = Value::Object(rest).to_string();

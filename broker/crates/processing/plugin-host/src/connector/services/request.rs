@@ -8,7 +8,7 @@ use millrace_http_client::{Body, full};
 use millrace_plugin_types::Address;
 use wasmtime::component::{ComponentType, Lift, Lower};
 
-const MOST_HEADERS: usize = 100;
+const MAX_HEADERS: usize = 100;
 /// The headers that belong to the connection. With them, a request could reach another host or hide a second request.
 const RESERVED: [&str; 8] =
     ["connection", "content-length", "host", "keep-alive", "proxy-connection", "te", "transfer-encoding", "upgrade"];
@@ -59,8 +59,8 @@ impl Prepared {
         if bytes > most {
             return Err(format!("the request has {bytes} bytes, and `http.max-size` of the config allows {most}"));
         }
-        if given.len() > MOST_HEADERS {
-            return Err(format!("the request has more than {MOST_HEADERS} headers"));
+        if given.len() > MAX_HEADERS {
+            return Err(format!("the request has more than {MAX_HEADERS} headers"));
         }
         let method = Method::from_bytes(method.as_bytes()).ok().filter(|method| *method != Method::CONNECT);
         let method = method.ok_or("the method of the request is not valid")?;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most requests for one record. Each turn has a time limit of its own, so only this ends an endless loop of requests.
-const MOST_REQUESTS: u32 = 1000;
+/// Maximum number of requests for one record. Each turn has a time limit of its own, so only this ends an endless loop of requests.
+const MAX_REQUESTS: u32 = 1000;
 
 /// The progress of the records of a call.
 #[derive(Debug)]
@@ -21,7 +21,9 @@ pub(super) struct Schedule {
 
 impl Schedule {
     pub(super) fn new(keys: &[Option<Vec<u8>>], most_active: usize) -> Self {
-        let (mut ready, mut successors, mut latest) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
+        let mut ready = BTreeSet::new();
+        let mut successors = BTreeMap::new();
+        let mut latest = BTreeMap::new();
         for (index, key) in (0_u32..).zip(keys) {
             if let Some(previous) = key.as_deref().and_then(|key| latest.insert(key, index)) {
                 successors.insert(previous, index);
@@ -52,7 +54,7 @@ impl Schedule {
         let index = self.current.take().ok_or("calls `http.send` twice in a turn, or outside of one")?;
         let requests = self.active.entry(index).or_default();
         *requests += 1;
-        if *requests > MOST_REQUESTS { Err("sends more than 1,000 requests for one record") } else { Ok(index) }
+        if *requests > MAX_REQUESTS { Err("sends more than 1,000 requests for one record") } else { Ok(index) }
     }
 
     /// Begins the turn of a record whose request has ended.

@@ -53,7 +53,7 @@ fn is_comparable(of: Named, literal: &Literal, meaning: Option<&Meaning>) -> boo
 /// Returns why a test of the field at a path holds for no record of a version.
 fn mismatch(test: &Test, path: &[String], version: &Writer, knows_types: bool) -> Option<Mismatch> {
     let roots = Root::all(version);
-    let declared = Vec::from_iter(roots.iter().flat_map(|root| root.fields().declared(path)));
+    let declared: Vec<_> = roots.iter().flat_map(|root| root.fields().declared(path)).collect();
     if declared.is_empty() {
         return (!may_have(version, path)).then_some(Mismatch::Absent);
     }
@@ -62,7 +62,7 @@ fn mismatch(test: &Test, path: &[String], version: &Writer, knows_types: bool) -
         Check::Compare(..) | Check::In(_) => test.check.comparison(),
         _ => (Equal..=std::cmp::Ordering::Greater, &[Literal::Text(Vec::new())][..]),
     };
-    let named = Vec::from_iter(roots.iter().flat_map(|root| root.fields().named(path)).map(|it| it.of));
+    let named: Vec<_> = roots.iter().flat_map(|root| root.fields().named(path)).map(|it| it.of).collect();
     let meaning = |at: usize| test.meanings.get(at).and_then(Option::as_ref).filter(|_| knows_types);
     if !literals.iter().enumerate().any(|(at, literal)| named.iter().any(|of| is_comparable(*of, literal, meaning(at))))
     {
@@ -108,12 +108,15 @@ impl Findings {
                 None
             }
         };
-        let origins = Vec::from_iter(tests.iter().map(field));
+        let origins: Vec<_> = tests.iter().map(field).collect();
         let named: Vec<Names> = origins.iter().flatten().map(|origin| origin.path.clone()).collect();
-        let (mut never, mut no_longer, mut reasons) = (vec![None; tests.len()], vec![None; tests.len()], Vec::new());
+        let mut never = vec![None; tests.len()];
+        let mut no_longer = vec![None; tests.len()];
+        let mut reasons = Vec::new();
         for (((test, origin), never), no_longer) in tests.iter().zip(&origins).zip(&mut never).zip(&mut no_longer) {
             let Some(origin) = origin else { continue };
-            let (path, untyped) = (&origin.path, values.lost_type(plugin, Part::Value, &origin.path));
+            let path = &origin.path;
+            let untyped = values.lost_type(plugin, Part::Value, &origin.path);
             let in_version = |version| mismatch(test, path, version, untyped.is_none());
             let subject = format!("{} compares the field {} of {}", plugin.name, path.join("."), values.source.name);
             if origin.is_certain && orders_digits(test, path, latest) {
@@ -140,7 +143,8 @@ impl Findings {
             let why = untyped.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
             reasons.push((found.describe(&subject, latest) + &why, never.is_some(), is_broken));
         }
-        let (always, now) = (condition::evaluate(&whole, &never), condition::evaluate(&whole, &no_longer));
+        let always = condition::evaluate(&whole, &never);
+        let now = condition::evaluate(&whole, &no_longer);
         let outcome = now.map_or("", |holds| {
             if holds { "; every record meets the condition" } else { "; no record meets the condition" }
         });
@@ -165,7 +169,8 @@ impl Findings {
         let Some(latest) = values.versions(part_of(field)).last() else { return };
         let origin = origin(part_of(field), &field.path, &values.earlier);
         let Some(root) = Root::with_field(latest, &origin.path).filter(|_| origin.is_certain) else { return };
-        let (declared, named) = (root.fields().declared(&origin.path), root.fields().named(&origin.path));
+        let declared = root.fields().declared(&origin.path);
+        let named = root.fields().named(&origin.path);
         let can_be = |route: &String| {
             let is_time =
                 Moment::parse(route).is_some_and(|it| named.iter().any(|field| it.for_type(field.of).is_some()));

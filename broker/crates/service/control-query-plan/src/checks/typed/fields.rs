@@ -8,7 +8,7 @@ use millrace_schema::{FieldTypes, Format, Part, Registered, TaggedFields, Type, 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The most messages of a Protobuf schema that are compared, the most fields of each, and the most that a finding names.
+/// Maximum number of messages of a Protobuf schema that are compared, the most fields of each, and the most that a finding names.
 const MESSAGES: i32 = 50;
 const FIELDS: usize = 2000;
 const NAMED: usize = 5;
@@ -56,7 +56,8 @@ impl<'a> Root<'a> {
 
     /// Returns the paths of its fields that have no others in them, as far as it has no recursive type.
     fn leaves(self) -> Vec<Names> {
-        let (mut open, mut found) = (std::collections::VecDeque::from([Vec::new()]), Vec::new());
+        let mut open = std::collections::VecDeque::from([Vec::new()]);
+        let mut found = Vec::new();
         for _ in 0..FIELDS {
             let Some(path) = open.pop_front() else { break };
             let records = self.fields().declared(&path).into_iter();
@@ -72,7 +73,8 @@ impl<'a> Root<'a> {
     /// Returns the paths at which a later version has a field under another name. A tag knows where its field is, so the field gets one.
     fn renamed_in(self, later: Root<'_>, path: &[String]) -> Vec<Names> {
         let Some((name, parent)) = path.split_last() else { return Vec::new() };
-        let (own, tag) = (&self.version.registered, ["millrace.followed".to_owned()]);
+        let own = &self.version.registered;
+        let tag = ["millrace.followed".to_owned()];
         let pattern = |of: &Type| {
             if let Type::Record { name: record, .. } = of { Some(format!("{record}.{name}")) } else { None }
         };
@@ -115,9 +117,10 @@ fn listed(paths: &[Names]) -> String {
 
 /// Returns why a version lets a hidden field pass that the one before it had.
 fn escape(old: Root<'_>, later: &Writer, path: &[String], named: &[Names]) -> Option<String> {
-    let (new, id) = (old.in_version(later)?, later.registered.id);
+    let new = old.in_version(later)?;
+    let id = later.registered.id;
     let renamed = old.renamed_in(new, path);
-    let open = Vec::from_iter(renamed.iter().filter(|it| !is_covered(it, named)).cloned());
+    let open: Vec<_> = renamed.iter().filter(|it| !is_covered(it, named)).cloned().collect();
     if !open.is_empty() {
         return Some(format!(
             "which the schema {id} has renamed to {}, so the field passes in clear text",

@@ -18,12 +18,13 @@ impl SchemaChecks {
         topic: &Topic,
         attachment: &Attachment,
     ) -> Option<String> {
-        let (follow, own) = (attachment.follow.as_ref()?, topic_of_file(&topic.name));
+        let follow = attachment.follow.as_ref()?;
+        let own = topic_of_file(&topic.name);
         // Other steps before the aggregate can give the records of the file's topic any keys.
         let earlier = upstream(image, topic).1;
         let keeps_keys = !earlier.is_empty() && earlier.iter().all(|step| step.has(Property::KeepsKeys));
         let inputs = follow.open_inputs().filter(|input| !input.broadcast).map(|input| input.topic.as_str());
-        let inputs = Vec::from_iter(keeps_keys.then_some(own).into_iter().chain(inputs));
+        let inputs: Vec<_> = keeps_keys.then_some(own).into_iter().chain(inputs).collect();
         let mut first = None::<(&str, String)>;
         for input in inputs {
             let Some(kind) = self.kind_of_keys(image, image.topic(input)?).await else { continue };
@@ -55,7 +56,7 @@ impl SchemaChecks {
 
 /// Describes the JSON of a type, unless that can have several forms. The names of records and the widths of numbers do not show there.
 fn shape(types: &Types, id: TypeId, depth: usize) -> Option<String> {
-    let branches = Vec::from_iter(types.branches(id).into_iter().filter(|it| **it != Type::Null));
+    let branches: Vec<_> = types.branches(id).into_iter().filter(|it| **it != Type::Null).collect();
     let ([only], Some(depth)) = (&branches[..], depth.checked_sub(1)) else { return None };
     Some(match only {
         Type::Boolean => "booleans".to_owned(),

@@ -19,7 +19,8 @@ impl SchemaChecks {
     ) -> Option<String> {
         let tags =
             Some(PipelineTraits::tags_in(&plugin.config)).filter(|it| !it.is_empty() && is_typed(values.source))?;
-        let (name, mut tagged) = (plugin.name, values.tagged(&tags).map(|it| it.common_paths()).unwrap_or_default());
+        let name = plugin.name;
+        let mut tagged = values.tagged(&tags).map(|it| it.common_paths()).unwrap_or_default();
         if plugin.attachment.on_fault == FaultPolicy::Pass && plugin.text("mode") != Some("decrypt") {
             return Some(format!(
                 "with on-fault = \"pass\", a record that {name} cannot read keeps its tagged fields in clear text; choose another policy"
@@ -59,7 +60,8 @@ impl SchemaChecks {
 
 /// Returns the reason why the tags of a record do not describe the results of a plugin. `later` is the plugin that needs them.
 fn loses_tags(image: &Image, attachment: &Attachment, effects: Option<&Effects>, later: &str) -> Option<String> {
-    let (name, table) = (&attachment.plugin.name, attachment.lookup_table());
+    let name = &attachment.plugin.name;
+    let table = attachment.lookup_table();
     let moves = format!("{later} might miss tagged fields, which {name} may move; put {later} before {name}");
     match (effects, table.filter(|table| image.topic(&table.topic).is_some_and(|it| is_typed(it)))) {
         (None, _) => Some(format!("{moves}, or use a version of {name} that declares which fields it changes")),
@@ -79,7 +81,8 @@ impl Findings {
         let is_allowed =
             plugin.config.get("allow-in-key").is_some_and(|it| it == true) || plugin.text("mode") == Some("decrypt");
         let Some(latest) = values.keys.last().filter(|_| !is_allowed) else { return };
-        let (tags, all) = (PipelineTraits::tags_in(&plugin.config), values.keys.iter().map(|it| it.registered.clone()));
+        let tags = PipelineTraits::tags_in(&plugin.config);
+        let all = values.keys.iter().map(|it| it.registered.clone());
         let tagged = TaggedFields::new(latest.registered.clone(), latest.root, &tags, &Vec::from_iter(all));
         if let Some(path) = tagged.common_paths().first() {
             self.conflicts.push(format!(

@@ -18,9 +18,9 @@ use tokio::time::{sleep, timeout};
 const PAUSE: Duration = Duration::from_millis(500);
 /// The time after which the schemas of an outside registry are compared again, and a plugin that did not start is asked again.
 const OUTSIDE: Duration = Duration::from_secs(10);
-/// The most plugins that have an entry of their own, and the most findings of each.
-const MOST_PLUGINS: usize = 100;
-const MOST_FINDINGS: usize = 5;
+/// Maximum number of plugins that have an entry of their own, and the most findings of each.
+const MAX_PLUGINS: usize = 100;
+const MAX_FINDINGS: usize = 5;
 
 const NEXT_STEP: &str = "apply a topic file whose plugin config matches the schema, or delete the new schema \
      version. If a masked field was renamed, list both its old and its new path while stored \
@@ -74,7 +74,8 @@ impl SchemaChecks {
     pub fn watch_schemas(self: Arc<Self>, cluster: ClusterHandle) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (mut images, mut slots) = (cluster.watch(), BTreeMap::<String, Slot>::new());
-            let (mut checked, mut due) = (Inputs(Vec::new()), None);
+            let mut checked = Inputs(Vec::new());
+            let mut due = None;
             loop {
                 let image = Arc::clone(&images.borrow_and_update());
                 let inputs = Inputs::of(&image);
@@ -93,7 +94,8 @@ impl SchemaChecks {
                             && self.is_outside(image.source(topic))
                     });
                     due = (has_outside || is_incomplete).then(|| tokio::time::Instant::now() + OUTSIDE);
-                    (slots, checked) = (listed, inputs);
+                    slots = listed;
+                    checked = inputs;
                 }
                 sleep(PAUSE).await;
                 let changed = match due {
@@ -138,11 +140,11 @@ impl SchemaChecks {
             }
             tokio::task::yield_now().await;
         }
-        let more = found.len().saturating_sub(MOST_PLUGINS);
+        let more = found.len().saturating_sub(MAX_PLUGINS);
         let rest = (more > 0)
             .then(|| (("topics".to_owned(), NEXT_STEP), format!("{more} more plugins have the same problem")));
-        let cause = |all: Vec<String>| Vec::from_iter(all.into_iter().take(MOST_FINDINGS)).join(". ");
-        found.into_iter().take(MOST_PLUGINS).map(|(subject, all)| (subject, cause(all))).chain(rest).collect()
+        let cause = |all: Vec<String>| Vec::from_iter(all.into_iter().take(MAX_FINDINGS)).join(". ");
+        found.into_iter().take(MAX_PLUGINS).map(|(subject, all)| (subject, cause(all))).chain(rest).collect()
     }
 
     fn is_outside(&self, topic: &Topic) -> bool {

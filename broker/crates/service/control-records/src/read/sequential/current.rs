@@ -37,7 +37,8 @@ impl Survey {
         value: Option<&[u8]>,
     ) {
         let Some(key) = key.map(ContentHash::of) else { return self.undecided.push((partition, offset)) };
-        let (stored, mut row) = (self.keys.entry(key).or_default(), offset.get().to_be_bytes().to_vec());
+        let stored = self.keys.entry(key).or_default();
+        let mut row = offset.get().to_be_bytes().to_vec();
         if let Some(value) = value.filter(|_| self.is_for_view) {
             row.extend(BuildHasherDefault::<DefaultHasher>::new().hash_one(value).to_be_bytes());
         }

@@ -124,7 +124,8 @@ impl Portion {
         decoder: &mut Decoder,
         choice: &mut Choice,
     ) -> Result<Offset, BuildError> {
-        let (header, mut next) = (batch.header(), wanted.start);
+        let header = batch.header();
+        let mut next = wanted.start;
         let plain = rewrite::plain_records(batch, DECOMPRESSED_BYTES).map_err(|error| error.to_string());
         let (records, are_all) =
             match plain.as_ref().map_err(Clone::clone).and_then(|it| nearest(it, header, wanted, false)) {
@@ -145,8 +146,8 @@ impl Portion {
             if !self.has_room(PORTION_BYTES.1) {
                 return Ok(next);
             }
-            let (offset, timestamp) =
-                (header.base_offset.plus(record.offset_delta().into()), timestamp_of(header, record));
+            let offset = header.base_offset.plus(record.offset_delta().into());
+            let timestamp = timestamp_of(header, record);
             next = offset.next();
             let is_chosen = match choice {
                 Choice::All => true,
