@@ -413,6 +413,15 @@ fn a_test_warns_of_emit_beside_stored_originals_and_of_lost_tombstones() {
     let dropping = ("plugin.go", "record.Drop()\nrecord.Emit()");
     assert!(split(dropping, unchanged).contains("line 1 keeps its value"));
     assert_eq!([split(dropping, several), split(("plugin.py", "yield record"), unchanged)], ["", ""]);
+    // The calls in the files of an SDK are not the author's.
+    let with_sdk = project_of(&plugin("split"), "stage = 'produce'");
+    for (file, text) in
+        [("plugin.c", ""), ("millrace_inputs.c", "millrace_emit(record);"), ("test/input.jsonl", several)]
+    {
+        std::fs::write(with_sdk.path().join(file), text).expect("a file");
+    }
+    let (code, said) = run(&["plugin", "test", "--update"], with_sdk.path());
+    assert!(code == Some(0) && !said.contains("calls emit"), "{said}");
 
     let router = |config: &str| {
         let attachment =

@@ -89,7 +89,12 @@ fn mixed_emit(project: &Project, cases: &[Case<'_>]) -> Option<String> {
 fn sources(main: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(main.with_file_name(".")).into_iter().flatten().flatten();
     let files = entries.map(|entry| main.with_file_name(entry.file_name()));
-    let is_own = |file: &PathBuf| file.extension() == main.extension() && file.file_stem() != Some("millrace".as_ref());
+    let is_of_sdk = |file: &PathBuf| {
+        file.file_stem()
+            .and_then(|stem| stem.to_str())
+            .is_some_and(|stem| stem == "millrace" || stem.starts_with("millrace_"))
+    };
+    let is_own = |file: &PathBuf| file.extension() == main.extension() && !is_of_sdk(file);
     let mut files: Vec<_> = files.filter(is_own).collect();
     files.sort();
     files
