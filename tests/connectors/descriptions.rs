@@ -53,11 +53,19 @@ fn each_connector_and_its_copy_name_the_grant_that_they_lack() {
             "add /tls to grants.read",
         ),
         ("mqtt-sink", "topics=t mqtt.server.uri=tcp://m", "add m:1883 to grants.network"),
-        ("redis-sink", "topics=t redis.host=cache redis.port=7000", "add cache:7000 to grants.network"),
-        ("redis-sink", "topics=t redis.uri=redis://cache redis.port=7000 grants.network=cache:7000", ""),
         (
             "redis-sink",
-            "topics=t redis.uri=redis://cache redis.port=7000 grants.network=cache:6379",
+            "topics=t redis.type=STRING redis.host=cache redis.port=7000",
+            "add cache:7000 to grants.network",
+        ),
+        (
+            "redis-sink",
+            "topics=t redis.type=STRING redis.uri=redis://cache redis.port=7000 grants.network=cache:7000",
+            "",
+        ),
+        (
+            "redis-sink",
+            "topics=t redis.type=STRING redis.uri=redis://cache redis.port=7000 grants.network=cache:6379",
             "to grants.network",
         ),
         (
