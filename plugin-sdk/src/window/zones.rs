@@ -55,6 +55,6 @@ mod tests {
     fn the_answers_of_the_broker_come_before_the_database() {
         let context = [("zone:UTC", "00a9ff"), ("unknown-zone:Japan", "the reason"), ("stage", "follow")];
         set_zones(&context.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        assert_eq!(["UTC", "Japan"].map(rules), [Ok(&[0, 0xa9, 0xff][..]), Err("the reason".to_owned())]);
+        assert_eq!(["UTC", "Japan"].map(zone_rules), [Ok(&[0, 0xa9, 0xff][..]), Err("the reason".to_owned())]);
     }
 }
