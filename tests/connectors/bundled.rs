@@ -13,7 +13,7 @@ fn push(http: u16, dir: &Path, version: &str, content: &[u8]) {
     std::fs::write(&component, guest("granted")).unwrap();
     std::fs::write(&file, content).unwrap();
     let (is_pushed, printed) = command(http, &["plugin", "push", &component, "--version", version, "--bundle", &file]);
-    assert!(is_pushed, "{printed}");
+    assert!(is_pushed && printed.contains("zones.db is added to"), "{printed}");
 }
 
 fn apply(http: u16, dir: &Path, keys: &str) -> (bool, String) {

@@ -6,7 +6,7 @@ use clap::Args;
 use millrace_api::{ErrorKind, PluginInfo, RefusalsAnswer};
 use millrace_cli_base::client::{Client, Connection};
 use millrace_cli_base::error::CliError;
-use millrace_cli_base::output::{Output, or_dash};
+use millrace_cli_base::output::{Output, or_dash, printable};
 use millrace_cli_base::progress::compiling;
 use millrace_cli_base::steps::with_internal_topics;
 use millrace_config::units::{show_age, show_bytes};
@@ -45,18 +45,31 @@ fn version(text: &str) -> Result<String, String> {
     if is_whole { Ok(text.to_owned()) } else { Err("write 1.2.3".to_owned()) }
 }
 
+/// Returns the component that is pushed, with its new files.
+fn read(options: &PushOptions, output: &mut Output) -> Result<Vec<u8>, CliError> {
+    let component = read_component(&options.file)
+        .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))?;
+    if options.bundled.is_empty() {
+        return Ok(component);
+    }
+    let own = bundled_files(&component).map_err(CliError::new)?;
+    let bundled = bundle(&component, own.clone(), &options.bundled)?;
+    // A misspelt name, or a file that returns to its state of the build, would otherwise go unnoticed.
+    for (name, content) in bundled_files(&bundled).map_err(CliError::new)? {
+        let fate = match own.get(&name) {
+            None => "is added to",
+            Some(earlier) if *earlier == content => "is as in",
+            Some(_) => "replaces that of",
+        };
+        output.note(printable(&format!("note: the bundled file {name} {fate} {}", options.file.display())));
+    }
+    Ok(bundled)
+}
+
 /// `millrace plugin push FILE`
 pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> {
-    let read = || {
-        let component = read_component(&options.file)
-            .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))?;
-        if options.bundled.is_empty() {
-            return Ok(component);
-        }
-        bundle(&component, bundled_files(&component).map_err(CliError::new)?, &options.bundled)
-    };
     if let Some(reference) = &options.reference {
-        return oci::push(&read()?, reference, options.connection.json, output);
+        return oci::push(&read(options, output)?, reference, options.connection.json, output);
     }
     let name = match &options.name {
         Some(name) => name.clone(),
@@ -64,7 +77,7 @@ pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> 
     };
     millrace_files::topic::check_plugin_name(&name)
         .map_err(|reason| CliError::new(reason).next("give one with --name NAME"))?;
-    let bytes = read()?;
+    let bytes = read(options, output)?;
     let client = Client::new(&options.connection)?;
     let purpose = match Interfaces::of(&bytes).direction() {
         Some(_) => "deploy it in a connector file",
