@@ -3,6 +3,7 @@
 
 mod added_and_failed;
 mod callers;
+mod earlier_connectors;
 #[path = "../../../../../tests/harness/guests.rs"]
 mod guests;
 mod host_grants;
