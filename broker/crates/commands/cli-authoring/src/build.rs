@@ -6,16 +6,20 @@ use millrace_cli_base::output::{Output, printable};
 use millrace_cli_deploy::bundled::bundle;
 use millrace_config::units::show_bytes;
 use millrace_plugin_host::BundledFiles;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// The directory of a project whose files its component carries.
 pub(crate) const BUNDLED: &str = "bundled";
 
 /// Returns the entries of a directory without the hidden ones, which editors and file managers leave there.
-fn files_in(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')).map(|entry| entry.path()).collect()
+fn files_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    if !dir.is_dir() {
+        return Ok(Vec::new());
+    }
+    let entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
+    let visible = entries.iter().filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+    Ok(visible.map(fs::DirEntry::path).collect())
 }
 
 /// `millrace plugin build`
@@ -24,7 +28,8 @@ pub fn build(options: &ProjectOptions, output: &mut Output) -> Result<(), CliErr
     millrace_toolchains::build(&sources, &mut |note| output.note(printable(note)))?;
     let component = sources.component_path();
     let failed = |error| CliError::of_path(&component, error);
-    let files = files_in(&sources.path(BUNDLED));
+    let dir = sources.path(BUNDLED);
+    let files = files_in(&dir).map_err(|error| CliError::of_path(&dir, error))?;
     if !files.is_empty() {
         let bundled = bundle(&fs::read(&component).map_err(failed)?, BundledFiles::new(), &files)?;
         // The toolchain can have linked the file to one in its cache.

@@ -18,8 +18,6 @@ use millrace_plugins::{Plugins, connector_subject};
 use std::fmt::Display;
 use std::sync::Arc;
 
-/// Maximum number of settings that a plugin can define.
-const MAX_FIELDS: usize = 1000;
 /// Maximum number of bytes of the settings of all tasks of a connector, which are part of the metadata.
 const TASK_SETTINGS: usize = 256 << 10;
 
@@ -103,9 +101,6 @@ async fn start_without_grants(
     let mut instance =
         plugins.connect_without_grants(&plugin, plugin.hash, secrets).await.map_err(|error| refused(&error))?;
     let fields = instance.fields().await.map_err(|error| refused(&error))?;
-    if fields.len() > MAX_FIELDS {
-        return Err(refused(&format!("it defines more than {MAX_FIELDS} settings")));
-    }
     Ok((Described { plugin, kind, fields }, instance))
 }
 

@@ -30,7 +30,9 @@ const DESCRIBE: &str = "millrace:plugin/describe-connector@0.1.1";
 const SOURCE: &str = "millrace:plugin/source@0.1.0";
 const FILE_WATCH: &str = "millrace:plugin/file-watch@0.1.0";
 const SINK: &str = "millrace:plugin/sink@0.1.0";
-/// Maximum number of the settings that a connector defines or translates.
+/// Maximum number of settings that a connector defines.
+const MAX_FIELDS: usize = 1000;
+/// Maximum number of settings in a translation.
 const MAX_SETTINGS: usize = 5000;
 /// Maximum number of bytes of a reason that are kept.
 const REASON: usize = 2048;
@@ -206,8 +208,8 @@ impl ConnectorInstance {
             let fields: Vec<wit::Field> = self
                 .run(|guest| Box::pin(async { guest.call(CONNECTOR, "fields", ()).await.map(|(it,)| Ok(it)) }))
                 .await?;
-            if fields.len() > MAX_SETTINGS {
-                return Err(Failure::fatal(format!("it defines more than {MAX_SETTINGS} settings")));
+            if fields.len() > MAX_FIELDS {
+                return Err(Failure::fatal(format!("it defines more than {MAX_FIELDS} settings")));
             }
             Ok(fields.into_iter().map(Field::from).collect())
         })

@@ -141,20 +141,24 @@ impl SandboxStep {
     /// # Errors
     /// Fails if the plugin cannot run.
     pub fn process(&self, input: TracedRecords, stores: &Stores, cancel: &CancelToken) -> Result<Processed, StepError> {
-        let (input, origins) = input.into_batch().map_err(StepError::of)?;
-        self.process_batch(&input, origins, stores, cancel)
+        let (input, origins) = self.batch_of(input)?;
+        self.process_batch(&input, &origins, stores, cancel)
+    }
+
+    fn batch_of(&self, input: TracedRecords) -> Result<(Batch, Arc<RecordOrigins>), StepError> {
+        let (batch, records) = input.into_batch().map_err(StepError::of)?;
+        Ok((batch, Arc::new(RecordOrigins { topics: self.topics.clone(), records })))
     }
 
     fn process_batch(
         &self,
         input: &Batch,
-        records: Vec<RecordOrigin>,
+        origins: &Arc<RecordOrigins>,
         stores: &Stores,
         cancel: &CancelToken,
     ) -> Result<Processed, StepError> {
         // Before the follow stage, a record has no place yet, or the plugin must not depend on it.
-        let origins =
-            (self.stage == Stage::Follow).then(|| Arc::new(RecordOrigins { topics: self.topics.clone(), records }));
+        let origins = (self.stage == Stage::Follow).then(|| Arc::clone(origins));
         let stores = Stores { origins, ..stores.clone() };
         let mut types = BatchTypes { typing: Arc::clone(&self.typing), session: None, problems: None };
         let outcome = self.pipeline.run((input, &self.context), &mut types, &stores, cancel);
@@ -169,10 +173,10 @@ impl SandboxStep {
     /// # Errors
     /// Fails if the plugin cannot run.
     pub fn run(&self, input: TracedRecords, stores: &Stores, cancel: &CancelToken) -> Result<StepOutput, StepError> {
-        let (input, origins) = input.into_batch().map_err(StepError::of)?;
+        let (input, origins) = self.batch_of(input)?;
         let Processed { batch, dead_letters, deferred, balances, .. } =
-            self.process_batch(&input, origins.clone(), stores, cancel)?;
-        let origin = |at: usize| origins.get(at).copied();
+            self.process_batch(&input, &origins, stores, cancel)?;
+        let origin = |at: usize| origins.records.get(at).copied();
         let position = |index: i32| usize::try_from(index).unwrap_or(0);
         let end = dead_letters.first().filter(|_| self.halts).map_or(usize::MAX, |first| position(first.index));
         let results = TracedRecords::of_batch(batch.as_ref().unwrap_or(&input), &|at| origin(at).filter(|_| at < end));
