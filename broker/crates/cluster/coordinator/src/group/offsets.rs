@@ -78,11 +78,16 @@ impl GroupMachine {
         if image.is_group_of_follower(&commit.group) {
             return Err(GroupError::UnknownMemberId);
         }
+        self.validate_committer(commit, false)
+    }
+
+    /// Checks that the group accepts offsets from the member and the generation that a commit names.
+    pub(super) fn validate_committer(&self, commit: &OffsetCommit, is_transactional: bool) -> Result<(), GroupError> {
         let (member, instance) = (commit.member_id.as_str(), commit.instance_id.as_deref());
         match self.groups.get(&commit.group).map(|group| &group.kind) {
-            Some(Kind::Classic(group)) => group.validate_commit(member, instance, commit.generation, false),
-            Some(Kind::Consumer(group)) => group.validate_commit(commit, false, !commit.knows_group_id_not_found),
-            Some(Kind::Streams(group)) => group.validate_commit(commit, false),
+            Some(Kind::Classic(group)) => group.validate_commit(member, instance, commit.generation, is_transactional),
+            Some(Kind::Consumer(group)) => group.validate_commit(commit, is_transactional),
+            Some(Kind::Streams(group)) => group.validate_commit(commit, is_transactional),
             Some(Kind::Share(_)) => Err(GroupError::WrongType),
             // A consumer without subscription can commit offsets for a group that does not exist.
             None if commit.generation < 0 => Ok(()),

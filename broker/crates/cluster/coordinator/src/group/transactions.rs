@@ -4,7 +4,7 @@
 //! `require_stable` get UNSTABLE_OFFSET_COMMIT.
 
 use super::classic::Token;
-use super::machine::{Action, GroupAppend, GroupMachine, GroupStep, Kind, Now, Reply};
+use super::machine::{Action, GroupAppend, GroupMachine, GroupStep, Now, Reply};
 use super::types::{EndOfTransaction, GroupError, OffsetCommit, TxnOffsetCommit};
 use crate::runtime::machine::Envelope;
 
@@ -25,19 +25,9 @@ impl GroupMachine {
     /// Checks the member for which the producer commits, if the request names one. Older producers get
     /// ILLEGAL_GENERATION instead of the errors that they do not know.
     fn validate_transactional(&self, commit: &OffsetCommit) -> Result<(), GroupError> {
-        let (member, instance) = (commit.member_id.as_str(), commit.instance_id.as_deref());
-        let for_client = |outcome| match outcome {
+        match self.validate_committer(commit, true) {
             Err(GroupError::StaleMemberEpoch) if !commit.knows_group_id_not_found => Err(GroupError::IllegalGeneration),
             outcome => outcome,
-        };
-        match self.groups.get(&commit.group).map(|group| &group.kind) {
-            Some(Kind::Classic(group)) => group.validate_commit(member, instance, commit.generation, true),
-            Some(Kind::Consumer(group)) => for_client(group.validate_commit(commit, true, false)),
-            Some(Kind::Streams(group)) => for_client(group.validate_commit(commit, true)),
-            Some(Kind::Share(_)) => Err(GroupError::WrongType),
-            None if commit.generation < 0 => Ok(()),
-            None if commit.knows_group_id_not_found => Err(GroupError::GroupIdNotFound),
-            None => Err(GroupError::IllegalGeneration),
         }
     }
 

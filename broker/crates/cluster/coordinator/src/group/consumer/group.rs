@@ -235,12 +235,7 @@ impl ConsumerGroup {
     ///
     /// # Errors
     /// Fails with the error for the member.
-    pub fn validate_commit(
-        &self,
-        commit: &OffsetCommit,
-        transactional: bool,
-        is_old_request: bool,
-    ) -> Result<(), GroupError> {
+    pub fn validate_commit(&self, commit: &OffsetCommit, transactional: bool) -> Result<(), GroupError> {
         let (epoch, member_id) = (commit.generation, commit.member_id.as_str());
         if epoch < 0 && self.is_empty() {
             return Ok(());
@@ -249,6 +244,7 @@ impl ConsumerGroup {
             return Ok(());
         }
         let member = self.member(member_id).ok_or(GroupError::UnknownMemberId)?;
+        let is_old_request = !commit.knows_group_id_not_found;
         if !transactional && !member.is_classic() && is_old_request {
             return Err(GroupError::UnsupportedVersion);
         }
