@@ -146,12 +146,12 @@ impl GroupCoordinator {
     pub fn describe_consumer(&self, groups: Vec<Arc<str>>) -> BoxFuture<'_, Vec<ConsumerGroupDescription>> {
         Box::pin(async move {
             let each = groups.into_iter().map(|group| async move {
-                match self.shards.ask(&group.clone(), Request::DescribeConsumer(vec![group]), false).await {
-                    Reply::DescribeConsumer(described) => described,
-                    _ => Vec::new(),
+                match self.shards.ask(&group.clone(), Request::DescribeConsumer(group), false).await {
+                    Reply::DescribeConsumer(described) => Some(described),
+                    _ => None,
                 }
             });
-            a_few_at_a_time(each).await.concat()
+            a_few_at_a_time(each).await.into_iter().flatten().collect()
         })
     }
 
@@ -301,12 +301,12 @@ impl GroupCoordinator {
     pub fn describe(&self, groups: Vec<Arc<str>>) -> BoxFuture<'_, Vec<GroupDescription>> {
         Box::pin(async move {
             let each = groups.into_iter().map(|group| async move {
-                match self.shards.ask(&group.clone(), Request::Describe(vec![group]), false).await {
-                    Reply::Describe(described) => described,
-                    _ => Vec::new(),
+                match self.shards.ask(&group.clone(), Request::Describe(group), false).await {
+                    Reply::Describe(described) => Some(described),
+                    _ => None,
                 }
             });
-            a_few_at_a_time(each).await.concat()
+            a_few_at_a_time(each).await.into_iter().flatten().collect()
         })
     }
 

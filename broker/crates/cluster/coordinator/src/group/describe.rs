@@ -38,8 +38,8 @@ impl GroupMachine {
     }
 
     /// DescribeGroups knows only classic groups.
-    pub(super) fn describe(&self, ids: &[Arc<str>]) -> Vec<GroupDescription> {
-        let describe = |id: &Arc<str>| match self.groups.get(id).map(|group| &group.kind) {
+    pub(super) fn describe(&self, id: &Arc<str>) -> GroupDescription {
+        match self.groups.get(id).map(|group| &group.kind) {
             None => GroupDescription::refused(id, GroupError::GroupIdNotFound),
             Some(Kind::Consumer(_) | Kind::Share(_) | Kind::Streams(_)) => {
                 GroupDescription::refused(id, GroupError::WrongType)
@@ -55,13 +55,12 @@ impl GroupMachine {
                 members: classic.describe_members(),
                 error: None,
             },
-        };
-        ids.iter().map(describe).collect()
+        }
     }
 
     /// ConsumerGroupDescribe knows only consumer groups.
-    pub(super) fn describe_consumer(&self, ids: &[Arc<str>]) -> Vec<ConsumerGroupDescription> {
-        let describe = |id: &Arc<str>| match self.groups.get(id).map(|group| &group.kind) {
+    pub(super) fn describe_consumer(&self, id: &Arc<str>) -> ConsumerGroupDescription {
+        match self.groups.get(id).map(|group| &group.kind) {
             // An empty group id is valid only for classic groups.
             _ if id.is_empty() => ConsumerGroupDescription::refused(id, GroupError::InvalidGroupId),
             None => ConsumerGroupDescription::refused(id, GroupError::GroupIdNotFound),
@@ -69,8 +68,7 @@ impl GroupMachine {
                 ConsumerGroupDescription::refused(id, GroupError::WrongType)
             }
             Some(Kind::Consumer(group)) => self.describe_one(id, group),
-        };
-        ids.iter().map(describe).collect()
+        }
     }
 
     fn describe_one(&self, id: &Arc<str>, group: &ConsumerGroup) -> ConsumerGroupDescription {
@@ -113,14 +111,6 @@ pub(super) fn numbers(epochs: &Epochs) -> Partitions {
 
 impl ConsumerGroupDescription {
     pub(super) fn refused(id: &Arc<str>, error: GroupError) -> Self {
-        Self {
-            group: Arc::clone(id),
-            state: "",
-            epoch: 0,
-            assignment_epoch: 0,
-            assignor: String::new(),
-            members: Vec::new(),
-            error: Some(error),
-        }
+        Self { group: Arc::clone(id), error: Some(error), ..Self::default() }
     }
 }

@@ -252,8 +252,8 @@ impl Machine for GroupMachine {
             }
             Request::Leave(leave) => self.leave(token, leave, now),
             Request::ConsumerHeartbeat(beat) => self.consumer_heartbeat(token, *beat, now),
-            Request::DescribeConsumer(groups) => {
-                GroupStep::reply(token, Reply::DescribeConsumer(self.describe_consumer(&groups)))
+            Request::DescribeConsumer(group) => {
+                GroupStep::reply(token, Reply::DescribeConsumer(self.describe_consumer(&group)))
             }
             Request::ShareHeartbeat(beat) => self.share_heartbeat(token, &beat, now),
             Request::DescribeShare(group) => GroupStep::reply(token, Reply::DescribeShare(self.describe_share(&group))),
@@ -269,7 +269,7 @@ impl Machine for GroupMachine {
             Request::DeleteOffsets(delete) => self.delete_offsets(token, &delete),
             Request::DeleteGroups(groups) => self.delete_groups(token, groups),
             Request::List { states, types } => GroupStep::reply(token, Reply::List(Ok(self.list(&states, &types)))),
-            Request::Describe(groups) => GroupStep::reply(token, Reply::Describe(self.describe(&groups))),
+            Request::Describe(group) => GroupStep::reply(token, Reply::Describe(self.describe(&group))),
             Request::TopicsDeleted(topics) => self.topics_deleted(token, &topics),
         }
     }

@@ -21,7 +21,7 @@ pub enum Request {
     Heartbeat(Heartbeat),
     Leave(LeaveGroup),
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
-    DescribeConsumer(Vec<Arc<str>>),
+    DescribeConsumer(Arc<str>),
     ShareHeartbeat(Box<ShareHeartbeat>),
     DescribeShare(Arc<str>),
     SharePartitions(Arc<str>, SharePartitions),
@@ -34,7 +34,7 @@ pub enum Request {
     DeleteOffsets(OffsetDelete),
     DeleteGroups(Vec<Arc<str>>),
     List { states: Vec<String>, types: Vec<String> },
-    Describe(Vec<Arc<str>>),
+    Describe(Arc<str>),
     TopicsDeleted(Vec<DeletedTopic>),
 }
 
@@ -62,9 +62,7 @@ impl Request {
             Self::Heartbeat(_) => Reply::Heartbeat(Err(error)),
             Self::Leave(_) => Reply::Leave(Err(error)),
             Self::ConsumerHeartbeat(_) => Reply::ConsumerHeartbeat(Err(error.into())),
-            Self::DescribeConsumer(groups) => {
-                Reply::DescribeConsumer(groups.iter().map(|id| ConsumerGroupDescription::refused(id, error)).collect())
-            }
+            Self::DescribeConsumer(group) => Reply::DescribeConsumer(ConsumerGroupDescription::refused(group, error)),
             Self::ShareHeartbeat(_) => Reply::ShareHeartbeat(Err(error.into())),
             Self::DescribeShare(_) => Reply::DescribeShare(Err(error.into())),
             Self::SharePartitions(..) => Reply::SharePartitions(Err(error.into())),
@@ -78,9 +76,7 @@ impl Request {
                 Reply::DeleteGroups(groups.iter().map(|group| (Arc::clone(group), Some(error))).collect())
             }
             Self::List { .. } => Reply::List(Err(error)),
-            Self::Describe(groups) => {
-                Reply::Describe(groups.iter().map(|id| GroupDescription::refused(id, error)).collect())
-            }
+            Self::Describe(group) => Reply::Describe(GroupDescription::refused(group, error)),
             Self::TopicsDeleted(_) => Reply::Done,
         }
     }
@@ -95,7 +91,7 @@ pub enum Reply {
     Heartbeat(Result<(), GroupError>),
     Leave(Result<Vec<LeaveOutcome>, GroupError>),
     ConsumerHeartbeat(Result<ConsumerHeartbeatReply, ExplainedError>),
-    DescribeConsumer(Vec<ConsumerGroupDescription>),
+    DescribeConsumer(ConsumerGroupDescription),
     ShareHeartbeat(Result<ShareHeartbeatReply, ExplainedError>),
     DescribeShare(Result<ShareGroupDescription, ExplainedError>),
     SharePartitions(Result<Partitions, ExplainedError>),
@@ -106,7 +102,7 @@ pub enum Reply {
     DeleteOffsets(Result<Vec<TopicOutcome>, GroupError>),
     DeleteGroups(Vec<(Arc<str>, Option<GroupError>)>),
     List(Result<Vec<GroupOverview>, GroupError>),
-    Describe(Vec<GroupDescription>),
+    Describe(GroupDescription),
     EndTransaction(Result<(), GroupError>),
     Done,
 }

@@ -151,9 +151,9 @@ impl Stage {
     }
 
     pub(super) fn described(&mut self) -> ConsumerGroupDescription {
-        let token = self.ask(Request::DescribeConsumer(vec!["g".into()]));
+        let token = self.ask(Request::DescribeConsumer("g".into()));
         match &self.replies[&token] {
-            Reply::DescribeConsumer(described) => described[0].clone(),
+            Reply::DescribeConsumer(described) => described.clone(),
             other => panic!("{other:?}"),
         }
     }

@@ -75,8 +75,8 @@ fn hostile_replay(records: &[Stored], seed: u64) {
         let mut member = Consumer { epoch: round % 3, ..Consumer::new("m0", &["t0"]) };
         let _ = stage.go(&mut member);
         let _ = stage.go(&mut Consumer::new("m9", &["t0"]));
-        asked.push(stage.ask(Request::Describe(vec!["g".into()])));
-        asked.push(stage.ask(Request::DescribeConsumer(vec!["g".into()])));
+        asked.push(stage.ask(Request::Describe("g".into())));
+        asked.push(stage.ask(Request::DescribeConsumer("g".into())));
         asked.push(stage.ask(Request::List { states: Vec::new(), types: Vec::new() }));
         stage.pass(20_000);
     }

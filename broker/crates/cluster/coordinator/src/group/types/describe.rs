@@ -41,7 +41,7 @@ pub struct MemberDescription {
 }
 
 /// A group in a DescribeGroups response.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupDescription {
     /// The group.
     pub group: Arc<str>,
@@ -73,7 +73,7 @@ pub struct ConsumerMemberDescription {
 }
 
 /// A group in a ConsumerGroupDescribe response.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerGroupDescription {
     /// The group.
     pub group: Arc<str>,
@@ -95,13 +95,7 @@ impl GroupDescription {
     /// Creates the description of a group that cannot be described.
     pub fn refused(group: &Arc<str>, error: GroupError) -> Self {
         let is_dead = matches!(error, GroupError::GroupIdNotFound | GroupError::WrongType);
-        Self {
-            group: Arc::clone(group),
-            state: if is_dead { "Dead" } else { "" },
-            protocol_type: String::new(),
-            protocol: String::new(),
-            members: Vec::new(),
-            error: Some(error),
-        }
+        let state = if is_dead { "Dead" } else { "" };
+        Self { group: Arc::clone(group), state, error: Some(error), ..Self::default() }
     }
 }
