@@ -59,10 +59,7 @@ impl Queues {
     }
 
     async fn cancel_job(&self, key: &StateKey, offset: Offset) -> Result<(), QueueError> {
-        let queue = match self.present(key).await {
-            Err(QueueError::Replaced) => self.present(key).await?,
-            outcome => outcome?,
-        };
+        let queue = self.present(key).await?;
         let time = self.delivery_time(&queue, offset).await?;
         let (deadline, mut pause) = (Instant::now() + self.context().options.write_timeout, Duration::ZERO);
         while !queue.update(|deliveries, now| deliveries.cancel(offset, time, now)).ok_or(QueueError::NotLeader)?? {

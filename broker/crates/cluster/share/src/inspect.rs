@@ -114,10 +114,7 @@ impl Queues {
         reopen: &'a [Offset],
     ) -> BoxFuture<'a, Result<QueueCounts, QueueError>> {
         Box::pin(async move {
-            let queue = match self.present(key).await {
-                Err(QueueError::Replaced) => self.present(key).await?,
-                outcome => outcome?,
-            };
+            let queue = self.present(key).await?;
             let valid = reopen.iter().filter(|offset| (0..i64::MAX).contains(&offset.get()));
             let offsets: RangeSet<_> = valid.map(|offset| *offset..offset.next()).collect();
             if !offsets.is_empty() {
@@ -130,8 +127,15 @@ impl Queues {
         })
     }
 
-    /// Returns a queue that has the present state.
+    /// Returns a queue that has the present state. Opens it once more if its state was replaced.
     pub(crate) async fn present(&self, key: &StateKey) -> Result<Arc<Queue>, QueueError> {
+        match self.open_confirmed(key).await {
+            Err(QueueError::Replaced) => self.open_confirmed(key).await,
+            outcome => outcome,
+        }
+    }
+
+    async fn open_confirmed(&self, key: &StateKey) -> Result<Arc<Queue>, QueueError> {
         let queue = self.open(key)?;
         queue.update_state(|state, now| state.used = now.tick);
         confirm(queue).await
