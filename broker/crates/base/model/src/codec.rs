@@ -14,7 +14,6 @@ mod zstd;
 
 use crate::batch::Attributes;
 use std::fmt;
-use std::ops::RangeInclusive;
 use thiserror::Error;
 
 /// Why bytes could not be compressed or decompressed.
@@ -106,18 +105,6 @@ impl Compression {
         }
     }
 
-    /// Returns the levels that Kafka allows in `compression.gzip.level`, `compression.lz4.level`
-    /// and `compression.zstd.level` (KIP-390). For gzip, −1 is also allowed
-    /// and means the default.
-    pub const fn levels(self) -> Option<RangeInclusive<i32>> {
-        match self {
-            Self::None | Self::Snappy => None,
-            Self::Gzip => Some(1..=9),
-            Self::Lz4 => Some(1..=17),
-            Self::Zstd => Some(-131_072..=22),
-        }
-    }
-
     /// Returns Kafka's default level.
     pub const fn default_level(self) -> i32 {
         match self {
@@ -180,8 +167,8 @@ pub fn check_frame(codec: Compression, from: &[u8]) -> Result<(), CodecError> {
     }
 }
 
-/// Compresses `from` and appends the result to `out`. A level outside of [`Compression::levels`]
-/// is replaced by the nearest one, `None` by [`Compression::default_level`].
+/// Compresses `from` and appends the result to `out`. A level outside of those that Kafka allows
+/// (KIP-390) is replaced by the nearest one, `None` by [`Compression::default_level`].
 ///
 /// # Errors
 /// [`CodecError::Compress`]. `out` is then unchanged.

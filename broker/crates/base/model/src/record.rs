@@ -195,7 +195,6 @@ impl<'a> Iterator for Records<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordView<'a> {
     bytes: &'a [u8],
-    attributes: i8,
     timestamp_delta: i64,
     offset_delta: i32,
     key: Option<&'a [u8]>,
@@ -209,9 +208,8 @@ impl<'a> RecordView<'a> {
     fn read(section: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let mut body = section;
         let length = usize::try_from(varint(&mut body)?).ok()?;
-        let (mut record, rest) = body.split_at_checked(length)?;
-        let (attributes, after) = record.split_first()?;
-        record = after;
+        let (record, rest) = body.split_at_checked(length)?;
+        let (_attributes, mut record) = record.split_first()?;
         let timestamp_delta = varlong(&mut record)?;
         let offset_delta = varint(&mut record)?;
         let key = nullable(&mut record)?;
@@ -221,18 +219,12 @@ impl<'a> RecordView<'a> {
             more => Headers::read(more)?,
         };
         let bytes = section.get(..section.len() - rest.len())?;
-        let attributes = attributes.cast_signed();
-        Some((Self { bytes, attributes, timestamp_delta, offset_delta, key, value, headers }, rest))
+        Some((Self { bytes, timestamp_delta, offset_delta, key, value, headers }, rest))
     }
 
     /// Returns all bytes of the record, including its length field.
     pub const fn bytes(&self) -> &'a [u8] {
         self.bytes
-    }
-
-    /// Returns the attributes, which Kafka does not use yet.
-    pub const fn attributes(&self) -> i8 {
-        self.attributes
     }
 
     /// Returns the timestamp relative to the batch's base timestamp, in milliseconds.
@@ -378,13 +370,6 @@ impl<'a> Iterator for HeaderIter<'a> {
 }
 
 impl ExactSizeIterator for HeaderIter<'_> {}
-
-/// Returns the position of `part` in `whole`, or `None` if it is not a slice of it. The index that plugins
-/// get contains the positions of keys and values.
-pub fn position_in(whole: &[u8], part: &[u8]) -> Option<usize> {
-    let from = (part.as_ptr() as usize).checked_sub(whole.as_ptr() as usize)?;
-    (from.checked_add(part.len())? <= whole.len()).then_some(from)
-}
 
 #[inline]
 fn varint(from: &mut &[u8]) -> Option<i32> {

@@ -1,7 +1,7 @@
 //! Tests of record views with encoded records and with random bytes.
 
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
-use millrace_model::record::{Headers, RecordError, Records, position_in};
+use millrace_model::record::{Headers, RecordError, Records};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -68,7 +68,7 @@ proptest! {
             prop_assert_eq!(&headers, &record.headers);
             prop_assert_eq!(Headers::parse(view.headers().raw()), Ok(view.headers()));
             if let Some(key) = view.key() {
-                let at = position_in(&section, key).unwrap();
+                let at = key.as_ptr().addr() - section.as_ptr().addr();
                 prop_assert_eq!(&section[at..at + key.len()], key);
             }
             // Encoded again with the encoded headers, it is the same record.
