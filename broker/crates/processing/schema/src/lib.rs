@@ -20,6 +20,7 @@ mod error;
 mod exact;
 mod field_types;
 mod input;
+mod jackson;
 pub mod json;
 mod json_schema;
 pub mod limits;

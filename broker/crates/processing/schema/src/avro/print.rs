@@ -5,7 +5,8 @@
 use super::defaults::Comparison;
 use super::logical::Logical;
 use super::model::{Field, Model, Name, Node, Shape, Title};
-use super::tree::{self, Members, Tree, java_order};
+use super::tree::{self, Members, Tree};
+use crate::jackson::java_order;
 use crate::{TypeId, limits};
 use millrace_model::SharedSort as _;
 use std::collections::BTreeSet;

@@ -1,9 +1,9 @@
 //! The JSON of a schema's text, read and written as Java's Jackson does: objects keep their order, and comments are allowed.
 
+use crate::jackson::{java_order, write_string};
 use crate::{SchemaError, limits};
 use json_scan::{Kind, Scanner};
 use millrace_model::SharedSort as _;
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
@@ -102,10 +102,6 @@ pub(super) fn sorted(members: &[(String, Tree)]) -> Members {
     members
 }
 
-pub(super) fn java_order(one: &str, other: &str) -> Ordering {
-    one.encode_utf16().cmp(other.encode_utf16())
-}
-
 pub(super) fn too_deep() -> SchemaError {
     SchemaError(format!("the schema is nested deeper than {} objects and arrays", limits::DEPTH))
 }
@@ -178,7 +174,7 @@ impl fmt::Display for Tree {
             Self::Boolean(value) => value.fmt(f),
             Self::Integer(digits) => f.write_str(digits),
             Self::Float(number) => write_float(*number, f),
-            Self::Text(text) => write_text(text, f),
+            Self::Text(text) => write_string(text, f),
             Self::Array(elements) => {
                 f.write_char('[')?;
                 elements.iter().enumerate().try_for_each(|(at, element)| write!(f, "{}{element}", comma(at)))?;
@@ -188,7 +184,7 @@ impl fmt::Display for Tree {
                 f.write_char('{')?;
                 for (at, (name, value)) in members.iter().enumerate() {
                     f.write_str(comma(at))?;
-                    write_text(name, f)?;
+                    write_string(name, f)?;
                     write!(f, ":{value}")?;
                 }
                 f.write_char('}')
@@ -209,19 +205,4 @@ fn write_float(number: f64, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str(&if text.contains('.') { text } else { text.replace('E', ".0E") })
         }
     }
-}
-
-fn write_text(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    f.write_char('"')?;
-    for character in text.chars() {
-        match character {
-            '"' | '\\' => write!(f, "\\{character}"),
-            '\u{8}' => f.write_str("\\b"),
-            '\u{c}' => f.write_str("\\f"),
-            '\t' | '\n' | '\r' => write!(f, "{}", character.escape_default()),
-            ..' ' => write!(f, "\\u{:04X}", u32::from(character)),
-            _ => f.write_char(character),
-        }?;
-    }
-    f.write_char('"')
 }

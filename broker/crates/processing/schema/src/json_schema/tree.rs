@@ -1,10 +1,12 @@
 //! The JSON of a schema. Unlike a [`Value`], it keeps the order of names and the digits of numbers.
 
 use super::number;
+use crate::jackson::{java_order, write_string};
 use crate::limits;
 use json_scan::{Kind, Scanner, ValueError};
 use millrace_model::SharedSort as _;
 use serde_json::Value;
+use std::fmt::{self, Write as _};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 #[derive(Debug, Hash)]
@@ -156,57 +158,38 @@ impl Tree {
 
     /// Returns its text without white space, as Confluent's registry writes it.
     pub fn text(&self, order: Order) -> String {
-        let mut text = String::new();
-        self.write(order, &mut text);
-        text
+        fmt::from_fn(|f| self.write(order, f)).to_string()
     }
 
-    fn write(&self, order: Order, out: &mut String) {
+    fn write(&self, order: Order, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let comma = |index| if index == 0 { "" } else { "," };
         match self {
-            Self::Null => out.push_str("null"),
-            Self::Bool(flag) => out.push_str(if *flag { "true" } else { "false" }),
-            Self::Number(text) => out.push_str(text),
-            Self::String(text) => write_string(text, out),
+            Self::Null => f.write_str("null"),
+            Self::Bool(flag) => write!(f, "{flag}"),
+            Self::Number(text) => f.write_str(text),
+            Self::String(text) => write_string(text, f),
             Self::Array(elements) => {
-                out.push('[');
+                f.write_char('[')?;
                 for (index, element) in elements.iter().enumerate() {
-                    out.extend((index > 0).then_some(','));
-                    element.write(order, out);
+                    f.write_str(comma(index))?;
+                    element.write(order, f)?;
                 }
-                out.push(']');
+                f.write_char(']')
             }
             Self::Object(_) => {
                 let mut members = self.members().unwrap_or_default();
                 if let Order::Sorted = order {
-                    members.sort_by(|one, other| one.name.encode_utf16().cmp(other.name.encode_utf16()));
+                    members.sort_by(|one, other| java_order(&one.name, &other.name));
                 }
-                out.push('{');
+                f.write_char('{')?;
                 for (index, member) in members.iter().enumerate() {
-                    out.extend((index > 0).then_some(','));
-                    write_string(&member.name, out);
-                    out.push(':');
-                    member.value.write(order, out);
+                    f.write_str(comma(index))?;
+                    write_string(&member.name, f)?;
+                    f.write_char(':')?;
+                    member.value.write(order, f)?;
                 }
-                out.push('}');
+                f.write_char('}')
             }
         }
     }
-}
-
-/// Appends a string with the escapes of Jackson, which are not those of [`crate::json::write_text`].
-fn write_string(text: &str, out: &mut String) {
-    out.push('"');
-    for character in text.chars() {
-        match character {
-            '"' | '\\' => out.extend(['\\', character]),
-            '\u{8}' => out.push_str(r"\b"),
-            '\u{c}' => out.push_str(r"\f"),
-            '\n' => out.push_str(r"\n"),
-            '\r' => out.push_str(r"\r"),
-            '\t' => out.push_str(r"\t"),
-            ..' ' => out.push_str(&format!("\\u{:04X}", u32::from(character))),
-            _ => out.push(character),
-        }
-    }
-    out.push('"');
 }
