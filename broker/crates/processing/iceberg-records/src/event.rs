@@ -111,7 +111,7 @@ impl<'a> Event<'a> {
                 _ => {}
             }
         }
-        crate::read::check_end(input)?;
+        input.end()?;
         Ok(Some(Self { action: action(&code)?, dialect: Dialect::Event, before, after, origin }))
     }
 

@@ -55,7 +55,7 @@ impl<'a> Body<'a> {
     pub fn branch(model: &'a Model, mut id: TypeId, bytes: &'a [u8]) -> Result<Option<Self>, ValueError> {
         let mut input = Input(bytes);
         if let avro::Shape::Union(union) = &model[id].shape {
-            id = crate::read::branch(union, &mut input)?.1;
+            id = input.branch(union)?.1;
         }
         let is_null = matches!(model[id].shape, avro::Shape::Null) && input.0.is_empty();
         Ok((!is_null).then_some(Self::Avro(model, id, input.0)))

@@ -10,6 +10,7 @@
 #[cfg(test)]
 pub(crate) mod tests;
 
+use crate::schema::Parsed;
 use crate::{Datum, Format, ReadError, Registered, SchemaId, ValueError, Writer, json, wire};
 use json_scan::{Json, Kind, Scanner};
 use std::sync::Arc;
@@ -70,7 +71,8 @@ impl Writer {
 
     /// Returns the full name of its Protobuf message.
     pub(crate) fn message(&self) -> Option<&str> {
-        self.registered.schema.codec().message_name(self.root)
+        let Parsed::Protobuf(schema) = &self.registered.schema.0 else { return None };
+        schema.message_name(self.root)
     }
 
     /// Returns the `value` of a payload. It is one line.

@@ -33,24 +33,8 @@ impl<'a> FieldTypes<'a> {
         self.schema.types().get(id)
     }
 
-    /// Returns the types that a value of these can have, without unions. With `elements`, those in its arrays are among them.
     fn branches(self, of: &[TypeId], elements: bool) -> Vec<TypeId> {
-        let (mut open, mut seen, mut found) = (Vec::from_iter(of.iter().rev().copied()), BTreeSet::new(), Vec::new());
-        while let Some(id) = open.pop() {
-            match self.get(id) {
-                _ if !seen.insert(id) => {}
-                Type::Union(branches) => open.extend(branches.iter().rev()),
-                other => {
-                    found.push(id);
-                    open.extend(if let (Type::Array(element), true) = (other, elements) {
-                        Some(element)
-                    } else {
-                        None
-                    });
-                }
-            }
-        }
-        found
+        self.schema.types().branch_ids(of, elements)
     }
 
     /// Returns the types of the field `name` in these records and maps.
@@ -136,8 +120,7 @@ impl<'a> FieldTypes<'a> {
 
     /// Returns true if a text can be encoded as a type.
     fn takes(self, id: TypeId, text: &str) -> bool {
-        let mut quoted = Vec::new();
-        json::write_text(text.as_bytes(), &mut quoted);
+        let quoted = json::quoted(text.as_bytes());
         match self.get(id) {
             _ if self.schema.format() == Format::Avro || self.is_message(id) => {
                 self.schema.encode(id, &quoted, None, &mut Vec::new()).is_ok()
@@ -256,23 +239,20 @@ impl Walk<'_> {
         if self.bytes > crate::limits::JSON_BYTES {
             return Err(ValueError::new("the paths of its fields are too long together"));
         }
-        let (types, mut scanner) = (self.types, Scanner::new(value.text)?);
+        let types = self.types;
         let mut branches = types.branches(of, true);
         match value.kind {
             _ if branches.iter().all(|id| matches!(types.get(*id), Type::Any | Type::Null | Type::Text)) => {}
             Kind::Null => {}
             Kind::Array => {
+                let mut scanner = Scanner::new(value.text)?;
                 scanner.enter()?;
                 while scanner.next_element()? {
                     self.value(of, scanner.value()?)?;
                 }
             }
             Kind::Object => {
-                let mut members = Vec::new();
-                scanner.enter()?;
-                while let Some(name) = scanner.next_field()? {
-                    members.push((String::from_utf8_lossy(&name.plain).into_owned(), scanner.value()?));
-                }
+                let members = json::named_members(value)?;
                 let has_them = |id: &TypeId| matches!(types.get(*id), Type::Record { fields, .. } if fields.iter().map(|it| &it.name).eq(members.iter().map(|it| &it.0)));
                 if branches.iter().any(has_them) {
                     branches.retain(has_them);

@@ -12,6 +12,13 @@ pub fn write_text(text: &[u8], out: &mut Vec<u8>) {
     write_quoted(text, survey(text).needs_escapes, out);
 }
 
+/// Returns a string with its quotes. `text` is UTF-8.
+pub fn quoted(text: &[u8]) -> Vec<u8> {
+    let mut json = Vec::new();
+    write_text(text, &mut json);
+    json
+}
+
 /// Like [`write_text`], but appends nothing and returns false unless `text` is UTF-8.
 #[inline]
 pub(crate) fn write_if_utf8(text: &[u8], out: &mut Vec<u8>) -> bool {
@@ -143,6 +150,11 @@ pub fn members(value: Json<'_>) -> Result<Vec<Member<'_>>, ValueError> {
         _ => {}
     }
     Ok(members)
+}
+
+/// Like [`members`], with the names as strings.
+pub(crate) fn named_members(value: Json<'_>) -> Result<Vec<(String, Json<'_>)>, ValueError> {
+    Ok(members(value)?.into_iter().map(|(name, json)| (String::from_utf8_lossy(&name).into_owned(), json)).collect())
 }
 
 /// Reads an integer. `7.0` and `7e2` are integers, because JavaScript and Python write them so.

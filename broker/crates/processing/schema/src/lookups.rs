@@ -122,12 +122,7 @@ impl Writer {
 
     /// Returns the JSON of a key or a value. A key whose schema is a string is given without quotes.
     pub(crate) fn quoted<'a>(&self, part: Part, text: &'a [u8]) -> Cow<'a, [u8]> {
-        if part == Part::Value || !self.is_text {
-            return text.into();
-        }
-        let mut quoted = Vec::new();
-        json::write_text(text, &mut quoted);
-        quoted.into()
+        if part == Part::Key && self.is_text { json::quoted(text).into() } else { text.into() }
     }
 }
 

@@ -122,22 +122,6 @@ pub(crate) trait Codec {
     ) -> Result<(), ValueError> {
         self.encode(root, json, Some(earlier.payload), out)
     }
-
-    fn fixed_size(&self, _: TypeId) -> Option<usize> {
-        None
-    }
-
-    fn compiled_bytes(&self) -> usize {
-        0
-    }
-
-    fn message_name(&self, _: TypeId) -> Option<&str> {
-        None
-    }
-
-    fn indexes(&self, _message: &str) -> Option<Vec<i32>> {
-        None
-    }
 }
 
 /// A valid schema, with all that it refers to.
@@ -239,7 +223,7 @@ impl Schema {
     /// Returns what a cache that counts the bytes of texts must add for it. A parsed schema takes about eight times its text, but a short pattern can
     /// take megabytes.
     pub fn surcharge(&self) -> usize {
-        self.codec().compiled_bytes() / 8
+        if let Parsed::Json(schema) = &self.0 { schema.compiled_bytes() / 8 } else { 0 }
     }
 
     /// Returns the `format` that a JSON Schema gives the strings of a type, such as `date`.
@@ -249,7 +233,7 @@ impl Schema {
 
     /// Returns the size of a `fixed` of Avro.
     pub(crate) fn fixed_size(&self, id: TypeId) -> Option<usize> {
-        self.codec().fixed_size(id)
+        if let Parsed::Avro(schema) = &self.0 { schema.fixed_size(id) } else { None }
     }
 
     /// Like [`crate::FieldTypes::described`] for a JSON Schema, whose rules say more than its types.
@@ -277,7 +261,7 @@ impl Schema {
 
     /// Returns the indexes of the Protobuf message with this full name.
     pub fn indexes(&self, message: &str) -> Option<Vec<i32>> {
-        self.codec().indexes(message)
+        if let Parsed::Protobuf(schema) = &self.0 { schema.indexes(message) } else { None }
     }
 
     /// Returns the name that Confluent's `RecordNameStrategy` gives values of a type, if it is a record with a name.

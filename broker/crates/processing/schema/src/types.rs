@@ -23,12 +23,23 @@ impl Types {
 
     /// Returns the branches of a union and of the unions in it, or else the type itself.
     pub fn branches(&self, id: TypeId) -> Vec<&Type> {
-        let (mut open, mut seen, mut found) = (vec![id], BTreeSet::new(), Vec::new());
-        while let Some(next) = open.pop() {
-            match self.get(next) {
-                _ if !seen.insert(next) => {}
+        self.branch_ids(&[id], false).into_iter().map(|id| self.get(id)).collect()
+    }
+
+    /// Returns the types that a value of these can have, without unions. With `elements`, those in its arrays are among them.
+    pub(crate) fn branch_ids(&self, of: &[TypeId], elements: bool) -> Vec<TypeId> {
+        let mut open: Vec<_> = of.iter().rev().copied().collect();
+        let mut seen = BTreeSet::new();
+        let mut found = Vec::new();
+        while let Some(id) = open.pop() {
+            match self.get(id) {
+                _ if !seen.insert(id) => {}
                 Type::Union(branches) => open.extend(branches.iter().rev()),
-                other => found.push(other),
+                Type::Array(element) if elements => {
+                    found.push(id);
+                    open.push(*element);
+                }
+                _ => found.push(id),
             }
         }
         found

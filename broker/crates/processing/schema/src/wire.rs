@@ -9,6 +9,7 @@
 //!
 //! Source: "Wire format" in Confluent's documentation of its serializers.
 
+use crate::avro::{write_length, write_long};
 use crate::{ValueError, limits};
 use std::fmt;
 use uuid::Uuid;
@@ -94,13 +95,9 @@ pub(crate) fn frame(id: i32, indexes: Option<&[i32]>) -> Vec<u8> {
     let mut frame = [&[0][..], &id.to_be_bytes()].concat();
     let Some(indexes) = indexes else { return frame };
     let indexes = if indexes == [0] { &[] } else { indexes };
-    for number in [indexes.len() as u64].into_iter().chain(indexes.iter().map(|it| u64::from(it.unsigned_abs()))) {
-        let mut zigzag = number << 1;
-        while zigzag >= 0x80 {
-            frame.push(zigzag as u8 | 0x80);
-            zigzag >>= 7;
-        }
-        frame.push(zigzag as u8);
+    write_length(indexes.len(), &mut frame);
+    for index in indexes {
+        write_long(index.unsigned_abs().into(), &mut frame);
     }
     frame
 }

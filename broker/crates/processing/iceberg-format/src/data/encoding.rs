@@ -11,7 +11,7 @@ const MAX_DICTIONARY_BYTES: usize = 128 << 10;
 /// Limits the work for values that were chosen to collide.
 const MAX_PROBES: usize = 64;
 
-pub fn write_varint(mut number: usize, out: &mut Vec<u8>) {
+fn write_varint(mut number: usize, out: &mut Vec<u8>) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;

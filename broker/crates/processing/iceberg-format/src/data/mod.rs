@@ -13,7 +13,7 @@ mod bounds;
 mod column;
 mod cursor;
 pub mod deletes;
-pub mod encoding;
+mod encoding;
 mod layout;
 pub mod reader;
 pub mod writer;

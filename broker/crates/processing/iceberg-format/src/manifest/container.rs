@@ -1,8 +1,8 @@
 //! Avro's object container files: a header with the schema, and compressed blocks of records.
 
 use super::avro::block_codec;
-use crate::data::encoding::write_varint;
 use crate::error::read_at_most;
+use millrace_schema::avro::{write_length, write_prefixed};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -17,15 +17,6 @@ const BLOCK_JSON_BYTES: usize = 256 << 10;
 /// The limit for all blocks of a file, uncompressed. Engines aim for manifests of 8 MiB, compressed.
 const MAX_EXPANDED_BYTES: usize = 256 << 20;
 const ENDS_EARLY: &str = "it ends too early";
-
-fn write_length(length: usize, out: &mut Vec<u8>) {
-    write_varint(length << 1, out);
-}
-
-fn write_prefixed(bytes: &[u8], out: &mut Vec<u8>) {
-    write_length(bytes.len(), out);
-    out.extend_from_slice(bytes);
-}
 
 fn read_long(input: &mut &[u8]) -> Result<i64, Failure> {
     let mut zigzag = 0_u64;

@@ -5,23 +5,13 @@ use crate::plan::{FieldPlan, Items, Plan, StructPlan};
 use crate::shape::Form;
 use json_scan::Json;
 use millrace_iceberg_format::{Cell, Span, Type, decimal_from_bytes};
-use millrace_schema::avro::{self, Blocks, Input, Keys, Model, Shape, Union};
+use millrace_schema::avro::{self, Blocks, Input, Keys, Model, Shape};
 use millrace_schema::connect::{ConnectSchema, Conversion};
 use millrace_schema::{TypeId, ValueError};
 use std::ops::RangeInclusive;
 
 /// The sizes that a placeholder for an unchanged value can have: from its text to an array of 28 decimals.
 const PLACEHOLDER_BYTES: RangeInclusive<usize> = 29..=1024;
-
-/// Reads the index of a union's branch, and returns it with the type.
-#[inline(always)]
-pub(crate) fn branch(union: &Union, input: &mut Input<'_>) -> Result<(usize, TypeId)> {
-    let index = input.length()?;
-    match union.branches.get(index) {
-        Some(id) => Ok((index, *id)),
-        None => Err(ValueError::new("the union has no branch with this index")),
-    }
-}
 
 /// Checks the next value, and returns its bytes.
 pub(crate) fn take_value<'a>(model: &Model, id: TypeId, input: &mut Input<'a>) -> Result<&'a [u8]> {
@@ -32,24 +22,6 @@ pub(crate) fn take_value<'a>(model: &Model, id: TypeId, input: &mut Input<'a>) -
         None => avro::append_json(model, id, &mut rest, &mut Vec::new())?,
     }
     input.take(input.0.len() - rest.0.len())
-}
-
-#[inline]
-pub(crate) fn check_end(input: Input<'_>) -> Result<()> {
-    match input.0.len() {
-        0 => Ok(()),
-        left => Err(ValueError::new(format!("{left} bytes follow the end of the value"))),
-    }
-}
-
-#[inline(always)]
-fn string<'a>(input: &mut Input<'a>) -> Result<&'a [u8]> {
-    let text = input.prefixed()?;
-    if text.is_ascii() || str::from_utf8(text).is_ok() {
-        Ok(text)
-    } else {
-        Err(ValueError::new("a string is not valid UTF-8"))
-    }
 }
 
 impl Reader<'_> {
@@ -76,7 +48,7 @@ impl Reader<'_> {
                 Ok(cells)
             }
             Shape::Union(union) => {
-                let ((index, id), cells) = (branch(union, input)?, self.rows.reserve(plan.width));
+                let ((index, id), cells) = (input.branch(union)?, self.rows.reserve(plan.width));
                 plan.fields.get(index).map_or(Ok(()), |field| self.avro_field(model, id, input, field, cells))?;
                 Ok(cells)
             }
@@ -112,14 +84,14 @@ impl Reader<'_> {
     pub(super) fn avro(&mut self, model: &Model, mut id: TypeId, input: &mut Input<'_>, plan: &Plan) -> Result<Cell> {
         if let Shape::Union(union) = &model[id].shape {
             let mut rest = *input;
-            let (_, chosen) = branch(union, &mut rest)?;
+            let (_, chosen) = rest.branch(union)?;
             if !matches!(plan, Plan::Union(_)) || matches!(model[chosen].shape, Shape::Null) {
                 (id, *input) = (chosen, rest);
             }
         }
         Ok(match (&model[id].shape, plan) {
             (Shape::Null, _) => Cell::Null,
-            (Shape::String, Plan::Scalar(Type::String, _)) => self.rows.add_bytes(string(input)?),
+            (Shape::String, Plan::Scalar(Type::String, _)) => self.rows.add_bytes(input.string()?),
             (Shape::Int, Plan::Scalar(Type::Int | Type::Long, _)) => Cell::Integer(input.int()?.into()),
             (Shape::Long, Plan::Scalar(Type::Long, _)) => Cell::Integer(input.long()?),
             (Shape::Double, Plan::Scalar(Type::Double, _)) => Cell::Float(f64::from_le_bytes(input.fixed()?)),
@@ -173,12 +145,7 @@ impl Reader<'_> {
             (Shape::Long, Type::Time | Type::Timestamp | Type::Timestamptz, _) => {
                 self.counted(input.long()?, column, form)?
             }
-            (Shape::Enum(choice), Type::String, _) => {
-                let symbol = choice.symbols.get(input.length()?);
-                self.rows.add_bytes(
-                    symbol.ok_or_else(|| ValueError::new("the enum has no symbol with this index"))?.as_bytes(),
-                )
-            }
+            (Shape::Enum(choice), Type::String, _) => self.rows.add_bytes(input.symbol(choice)?.as_bytes()),
             _ => return Ok(None),
         }))
     }
@@ -210,7 +177,7 @@ impl Reader<'_> {
         while blocks.next(input, 0)? {
             let index = (self.buffers.elements.len() - start) / 2;
             let mut entry = || {
-                let key = string(input)?;
+                let key = input.string()?;
                 if !seen.insert(index, key) {
                     return Err(ValueError::new("the map has this key twice"));
                 }

@@ -1,13 +1,13 @@
 //! Reads JSON into cells.
 
-use super::{Reader, Result, missing, postgres, quoted};
+use super::{Reader, Result, missing, postgres};
 use crate::event::Dialect;
 use crate::plan::{Items, Plan, StructPlan};
 use crate::shape::Form;
 use json_scan::{Json, Kind, Scanner};
 use millrace_iceberg_format::{Cell, Span, Type};
 use millrace_schema::ValueError;
-use millrace_schema::json::{content, mismatch};
+use millrace_schema::json::{content, mismatch, quoted};
 
 impl Reader<'_> {
     /// Reads a whole text.

@@ -7,7 +7,7 @@ mod postgres;
 mod scalar;
 mod time;
 
-pub(crate) use avro::{branch, check_end, take_value};
+pub(crate) use avro::take_value;
 
 use crate::Options;
 use crate::event::Dialect;
@@ -16,6 +16,7 @@ use crate::source::Body;
 use json_scan::{Json, Scanner};
 use millrace_iceberg_format::{Cell, Rows, Span, Type};
 use millrace_schema::avro::{Input, too_large};
+use millrace_schema::json::quoted;
 use millrace_schema::{ValueError, limits};
 
 pub(crate) type Result<T> = std::result::Result<T, ValueError>;
@@ -56,7 +57,7 @@ impl<'a> Reader<'a> {
             Body::Avro(model, id, bytes) => {
                 let mut input = Input(bytes);
                 let row = self.avro_row(model, id, &mut input, plan, kept)?;
-                check_end(input).map(|()| row)
+                input.end().map(|()| row)
             }
             Body::Json(json) | Body::Plain(json) => {
                 let mut scanner = Scanner::new(json)?;
@@ -72,7 +73,7 @@ impl<'a> Reader<'a> {
             (Body::Avro(model, id, bytes), _) => {
                 let mut input = Input(bytes);
                 let cell = self.avro(model, id, &mut input, plan)?;
-                check_end(input).map(|()| cell)
+                input.end().map(|()| cell)
             }
             (Body::Json(json), _) => self.json_text(json, plan),
             (Body::Plain(bytes), Plan::Scalar(Type::Binary, _)) => Ok(self.rows.add_bytes(bytes)),
@@ -127,12 +128,6 @@ impl<'a> Reader<'a> {
         self.buffers.elements.truncate(start);
         Cell::Nested(cells)
     }
-}
-
-fn quoted(text: &[u8]) -> Vec<u8> {
-    let mut json = Vec::new();
-    millrace_schema::json::write_text(text, &mut json);
-    json
 }
 
 #[cold]

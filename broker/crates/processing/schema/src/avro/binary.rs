@@ -1,6 +1,7 @@
 //! The numbers, lengths and blocks of Avro's binary encoding.
 
-use crate::ValueError;
+use super::model::{Enum, Union};
+use crate::{TypeId, ValueError};
 
 /// The bytes of a payload that are not read yet.
 #[derive(Clone, Copy, Debug)]
@@ -9,6 +10,11 @@ pub struct Input<'a>(pub &'a [u8]);
 #[cold]
 fn ends_early() -> ValueError {
     ValueError::new("the bytes end before the value does")
+}
+
+#[cold]
+pub(super) fn not_utf8() -> ValueError {
+    ValueError::new("a string is not valid UTF-8")
 }
 
 impl<'a> Input<'a> {
@@ -70,6 +76,38 @@ impl<'a> Input<'a> {
         let length = self.length()?;
         self.take(length)
     }
+
+    /// Reads a `string`, and checks that it is UTF-8.
+    #[inline(always)]
+    pub fn string(&mut self) -> Result<&'a [u8], ValueError> {
+        let text = self.prefixed()?;
+        if text.is_ascii() || str::from_utf8(text).is_ok() { Ok(text) } else { Err(not_utf8()) }
+    }
+
+    /// Reads the symbol of an enum.
+    #[inline(always)]
+    pub fn symbol<'e>(&mut self, choice: &'e Enum) -> Result<&'e String, ValueError> {
+        choice.symbols.get(self.length()?).ok_or_else(|| ValueError::new("the enum has no symbol with this index"))
+    }
+
+    /// Reads the index of a union's branch, and returns it with the type.
+    #[inline(always)]
+    pub fn branch(&mut self, union: &Union) -> Result<(usize, TypeId), ValueError> {
+        let index = self.length()?;
+        match union.branches.get(index) {
+            Some(id) => Ok((index, *id)),
+            None => Err(ValueError::new("the union has no branch with this index")),
+        }
+    }
+
+    /// Fails unless all bytes are read.
+    #[inline]
+    pub fn end(self) -> Result<(), ValueError> {
+        match self.0.len() {
+            0 => Ok(()),
+            left => Err(ValueError::new(format!("{left} bytes follow the end of the value"))),
+        }
+    }
 }
 
 /// The position in the blocks of an array or a map.
@@ -121,6 +159,13 @@ pub fn write_long(number: i64, out: &mut Vec<u8>) {
 #[inline(always)]
 pub fn write_length(length: usize, out: &mut Vec<u8>) {
     write_long(length as i64, out);
+}
+
+/// Appends bytes after their length.
+#[inline(always)]
+pub fn write_prefixed(bytes: &[u8], out: &mut Vec<u8>) {
+    write_length(bytes.len(), out);
+    out.extend_from_slice(bytes);
 }
 
 /// The place of a length or a count that is known only after what follows it is written.

@@ -1,6 +1,6 @@
 //! Reads a payload in one pass, and checks it or writes its JSON. Both are the same code, so they accept the same bytes.
 
-use super::binary::{Blocks, Input};
+use super::binary::{Blocks, Input, not_utf8};
 use super::decimal::Stored;
 use super::logical::Logical;
 use super::model::{Model, Node, Record, Shape};
@@ -39,10 +39,8 @@ fn whole<const WRITES: bool>(
         Node { shape: Shape::Record(record), .. } => reader.record(record, 1, ends)?,
         _ => reader.value(root, 0)?,
     }
-    match reader.input.0.len() {
-        0 => reader.check_size(),
-        left => Err(ValueError::new(format!("{left} bytes follow the end of the value"))),
-    }
+    reader.input.end()?;
+    reader.check_size()
 }
 
 /// Returns the bytes after a value, if it is valid.
@@ -175,8 +173,7 @@ impl<'a, 'r, const WRITES: bool> Reader<'a, 'r, WRITES> {
             Shape::Bytes => binary::<WRITES>(node, self.input.prefixed()?, self.json)?,
             Shape::Fixed(size) => binary::<WRITES>(node, self.input.take(*size)?, self.json)?,
             Shape::Enum(choice) => {
-                let symbol = choice.symbols.get(self.input.length()?);
-                let symbol = symbol.ok_or_else(|| ValueError::new("the enum has no symbol with this index"))?;
+                let symbol = self.input.symbol(choice)?;
                 self.put(b"\"");
                 self.put(symbol.as_bytes());
                 self.put(b"\"");
@@ -185,9 +182,8 @@ impl<'a, 'r, const WRITES: bool> Reader<'a, 'r, WRITES> {
             Shape::Map(values) => return self.map(*values, deeper(depth)?),
             Shape::Record(record) => return self.record(record, deeper(depth)?, None),
             Shape::Union(union) => {
-                let branch = union.branches.get(self.input.length()?);
-                let branch = branch.ok_or_else(|| ValueError::new("the union has no branch with this index"))?;
-                return if self.names_branches { self.named(*branch, depth) } else { self.value(*branch, depth) };
+                let (_, branch) = self.input.branch(union)?;
+                return if self.names_branches { self.named(branch, depth) } else { self.value(branch, depth) };
             }
         }
         Ok(())
@@ -207,12 +203,11 @@ impl<'a, 'r, const WRITES: bool> Reader<'a, 'r, WRITES> {
 
     #[inline(always)]
     fn string(&mut self) -> Result<&'a [u8], ValueError> {
+        if !WRITES {
+            return self.input.string();
+        }
         let text = self.input.prefixed()?;
-        let is_valid = match WRITES {
-            true => json::write_if_utf8(text, self.json),
-            false => text.is_ascii() || str::from_utf8(text).is_ok(),
-        };
-        if is_valid { Ok(text) } else { Err(ValueError::new("a string is not valid UTF-8")) }
+        if json::write_if_utf8(text, self.json) { Ok(text) } else { Err(not_utf8()) }
     }
 
     #[inline(never)]

@@ -1,6 +1,6 @@
 //! The defaults of fields: whether they are valid, and their bytes.
 
-use super::binary::{write_length, write_long};
+use super::binary::{write_length, write_long, write_prefixed};
 use super::model::{Field, Model, Record, Shape};
 use super::tree::Tree;
 use crate::{SchemaError, TypeId, limits};
@@ -107,8 +107,7 @@ impl Writer<'_> {
 
     fn prefixed(&mut self, bytes: &[u8]) {
         self.steps += bytes.len();
-        write_length(bytes.len(), &mut self.out);
-        self.out.extend(bytes);
+        write_prefixed(bytes, &mut self.out);
     }
 
     fn block<'t>(

@@ -26,7 +26,7 @@ mod tests;
 mod tree;
 
 pub(crate) use absent::AddedField;
-pub use binary::{Blocks, Input, write_length, write_long};
+pub use binary::{Blocks, Input, write_length, write_long, write_prefixed};
 pub use decimal::{Stored, Written};
 pub use decode::{Keys, append_json, skip, too_large, too_many_empty};
 pub use model::{Enum, Field, Model, Node, Record, Shape, Union};
@@ -124,6 +124,10 @@ impl AvroSchema {
         Some(encode::write(&self.model, *branch, json, None, out))
     }
 
+    pub fn fixed_size(&self, id: TypeId) -> Option<usize> {
+        if let Shape::Fixed(size) = self.model.nodes.get(id.0)?.shape { Some(size) } else { None }
+    }
+
     pub fn incompatibilities(&self, writer: &Self) -> Vec<Incompatibility> {
         compatibility::incompatibilities(&self.model, &writer.model)
     }
@@ -204,10 +208,6 @@ impl Codec for AvroSchema {
 
     fn root(&self, _: &[i32]) -> Result<TypeId, ValueError> {
         Ok(self.model.root)
-    }
-
-    fn fixed_size(&self, id: TypeId) -> Option<usize> {
-        if let Shape::Fixed(size) = self.model.nodes.get(id.0)?.shape { Some(size) } else { None }
     }
 
     fn validate(&self, root: TypeId, payload: &[u8]) -> Result<(), ValueError> {

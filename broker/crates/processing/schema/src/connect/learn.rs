@@ -5,7 +5,8 @@
 
 use super::{ConnectSchema, Evidence, Kind, MOST_TYPES, NUMBER, UUID, logical, squashed};
 use crate::ValueError;
-use json_scan::{Json, Kind as Token, Scanner};
+use crate::json::named_members;
+use json_scan::{Json, Kind as Token};
 
 /// A key or a value before the transforms.
 #[derive(Clone, Copy, Debug)]
@@ -37,20 +38,7 @@ impl<'a> Hint<'a> {
 
 /// Returns the names and the values of an object, or the elements of an array without names. The JSON is valid.
 fn members(json: Json<'_>) -> Vec<(String, Json<'_>)> {
-    let read = || {
-        let (mut scanner, mut all) = (Scanner::new(json.text)?, Vec::new());
-        scanner.enter()?;
-        while json.kind == Token::Array && scanner.next_element()? {
-            all.push((String::new(), scanner.value()?));
-        }
-        while json.kind == Token::Object
-            && let Some(name) = scanner.next_field()?
-        {
-            all.push((String::from_utf8_lossy(&name.plain).into_owned(), scanner.value()?));
-        }
-        Ok::<_, json_scan::ValueError>(all)
-    };
-    if matches!(json.kind, Token::Object | Token::Array) { read().unwrap_or_default() } else { Vec::new() }
+    if matches!(json.kind, Token::Object | Token::Array) { named_members(json).unwrap_or_default() } else { Vec::new() }
 }
 
 /// Returns true for a value that does not show what the transforms do with its field.

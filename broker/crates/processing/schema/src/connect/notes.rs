@@ -1,11 +1,11 @@
 //! What the text of a schema says about Kafka Connect's types. [`Types`](crate::Types) does not have it.
 
 use super::{NUMBER, ORIGINAL_NAME};
-use crate::{Format, Schema};
+use crate::protobuf::wire::{self, WireType};
+use crate::{Format, Schema, limits};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use millrace_model::IntoOrdered as _;
-use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -117,27 +117,18 @@ fn field_note(field: &[u8]) -> Note {
     let [name, kind, original_name] = ["connect.name", "connect.type", ORIGINAL_NAME].map(|it| parameters.remove(it));
     let items = Note { name, kind, parameters, ..Note::default() };
     let mut note = Note { original_name, items: Some(items.clone().into()), ..items };
-    note.parameters.extend(wire_fields(field).find(|it| it.0 == 3).map(|it| (NUMBER.to_owned(), it.1.to_string())));
+    let number = parts(field, 3).next().map(|bytes| wire::bits(WireType::Varint, bytes));
+    note.parameters.extend(number.map(|number| (NUMBER.to_owned(), number.to_string())));
     note
 }
 
-/// Returns the number of each field of a message, with its value if that is an integer, or else with its bytes.
-fn wire_fields(mut message: &[u8]) -> impl Iterator<Item = (u32, u64, &[u8])> {
-    std::iter::from_fn(move || {
-        let (number, wire_type) = decode_key(&mut message).ok()?;
-        let length = match wire_type {
-            WireType::Varint => return Some((number, decode_varint(&mut message).ok()?, &[][..])),
-            WireType::LengthDelimited => decode_varint(&mut message).ok()?.try_into().ok()?,
-            WireType::SixtyFourBit => 8,
-            WireType::ThirtyTwoBit => 4,
-            WireType::StartGroup | WireType::EndGroup => 0,
-        };
-        Some((number, 0, message.split_off(..length)?))
-    })
-}
-
-fn parts(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
-    wire_fields(message).filter(move |field| field.0 == number).map(|field| field.2)
+/// Returns the bytes of each value that a message has for the field with this number.
+fn parts(mut message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
+    let fields = std::iter::from_fn(move || {
+        let tag = wire::read_tag(&mut message).ok()?;
+        Some((tag.0, wire::read_value(&mut message, tag, limits::DEPTH).ok()?))
+    });
+    fields.filter(move |field| field.0 == number).map(|field| field.1)
 }
 
 fn string(message: &[u8], number: u32) -> String {

@@ -61,6 +61,10 @@ impl JsonSchema {
         zeros::describe(&self.graph, path, texts, named)
     }
 
+    pub fn compiled_bytes(&self) -> usize {
+        self.graph.pattern_bytes
+    }
+
     pub fn incompatibilities(&self, writer: &Self) -> Vec<Incompatibility> {
         diff::incompatibilities(&self.graph, &writer.graph)
     }
@@ -73,10 +77,6 @@ impl Codec for JsonSchema {
 
     fn normalized(&self) -> String {
         self.normalized.clone()
-    }
-
-    fn compiled_bytes(&self) -> usize {
-        self.graph.pattern_bytes
     }
 
     fn types(&self) -> &Types {

@@ -29,6 +29,7 @@ mod versions;
 mod widened;
 
 pub(crate) use plan::ANY;
+pub(crate) use value::wire;
 pub(crate) use versions::Versions;
 pub(crate) use widened::Widened;
 
@@ -97,6 +98,27 @@ impl ProtobufSchema {
         self.normal_form(Rules::Confluent)
     }
 
+    pub fn indexes(&self, message: &str) -> Option<Vec<i32>> {
+        let wanted = message.strip_prefix('.').unwrap_or(message);
+        let (mut level, mut indexes) = (&self.plan.roots, Vec::new());
+        loop {
+            let (index, found, rest) = level.iter().zip(0..).find_map(|(id, index)| {
+                let candidate = self.plan.message(*id);
+                let rest = wanted.strip_prefix(&candidate.name)?;
+                (rest.is_empty() || rest.starts_with('.')).then_some((index, candidate, rest))
+            })?;
+            indexes.push(index);
+            if rest.is_empty() {
+                return Some(indexes);
+            }
+            level = &found.nested;
+        }
+    }
+
+    pub fn message_name(&self, root: TypeId) -> Option<&str> {
+        Some(&self.message(root).ok()?.name)
+    }
+
     fn normal_form(&self, rules: Rules) -> String {
         // `parse` has succeeded with the same steps. Full names can make the text longer than a schema may be.
         let file = Names::of(&self.sources).and_then(|names| text::normalize(&names, &self.sources.main.file, rules));
@@ -132,27 +154,6 @@ impl Codec for ProtobufSchema {
             level = &self.plan.message(found).nested;
         }
         Ok(TypeId(found))
-    }
-
-    fn indexes(&self, message: &str) -> Option<Vec<i32>> {
-        let wanted = message.strip_prefix('.').unwrap_or(message);
-        let (mut level, mut indexes) = (&self.plan.roots, Vec::new());
-        loop {
-            let (index, found, rest) = level.iter().zip(0..).find_map(|(id, index)| {
-                let candidate = self.plan.message(*id);
-                let rest = wanted.strip_prefix(&candidate.name)?;
-                (rest.is_empty() || rest.starts_with('.')).then_some((index, candidate, rest))
-            })?;
-            indexes.push(index);
-            if rest.is_empty() {
-                return Some(indexes);
-            }
-            level = &found.nested;
-        }
-    }
-
-    fn message_name(&self, root: TypeId) -> Option<&str> {
-        Some(&self.message(root).ok()?.name)
     }
 
     fn validate(&self, root: TypeId, payload: &[u8]) -> Result<(), ValueError> {

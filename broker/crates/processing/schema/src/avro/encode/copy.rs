@@ -7,7 +7,7 @@
 mod scalars;
 
 use super::super::AvroSchema;
-use super::super::binary::{Input, write_length};
+use super::super::binary::{Input, write_length, write_prefixed};
 use super::super::decode::{deeper, too_large};
 use super::super::model::{Record, Shape};
 use super::super::parts::Value;
@@ -279,8 +279,7 @@ impl<'a> Copier<'a> {
         }
         for (at, (key, wanted)) in entries.enumerate() {
             if let Some(key) = key {
-                write_length(key.len(), self.out);
-                self.out.extend_from_slice(key);
+                write_prefixed(key, self.out);
             }
             self.value(of, wanted, depth).map_err(|error| error.in_element(at))?;
         }

@@ -11,7 +11,7 @@ mod unions;
 pub(super) use copy::copy;
 pub(super) use splice::splice;
 
-use super::binary::{Blocks, Input, Prefix, write_length};
+use super::binary::{Blocks, Input, Prefix, write_prefixed};
 use super::decode::{self, deeper, too_large, too_many_empty};
 use super::model::{Field, Model, Node, Record, Shape};
 use crate::{TypeId, ValueError, json, limits};
@@ -253,8 +253,7 @@ impl<'a> Encoder<'a> {
             if let Some((entries, _)) = &rest {
                 self.original = entries.get(&*name.plain).copied();
             }
-            write_length(name.plain.len(), self.out);
-            self.out.extend_from_slice(&name.plain);
+            write_prefixed(&name.plain, self.out);
             self.value(values, scanner, depth).map_err(|error| error.in_element(count))?;
             count += 1;
         }

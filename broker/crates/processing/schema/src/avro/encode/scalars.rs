@@ -1,7 +1,7 @@
 //! Writes the values that contain no others.
 
 use super::Encoder;
-use crate::avro::binary::{Input, Prefix, write_length, write_long};
+use crate::avro::binary::{Input, Prefix, write_long, write_prefixed};
 use crate::avro::decimal::Written;
 use crate::avro::decode;
 use crate::avro::logical::Logical;
@@ -64,8 +64,7 @@ impl Encoder<'_> {
         if node.logical.is_some() && original != Some(text) {
             uuid(text)?;
         }
-        write_length(text.len(), self.out);
-        self.out.extend_from_slice(text);
+        write_prefixed(text, self.out);
         Ok(())
     }
 

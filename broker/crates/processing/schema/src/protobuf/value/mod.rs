@@ -11,7 +11,7 @@ mod scalar;
 mod spelling;
 mod strip;
 mod well_known;
-mod wire;
+pub mod wire;
 
 pub use strip::{Hidden, strip, without_fields};
 

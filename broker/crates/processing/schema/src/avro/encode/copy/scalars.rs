@@ -1,7 +1,7 @@
 //! Copies the values that contain no others.
 
 use super::{Copied, Copier};
-use crate::avro::binary::{Input, write_length};
+use crate::avro::binary::{Input, write_length, write_prefixed};
 use crate::avro::model::Shape;
 use crate::avro::parts::Value;
 use crate::avro::resolve::{branch_for, branches};
@@ -66,8 +66,7 @@ impl<'a> Copier<'a> {
             }
         {
             (branch != to).then(|| write_length(position, self.out));
-            write_length(bytes.len(), self.out);
-            self.out.extend(bytes);
+            write_prefixed(&bytes, self.out);
             return Ok(());
         }
         let is_resolved = self.resolved(to, value, None, depth).is_ok();
