@@ -71,8 +71,10 @@ pub(crate) trait ConnectorClass: Sync {
     /// Returns true if a source may write only to the topics that `topic` or `topic.prefix` names.
     fn needs_topic(&self) -> bool;
 
-    /// Returns the settings of each task that the connector wants.
-    fn divide<'a>(&self, worker: &'a Worker) -> BoxFuture<'a, Result<Vec<Settings>, Failure>>;
+    /// Returns the settings of each task that the connector wants. By default, there are `tasks.max` tasks without any.
+    fn divide<'a>(&self, worker: &'a Worker) -> BoxFuture<'a, Result<Vec<Settings>, Failure>> {
+        Box::pin(async { Ok(vec![Settings::new(); worker.config().await?.1.most_tasks as usize]) })
+    }
 
     /// Runs a task until it must stop, or must be opened again.
     fn run_task<'a>(&self, worker: &'a mut Worker, index: u32) -> BoxFuture<'a, Result<(), Failure>>;

@@ -9,11 +9,11 @@ use std::borrow::Cow;
 /// What Kafka's `JsonConverter` writes with `schemas.enable`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Envelope<'a> {
-    #[serde(borrow, rename = "schema")]
-    _schema: &'a RawValue,
+pub(crate) struct Envelope<'a> {
     #[serde(borrow)]
-    payload: &'a RawValue,
+    pub schema: &'a RawValue,
+    #[serde(borrow)]
+    pub payload: &'a RawValue,
 }
 
 /// Returns a key or a value as a topic has it if the connector is a source, and as the connector gets it if it is a sink.

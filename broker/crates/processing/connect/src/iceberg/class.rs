@@ -68,10 +68,6 @@ impl ConnectorClass for Iceberg {
         false
     }
 
-    fn divide<'a>(&self, worker: &'a Worker) -> BoxFuture<'a, Result<Vec<Settings>, Failure>> {
-        Box::pin(async { Ok(vec![Settings::new(); worker.config().await?.1.most_tasks as usize]) })
-    }
-
     fn run_task<'a>(&self, worker: &'a mut Worker, _index: u32) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async { Box::pin(prepare(worker)).await?.run().await })
     }

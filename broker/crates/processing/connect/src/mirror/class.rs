@@ -14,9 +14,7 @@ use millrace_client::Producer;
 use millrace_connector_config::{
     ConnectorSettings, CopiedSchemas, MirrorSettings, check_types, mirror_fields, mirror_security,
 };
-use millrace_metadata::{
-    ConnectorChange, ConnectorKind, MOST_CONNECTOR_TOPICS, PluginReference, RunState, Settings, THROTTLED,
-};
+use millrace_metadata::{ConnectorChange, ConnectorKind, MOST_CONNECTOR_TOPICS, PluginReference, RunState, THROTTLED};
 use millrace_model::{IntoOrdered as _, lock};
 use millrace_plugin_host::connector::Failure;
 use millrace_plugin_types::FieldProblem;
@@ -58,10 +56,6 @@ impl ConnectorClass for Mirror {
 
     fn needs_topic(&self) -> bool {
         false
-    }
-
-    fn divide<'a>(&self, worker: &'a Worker) -> BoxFuture<'a, Result<Vec<Settings>, Failure>> {
-        Box::pin(async { Ok(vec![Settings::new(); worker.config().await?.1.most_tasks as usize]) })
     }
 
     fn run_task<'a>(&self, worker: &'a mut Worker, index: u32) -> BoxFuture<'a, Result<(), Failure>> {

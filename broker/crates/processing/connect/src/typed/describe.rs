@@ -4,6 +4,7 @@
 
 use super::converters::{Converters, address};
 use super::map::{HEADERS, Item, Mapped, ROOM, map, quoted};
+use crate::convert::Envelope;
 use crate::error::TaskError;
 use crate::record_schema::{RecordSchema, Schemas};
 use crate::rows::{Effects, Rows};
@@ -14,21 +15,9 @@ use millrace_model::record::NewRecord;
 use millrace_model::record::encode::HeaderSource;
 use millrace_schema::Part;
 use millrace_schema::connect::{ConnectSchema, Conversion, Original};
-use serde::Deserialize;
-use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// A payload beside its schema.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Envelope<'a> {
-    #[serde(borrow)]
-    schema: &'a RawValue,
-    #[serde(borrow)]
-    payload: &'a RawValue,
-}
 
 impl RecordSchema {
     /// Returns the JSON of a key or a value. A key whose schema is a string is its text.
