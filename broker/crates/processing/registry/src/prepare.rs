@@ -6,10 +6,10 @@ use crate::parser::{parse, texts};
 use crate::resolved::resolved;
 use crate::{Parser, RegistryError, format_of, type_of};
 use millrace_metadata::schemas::{
-    Definition, GLOBAL_SCOPE, Mode, NewVersion, RuleSet, SchemaChange, SchemaMetadata, SchemaReference, SchemaRefusal,
-    SchemaType, Schemas, SubjectConfig, Version, qualify, split,
+    Definition, GLOBAL_SCOPE, Mode, NewVersion, RuleSet, SchemaMetadata, SchemaReference, SchemaRefusal, SchemaType,
+    Schemas, SubjectConfig, Version, qualify, split,
 };
-use millrace_metadata::{Command, Image, MetadataVersion};
+use millrace_metadata::{Image, MetadataVersion};
 use millrace_model::SharedSort as _;
 use millrace_schema::{Format, Schema, limits};
 use std::sync::Arc;
@@ -49,19 +49,10 @@ pub struct Registration {
 pub enum Prepared {
     /// Nothing, because the subject has this version.
     Existing(Version),
-    /// It adds a version.
+    /// It adds a version. Its command can be part of a [`Command::All`](millrace_metadata::Command::All), also after
+    /// others that were prepared for the images before. It fails with `ApplyError::ConfigChanged` if the registration
+    /// has to be prepared again.
     New(Box<NewVersion>),
-}
-
-impl Prepared {
-    /// Returns the command, if there is something to do. It can be part of a [`Command::All`], also after others that were prepared
-    /// for the images before. It fails with `ApplyError::ConfigChanged` if the registration has to be prepared again.
-    pub fn into_command(self) -> Option<Command> {
-        match self {
-            Self::Existing(_) => None,
-            Self::New(new) => Some(Command::Schemas(SchemaChange::Register(new))),
-        }
-    }
 }
 
 /// Returns what a registration does to an image. It parses, so it must not run on a thread that serves clients.

@@ -52,14 +52,15 @@ impl Site {
     }
 
     fn command(&self, request: &Registration) -> Command {
-        prepare(&self.image, &self.parser, request, 0).unwrap().into_command().unwrap()
+        let Prepared::New(new) = prepare(&self.image, &self.parser, request, 0).unwrap() else { panic!("it exists") };
+        Command::Schemas(SchemaChange::Register(new))
     }
 
     /// Returns the id and the version.
     fn register(&mut self, request: &Registration) -> Result<(i32, i32), RegistryError> {
         match prepare(&self.image, &self.parser, request, 0)? {
             Prepared::Existing(version) => Ok((version.schema.id, version.number)),
-            new => match self.apply(&new.into_command().unwrap()) {
+            Prepared::New(new) => match self.apply(&Command::Schemas(SchemaChange::Register(new))) {
                 Ok(Response::SchemaVersion { id, version }) => Ok((id, version)),
                 Err(ApplyError::Schemas(refusal)) => Err(refusal.into()),
                 other => panic!("{other:?}"),
