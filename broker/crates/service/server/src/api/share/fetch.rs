@@ -15,9 +15,9 @@ use crate::service::{Answer, Call};
 use millrace_model::{TopicPartition, lock};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::share_fetch_request::FetchTopic;
-use millrace_protocol::messages::share_fetch_response::{AcquiredRecords, PartitionData, ShareFetchableTopicResponse};
+use millrace_protocol::messages::share_fetch_response::{PartitionData, ShareFetchableTopicResponse};
 use millrace_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
-use millrace_share::{Acquired, Delivered, FetchLimits, QueueError, Session};
+use millrace_share::{Delivered, FetchLimits, QueueError, Session};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -175,11 +175,7 @@ fn failed((code, message): Refusal) -> PartitionData {
 }
 
 fn delivered(Delivered { records, acquired }: Delivered) -> PartitionData {
-    let acquired = acquired.into_iter().map(|Acquired { offsets, count }| AcquiredRecords {
-        first_offset: offsets.start.get(),
-        last_offset: offsets.end.get() - 1,
-        delivery_count: count,
-    });
+    let acquired = acquired.into_iter().map(wire::acquired);
     PartitionData::default().with_records(records).with_acquired_records(acquired.collect())
 }
 

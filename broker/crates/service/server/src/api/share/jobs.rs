@@ -7,9 +7,8 @@ use futures::future::join_all;
 use millrace_access::Operation;
 use millrace_model::{Offset, TopicId, TopicPartition};
 use millrace_protocol::jobs::{JobAction, JobRecords, JobsRequest, JobsResponse, ReceiptError};
-use millrace_protocol::messages::share_fetch_response::AcquiredRecords;
 use millrace_protocol::{ErrorCode, StrBytes};
-use millrace_share::{Acquired, Delivered, JobVerdict, QueueError, StateKey};
+use millrace_share::{Delivered, JobVerdict, QueueError, StateKey};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,11 +89,7 @@ async fn take(
 }
 
 fn records(at: TopicPartition, Delivered { records, acquired }: Delivered) -> JobRecords {
-    let acquired = acquired.into_iter().map(|Acquired { offsets, count }| AcquiredRecords {
-        first_offset: offsets.start.get(),
-        last_offset: offsets.end.get() - 1,
-        delivery_count: count,
-    });
+    let acquired = acquired.into_iter().map(wire::acquired);
     JobRecords { partition: at.partition.get(), records, acquired: acquired.collect() }
 }
 

@@ -8,9 +8,9 @@ use millrace_metadata::{Feature, Image};
 use millrace_model::{Offset, PartitionId, TopicId, TopicPartition};
 use millrace_protocol::messages::BrokerId;
 use millrace_protocol::messages::share_fetch_request::AcknowledgementBatch;
-use millrace_protocol::messages::share_fetch_response::{LeaderIdAndEpoch, NodeEndpoint};
+use millrace_protocol::messages::share_fetch_response::{AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint};
 use millrace_protocol::{ErrorCode, StrBytes};
-use millrace_share::{Acknowledgement, QueueError, Session};
+use millrace_share::{Acknowledgement, Acquired, QueueError, Session};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -46,6 +46,10 @@ pub(super) fn with_message((code, message): Refusal) -> Refusal {
 
 pub(super) fn invalid(message: &'static str) -> Refusal {
     (ErrorCode::InvalidRequest, Some(StrBytes::from_static_str(message)))
+}
+
+pub(super) fn acquired(Acquired { offsets, count }: Acquired) -> AcquiredRecords {
+    AcquiredRecords { first_offset: offsets.start.get(), last_offset: offsets.end.get() - 1, delivery_count: count }
 }
 
 impl RequestContext {
