@@ -65,11 +65,7 @@ impl KafkaApi {
         });
         let offload = Arc::clone(&self.0.offload);
         Box::pin(async move {
-            let outcome = match answer.map_err(|error| error.to_string())? {
-                Answer::Now(outcome) => outcome,
-                Answer::Later(outcome) | Answer::Alone(outcome) => outcome.await,
-            };
-            match outcome {
+            match answer.map_err(|error| error.to_string())?.outcome().await {
                 Outcome::Reply(mut reply) if reply.regions.is_empty() && reply.bytes.len() >= SIZE_LEN => {
                     reply.bytes.advance(SIZE_LEN);
                     Ok(reply.bytes.freeze())

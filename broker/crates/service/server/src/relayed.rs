@@ -126,10 +126,7 @@ impl KafkaApi {
             while poll_fn(|cx| Poll::Ready(connection.mute.holds(cx))).await {
                 sleep(connection.mute.remaining().clamp(Duration::from_millis(1), MUTE_CHECK)).await;
             }
-            match api.call(Call { connection, ..call }) {
-                Answer::Now(outcome) => outcome,
-                Answer::Later(outcome) | Answer::Alone(outcome) => outcome.await,
-            }
+            api.call(Call { connection, ..call }).outcome().await
         }))
     }
 }

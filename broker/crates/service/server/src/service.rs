@@ -192,6 +192,16 @@ pub enum Answer {
     Alone(BoxFuture<'static, Outcome>),
 }
 
+impl Answer {
+    /// Waits for the result.
+    pub(crate) async fn outcome(self) -> Outcome {
+        match self {
+            Self::Now(outcome) => outcome,
+            Self::Later(outcome) | Self::Alone(outcome) => outcome.await,
+        }
+    }
+}
+
 impl fmt::Debug for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

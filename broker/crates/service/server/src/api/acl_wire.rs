@@ -1,13 +1,11 @@
 //! What CreateAcls, DeleteAcls and DescribeAcls have in common.
 
-use super::{RequestContext, errors};
-use millrace_access::{Operation, Resource, ResourceType};
-use millrace_metadata::security::{Acl, AclFilter, Pattern, PatternFilter, Permission, SecurityChange};
-use millrace_metadata::{Command, MetadataVersion, Response};
+use super::RequestContext;
+use super::errors::Failure;
+use millrace_access::{Operation, ResourceType};
+use millrace_metadata::MetadataVersion;
+use millrace_metadata::security::{Acl, AclFilter, Pattern, PatternFilter, Permission};
 use millrace_protocol::{ErrorCode, StrBytes};
-
-/// An error code and its message.
-pub(super) type AclError = (ErrorCode, String);
 
 /// The number that matches every value in a filter.
 pub(super) const ANY: i8 = 1;
@@ -17,10 +15,8 @@ const MATCH: i8 = 2;
 const MOST_AT_ONCE: usize = 10_000;
 
 /// Refuses a request with this many ACLs or filters as a whole.
-pub(super) fn admit_change(cx: &RequestContext, count: usize) -> Result<(), AclError> {
-    if !cx.allows(Operation::Alter, Resource::CLUSTER) {
-        return Err((ErrorCode::ClusterAuthorizationFailed, errors::CLUSTER_AUTHORIZATION_FAILED.to_owned()));
-    }
+pub(super) fn admit_change(cx: &RequestContext, count: usize) -> Result<(), Failure> {
+    cx.check_cluster(Operation::Alter)?;
     if !cx.server.authorizer.is_on() {
         return Err((ErrorCode::SecurityDisabled, "No Authorizer is configured.".to_owned()));
     }
@@ -37,11 +33,6 @@ pub(super) fn admit_change(cx: &RequestContext, count: usize) -> Result<(), AclE
         return Err((ErrorCode::PolicyViolation, message));
     }
     Ok(())
-}
-
-pub(super) async fn propose(cx: &RequestContext, change: SecurityChange) -> Result<Response, AclError> {
-    let response = cx.server.cluster.propose(Command::Security(change)).await;
-    response.map_err(|error| (errors::propose(&error), error.to_string()))
 }
 
 /// Reads a filter from its resource type, pattern type, operation and permission, and from its name, principal and host.

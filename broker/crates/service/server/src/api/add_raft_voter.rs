@@ -4,7 +4,7 @@
 //! response before the change is committed, but the response always comes after.
 
 use super::{RequestContext, errors, text};
-use millrace_access::{Operation, Resource};
+use millrace_access::Operation;
 use millrace_cluster::VoterChange;
 use millrace_model::NodeId;
 use millrace_protocol::ErrorCode;
@@ -23,8 +23,8 @@ pub(super) async fn change_voter(
     cluster_id: Option<&str>,
     change: VoterChange,
 ) -> (ErrorCode, Option<String>) {
-    if !cx.allows(Operation::Alter, Resource::CLUSTER) {
-        return (ErrorCode::ClusterAuthorizationFailed, Some(errors::CLUSTER_AUTHORIZATION_FAILED.to_owned()));
+    if let Err((error, message)) = cx.check_cluster(Operation::Alter) {
+        return (error, Some(message));
     }
     let cluster = &cx.server.cluster;
     let ours = cluster.cluster_id();

@@ -2,8 +2,9 @@
 //!
 //! Each entity succeeds or fails as a whole, and independently. One that the request names twice is refused, and not changed.
 
+use super::errors::{self, Failure};
 use super::once::first_of_each;
-use super::{RequestContext, errors, text};
+use super::{RequestContext, text};
 use millrace_access::{Operation, Resource};
 use millrace_metadata::Command;
 use millrace_metadata::security::{Quota, QuotaEntity, SecurityChange};
@@ -13,7 +14,6 @@ use millrace_protocol::messages::alter_client_quotas_request::{AlterClientQuotas
 use millrace_protocol::messages::alter_client_quotas_response::{self as response, AlterClientQuotasResponse};
 use std::collections::BTreeMap;
 
-type Refused = (ErrorCode, String);
 /// The new values of an entity. `None` removes one.
 type Alteration = (QuotaEntity, BTreeMap<String, Option<Quota>>);
 
@@ -71,7 +71,7 @@ fn alteration(entry: &EntryData) -> Result<Alteration, String> {
     Ok((entity, set))
 }
 
-async fn store(cx: &RequestContext, mut changes: Vec<&Alteration>) -> Result<(), Refused> {
+async fn store(cx: &RequestContext, mut changes: Vec<&Alteration>) -> Result<(), Failure> {
     changes.retain(|(_, set)| !set.is_empty());
     if changes.is_empty() {
         return Ok(());
@@ -79,8 +79,7 @@ async fn store(cx: &RequestContext, mut changes: Vec<&Alteration>) -> Result<(),
     let commands = changes
         .iter()
         .map(|(entity, set)| Command::Security(SecurityChange::SetQuotas { entity: entity.clone(), set: set.clone() }));
-    let proposed = cx.server.cluster.propose(Command::All(commands.collect())).await;
-    proposed.map_err(|error| (errors::propose(&error), error.to_string()))?;
+    cx.propose(Command::All(commands.collect())).await?;
     for (entity, set) in changes {
         let parts = entity.parts().map(|(kind, name)| format!("{kind}={}", name.unwrap_or("<default>")));
         let values =

@@ -4,9 +4,10 @@
 //! invalid, none of them is made. Unlike Kafka, a request may change both mechanisms of a user, as the KIP intends, and deleting the
 //! last credential of a user ends its connections and delegation tokens.
 
-use super::{RequestContext, errors, text};
+use super::errors::Failure;
+use super::{RequestContext, text};
+use millrace_access::Operation;
 use millrace_access::scram::{self, Keys};
-use millrace_access::{Operation, Resource};
 use millrace_metadata::Command;
 use millrace_metadata::security::{ScramCredential, ScramMechanism};
 use millrace_model::join_all;
@@ -19,7 +20,6 @@ use std::collections::BTreeMap;
 /// The most bytes of a name and of a salt. Every node keeps all credentials in memory.
 const MOST_BYTES: usize = 1024;
 
-type Failure = (ErrorCode, String);
 /// The new credentials of a user. `None` deletes one.
 type Changes = BTreeMap<ScramMechanism, Option<ScramCredential>>;
 
@@ -28,16 +28,14 @@ pub(super) async fn handle(
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let image = cx.server.cluster.image();
-    let is_allowed = cx.allows(Operation::Alter, Resource::CLUSTER);
+    let allowed = cx.check_cluster(Operation::Alter);
     let deletions = request.deletions.iter().map(|it| (it.name.as_str(), it.mechanism, None));
     let upsertions = request.upsertions.iter().map(|it| (it.name.as_str(), it.mechanism, Some(it)));
     let mut users: BTreeMap<&str, Result<Changes, Failure>> = BTreeMap::new();
     for (user, number, upsertion) in deletions.chain(upsertions) {
         let entry = users.entry(user).or_insert_with(|| Ok(Changes::new()));
         let add = |mut changes: Changes| {
-            if !is_allowed {
-                return fail(ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.");
-            }
+            allowed.clone()?;
             let mechanism = mechanism(user, number)?;
             if changes.contains_key(&mechanism) {
                 return fail(
@@ -95,9 +93,7 @@ async fn result(cx: &RequestContext, user: &str, changes: Result<Changes, Failur
             format!("{} {} of User:{user}", if credential.is_some() { "set" } else { "delete" }, mechanism.name())
         }));
         let changes = cx.server.cluster.image().security().credential_changes(user, changes);
-        let stored =
-            cx.server.cluster.propose(Command::All(changes.into_iter().map(Command::Security).collect())).await;
-        stored.map_err(|error| (errors::propose(&error), error.to_string()))?;
+        cx.propose(Command::All(changes.into_iter().map(Command::Security).collect())).await?;
         subjects.iter().for_each(|subject| cx.changed(subject));
         Ok::<_, Failure>(())
     };

@@ -1,8 +1,9 @@
 //! CreateAcls (30), versions 1 to 3: stores the valid ACLs of the request with one command. An ACL that exists is no error.
 
-use super::acl_wire::{self, AclError};
-use super::{RequestContext, text};
+use super::errors::Failure;
+use super::{RequestContext, acl_wire, text};
 use millrace_access::{Operation, ResourceType};
+use millrace_metadata::Command;
 use millrace_metadata::security::{Acl, Pattern, Permission, Rule, SecurityChange};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_acls_request::AclCreation;
@@ -17,7 +18,7 @@ pub(super) async fn handle(cx: RequestContext, request: CreateAclsRequest) -> Cr
     let valid: Vec<_> = acls.iter().flatten().cloned().collect();
     let failure = match valid.is_empty() {
         true => None,
-        false => acl_wire::propose(&cx, SecurityChange::CreateAcls(valid)).await.err(),
+        false => cx.propose(Command::Security(SecurityChange::CreateAcls(valid))).await.err(),
     };
     if failure.is_none() {
         acls.iter().flatten().for_each(|acl| cx.changed(&acl_wire::subject(acl)));
@@ -26,7 +27,7 @@ pub(super) async fn handle(cx: RequestContext, request: CreateAclsRequest) -> Cr
     CreateAclsResponse::default().with_results(results.collect())
 }
 
-fn read(creation: &AclCreation) -> Result<Acl, AclError> {
+fn read(creation: &AclCreation) -> Result<Acl, Failure> {
     let invalid = |field: &str, code: i8| {
         let name = match code {
             acl_wire::ANY => "ANY",
@@ -52,7 +53,7 @@ fn read(creation: &AclCreation) -> Result<Acl, AclError> {
     Ok(acl)
 }
 
-fn result(error: Option<&AclError>) -> AclCreationResult {
+fn result(error: Option<&Failure>) -> AclCreationResult {
     let Some((code, message)) = error else { return AclCreationResult::default() };
     AclCreationResult::default().with_error_code(code.code()).with_error_message(Some(text(message)))
 }

@@ -5,8 +5,9 @@
 //! partitions of a created topic are open when the response is sent. A timeout of zero or less fails at once, as in Kafka; a
 //! positive one is ignored, because the creation takes milliseconds.
 
+use super::errors::{self, Failure};
 use super::once::first_of_each;
-use super::{Context, RequestContext, errors, text};
+use super::{Context, RequestContext, text};
 use millrace_access::{Operation, Resource};
 use millrace_config::kafka_keys::{KeyError, describe_topic, validate_tiering, validate_topic};
 use millrace_metadata::{ApplyError, Command, CreatedTopic, InternalTopic, NewTopic, Placement, Response};
@@ -21,8 +22,6 @@ use std::sync::Arc;
 
 /// The name of the log of Kafka's controller.
 const METADATA_TOPIC: &str = "__cluster_metadata";
-
-type Refused = (ErrorCode, String);
 
 pub(super) async fn handle(cx: RequestContext, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let context = &cx.server;
@@ -62,7 +61,7 @@ pub(super) async fn handle(cx: RequestContext, request: CreateTopicsRequest) -> 
     CreateTopicsResponse::default().with_topics(results.collect())
 }
 
-fn refuse<T>(reason: &str) -> Result<T, Refused> {
+fn refuse<T>(reason: &str) -> Result<T, Failure> {
     Err((ErrorCode::InvalidRequest, reason.to_owned()))
 }
 
@@ -77,7 +76,7 @@ pub(super) fn default_topic(context: &Context, name: &str) -> NewTopic {
     NewTopic { id, name: name.to_owned(), placement, config: BTreeMap::new(), attachments: Vec::new() }
 }
 
-fn new_topic(context: &Context, requested: &CreatableTopic) -> Result<NewTopic, Refused> {
+fn new_topic(context: &Context, requested: &CreatableTopic) -> Result<NewTopic, Failure> {
     if requested.name.as_str() == METADATA_TOPIC {
         return refuse("Creation of internal topic __cluster_metadata is prohibited.");
     }
@@ -142,7 +141,7 @@ async fn create(
     context: &Arc<Context>,
     topics: Vec<NewTopic>,
     validate_only: bool,
-) -> Vec<Result<CreatedTopic, Refused>> {
+) -> Vec<Result<CreatedTopic, Failure>> {
     if topics.is_empty() {
         return Vec::new();
     }

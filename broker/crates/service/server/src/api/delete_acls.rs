@@ -1,9 +1,9 @@
 //! DeleteAcls (31), versions 1 to 3: removes the ACLs that match the filters with one command, and returns them.
 
-use super::acl_wire::{self, AclError};
-use super::{RequestContext, text};
-use millrace_metadata::Response;
+use super::errors::Failure;
+use super::{RequestContext, acl_wire, text};
 use millrace_metadata::security::{Acl, AclFilter, SecurityChange};
+use millrace_metadata::{Command, Response};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use millrace_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
@@ -17,7 +17,7 @@ pub(super) async fn handle(cx: RequestContext, request: DeleteAclsRequest) -> De
     let valid: Vec<_> = filters.iter().flatten().cloned().collect();
     let outcome = match valid.is_empty() {
         true => Ok(Response::Done),
-        false => acl_wire::propose(&cx, SecurityChange::DeleteAcls(valid)).await,
+        false => cx.propose(Command::Security(SecurityChange::DeleteAcls(valid))).await,
     };
     let mut deleted = match &outcome {
         Ok(Response::DeletedAcls(deleted)) => deleted.iter(),
@@ -33,13 +33,13 @@ pub(super) async fn handle(cx: RequestContext, request: DeleteAclsRequest) -> De
     DeleteAclsResponse::default().with_filter_results(results.collect())
 }
 
-fn read(filter: &DeleteAclsFilter) -> Result<AclFilter, AclError> {
+fn read(filter: &DeleteAclsFilter) -> Result<AclFilter, Failure> {
     let codes = [filter.resource_type_filter, filter.pattern_type_filter, filter.operation, filter.permission_type];
     acl_wire::filter(codes, [&filter.resource_name_filter, &filter.principal_filter, &filter.host_filter])
         .map_err(|message| (ErrorCode::InvalidRequest, message.to_owned()))
 }
 
-fn failed((code, message): &AclError) -> DeleteAclsFilterResult {
+fn failed((code, message): &Failure) -> DeleteAclsFilterResult {
     DeleteAclsFilterResult::default().with_error_code(code.code()).with_error_message(Some(text(message)))
 }
 

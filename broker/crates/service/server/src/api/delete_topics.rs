@@ -3,8 +3,9 @@
 //! Up to version 5 the request names topics; from version 6 on it identifies each by name or by id, but not by both.
 //! In a cluster that owns a bucket, the deletion first waits a few seconds for a restore point.
 
+use super::errors::{self, Failure};
 use super::once::first_of_each;
-use super::{RequestContext, errors, last_point, text};
+use super::{RequestContext, last_point, text};
 use millrace_access::{Operation, Resource};
 use millrace_metadata::{Command, Image, MetadataVersion, Response};
 use millrace_model::{IntoOrdered as _, TopicId};
@@ -19,7 +20,7 @@ use uuid::Uuid;
 struct Given {
     name: Option<TopicName>,
     id: Uuid,
-    outcome: Result<TopicId, (ErrorCode, String)>,
+    outcome: Result<TopicId, Failure>,
 }
 
 pub(super) async fn handle(cx: RequestContext, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
@@ -108,7 +109,7 @@ fn may(cx: &RequestContext, operation: Operation, topic: &str) -> bool {
     cx.holds_on_cluster(Operation::Delete) || cx.allows(operation, Resource::topic(topic))
 }
 
-fn unauthorized() -> Result<TopicId, (ErrorCode, String)> {
+fn unauthorized() -> Result<TopicId, Failure> {
     Err((ErrorCode::TopicAuthorizationFailed, errors::TOPIC_AUTHORIZATION_FAILED.to_owned()))
 }
 
@@ -141,11 +142,7 @@ fn given(cx: &RequestContext, image: &Image, topic: &DeleteTopicState) -> Given 
 }
 
 /// Deletes topics. Returns their names, in the order of the ids.
-async fn delete(
-    cx: &RequestContext,
-    topics: Vec<TopicId>,
-    timeout: Duration,
-) -> Vec<Result<StrBytes, (ErrorCode, String)>> {
+async fn delete(cx: &RequestContext, topics: Vec<TopicId>, timeout: Duration) -> Vec<Result<StrBytes, Failure>> {
     if topics.is_empty() {
         return Vec::new();
     }

@@ -1,7 +1,8 @@
 //! DescribeClientQuotas (48), versions 0 and 1: returns the quotas of the entities that match a filter (KIP-546).
 
-use super::{RequestContext, errors, text};
-use millrace_access::{Operation, Resource};
+use super::errors::Failure;
+use super::{RequestContext, text};
+use millrace_access::Operation;
 use millrace_metadata::security::QuotaEntity;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_client_quotas_request::{ComponentData, DescribeClientQuotasRequest};
@@ -16,10 +17,7 @@ const SPECIFIED: i8 = 2;
 
 pub(super) fn handle(cx: RequestContext, request: DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
     let response = DescribeClientQuotasResponse::default();
-    let checked = match cx.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
-        true => check(&request.components),
-        false => Err((ErrorCode::ClusterAuthorizationFailed, errors::CLUSTER_AUTHORIZATION_FAILED.to_owned())),
-    };
+    let checked = cx.check_cluster(Operation::DescribeConfigs).and_then(|()| check(&request.components));
     if let Err((code, reason)) = checked {
         return response.with_error_code(code.code()).with_error_message(Some(text(reason))).with_entries(None);
     }
@@ -36,7 +34,7 @@ pub(super) fn handle(cx: RequestContext, request: DescribeClientQuotasRequest) -
     response.with_entries(Some(entries.collect()))
 }
 
-fn check(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {
+fn check(components: &[ComponentData]) -> Result<(), Failure> {
     let invalid = |reason: &str| Err((ErrorCode::InvalidRequest, reason.to_owned()));
     let mut kinds = Vec::new();
     for component in components {

@@ -19,6 +19,9 @@ pub(super) const GROUP_AUTHORIZATION_FAILED: &str = "Group authorization failed.
 /// Kafka's default message for CLUSTER_AUTHORIZATION_FAILED.
 pub(super) const CLUSTER_AUTHORIZATION_FAILED: &str = "Cluster authorization failed.";
 
+/// An error code and its message.
+pub(super) type Failure = (ErrorCode, String);
+
 /// Returns the error code of a batch that was not appended.
 pub(super) fn append(error: &AppendError) -> ErrorCode {
     match error {

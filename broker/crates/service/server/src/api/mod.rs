@@ -98,7 +98,7 @@ use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
 use super::stalls::Writes;
 use bytes::{Bytes, BytesMut};
 use millrace_access::Caller;
-use millrace_metadata::{Feature, MetadataVersion};
+use millrace_metadata::{Command, Feature, MetadataVersion, Response};
 use millrace_protocol::{ApiKey, DecodeError, EncodeError, RequestHeader, Served, StrBytes, decode};
 use std::future::Future;
 use std::sync::Arc;
@@ -248,6 +248,11 @@ impl RequestContext {
 
     fn writes(&self) -> Writes<'_> {
         Writes::of(&self.server, &self.connection)
+    }
+
+    /// Proposes a change of the metadata. A failure has the code and the message for the client.
+    async fn propose(&self, command: Command) -> Result<Response, errors::Failure> {
+        self.server.cluster.propose(command).await.map_err(|error| (errors::propose(&error), error.to_string()))
     }
 
     /// Fails with the message for the client if a feature is off.

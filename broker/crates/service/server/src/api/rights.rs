@@ -3,6 +3,7 @@
 //! A handler asks for each resource of its request before it validates, resolves or creates anything, so that a refusal says nothing
 //! about the resource. Each question is answered by the newest ACLs.
 
+use super::errors::{CLUSTER_AUTHORIZATION_FAILED, Failure};
 use super::{Api, Context, RequestContext};
 use crate::service::{Answer, Call, ConnectionInfo, Outcome};
 use millrace_access::{Caller, Event, Operation, Resource, ResourceType};
@@ -108,6 +109,12 @@ impl RequestContext {
         self.would_allow(Operation::Describe, Resource::topic(topic))
     }
 
+    /// Fails if the caller may not do this with the cluster.
+    pub(super) fn check_cluster(&self, operation: Operation) -> Result<(), Failure> {
+        let refused = || (ErrorCode::ClusterAuthorizationFailed, CLUSTER_AUTHORIZATION_FAILED.to_owned());
+        self.allows(operation, Resource::CLUSTER).then_some(()).ok_or_else(refused)
+    }
+
     /// Fails if the caller may not do this with a group.
     pub(super) fn check_group(&self, operation: Operation, group: &str) -> Result<(), GroupError> {
         self.allows(operation, Resource::group(group)).then_some(()).ok_or(GroupError::GroupNotAuthorized)
@@ -161,9 +168,6 @@ pub(super) fn when_current(context: &Arc<Context>, api: &'static Api, call: Call
         if !context.cluster.confirm_unreplaced(&brokers).await {
             return Outcome::Close("this node hears from no controller, so its ACLs may be outdated".to_owned());
         }
-        match (api.handler)(&context, call) {
-            Answer::Now(outcome) => outcome,
-            Answer::Later(outcome) | Answer::Alone(outcome) => outcome.await,
-        }
+        (api.handler)(&context, call).outcome().await
     }))
 }

@@ -3,16 +3,16 @@
 //! A controller has no registration apart from its vote, so nothing is left to remove after RemoveRaftVoter. Unlike Kafka,
 //! a node that still has a vote is refused.
 
-use super::{RequestContext, errors, text};
-use millrace_access::{Operation, Resource};
+use super::{RequestContext, text};
+use millrace_access::Operation;
 use millrace_model::NodeId;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 
 pub(super) fn handle(cx: RequestContext, request: UnregisterControllerRequest) -> UnregisterControllerResponse {
     let (cluster, id) = (&cx.server.cluster, NodeId::new(request.controller_id));
-    let (error, message) = if !cx.allows(Operation::Alter, Resource::CLUSTER) {
-        (ErrorCode::ClusterAuthorizationFailed, errors::CLUSTER_AUTHORIZATION_FAILED.to_owned())
+    let (error, message) = if let Err(refused) = cx.check_cluster(Operation::Alter) {
+        refused
     } else if cluster.controller() == Some(id) {
         (ErrorCode::InvalidRequest, "Controller cannot unregister itself while it is active.".to_owned())
     } else if cluster.voters().contains(&id) {

@@ -4,8 +4,9 @@
 //! has no results for single features.
 
 use super::api_versions::{FEATURES, METADATA_VERSION};
-use super::{RequestContext, errors, text};
-use millrace_access::{Operation, Resource};
+use super::errors::Failure;
+use super::{RequestContext, text};
+use millrace_access::Operation;
 use millrace_metadata::{Command, Feature, MetadataVersion};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::update_features_request::FeatureUpdateKey;
@@ -27,10 +28,8 @@ pub(super) async fn handle(cx: RequestContext, request: UpdateFeaturesRequest) -
     response.with_results(request.feature_updates.into_iter().map(result).collect())
 }
 
-async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<(), (ErrorCode, String)> {
-    if !cx.allows(Operation::Alter, Resource::CLUSTER) {
-        return Err((ErrorCode::ClusterAuthorizationFailed, errors::CLUSTER_AUTHORIZATION_FAILED.to_owned()));
-    }
+async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<(), Failure> {
+    cx.check_cluster(Operation::Alter)?;
     let cluster = &cx.server.cluster;
     let invalid = |reason| (ErrorCode::InvalidUpdateVersion, reason);
     let image = cluster.image();
@@ -46,7 +45,7 @@ async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<
         cluster.check_upgrade(wanted).await.map_err(|error| invalid(error.to_string()))?;
     }
     if !request.validate_only && !commands.is_empty() {
-        cluster.propose(Command::All(commands)).await.map_err(|error| (errors::propose(&error), error.to_string()))?;
+        cx.propose(Command::All(commands)).await?;
         let levels = request.feature_updates.iter().filter(|update| feature(update).is_some());
         levels.for_each(|update| {
             cx.changed(&format!("feature {}: level {}", update.feature.as_str(), update.max_version_level))

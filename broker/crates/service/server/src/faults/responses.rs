@@ -1,6 +1,5 @@
 //! Error responses. Each has the code where clients look for it: at its top, or at each topic, partition or group.
 
-use super::service::outcome;
 use super::topics::{Selection, decoded, deleted_by};
 use crate::api::{KafkaApi, encode, refuse};
 use crate::service::{Answer, Call, Outcome, Service};
@@ -95,7 +94,7 @@ fn amend<R: Served + 'static>(
     let (version, correlation) = (call.header.version, call.header.correlation_id);
     let answer = api.call(call);
     Answer::Alone(Box::pin(async move {
-        let reply = match outcome(answer).await {
+        let reply = match answer.outcome().await {
             Outcome::Reply(reply) => reply,
             other => return other,
         };

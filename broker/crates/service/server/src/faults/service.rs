@@ -3,7 +3,7 @@
 use super::topics::{self, Selection};
 use super::{Effect, Fault, Faults, responses};
 use crate::api::{KafkaApi, refuse};
-use crate::service::{Answer, Call, ConnectionInfo, Outcome, Service};
+use crate::service::{Answer, Call, ConnectionInfo, Service};
 use futures::FutureExt as _;
 use millrace_model::lock;
 use millrace_protocol::ApiKey;
@@ -88,17 +88,10 @@ impl FaultyApi {
                 let api = Arc::clone(&self.api);
                 Answer::Alone(Box::pin(async move {
                     tokio::time::sleep(delay).await;
-                    outcome(api.call(call)).await
+                    api.call(call).outcome().await
                 }))
             }
         }
-    }
-}
-
-pub(super) async fn outcome(answer: Answer) -> Outcome {
-    match answer {
-        Answer::Now(outcome) => outcome,
-        Answer::Later(outcome) | Answer::Alone(outcome) => outcome.await,
     }
 }
 
