@@ -46,7 +46,6 @@ use millrace_metrics::Metrics;
 use millrace_node_bucket::RunningBucket;
 use millrace_node_dirs::directories;
 use millrace_node_reports::Scraper;
-use millrace_node_reports::problems::Monitor;
 use millrace_node_security::Logins;
 use millrace_partition::Partitions;
 use millrace_plugins::TopicAccess;
@@ -62,7 +61,6 @@ use tokio::task::JoinHandle;
 #[derive(Debug)]
 pub struct Node {
     dirs: Arc<DataDirs>,
-    monitor: Arc<Monitor>,
     bucket: Option<Arc<RunningBucket>>,
     cluster: ClusterHandle,
     partitions: Partitions,
@@ -70,7 +68,6 @@ pub struct Node {
     transactions: TxnCoordinator,
     queues: millrace_share::Queues,
     scraper: Scraper,
-    metrics: Arc<Metrics>,
     control: Arc<Control>,
     io: Arc<TopicIo>,
     audit: Arc<AuditLog>,
@@ -115,16 +112,12 @@ impl Node {
 
     /// Returns the problems of this node.
     pub fn problems(&self) -> Vec<Problem> {
-        self.monitor.of_node()
+        self.scraper.monitor.of_node()
     }
 
     /// Returns the metrics.
     pub fn metrics(&self) -> &Arc<Metrics> {
-        &self.metrics
-    }
-
-    fn scraper(&self) -> Scraper {
-        self.scraper.clone()
+        &self.scraper.metrics
     }
 
     /// Stops the node: ends its connectors, makes a last restore point, hands its partitions over to other nodes, ends all connections, closes and syncs every log, and marks the shutdown as clean.

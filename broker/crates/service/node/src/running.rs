@@ -248,14 +248,14 @@ fn context(
     options: &NodeOptions,
     (opened, stopped): (watch::Receiver<bool>, watch::Receiver<bool>),
 ) -> HttpContext {
-    let (scraper, for_usage) = (node.scraper(), node.scraper());
+    let (scraper, for_usage) = (node.scraper.clone(), node.scraper.clone());
     let (cluster, node_id) = (node.cluster().clone(), options.node_id);
     let takes_part = move || {
         let is_fenced = cluster.image().broker(node_id).is_some_and(|broker| broker.fenced);
         // A node that cannot write its metadata log does not learn that it is fenced.
         cluster.live_controller().is_some() && cluster.has_lease() && !is_fenced && !cluster.must_be_fenced()
     };
-    let monitor = Arc::clone(&node.monitor);
+    let monitor = Arc::clone(&node.scraper.monitor);
     let problems = move |scope| match scope {
         Scope::Cluster => Arc::clone(&monitor).of_cluster().boxed(),
         Scope::Node => std::future::ready(monitor.of_node()).boxed(),

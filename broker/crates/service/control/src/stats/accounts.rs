@@ -171,7 +171,7 @@ impl ClusterStats {
             let (coordinators, group) = match scope {
                 AccountScope::All => (brokers(&image), None),
                 AccountScope::Group(name) => (brokers(&image), Some(name.to_owned())),
-                AccountScope::Coordinated => (BTreeSet::from([self.cluster.node_id()]), None),
+                AccountScope::Coordinated => (BTreeSet::from([self.io.cluster.node_id()]), None),
             };
             let is_patient = matches!(scope, AccountScope::Coordinated);
             let request =

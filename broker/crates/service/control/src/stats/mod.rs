@@ -24,9 +24,9 @@ use crate::{ClusterMetadata, NodeHandles};
 use futures::future::BoxFuture;
 use millrace_api::UnansweredBroker;
 use millrace_api::reports::{ReplicaReport, Report, ReportRequest};
-use millrace_cluster::{ClusterHandle, Reporter};
+use millrace_cluster::Reporter;
 use millrace_metadata::{Image, Topic, topic_of_file};
-use millrace_model::{Clock, IntoOrdered as _, NodeId, TopicId, join_all};
+use millrace_model::{IntoOrdered as _, NodeId, TopicId, join_all};
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -42,8 +42,6 @@ const FENCED_LIMIT: Duration = Duration::from_millis(200);
 pub struct ClusterStats {
     metadata: Arc<dyn ClusterMetadata>,
     io: Arc<TopicIo>,
-    cluster: ClusterHandle,
-    clock: Arc<dyn Clock>,
     reporter: Arc<dyn Reporter<ReportRequest, Report>>,
     groups: Cache<GroupStats>,
     accounts: Cache<Accounts>,
@@ -127,8 +125,6 @@ impl ClusterStats {
             metadata: Arc::clone(metadata),
             io: Arc::clone(io),
             sinks: Mutex::default(),
-            cluster: io.cluster.clone(),
-            clock: Arc::clone(&io.clock),
             reporter: Arc::clone(reporter),
             groups: Cache::default(),
             accounts: Cache::default(),
@@ -138,7 +134,7 @@ impl ClusterStats {
     /// Asks these nodes at the same time.
     pub fn reports(&self, nodes: BTreeSet<NodeId>, request: ReportRequest) -> BoxFuture<'_, Reports> {
         Box::pin(async move {
-            let mut reports = Reports { time_ms: self.clock.now().get(), ..Reports::default() };
+            let mut reports = Reports { time_ms: self.io.clock.now().get(), ..Reports::default() };
             let asked: Vec<_> = nodes.iter().map(|node| self.report_of(*node, &request)).collect();
             for (node, report) in nodes.iter().zip(join_all(asked).await) {
                 match report {
@@ -151,7 +147,7 @@ impl ClusterStats {
     }
 
     async fn report_of(&self, node: NodeId, request: &ReportRequest) -> Result<Report, String> {
-        let cluster = &self.cluster;
+        let cluster = &self.io.cluster;
         if node == cluster.node_id() {
             return self.reporter.report(request).await;
         }

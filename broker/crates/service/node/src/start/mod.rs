@@ -29,7 +29,6 @@ use millrace_server::net::Listener;
 use ports::{ClientPorts, NodePort, Sockets};
 use processing::{Processing, Workers};
 use reports::Reports;
-use std::sync::Arc;
 use tokio::task::JoinHandle;
 use upkeep::Upkeep;
 
@@ -96,7 +95,6 @@ fn start(
 
         Ok(Node {
             dirs,
-            monitor: Arc::clone(&reports.scraper.monitor),
             bucket: upkeep.bucket,
             cluster: member.cluster,
             partitions,
@@ -104,7 +102,6 @@ fn start(
             transactions: kafka.context().transactions.clone(),
             queues: kafka.context().queues.clone(),
             scraper: reports.scraper,
-            metrics: member.metrics,
             control,
             io: kafka.io,
             audit: member.audit,
