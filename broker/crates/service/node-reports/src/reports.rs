@@ -2,7 +2,7 @@
 
 use crate::assignments::uncommitted;
 use crate::backlog::BacklogCounter;
-use crate::scrape::Scraper;
+use crate::scrape::{Scraper, all_offsets};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_api::reports::{
@@ -14,7 +14,7 @@ use millrace_api::{
 };
 use millrace_backup::NewestPoints;
 use millrace_cluster::Reporter;
-use millrace_coordinator::group::{GroupOverview, OffsetFetch, SharePartitions};
+use millrace_coordinator::group::{GroupOverview, SharePartitions};
 use millrace_coordinator::groups::{a_few_at_a_time, state_keys};
 use millrace_coordinator::share_state::StateKey;
 use millrace_coordinator::transactions::TxnCoordinator;
@@ -241,8 +241,7 @@ impl NodeReporter {
 
     async fn committed(&self, group: Arc<str>) -> Vec<TopicOffsetsReport> {
         let is_redrive = millrace_metadata::is_redrive_group(&group);
-        let fetch = OffsetFetch { group, member_id: None, member_epoch: -1, topics: None, require_stable: false };
-        let topics = self.node.groups.fetch(fetch).await.unwrap_or_default().into_iter().map(|topic| {
+        let topics = self.node.groups.fetch(all_offsets(group)).await.unwrap_or_default().into_iter().map(|topic| {
             let offsets = topic.partitions.iter().map(|it| (it.partition, it.offset.get()));
             let offsets = offsets.filter(|(_, offset)| *offset >= 0).collect();
             let of_redrive = topic.partitions.iter().filter(|it| is_redrive && !it.metadata.is_empty());

@@ -167,20 +167,18 @@ fn sample(partition: &PartitionHandle) -> PartitionSample {
     }
 }
 
+/// Returns the request for all committed offsets of a group.
+pub(crate) const fn all_offsets(group: Arc<str>) -> OffsetFetch {
+    OffsetFetch { group, member_id: None, member_epoch: -1, topics: None, require_stable: false }
+}
+
 /// Returns the committed offsets of the groups that this node coordinates. Returns none while the coordinator is
 /// loading.
 async fn committed(groups: &GroupCoordinator, partitions: &Partitions) -> Vec<CommittedOffset> {
     let mut committed = Vec::new();
     for overview in groups.list(Vec::new(), Vec::new()).await.unwrap_or_default() {
         let group = overview.group;
-        let fetch = OffsetFetch {
-            group: Arc::clone(&group),
-            member_id: None,
-            member_epoch: -1,
-            topics: None,
-            require_stable: false,
-        };
-        for topic in groups.fetch(fetch).await.unwrap_or_default() {
+        for topic in groups.fetch(all_offsets(Arc::clone(&group))).await.unwrap_or_default() {
             let source = partitions.source_named(&topic.name).map(|source| Arc::clone(source.name()));
             committed.extend(topic.partitions.into_iter().map(|partition| CommittedOffset {
                 source: source.clone().unwrap_or_else(|| Arc::clone(&topic.name)),
