@@ -80,10 +80,11 @@ impl FollowerName {
 /// Returns a topic with its plugins.
 pub fn find_topic(name: &str, connection: &Connection) -> Result<TopicInfo, CliError> {
     let topics = Client::new(connection)?.topics()?;
-    let found = topics.into_iter().find(|topic| topic.name == name);
-    found.ok_or_else(|| {
-        CliError::not_found(format!("there is no topic {name}")).next("list topics with `millrace topics`")
-    })
+    topics.into_iter().find(|topic| topic.name == name).ok_or_else(|| no_topic(name))
+}
+
+fn no_topic(name: &str) -> CliError {
+    CliError::not_found(format!("there is no topic {name}")).next("list topics with `millrace topics`")
 }
 
 /// Returns the topic that stores the records of this one: itself, or the source of a view.

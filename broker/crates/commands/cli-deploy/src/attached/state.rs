@@ -1,6 +1,6 @@
 //! `millrace state` and `millrace lookup`: read the state of an aggregate, or a compacted topic, from a node's index.
 
-use super::FollowerName;
+use super::{FollowerName, no_topic};
 use clap::{Args, Subcommand};
 use millrace_api::{IndexProgress, KeysAnswer, StateAnswer, TopicInfo, from_hex};
 use millrace_cli_base::client::error_answer;
@@ -99,28 +99,17 @@ pub fn run(command: &StateCommand, output: &mut Output) -> Result<(), CliError> 
     let prefix = text.and_then(|text| text.split('\\').next()).map(str::to_owned);
     let query = query(exact, &KeyRange { prefix, ..range.clone() }, of.partition, false);
     let path = format!("/v1/topics/{}/plugins/{}/state?{query}", path_segment(&topic), path_segment(&name));
-    let mut found = false;
-    let mut next = None::<String>;
-    loop {
-        let page: StateAnswer = get_page(&client, &path, next.as_deref(), output)?;
-        for entry in &page.entries {
+    let found = print_pages(&client, &path, output, |page: StateAnswer| {
+        let lines = page.entries.iter().filter_map(|entry| {
             let shown = text_of(&entry.key);
-            if key.is_none_or(|key| shown == key) && text.is_none_or(|text| shown.starts_with(text)) {
-                found = true;
-                let line = match of.connection.http.json {
-                    true => format!("{}\n", json!(entry)),
-                    false => format!("{}\t{shown}\t{}\n", entry.partition, text_of(&entry.value)),
-                };
-                if !output.write(line.as_bytes()) {
-                    return output.check();
-                }
-            }
-        }
-        next = page.next;
-        if next.is_none() {
-            break;
-        }
-    }
+            let is_wanted = key.is_none_or(|key| shown == key) && text.is_none_or(|text| shown.starts_with(text));
+            is_wanted.then(|| match of.connection.http.json {
+                true => format!("{}\n", json!(entry)),
+                false => format!("{}\t{shown}\t{}\n", entry.partition, text_of(&entry.value)),
+            })
+        });
+        (lines.collect(), page.next)
+    })?;
     match key.filter(|_| !found) {
         Some(key) => Err(CliError::not_found(format!("the state of {name} has no key {key}"))
             .next("list its keys with `millrace state scan`")),
@@ -134,27 +123,17 @@ pub fn lookup(options: &LookupOptions, output: &mut Output) -> Result<(), CliErr
     let client = Client::new(connection)?;
     let query = query(key.as_deref(), range, *partition, *hex);
     let path = format!("/v1/topics/{}/keys?{query}", path_segment(topic));
-    let mut found = false;
-    let mut next = None::<String>;
-    loop {
-        let page: KeysAnswer = get_page(&client, &path, next.as_deref(), output)?;
-        found |= !page.records.is_empty();
-        for record in &page.records {
+    let found = print_pages(&client, &path, output, |page: KeysAnswer| {
+        let lines = page.records.iter().map(|record| {
             let [key, value] = [&record.key, &record.value]
                 .map(|part| printable(&part.text) + if part.truncated { "…" } else { "" });
-            let line = match connection.json {
+            match connection.json {
                 true => format!("{}\n", json!(record)),
                 false => format!("{}\t{key}\t{value}\n", record.partition),
-            };
-            if !output.write(line.as_bytes()) {
-                return output.check();
             }
-        }
-        next = page.next;
-        if next.is_none() {
-            break;
-        }
-    }
+        });
+        (lines.collect(), page.next)
+    })?;
     match key.as_ref().filter(|_| !found) {
         Some(key) => Err(CliError::not_found(format!("{topic} has no value for the key {key}"))
             .next(format!("list its keys with `millrace lookup {topic}`"))),
@@ -173,9 +152,7 @@ fn find_aggregate(client: &Client, plugin: &FollowerName) -> Result<(String, Str
         let mut steps = topic.plugins.iter().filter_map(|attached| attached.follow.as_ref());
         steps.any(|follow| follow.state_bytes.is_some() && is_chosen(&follow.name))
     };
-    let own = topics.first().filter(|topic| topic.name == wanted).ok_or_else(|| {
-        CliError::not_found(format!("there is no topic {wanted}")).next("list topics with `millrace topics`")
-    })?;
+    let own = topics.first().filter(|topic| topic.name == wanted).ok_or_else(|| no_topic(wanted))?;
     if own.query.is_some() && !topics.iter().any(|topic| has_it(&topic)) {
         let error = CliError::new(format!("the state of the query of {wanted} has a binary form of its own"));
         return Err(error.next(format!("read its results with `millrace consume {wanted}`")));
@@ -201,16 +178,30 @@ fn query(key: Option<&str>, range: &KeyRange, partition: Option<i32>, is_hex: bo
     Vec::from_iter(set).join("&")
 }
 
-/// Returns a page. While the node builds its index, it shows the progress and asks again; each request waits a while.
-fn get_page<T: DeserializeOwned>(
+/// Prints all pages, and returns true if they had a line. `read` returns the lines of a page and the token of the next.
+fn print_pages<T: DeserializeOwned>(
     client: &Client,
     path: &str,
-    next: Option<&str>,
     output: &mut Output,
-) -> Result<T, CliError> {
-    let path = next.map_or_else(|| path.to_owned(), |next| format!("{path}&next={}", path_segment(next)));
+    read: impl Fn(T) -> (Vec<String>, Option<String>),
+) -> Result<bool, CliError> {
+    let mut found = false;
+    let mut page = get_page(client, path, output)?;
     loop {
-        let (status, body) = client.exchange("GET", &path, "application/json", Vec::new())?;
+        let (lines, next) = read(page);
+        found |= !lines.is_empty();
+        if !lines.iter().all(|line| output.write(line.as_bytes())) {
+            return output.check().map(|()| found);
+        }
+        let Some(next) = next else { return Ok(found) };
+        page = get_page(client, &format!("{path}&next={}", path_segment(&next)), output)?;
+    }
+}
+
+/// Returns a page. While the node builds its index, it shows the progress and asks again; each request waits a while.
+fn get_page<T: DeserializeOwned>(client: &Client, path: &str, output: &mut Output) -> Result<T, CliError> {
+    loop {
+        let (status, body) = client.exchange("GET", path, "application/json", Vec::new())?;
         if status.is_success() {
             return serde_json::from_slice(&body)
                 .map_err(|error| CliError::new(format!("the response is invalid: {error}")));
