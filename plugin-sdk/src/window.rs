@@ -40,25 +40,24 @@
 //! | `times/LENGTH/KEY/TIME` | for sliding windows, the value of the key's records with this timestamp |
 
 mod calendar;
+mod engine;
+mod keys;
 mod table;
 pub(crate) mod zones;
 
+use crate::describe::{self, CalendarPeriod, CalendarUnit, Hops, WindowShape};
 use crate::{NewRecord, State};
-use calendar::Calendar;
+use calendar::Unit;
+use engine::Entry;
+use keys::Bounds;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 pub use table::Period;
-use table::{Late, Shape, WindowsConfig};
+use table::{Grouping, Shape, WindowsConfig};
 
 /// The most windows that close in one call of the plugin, whose memory and time are limited. Each window that a record changes
 /// after that lets another one close.
 const MOST_CLOSED: usize = 10_000;
-/// The largest timestamp and period. Sums of a few of them do not overflow.
-const LARGEST: i64 = i64::MAX / 8;
-/// The most bytes of a key. An entry of the state may have 512 KiB, including times and the value.
-const LONGEST_KEY: usize = 500 << 10;
-/// The digits of a time in a key.
-const DIGITS: usize = 19;
 
 /// How records are grouped by time. Serde deserializes it from a table:
 ///
@@ -76,9 +75,42 @@ const DIGITS: usize = 19;
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "WindowsConfig")]
 pub struct Windows {
-    shape: Shape,
-    grace: i64,
-    late: Late,
+    grouping: Grouping,
+    zone: Option<ZoneName>,
+}
+
+/// Serde would borrow a plain `&str` from its input.
+#[derive(Clone, Copy, Debug)]
+struct ZoneName(&'static str);
+
+impl TryFrom<WindowsConfig> for Windows {
+    type Error = String;
+
+    fn try_from(config: WindowsConfig) -> Result<Self, String> {
+        // A config lives as long as its instance, and this type is `Copy`.
+        let zone = config.zone.clone().map(|zone| ZoneName(zone.leak()));
+        Ok(Self { grouping: config.try_into()?, zone })
+    }
+}
+
+impl From<Windows> for describe::Windows {
+    fn from(Windows { grouping, zone }: Windows) -> Self {
+        let shape = match grouping.shape {
+            Shape::Hopping { size, every } => WindowShape::Hopping(Hops { size, every }),
+            Shape::Sliding { size } => WindowShape::Sliding(size),
+            Shape::Session { gap } => WindowShape::Session(gap),
+            Shape::Calendar(calendar) => {
+                let unit = match calendar.unit {
+                    Unit::Day => CalendarUnit::Day,
+                    Unit::Week => CalendarUnit::Week,
+                    Unit::Month => CalendarUnit::Month,
+                    Unit::Year => CalendarUnit::Year,
+                };
+                WindowShape::Calendar(CalendarPeriod { unit, zone: zone.map(|name| name.0.to_owned()) })
+            }
+        };
+        Self { shape, grace: grouping.grace }
+    }
 }
 
 /// A window of one key.
@@ -118,31 +150,13 @@ impl Windows {
         value: T,
         merge: impl Fn(T, T) -> T,
     ) -> Result<Vec<Window<T>>, String> {
-        if !(0..=LARGEST).contains(&time) {
-            return Err(format!("the timestamp {time} is in no window"));
-        }
-        if key.len() > LONGEST_KEY {
-            return Err(format!("the key has {} bytes; that of a window may have {LONGEST_KEY}", key.len()));
-        }
-        let (closed, changed) = (state.time() - self.grace, Vec::with_capacity(1));
-        let mut addition = Addition { state, key, time, value, merge, closed, grace: self.grace, changed };
-        let is_counted = match self.shape {
-            Shape::Hopping { size, every } => addition.hopping(size, every)?,
-            Shape::Sliding { size } => addition.sliding(size)?,
-            Shape::Session { gap } => addition.session(gap)?,
-            Shape::Calendar(calendar) => addition.calendar(&calendar)?,
-        };
-        if !is_counted && self.late == Late::Reject {
-            let behind = addition.state.time() - time;
-            return Err(format!(
-                "the record is late: it is {behind} ms behind the stream time, and its windows are closed"
-            ));
-        }
-        if !is_counted {
+        let stream_time = state.time();
+        let mut addition = Addition { state, key, value, merge, changed: Vec::with_capacity(1) };
+        if !self.grouping.add(&mut addition, key, time, stream_time)? {
             addition.state.report_late();
         }
         if let Some(end) = addition.changed.iter().map(|window| window.end).min() {
-            addition.state.wake_at(end + self.grace);
+            addition.state.wake_at(end + self.grouping.grace);
         }
         // Otherwise the windows of small records could open faster than they close, until the state is full.
         addition.state.closed_windows = addition.state.closed_windows.saturating_sub(addition.changed.len());
@@ -155,136 +169,87 @@ impl Windows {
     /// # Errors
     /// Fails if the state has values of another type.
     pub fn take_closed<T: DeserializeOwned>(&self, state: &mut State) -> Result<Vec<Window<T>>, String> {
-        if state.time() - self.grace < state.first_end {
+        let grace = self.grouping.grace;
+        if state.time() - grace < state.first_end {
             return Ok(Vec::new());
         }
-        let open = [&b"window/"[..], &digits((state.time() - self.grace).saturating_add(1).max(0))].concat();
-        let entries = state.scan(b"window/", Some(&open));
-        let entries: Vec<_> = entries.take(MOST_CLOSED - state.closed_windows).collect();
+        let [first, after_last] = keys::WINDOWS;
+        let open = keys::after_windows(state.time() - grace);
+        let entries: Vec<_> = state.scan(first, Some(&open)).take(MOST_CLOSED - state.closed_windows).collect();
         state.closed_windows += entries.len();
-        let take = |(name, value): (Vec<u8>, Vec<u8>)| {
+        let take = |(name, value): Entry| {
             state.delete(&name);
-            let mut parts = name.splitn(4, |byte| *byte == b'/').skip(1);
-            let (end, start) = (read_time(parts.next())?, read_time(parts.next())?);
-            Ok(Window { key: parts.next().unwrap_or_default().to_vec(), start, end, value: decode(&value)? })
+            let (key, (start, end)) = keys::read_window(&name)?;
+            Ok(Window { key: key.to_vec(), start, end, value: decode(&value)? })
         };
         let closed = entries.into_iter().map(take).collect();
-        let next = state.first_key(b"window/", b"window0");
-        let next = next.map(|name| read_time(name.split(|byte| *byte == b'/').nth(1))).transpose()?;
+        let next = state.first_key(first, after_last);
+        let next = next.map(|name| keys::read_window(&name).map(|(_, (_, end))| end)).transpose()?;
         state.first_end = next.unwrap_or(i64::MAX);
         // The broker has forgotten the earlier requests before a call without records.
         if let Some(end) = next.filter(|_| state.index.is_none()) {
-            state.wake_at(end + self.grace);
+            state.wake_at(end + grace);
         }
         closed
     }
 }
 
-/// The addition of one record to its windows. The method for each shape returns false if the record is late.
+/// Merges the value of one record into its windows, and stores them at once.
 struct Addition<'a, T, M> {
     state: &'a mut State,
     key: &'a [u8],
-    time: i64,
     value: T,
     merge: M,
-    /// Windows that end at this time or before are closed.
-    closed: i64,
-    grace: i64,
     changed: Vec<Window<T>>,
 }
 
-impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> Addition<'_, T, M> {
-    fn hopping(&mut self, size: i64, every: i64) -> Result<bool, String> {
-        for number in (self.time - size + every).max(0) / every..=self.time / every {
-            self.update(number * every, number * every + size)?;
-        }
-        Ok(!self.changed.is_empty())
+impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> engine::Addition for Addition<'_, T, M> {
+    type Error = String;
+
+    fn get(&mut self, name: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        Ok(self.state.get(name))
     }
 
-    fn calendar(&mut self, calendar: &Calendar) -> Result<bool, String> {
-        let (start, end) = calendar.window(self.time);
-        self.update(start, end)?;
-        Ok(!self.changed.is_empty())
+    fn scan(&mut self, from: &[u8], until: &[u8]) -> Result<Vec<Entry>, String> {
+        Ok(self.state.scan(from, Some(until)).collect())
     }
 
-    fn sliding(&mut self, size: i64) -> Result<bool, String> {
-        let (key, time) = (self.key, self.time);
-        if time + size <= self.closed {
-            return Ok(false);
-        }
-        let prefix = [format!("times/{}/", key.len()).as_bytes(), key, b"/"].concat();
-        let name = |time: i64| [&prefix, format!("{time:0DIGITS$}").as_bytes()].concat();
-        let start = |last: i64| (last + 1 - size).max(0);
-        let neighbours: Vec<_> = self.state.scan(&name(start(time)), Some(&name(time + size))).collect();
-        let (mut value, mut later) = (self.value.clone(), Vec::new());
-        for (other, stored) in neighbours {
-            match read_time(other.get(prefix.len()..))? {
-                other if other <= time => value = (self.merge)(decode(&stored)?, value),
-                other => later.push(other),
-            }
-        }
-        if time >= self.closed {
-            self.store(start(time), time + 1, value)?;
-        }
-        later.into_iter().try_for_each(|last| self.update(start(last), last + 1))?;
-        let at_this_time = self.merged(&name(time), self.value.clone())?;
-        self.state.keep_until(name(time), encode(&at_this_time)?, time + size + self.grace);
-        // Without an open window, the record is in no result unless a later one opens a window that contains it.
-        Ok(!self.changed.is_empty())
+    fn sessions(&mut self) -> Result<Option<Vec<u8>>, String> {
+        Ok(self.state.kept(keys::sessions(self.key)).map(|(list, _)| list))
     }
 
-    fn session(&mut self, gap: i64) -> Result<bool, String> {
-        let list = [b"sessions/", self.key].concat();
-        let mut sessions: Vec<(i64, i64)> = self.state.kept(&list).map_or(Ok(Vec::new()), |(list, _)| decode(&list))?;
-        // A record before the end of a closed session would begin one that overlaps it.
-        let closed_until = sessions.iter().map(|(_, end)| *end).filter(|end| *end <= self.closed).fold(0, i64::max);
-        if self.time < closed_until {
-            return Ok(false);
-        }
-        sessions.retain(|(_, end)| *end >= closed_until);
-        let (time, mut value) = (self.time, self.value.clone());
-        let (mut start, mut end) = (time, time + gap);
-        for joined in sessions.extract_if(.., |(start, end)| *start < time + gap && time < *end) {
-            let name = self.name(joined.0, joined.1);
-            value = self.merged(&name, value)?;
-            self.state.delete(name);
-            (start, end) = (start.min(joined.0), end.max(joined.1));
-        }
-        if end <= self.closed {
-            return Ok(false);
-        }
-        let last_end = sessions.iter().map(|(_, end)| *end).fold(end, i64::max);
-        sessions.push((start, end));
-        self.state.keep_until(list, encode(&sessions)?, last_end + gap + self.grace);
-        self.store(start, end, value).map(|()| true)
-    }
-
-    /// Adds the record to a window unless it is closed.
-    fn update(&mut self, start: i64, end: i64) -> Result<(), String> {
-        if end <= self.closed {
-            return Ok(());
-        }
+    fn update_window(&mut self, bounds: Bounds) -> Result<(), String> {
         let mut name = std::mem::take(&mut self.state.window_name);
-        name.set(start, end, self.key);
-        let merged = self.merged(&name.bytes, self.value.clone());
-        let stored = merged.and_then(|value| self.store_as(&name.bytes, start, end, value));
+        name.set(bounds, self.key);
+        let merged = self.merged(self.state.get(&name.bytes));
+        let stored = merged.and_then(|value| self.store(&name.bytes, bounds, value));
         self.state.window_name = name;
         stored
     }
 
-    /// Merges a value with the stored one, if there is one.
-    fn merged(&self, name: &[u8], value: T) -> Result<T, String> {
-        Ok(match self.state.get(name) {
-            Some(stored) => (self.merge)(decode(&stored)?, value),
-            None => value,
-        })
+    fn set_window(&mut self, bounds: Bounds, stored: Vec<Vec<u8>>) -> Result<(), String> {
+        self.store(&keys::window(self.key, bounds), bounds, self.merged(stored)?)
     }
 
-    fn store(&mut self, start: i64, end: i64, value: T) -> Result<(), String> {
-        self.store_as(&self.name(start, end), start, end, value)
+    fn update_time(&mut self, name: Vec<u8>, expires: i64) -> Result<(), String> {
+        let value = self.merged(self.state.get(&name))?;
+        self.state.keep_until(name, serde_json::to_vec(&value).map_err(unstorable)?, expires);
+        Ok(())
     }
 
-    fn store_as(&mut self, name: &[u8], start: i64, end: i64, value: T) -> Result<(), String> {
+    fn set_sessions(&mut self, joined: Vec<Bounds>, list: Vec<u8>, expires: i64) {
+        joined.into_iter().for_each(|bounds| self.state.delete(keys::window(self.key, bounds)));
+        self.state.keep_until(keys::sessions(self.key), list, expires);
+    }
+}
+
+impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> Addition<'_, T, M> {
+    /// Returns the value of the record, merged with stored ones.
+    fn merged(&self, stored: impl IntoIterator<Item = Vec<u8>>) -> Result<T, String> {
+        stored.into_iter().try_fold(self.value.clone(), |value, json| Ok((self.merge)(decode(&json)?, value)))
+    }
+
+    fn store(&mut self, name: &[u8], (start, end): Bounds, value: T) -> Result<(), String> {
         let mut json = std::mem::take(&mut self.state.window_value);
         json.clear();
         serde_json::to_writer(&mut json, &value).map_err(unstorable)?;
@@ -294,58 +259,32 @@ impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> Addition<'_, T, 
         self.changed.push(Window { key: self.key.to_vec(), start, end, value });
         Ok(())
     }
-
-    fn name(&self, start: i64, end: i64) -> Vec<u8> {
-        let mut name = WindowName::default();
-        name.set(start, end, self.key);
-        name.bytes
-    }
 }
 
 /// The key of a window in the state. Consecutive records mostly have the same times, which are then not written again.
 #[derive(Debug, Default)]
 pub(crate) struct WindowName {
     bytes: Vec<u8>,
-    /// The start and the end, and the number of bytes before the record's key.
-    prefix: Option<(i64, i64, usize)>,
+    /// The bounds, and the number of bytes before the record's key.
+    prefix: Option<(Bounds, usize)>,
 }
 
 impl WindowName {
     #[inline]
-    fn set(&mut self, start: i64, end: i64, key: &[u8]) {
+    fn set(&mut self, bounds: Bounds, key: &[u8]) {
         match self.prefix {
-            Some((known_start, known_end, len)) if (known_start, known_end) == (start, end) => self.bytes.truncate(len),
+            Some((known, len)) if known == bounds => self.bytes.truncate(len),
             _ => {
-                self.bytes = [&b"window/"[..], &digits(end), b"/", &digits(start), b"/"].concat();
-                self.prefix = Some((start, end, self.bytes.len()));
+                self.bytes = keys::window_prefix(bounds);
+                self.prefix = Some((bounds, self.bytes.len()));
             }
         }
         self.bytes.extend_from_slice(key);
     }
 }
 
-/// Returns a time that is not negative as it stands in a key. `format!` would take longer than all else for a record.
-fn digits(mut time: i64) -> [u8; DIGITS] {
-    let mut digits = [b'0'; DIGITS];
-    for digit in digits.iter_mut().rev() {
-        *digit += (time % 10) as u8;
-        time /= 10;
-    }
-    digits
-}
-
-const FOREIGN: &str = "the state has an entry that is not of these windows; the plugin must begin anew";
-
-fn read_time(digits: Option<&[u8]>) -> Result<i64, String> {
-    digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok()).ok_or_else(|| FOREIGN.to_owned())
-}
-
 fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(json).map_err(|_| FOREIGN.to_owned())
-}
-
-fn encode(value: &impl Serialize) -> Result<Vec<u8>, String> {
-    serde_json::to_vec(value).map_err(unstorable)
+    serde_json::from_slice(json).map_err(|_| keys::foreign())
 }
 
 fn unstorable(error: serde_json::Error) -> String {

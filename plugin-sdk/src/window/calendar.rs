@@ -49,7 +49,7 @@ impl Unit {
 /// The periods of one unit in one zone.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Calendar {
-    unit: Unit,
+    pub(super) unit: Unit,
     zone: Zone,
 }
 

@@ -1,6 +1,5 @@
 //! The table `window` of a config. The broker compiles this file too, so it uses nothing else of the SDK.
 
-use super::Windows;
 use super::calendar::{Calendar, Unit};
 use super::zones::zone_rules;
 use serde::de::Error;
@@ -31,6 +30,15 @@ impl<'de> Deserialize<'de> for Period {
     }
 }
 
+/// How records are grouped by time.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(try_from = "WindowsConfig")]
+pub(crate) struct Grouping {
+    pub(super) shape: Shape,
+    pub(super) grace: i64,
+    pub(super) late: Late,
+}
+
 /// All periods are in milliseconds, more than 0, and at most 2^32 days.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Shape {
@@ -57,12 +65,12 @@ pub(super) struct WindowsConfig {
     sliding: Option<Period>,
     session: Option<Period>,
     calendar: Option<Unit>,
-    zone: Option<String>,
+    pub(super) zone: Option<String>,
     grace: Period,
     late: Late,
 }
 
-impl TryFrom<WindowsConfig> for Windows {
+impl TryFrom<WindowsConfig> for Grouping {
     type Error = String;
 
     fn try_from(config: WindowsConfig) -> Result<Self, String> {

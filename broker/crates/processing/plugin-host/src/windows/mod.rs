@@ -6,13 +6,15 @@
 //!
 //! Invariants:
 //! - Whatever outlasts a record is an entry of the state, so it is committed and undone with that.
-//! - Results, entries and errors are those of `plugin-sdk/src/window.rs`, which also runs without a broker. `tests/clients/windows.rs`
-//!   compares the two.
+//! - The windows of a record are found by the code of the Rust SDK, so a state is the same in every language.
 
 mod addition;
 #[path = "../../../../../../plugin-sdk/src/window/calendar.rs"]
 mod calendar;
 mod config;
+#[path = "../../../../../../plugin-sdk/src/window/engine.rs"]
+mod engine;
+#[path = "../../../../../../plugin-sdk/src/window/keys.rs"]
 mod keys;
 #[path = "../../../../../../plugin-sdk/src/window/table.rs"]
 mod table;
@@ -21,8 +23,8 @@ mod tests;
 mod zones;
 
 pub(crate) use addition::Addition;
-pub(crate) use config::Windows;
-pub use config::window_lifetime;
+pub use config::longest_period;
+pub(crate) use table::Grouping;
 pub use zones::zone_rules;
 pub(crate) use zones::zones_for_guest;
 
@@ -60,6 +62,12 @@ impl From<Fault> for WindowError {
     }
 }
 
+impl From<String> for WindowError {
+    fn from(reason: String) -> Self {
+        Self::Rejected(reason)
+    }
+}
+
 /// Defines the functions of the interface.
 pub(crate) fn define<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>) -> wasmtime::Result<()> {
     define_function(instance, "declare", |host, (config,): (String,)| Ok((declare(host, &config),)))?;
@@ -76,13 +84,13 @@ fn declare(host: &mut State, config: &str) -> Result<(), String> {
     if host.windows.is_some() || host.stores.state.is_some() {
         return Err("a plugin can set up its windows only once, while it is configured".to_owned());
     }
-    host.windows = Some(Windows::parse(config)?);
+    host.windows = Some(Grouping::parse(config)?);
     host.can_wake = true;
     host.can_close_windows = true;
     Ok(())
 }
 
-fn declared(host: &State) -> Result<Windows, Fault> {
+fn declared(host: &State) -> Result<Grouping, Fault> {
     host.windows.ok_or_else(|| Fault::Trap("it uses windows that it has not set up while it was configured".to_owned()))
 }
 
@@ -110,7 +118,7 @@ impl KeyedStore {
     }
 }
 
-impl Windows {
+impl Grouping {
     /// Removes the closed windows that this call of the guest may still get, and returns them in the order of their ends.
     fn take_closed(&self, entries: &mut Entries) -> Result<Vec<Window>, WindowError> {
         let [first, after_last] = keys::WINDOWS;

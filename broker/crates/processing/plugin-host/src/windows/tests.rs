@@ -5,11 +5,11 @@ use crate::keyed::KeyedStore;
 
 const MEMORY: u64 = 1 << 20;
 
-fn windows(table: &str) -> Windows {
-    Windows::parse(&format!(r#"{{"window":{{{table}}}}}"#)).unwrap()
+fn windows(table: &str) -> Grouping {
+    Grouping::parse(&format!(r#"{{"window":{{{table}}}}}"#)).unwrap()
 }
 
-fn add(windows: &Windows, entries: &mut Entries, (key, time): (&[u8], i64), value: &[u8]) -> Result<(), WindowError> {
+fn add(windows: &Grouping, entries: &mut Entries, (key, time): (&[u8], i64), value: &[u8]) -> Result<(), WindowError> {
     let merges = windows.begin_add(entries, (key.to_vec(), time, 0), MEMORY)?;
     Ok(windows.finish_add(entries, &vec![value.to_vec(); merges.len()])?)
 }
@@ -110,7 +110,6 @@ fn the_first_window_is_that_of_the_accepted_state() {
     store.accept();
     add(&windows, &mut store.lock(), (b"c", 500), b"").unwrap();
     assert_eq!(store.first_window_end(), Some(3000));
-    assert_eq!([r#"{"window":{"session":"1s","grace":"5ms"}}"#, "{}"].map(window_lifetime), [Some(1005), None]);
 }
 
 #[test]
@@ -129,10 +128,7 @@ fn calendar_windows_are_those_of_pythons_zoneinfo() {
 
 #[test]
 fn the_lifetime_of_calendar_windows_is_that_of_the_longest_one() {
-    let hours = |(unit, zone): (&str, &str)| {
-        let config = format!(r#"{{"window":{{"calendar":"{unit}","zone":"{zone}","grace":"2h"}}}}"#);
-        window_lifetime(&config).map(|lifetime| lifetime / 3_600_000 - 2)
-    };
+    let hours = |(unit, zone)| longest_period(unit, Some(zone)).map(|period| period / 3_600_000);
     let calendars = [("day", "UTC"), ("day", "Europe/Berlin"), ("month", "Pacific/Apia"), ("day", "Nowhere")];
     assert_eq!(calendars.map(hours), [Some(24), Some(25), Some(31 * 24 + 1), None]);
 }

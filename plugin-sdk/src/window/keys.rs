@@ -1,4 +1,4 @@
-//! The entries of a state in which windows are stored. They are those of the Rust SDK, and changelogs have them, so they must not change.
+//! The entries of a state in which windows are stored. Changelogs have them, so they must not change. The broker compiles this file too.
 //!
 //! | key | value |
 //! |---|---|
@@ -7,8 +7,6 @@
 //! | `times/LENGTH/KEY/TIME` | for sliding windows, the value of the key's records with this timestamp |
 //!
 //! A guest can also write these keys itself, so each time that is read from them is checked.
-
-use super::WindowError;
 
 /// The largest timestamp, which is also more than any period.
 pub(super) const LARGEST: i64 = i64::MAX / 8;
@@ -20,13 +18,18 @@ const DIGITS: usize = 19;
 /// The start and the end of a window.
 pub(super) type Bounds = (i64, i64);
 
-pub(super) fn window(key: &[u8], (start, end): Bounds) -> Vec<u8> {
-    [format!("window/{end:0DIGITS$}/{start:0DIGITS$}/").as_bytes(), key].concat()
+/// Returns what precedes the key of its records in the name of a window.
+pub(super) fn window_prefix((start, end): Bounds) -> Vec<u8> {
+    [WINDOWS[0], &digits(end), b"/", &digits(start), b"/"].concat()
+}
+
+pub(super) fn window(key: &[u8], bounds: Bounds) -> Vec<u8> {
+    [&window_prefix(bounds), key].concat()
 }
 
 /// Returns a key that is after those of the windows that end up to this time, and before all others.
 pub(super) fn after_windows(end: i64) -> Vec<u8> {
-    format!("window/{:0DIGITS$}", end.saturating_add(1).max(0)).into_bytes()
+    [WINDOWS[0], &digits(end.saturating_add(1).max(0))].concat()
 }
 
 pub(super) fn sessions(key: &[u8]) -> Vec<u8> {
@@ -34,11 +37,11 @@ pub(super) fn sessions(key: &[u8]) -> Vec<u8> {
 }
 
 pub(super) fn time(key: &[u8], time: i64) -> Vec<u8> {
-    [format!("times/{}/", key.len()).as_bytes(), key, format!("/{time:0DIGITS$}").as_bytes()].concat()
+    [format!("times/{}/", key.len()).as_bytes(), key, b"/", &digits(time)].concat()
 }
 
 /// Returns the key and the bounds in a result of [`window`].
-pub(super) fn read_window(name: &[u8]) -> Result<(&[u8], Bounds), WindowError> {
+pub(super) fn read_window(name: &[u8]) -> Result<(&[u8], Bounds), String> {
     let mut parts = name.splitn(4, |byte| *byte == b'/').skip(1);
     let end = read_digits(parts.next())?;
     let start = read_digits(parts.next())?;
@@ -46,11 +49,11 @@ pub(super) fn read_window(name: &[u8]) -> Result<(&[u8], Bounds), WindowError> {
 }
 
 /// Returns the time in a result of [`time`].
-pub(super) fn read_time(name: &[u8]) -> Result<i64, WindowError> {
+pub(super) fn read_time(name: &[u8]) -> Result<i64, String> {
     read_digits(name.rsplit(|byte| *byte == b'/').next())
 }
 
-pub(super) fn read_sessions(list: &[u8]) -> Result<Vec<Bounds>, WindowError> {
+pub(super) fn read_sessions(list: &[u8]) -> Result<Vec<Bounds>, String> {
     let is_valid = |list: &Vec<Bounds>| list.iter().all(|(start, end)| is_time(start) && is_time(end));
     serde_json::from_slice(list).ok().filter(is_valid).ok_or_else(foreign)
 }
@@ -60,7 +63,7 @@ pub(super) fn write_sessions(sessions: &[Bounds]) -> Vec<u8> {
     format!("[{}]", pairs.join(",")).into_bytes()
 }
 
-fn read_digits(digits: Option<&[u8]>) -> Result<i64, WindowError> {
+fn read_digits(digits: Option<&[u8]>) -> Result<i64, String> {
     digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok()).filter(is_time).ok_or_else(foreign)
 }
 
@@ -69,6 +72,17 @@ fn is_time(time: &i64) -> bool {
     (0..=2 * LARGEST).contains(time)
 }
 
-fn foreign() -> WindowError {
-    WindowError::Rejected("the state has an entry that is not of these windows; the plugin must begin anew".to_owned())
+/// Returns a time that is not negative as it stands in a key. `format!` would take longer than all else for a record.
+fn digits(time: i64) -> [u8; DIGITS] {
+    let mut rest = time.unsigned_abs();
+    let mut digits = [b'0'; DIGITS];
+    for digit in digits.iter_mut().rev() {
+        *digit += (rest % 10) as u8;
+        rest /= 10;
+    }
+    digits
+}
+
+pub(super) fn foreign() -> String {
+    "the state has an entry that is not of these windows; the plugin must begin anew".to_owned()
 }
