@@ -691,3 +691,22 @@ fn code_after_an_item_for_tests_is_checked() {
         "a();\n#[cfg(test)]\nmod tests;\nimpl B {\n    #[cfg(test)]\n    fn c() {\n        c();\n    }\n    d();\n}\n";
     assert_eq!(without_tests(text), "a();\nimpl B {\n    d();\n}\n");
 }
+
+#[test]
+fn the_schema_of_a_plugins_config_has_the_keys_of_its_manual() {
+    let plugins = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../plugins")).unwrap();
+    let mut compared = 0;
+    for dir in plugins.map(|entry| entry.unwrap().path()).filter(|dir| dir.join("config.schema.json").exists()) {
+        let read = |name: &str| std::fs::read_to_string(dir.join(name)).unwrap();
+        let schema: serde_json::Value = serde_json::from_str(&read("config.schema.json")).unwrap();
+        let readme = read("README.md");
+        let rows = readme.lines().skip_while(|line| *line != "| key | default | meaning |").skip(2);
+        let cells = rows.take_while(|line| line.starts_with('|')).map(|row| row.split('|').nth(1).unwrap());
+        for key in cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)) {
+            let pointer = format!("/properties/{}", key.replace('.', "/properties/"));
+            assert!(schema.pointer(&pointer).is_some(), "the schema in {} lacks {key}", dir.display());
+            compared += 1;
+        }
+    }
+    assert!(compared > 80, "{compared}");
+}

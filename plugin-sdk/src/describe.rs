@@ -30,9 +30,19 @@ pub(crate) mod earlier;
 
 #[doc(inline)]
 pub use crate::bindings::describe::{
-    Action, Description, Field, Layout, Needs, OtherFields, Part, Property, Relocation, Replacement, Setting,
-    StateRule, WantedTypes,
+    Action, CalendarPeriod, CalendarUnit, Description, Field, Hops, Layout, Needs, OtherFields, Part, Property,
+    Relocation, Replacement, Setting, StateRule, WantedTypes, WindowShape, Windows,
 };
+#[doc(inline)]
+pub use crate::bindings::help::Page as Help;
+
+impl Help {
+    /// Returns the help for the argument `help` of the attributes. `config_schema` is a JSON Schema, and `example` has lines of a
+    /// `[[plugin]]` table, such as `config = { field = "FIELD" }`.
+    pub fn new(summary: &str, config_schema: &str, example: &str) -> Self {
+        Self { summary: summary.to_owned(), config_schema: config_schema.to_owned(), example: example.to_owned() }
+    }
+}
 
 impl Description {
     /// Returns a description with these properties, which says nothing about fields.
@@ -42,9 +52,12 @@ impl Description {
             layout: Layout::Unknown,
             fields: Vec::new(),
             other_fields: OtherFields::Kept,
+            tags: Vec::new(),
             tagged: None,
             condition: None,
             types: None,
+            output_schema: None,
+            windows: None,
             needs: None,
             state_rules: Vec::new(),
             table_warning: None,

@@ -7,7 +7,7 @@ use wit_bindgen_core::{Files, WorldGenerator};
 use wit_bindgen_rust::Opts;
 
 /// The worlds that a component can implement.
-const WORLDS: [&str; 11] = [
+const WORLDS: [&str; 12] = [
     "filter-plugin",
     "transform-plugin",
     "router-plugin",
@@ -18,6 +18,7 @@ const WORLDS: [&str; 11] = [
     "file-watching",
     "function-plugin",
     "self-describing",
+    "with-help",
     "self-describing-connector",
 ];
 

@@ -4,6 +4,7 @@
 //! The function of a filter, a transform or a router may be `async`, to await the requests of `millrace::http`.
 //!
 //! All but `#[millrace::function]` take `describe = EXPRESSION`, which is a `millrace::describe::Description`, and in which `config` is the config.
+//! They also take `help = EXPRESSION`, which is a `millrace::describe::Help`.
 //!
 //! The attributes leave the function unchanged, so that unit tests can call it, and add the exports of the component to the crate.
 
@@ -132,7 +133,7 @@ const AGGREGATE: Kind = Kind {
 };
 
 fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
-    let Arguments { whole_batch, reads, wake, timer, caller, describe } = Arguments::parse(kind, arguments)?;
+    let Arguments { whole_batch, reads, wake, timer, caller, describe, help } = Arguments::parse(kind, arguments)?;
     let has_reads = reads.is_some();
     let declare = reads.map(|reads| {
         quote! {
@@ -169,6 +170,7 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
     });
     let (expect_caller, export_caller) = caller.as_ref().map(caller_parts).unzip();
     let (describe_in_log, export_describe) = describe.as_ref().map(describe_parts).unzip();
+    let export_help = help.as_ref().map(export_help);
     let (name, world, answer) = (ident(kind.name), ident(kind.world), ident(kind.answer));
     Ok(quote! {
         #function
@@ -202,6 +204,7 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
 
             #export_caller
             #export_describe
+            #export_help
 
             // The names of the exports, such as `millrace:plugin/filter@0.1.0#filter`, are no symbols to a native linker.
             #[cfg(target_arch = "wasm32")]
@@ -261,6 +264,22 @@ fn describe_parts(description: &Expr) -> (Tokens, Tokens) {
         };
     };
     (in_log, export)
+}
+
+/// Generates the export `help`.
+fn export_help(help: &Expr) -> Tokens {
+    quote! {
+        impl ::millrace::bindings::help::Guest for Plugin {
+            fn help() -> ::millrace::describe::Help {
+                #help
+            }
+        }
+
+        #[cfg(target_arch = "wasm32")]
+        const _: () = {
+            ::millrace::bindings::with_help::export!(Plugin);
+        };
+    }
 }
 
 /// Generates code that fires the timers, if the plugin has a function for them, and then evaluates `rest`.
@@ -326,6 +345,7 @@ struct Arguments {
     timer: Option<syn::Path>,
     caller: Option<Expr>,
     describe: Option<Expr>,
+    help: Option<Expr>,
 }
 
 impl Arguments {
@@ -336,6 +356,8 @@ impl Arguments {
                 found.reads = Some(argument.value()?.parse()?);
             } else if argument.path.is_ident("describe") {
                 found.describe = Some(argument.value()?.parse()?);
+            } else if argument.path.is_ident("help") {
+                found.help = Some(argument.value()?.parse()?);
             } else if argument.path.is_ident("batch") && kind.call_batch.is_some() {
                 found.whole_batch = true;
             } else if argument.path.is_ident("wake") && kind.has_state {
@@ -346,7 +368,7 @@ impl Arguments {
                 let has_value = argument.input.peek(syn::Token![=]);
                 found.caller = Some(if has_value { argument.value()?.parse()? } else { syn::parse_quote!(true) });
             } else {
-                let known = "there are `reads = …` and `describe = …`, for filters and transforms `caller`, for aggregates `wake = …` and `timer = …`, and for other plugins `batch`";
+                let known = "there are `reads = …`, `describe = …` and `help = …`, for filters and transforms `caller`, for aggregates `wake = …` and `timer = …`, and for other plugins `batch`";
                 return Err(argument.error(format!("unknown argument: {known}")));
             }
             Ok(())

@@ -6426,6 +6426,12 @@ pub mod exports {
                     KeepsTypes,
                     /// Its results hardly ever fit the schema of their records.
                     Reshapes,
+                    /// A value that it changes at the follow stage is of another kind, so it does not keep the schema of its record.
+                    NewValues,
+                    /// It drops tombstones, or the change events of deletions.
+                    DropsDeletions,
+                    /// The operator accepts that a field which it hides is also in the key.
+                    AllowsInKey,
                     /// It can leave out some records of a key and keep others, so a copy of a table can keep an outdated row.
                     Selects,
                     /// It decrypts fields with keys from its table. A copy of its results outlasts the deletion of such a key.
@@ -6464,6 +6470,15 @@ pub mod exports {
                             Property::Reshapes => {
                                 f.debug_tuple("Property::Reshapes").finish()
                             }
+                            Property::NewValues => {
+                                f.debug_tuple("Property::NewValues").finish()
+                            }
+                            Property::DropsDeletions => {
+                                f.debug_tuple("Property::DropsDeletions").finish()
+                            }
+                            Property::AllowsInKey => {
+                                f.debug_tuple("Property::AllowsInKey").finish()
+                            }
                             Property::Selects => {
                                 f.debug_tuple("Property::Selects").finish()
                             }
@@ -6496,11 +6511,14 @@ pub mod exports {
                             4 => Property::KeepsValues,
                             5 => Property::KeepsTypes,
                             6 => Property::Reshapes,
-                            7 => Property::Selects,
-                            8 => Property::Decrypts,
-                            9 => Property::IgnoresOrder,
-                            10 => Property::JoinsTables,
-                            11 => Property::StampsWindows,
+                            7 => Property::NewValues,
+                            8 => Property::DropsDeletions,
+                            9 => Property::AllowsInKey,
+                            10 => Property::Selects,
+                            11 => Property::Decrypts,
+                            12 => Property::IgnoresOrder,
+                            13 => Property::JoinsTables,
+                            14 => Property::StampsWindows,
                             _ => panic!("invalid enum discriminant"),
                         }
                     }
@@ -6734,7 +6752,7 @@ pub mod exports {
                     pub key: _rt::Vec<Path>,
                     /// Paths in the value.
                     pub value: _rt::Vec<Path>,
-                    /// Whether the fields with the tags of its config count, too.
+                    /// Whether the fields with its `tags` count, too.
                     pub tagged: bool,
                     /// Whether it needs the zero of each field that has no plain one.
                     pub zeros: bool,
@@ -6813,6 +6831,142 @@ pub mod exports {
                             .finish()
                     }
                 }
+                /// Windows of one size that begin at an interval, from the Unix epoch on. Both are equal for tumbling windows.
+                #[repr(C)]
+                #[derive(Clone, Copy)]
+                pub struct Hops {
+                    /// The size in milliseconds.
+                    pub size: i64,
+                    /// The interval in milliseconds.
+                    pub every: i64,
+                }
+                impl ::core::fmt::Debug for Hops {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Hops")
+                            .field("size", &self.size)
+                            .field("every", &self.every)
+                            .finish()
+                    }
+                }
+                /// A period of the calendar. A week begins on Monday.
+                #[repr(u8)]
+                #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+                pub enum CalendarUnit {
+                    Day,
+                    Week,
+                    Month,
+                    Year,
+                }
+                impl ::core::fmt::Debug for CalendarUnit {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        match self {
+                            CalendarUnit::Day => {
+                                f.debug_tuple("CalendarUnit::Day").finish()
+                            }
+                            CalendarUnit::Week => {
+                                f.debug_tuple("CalendarUnit::Week").finish()
+                            }
+                            CalendarUnit::Month => {
+                                f.debug_tuple("CalendarUnit::Month").finish()
+                            }
+                            CalendarUnit::Year => {
+                                f.debug_tuple("CalendarUnit::Year").finish()
+                            }
+                        }
+                    }
+                }
+                impl CalendarUnit {
+                    #[doc(hidden)]
+                    pub unsafe fn _lift(val: u8) -> CalendarUnit {
+                        if !cfg!(debug_assertions) {
+                            return unsafe { ::core::mem::transmute(val) };
+                        }
+                        match val {
+                            0 => CalendarUnit::Day,
+                            1 => CalendarUnit::Week,
+                            2 => CalendarUnit::Month,
+                            3 => CalendarUnit::Year,
+                            _ => panic!("invalid enum discriminant"),
+                        }
+                    }
+                }
+                /// A window for each period of the calendar.
+                #[derive(Clone)]
+                pub struct CalendarPeriod {
+                    /// The period.
+                    pub unit: CalendarUnit,
+                    /// The name of its time zone in the IANA database. The default is UTC.
+                    pub zone: ::core::option::Option<_rt::String>,
+                }
+                impl ::core::fmt::Debug for CalendarPeriod {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("CalendarPeriod")
+                            .field("unit", &self.unit)
+                            .field("zone", &self.zone)
+                            .finish()
+                    }
+                }
+                /// How records are grouped by time.
+                #[derive(Clone)]
+                pub enum WindowShape {
+                    /// Tumbling or hopping windows.
+                    Hopping(Hops),
+                    /// A window of so many milliseconds up to each timestamp of a key.
+                    Sliding(i64),
+                    /// A window until a key has had no record for so many milliseconds.
+                    Session(i64),
+                    /// Days, weeks, months or years.
+                    Calendar(CalendarPeriod),
+                }
+                impl ::core::fmt::Debug for WindowShape {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        match self {
+                            WindowShape::Hopping(e) => {
+                                f.debug_tuple("WindowShape::Hopping").field(e).finish()
+                            }
+                            WindowShape::Sliding(e) => {
+                                f.debug_tuple("WindowShape::Sliding").field(e).finish()
+                            }
+                            WindowShape::Session(e) => {
+                                f.debug_tuple("WindowShape::Session").field(e).finish()
+                            }
+                            WindowShape::Calendar(e) => {
+                                f.debug_tuple("WindowShape::Calendar").field(e).finish()
+                            }
+                        }
+                    }
+                }
+                /// The windows of an aggregate.
+                #[derive(Clone)]
+                pub struct Windows {
+                    /// Their shape.
+                    pub shape: WindowShape,
+                    /// The milliseconds for which a window accepts records after its end.
+                    pub grace: i64,
+                }
+                impl ::core::fmt::Debug for Windows {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Windows")
+                            .field("shape", &self.shape)
+                            .field("grace", &self.grace)
+                            .finish()
+                    }
+                }
                 /// The description of a plugin with one config. It can have 1 MiB.
                 #[derive(Clone)]
                 pub struct Description {
@@ -6824,12 +6978,18 @@ pub mod exports {
                     pub fields: _rt::Vec<Field>,
                     /// What happens to all other fields.
                     pub other_fields: OtherFields,
-                    /// What it does with the fields that have one of the `tags` of its config.
+                    /// The tags by which it selects fields. The header `millrace.tagged` of a typed record then has the paths of those.
+                    pub tags: _rt::Vec<_rt::String>,
+                    /// What it does with these fields.
                     pub tagged: ::core::option::Option<Action>,
                     /// The condition by which it keeps records, in the language of `millrace consume --where`.
                     pub condition: ::core::option::Option<_rt::String>,
                     /// The types that it needs.
                     pub types: ::core::option::Option<WantedTypes>,
+                    /// The JSON Schema of the values that it returns, if all have one. `plan` checks its output and the later plugins against it.
+                    pub output_schema: ::core::option::Option<_rt::String>,
+                    /// Its windows. Later aggregates wait for them, and `plan` warns if they change. The default is the table `window` of its config.
+                    pub windows: ::core::option::Option<Windows>,
                     /// Its grants. Without this, the broker infers them from the imports, to which libraries add some that they never call.
                     pub needs: ::core::option::Option<Needs>,
                     /// The settings on which its state depends.
@@ -6847,9 +7007,12 @@ pub mod exports {
                             .field("layout", &self.layout)
                             .field("fields", &self.fields)
                             .field("other-fields", &self.other_fields)
+                            .field("tags", &self.tags)
                             .field("tagged", &self.tagged)
                             .field("condition", &self.condition)
                             .field("types", &self.types)
+                            .field("output-schema", &self.output_schema)
+                            .field("windows", &self.windows)
                             .field("needs", &self.needs)
                             .field("state-rules", &self.state_rules)
                             .field("table-warning", &self.table_warning)
@@ -6868,9 +7031,12 @@ pub mod exports {
                             layout: layout2,
                             fields: fields2,
                             other_fields: other_fields2,
+                            tags: tags2,
                             tagged: tagged2,
                             condition: condition2,
                             types: types2,
+                            output_schema: output_schema2,
+                            windows: windows2,
                             needs: needs2,
                             state_rules: state_rules2,
                             table_warning: table_warning2,
@@ -7246,326 +7412,291 @@ pub mod exports {
                         *ptr1
                             .add(7 * ::core::mem::size_of::<*const u8>())
                             .cast::<u8>() = (other_fields2.clone() as i32) as u8;
+                        let vec21 = tags2;
+                        let len21 = vec21.len();
+                        let layout21 = _rt::alloc::Layout::from_size_align(
+                                vec21.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result21, _cleanup21) = wit_bindgen::rt::Cleanup::new(
+                            layout21,
+                        );
+                        if let Some(cleanup) = _cleanup21 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec21.into_iter().enumerate() {
+                            let base = result21
+                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let vec20 = (e.into_bytes()).into_boxed_slice();
+                                let ptr20 = vec20.as_ptr().cast::<u8>();
+                                let len20 = vec20.len();
+                                ::core::mem::forget(vec20);
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len20;
+                                *base.add(0).cast::<*mut u8>() = ptr20.cast_mut();
+                            }
+                        }
+                        *ptr1
+                            .add(9 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len21;
+                        *ptr1
+                            .add(8 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = result21;
                         match tagged2 {
                             Some(e) => {
                                 *ptr1
-                                    .add(8 * ::core::mem::size_of::<*const u8>())
+                                    .add(10 * ::core::mem::size_of::<*const u8>())
                                     .cast::<u8>() = (1i32) as u8;
                                 match e {
                                     Action::Reads => {
                                         *ptr1
-                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .add(11 * ::core::mem::size_of::<*const u8>())
                                             .cast::<u8>() = (0i32) as u8;
                                     }
                                     Action::Matches(e) => {
                                         *ptr1
-                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .add(11 * ::core::mem::size_of::<*const u8>())
                                             .cast::<u8>() = (1i32) as u8;
-                                        let vec21 = e;
-                                        let len21 = vec21.len();
-                                        let layout21 = _rt::alloc::Layout::from_size_align(
-                                                vec21.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                        let vec23 = e;
+                                        let len23 = vec23.len();
+                                        let layout23 = _rt::alloc::Layout::from_size_align(
+                                                vec23.len() * (2 * ::core::mem::size_of::<*const u8>()),
                                                 ::core::mem::size_of::<*const u8>(),
                                             )
                                             .unwrap();
-                                        let (result21, _cleanup21) = wit_bindgen::rt::Cleanup::new(
-                                            layout21,
+                                        let (result23, _cleanup23) = wit_bindgen::rt::Cleanup::new(
+                                            layout23,
                                         );
-                                        if let Some(cleanup) = _cleanup21 {
+                                        if let Some(cleanup) = _cleanup23 {
                                             cleanup.forget();
                                         }
-                                        for (i, e) in vec21.into_iter().enumerate() {
-                                            let base = result21
+                                        for (i, e) in vec23.into_iter().enumerate() {
+                                            let base = result23
                                                 .add(i * (2 * ::core::mem::size_of::<*const u8>()));
                                             {
-                                                let vec20 = (e.into_bytes()).into_boxed_slice();
-                                                let ptr20 = vec20.as_ptr().cast::<u8>();
-                                                let len20 = vec20.len();
-                                                ::core::mem::forget(vec20);
+                                                let vec22 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr22 = vec22.as_ptr().cast::<u8>();
+                                                let len22 = vec22.len();
+                                                ::core::mem::forget(vec22);
                                                 *base
                                                     .add(::core::mem::size_of::<*const u8>())
-                                                    .cast::<usize>() = len20;
-                                                *base.add(0).cast::<*mut u8>() = ptr20.cast_mut();
+                                                    .cast::<usize>() = len22;
+                                                *base.add(0).cast::<*mut u8>() = ptr22.cast_mut();
                                             }
                                         }
                                         *ptr1
-                                            .add(11 * ::core::mem::size_of::<*const u8>())
-                                            .cast::<usize>() = len21;
+                                            .add(13 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len23;
                                         *ptr1
-                                            .add(10 * ::core::mem::size_of::<*const u8>())
-                                            .cast::<*mut u8>() = result21;
+                                            .add(12 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>() = result23;
                                     }
                                     Action::Copies => {
                                         *ptr1
-                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .add(11 * ::core::mem::size_of::<*const u8>())
                                             .cast::<u8>() = (2i32) as u8;
                                     }
                                     Action::CopiesToKey => {
                                         *ptr1
-                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .add(11 * ::core::mem::size_of::<*const u8>())
                                             .cast::<u8>() = (3i32) as u8;
                                     }
                                     Action::Converts => {
                                         *ptr1
-                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .add(11 * ::core::mem::size_of::<*const u8>())
                                             .cast::<u8>() = (4i32) as u8;
                                     }
                                     Action::Adds => {
                                         *ptr1
-                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .add(11 * ::core::mem::size_of::<*const u8>())
                                             .cast::<u8>() = (5i32) as u8;
                                     }
                                     Action::Hides(e) => {
                                         *ptr1
-                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .add(11 * ::core::mem::size_of::<*const u8>())
                                             .cast::<u8>() = (6i32) as u8;
                                         match e {
                                             Some(e) => {
                                                 *ptr1
-                                                    .add(10 * ::core::mem::size_of::<*const u8>())
+                                                    .add(12 * ::core::mem::size_of::<*const u8>())
                                                     .cast::<u8>() = (1i32) as u8;
                                                 let Replacement {
-                                                    sample: sample22,
-                                                    for_each: for_each22,
-                                                    or_zero: or_zero22,
-                                                    advice: advice22,
+                                                    sample: sample24,
+                                                    for_each: for_each24,
+                                                    or_zero: or_zero24,
+                                                    advice: advice24,
                                                 } = e;
-                                                match sample22 {
+                                                match sample24 {
                                                     Some(e) => {
                                                         *ptr1
-                                                            .add(11 * ::core::mem::size_of::<*const u8>())
-                                                            .cast::<u8>() = (1i32) as u8;
-                                                        let vec23 = (e.into_bytes()).into_boxed_slice();
-                                                        let ptr23 = vec23.as_ptr().cast::<u8>();
-                                                        let len23 = vec23.len();
-                                                        ::core::mem::forget(vec23);
-                                                        *ptr1
                                                             .add(13 * ::core::mem::size_of::<*const u8>())
-                                                            .cast::<usize>() = len23;
+                                                            .cast::<u8>() = (1i32) as u8;
+                                                        let vec25 = (e.into_bytes()).into_boxed_slice();
+                                                        let ptr25 = vec25.as_ptr().cast::<u8>();
+                                                        let len25 = vec25.len();
+                                                        ::core::mem::forget(vec25);
                                                         *ptr1
-                                                            .add(12 * ::core::mem::size_of::<*const u8>())
-                                                            .cast::<*mut u8>() = ptr23.cast_mut();
+                                                            .add(15 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>() = len25;
+                                                        *ptr1
+                                                            .add(14 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>() = ptr25.cast_mut();
                                                     }
                                                     None => {
                                                         *ptr1
-                                                            .add(11 * ::core::mem::size_of::<*const u8>())
+                                                            .add(13 * ::core::mem::size_of::<*const u8>())
                                                             .cast::<u8>() = (0i32) as u8;
                                                     }
                                                 };
                                                 *ptr1
-                                                    .add(14 * ::core::mem::size_of::<*const u8>())
-                                                    .cast::<u8>() = (match for_each22 {
+                                                    .add(16 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (match for_each24 {
                                                     true => 1,
                                                     false => 0,
                                                 }) as u8;
                                                 *ptr1
-                                                    .add(1 + 14 * ::core::mem::size_of::<*const u8>())
-                                                    .cast::<u8>() = (match or_zero22 {
+                                                    .add(1 + 16 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (match or_zero24 {
                                                     true => 1,
                                                     false => 0,
                                                 }) as u8;
-                                                match advice22 {
+                                                match advice24 {
                                                     Some(e) => {
                                                         *ptr1
-                                                            .add(15 * ::core::mem::size_of::<*const u8>())
-                                                            .cast::<u8>() = (1i32) as u8;
-                                                        let vec24 = (e.into_bytes()).into_boxed_slice();
-                                                        let ptr24 = vec24.as_ptr().cast::<u8>();
-                                                        let len24 = vec24.len();
-                                                        ::core::mem::forget(vec24);
-                                                        *ptr1
                                                             .add(17 * ::core::mem::size_of::<*const u8>())
-                                                            .cast::<usize>() = len24;
+                                                            .cast::<u8>() = (1i32) as u8;
+                                                        let vec26 = (e.into_bytes()).into_boxed_slice();
+                                                        let ptr26 = vec26.as_ptr().cast::<u8>();
+                                                        let len26 = vec26.len();
+                                                        ::core::mem::forget(vec26);
                                                         *ptr1
-                                                            .add(16 * ::core::mem::size_of::<*const u8>())
-                                                            .cast::<*mut u8>() = ptr24.cast_mut();
+                                                            .add(19 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<usize>() = len26;
+                                                        *ptr1
+                                                            .add(18 * ::core::mem::size_of::<*const u8>())
+                                                            .cast::<*mut u8>() = ptr26.cast_mut();
                                                     }
                                                     None => {
                                                         *ptr1
-                                                            .add(15 * ::core::mem::size_of::<*const u8>())
+                                                            .add(17 * ::core::mem::size_of::<*const u8>())
                                                             .cast::<u8>() = (0i32) as u8;
                                                     }
                                                 };
                                             }
                                             None => {
                                                 *ptr1
-                                                    .add(10 * ::core::mem::size_of::<*const u8>())
+                                                    .add(12 * ::core::mem::size_of::<*const u8>())
                                                     .cast::<u8>() = (0i32) as u8;
                                             }
                                         };
                                     }
                                     Action::Removes => {
                                         *ptr1
-                                            .add(9 * ::core::mem::size_of::<*const u8>())
+                                            .add(11 * ::core::mem::size_of::<*const u8>())
                                             .cast::<u8>() = (7i32) as u8;
                                     }
                                 }
                             }
                             None => {
                                 *ptr1
-                                    .add(8 * ::core::mem::size_of::<*const u8>())
+                                    .add(10 * ::core::mem::size_of::<*const u8>())
                                     .cast::<u8>() = (0i32) as u8;
                             }
                         };
                         match condition2 {
                             Some(e) => {
                                 *ptr1
-                                    .add(18 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<u8>() = (1i32) as u8;
-                                let vec25 = (e.into_bytes()).into_boxed_slice();
-                                let ptr25 = vec25.as_ptr().cast::<u8>();
-                                let len25 = vec25.len();
-                                ::core::mem::forget(vec25);
-                                *ptr1
                                     .add(20 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<usize>() = len25;
+                                    .cast::<u8>() = (1i32) as u8;
+                                let vec27 = (e.into_bytes()).into_boxed_slice();
+                                let ptr27 = vec27.as_ptr().cast::<u8>();
+                                let len27 = vec27.len();
+                                ::core::mem::forget(vec27);
                                 *ptr1
-                                    .add(19 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<*mut u8>() = ptr25.cast_mut();
+                                    .add(22 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len27;
+                                *ptr1
+                                    .add(21 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr27.cast_mut();
                             }
                             None => {
                                 *ptr1
-                                    .add(18 * ::core::mem::size_of::<*const u8>())
+                                    .add(20 * ::core::mem::size_of::<*const u8>())
                                     .cast::<u8>() = (0i32) as u8;
                             }
                         };
                         match types2 {
                             Some(e) => {
                                 *ptr1
-                                    .add(21 * ::core::mem::size_of::<*const u8>())
+                                    .add(23 * ::core::mem::size_of::<*const u8>())
                                     .cast::<u8>() = (1i32) as u8;
                                 let WantedTypes {
-                                    key: key26,
-                                    value: value26,
-                                    tagged: tagged26,
-                                    zeros: zeros26,
-                                    texts: texts26,
+                                    key: key28,
+                                    value: value28,
+                                    tagged: tagged28,
+                                    zeros: zeros28,
+                                    texts: texts28,
                                 } = e;
-                                let vec29 = key26;
-                                let len29 = vec29.len();
-                                let layout29 = _rt::alloc::Layout::from_size_align(
-                                        vec29.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                let vec31 = key28;
+                                let len31 = vec31.len();
+                                let layout31 = _rt::alloc::Layout::from_size_align(
+                                        vec31.len() * (2 * ::core::mem::size_of::<*const u8>()),
                                         ::core::mem::size_of::<*const u8>(),
                                     )
                                     .unwrap();
-                                let (result29, _cleanup29) = wit_bindgen::rt::Cleanup::new(
-                                    layout29,
+                                let (result31, _cleanup31) = wit_bindgen::rt::Cleanup::new(
+                                    layout31,
                                 );
-                                if let Some(cleanup) = _cleanup29 {
+                                if let Some(cleanup) = _cleanup31 {
                                     cleanup.forget();
                                 }
-                                for (i, e) in vec29.into_iter().enumerate() {
-                                    let base = result29
+                                for (i, e) in vec31.into_iter().enumerate() {
+                                    let base = result31
                                         .add(i * (2 * ::core::mem::size_of::<*const u8>()));
                                     {
-                                        let vec28 = e;
-                                        let len28 = vec28.len();
-                                        let layout28 = _rt::alloc::Layout::from_size_align(
-                                                vec28.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                        let vec30 = e;
+                                        let len30 = vec30.len();
+                                        let layout30 = _rt::alloc::Layout::from_size_align(
+                                                vec30.len() * (2 * ::core::mem::size_of::<*const u8>()),
                                                 ::core::mem::size_of::<*const u8>(),
                                             )
                                             .unwrap();
-                                        let (result28, _cleanup28) = wit_bindgen::rt::Cleanup::new(
-                                            layout28,
+                                        let (result30, _cleanup30) = wit_bindgen::rt::Cleanup::new(
+                                            layout30,
                                         );
-                                        if let Some(cleanup) = _cleanup28 {
+                                        if let Some(cleanup) = _cleanup30 {
                                             cleanup.forget();
                                         }
-                                        for (i, e) in vec28.into_iter().enumerate() {
-                                            let base = result28
+                                        for (i, e) in vec30.into_iter().enumerate() {
+                                            let base = result30
                                                 .add(i * (2 * ::core::mem::size_of::<*const u8>()));
                                             {
-                                                let vec27 = (e.into_bytes()).into_boxed_slice();
-                                                let ptr27 = vec27.as_ptr().cast::<u8>();
-                                                let len27 = vec27.len();
-                                                ::core::mem::forget(vec27);
+                                                let vec29 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr29 = vec29.as_ptr().cast::<u8>();
+                                                let len29 = vec29.len();
+                                                ::core::mem::forget(vec29);
                                                 *base
                                                     .add(::core::mem::size_of::<*const u8>())
-                                                    .cast::<usize>() = len27;
-                                                *base.add(0).cast::<*mut u8>() = ptr27.cast_mut();
+                                                    .cast::<usize>() = len29;
+                                                *base.add(0).cast::<*mut u8>() = ptr29.cast_mut();
                                             }
                                         }
                                         *base
                                             .add(::core::mem::size_of::<*const u8>())
-                                            .cast::<usize>() = len28;
-                                        *base.add(0).cast::<*mut u8>() = result28;
-                                    }
-                                }
-                                *ptr1
-                                    .add(23 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<usize>() = len29;
-                                *ptr1
-                                    .add(22 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<*mut u8>() = result29;
-                                let vec32 = value26;
-                                let len32 = vec32.len();
-                                let layout32 = _rt::alloc::Layout::from_size_align(
-                                        vec32.len() * (2 * ::core::mem::size_of::<*const u8>()),
-                                        ::core::mem::size_of::<*const u8>(),
-                                    )
-                                    .unwrap();
-                                let (result32, _cleanup32) = wit_bindgen::rt::Cleanup::new(
-                                    layout32,
-                                );
-                                if let Some(cleanup) = _cleanup32 {
-                                    cleanup.forget();
-                                }
-                                for (i, e) in vec32.into_iter().enumerate() {
-                                    let base = result32
-                                        .add(i * (2 * ::core::mem::size_of::<*const u8>()));
-                                    {
-                                        let vec31 = e;
-                                        let len31 = vec31.len();
-                                        let layout31 = _rt::alloc::Layout::from_size_align(
-                                                vec31.len() * (2 * ::core::mem::size_of::<*const u8>()),
-                                                ::core::mem::size_of::<*const u8>(),
-                                            )
-                                            .unwrap();
-                                        let (result31, _cleanup31) = wit_bindgen::rt::Cleanup::new(
-                                            layout31,
-                                        );
-                                        if let Some(cleanup) = _cleanup31 {
-                                            cleanup.forget();
-                                        }
-                                        for (i, e) in vec31.into_iter().enumerate() {
-                                            let base = result31
-                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
-                                            {
-                                                let vec30 = (e.into_bytes()).into_boxed_slice();
-                                                let ptr30 = vec30.as_ptr().cast::<u8>();
-                                                let len30 = vec30.len();
-                                                ::core::mem::forget(vec30);
-                                                *base
-                                                    .add(::core::mem::size_of::<*const u8>())
-                                                    .cast::<usize>() = len30;
-                                                *base.add(0).cast::<*mut u8>() = ptr30.cast_mut();
-                                            }
-                                        }
-                                        *base
-                                            .add(::core::mem::size_of::<*const u8>())
-                                            .cast::<usize>() = len31;
-                                        *base.add(0).cast::<*mut u8>() = result31;
+                                            .cast::<usize>() = len30;
+                                        *base.add(0).cast::<*mut u8>() = result30;
                                     }
                                 }
                                 *ptr1
                                     .add(25 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<usize>() = len32;
+                                    .cast::<usize>() = len31;
                                 *ptr1
                                     .add(24 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<*mut u8>() = result32;
-                                *ptr1
-                                    .add(26 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<u8>() = (match tagged26 {
-                                    true => 1,
-                                    false => 0,
-                                }) as u8;
-                                *ptr1
-                                    .add(1 + 26 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<u8>() = (match zeros26 {
-                                    true => 1,
-                                    false => 0,
-                                }) as u8;
-                                let vec34 = texts26;
+                                    .cast::<*mut u8>() = result31;
+                                let vec34 = value28;
                                 let len34 = vec34.len();
                                 let layout34 = _rt::alloc::Layout::from_size_align(
                                         vec34.len() * (2 * ::core::mem::size_of::<*const u8>()),
@@ -7582,116 +7713,283 @@ pub mod exports {
                                     let base = result34
                                         .add(i * (2 * ::core::mem::size_of::<*const u8>()));
                                     {
-                                        let vec33 = (e.into_bytes()).into_boxed_slice();
-                                        let ptr33 = vec33.as_ptr().cast::<u8>();
+                                        let vec33 = e;
                                         let len33 = vec33.len();
-                                        ::core::mem::forget(vec33);
+                                        let layout33 = _rt::alloc::Layout::from_size_align(
+                                                vec33.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                                ::core::mem::size_of::<*const u8>(),
+                                            )
+                                            .unwrap();
+                                        let (result33, _cleanup33) = wit_bindgen::rt::Cleanup::new(
+                                            layout33,
+                                        );
+                                        if let Some(cleanup) = _cleanup33 {
+                                            cleanup.forget();
+                                        }
+                                        for (i, e) in vec33.into_iter().enumerate() {
+                                            let base = result33
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let vec32 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr32 = vec32.as_ptr().cast::<u8>();
+                                                let len32 = vec32.len();
+                                                ::core::mem::forget(vec32);
+                                                *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len32;
+                                                *base.add(0).cast::<*mut u8>() = ptr32.cast_mut();
+                                            }
+                                        }
                                         *base
                                             .add(::core::mem::size_of::<*const u8>())
                                             .cast::<usize>() = len33;
-                                        *base.add(0).cast::<*mut u8>() = ptr33.cast_mut();
+                                        *base.add(0).cast::<*mut u8>() = result33;
                                     }
                                 }
                                 *ptr1
-                                    .add(28 * ::core::mem::size_of::<*const u8>())
+                                    .add(27 * ::core::mem::size_of::<*const u8>())
                                     .cast::<usize>() = len34;
                                 *ptr1
-                                    .add(27 * ::core::mem::size_of::<*const u8>())
+                                    .add(26 * ::core::mem::size_of::<*const u8>())
                                     .cast::<*mut u8>() = result34;
+                                *ptr1
+                                    .add(28 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (match tagged28 {
+                                    true => 1,
+                                    false => 0,
+                                }) as u8;
+                                *ptr1
+                                    .add(1 + 28 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (match zeros28 {
+                                    true => 1,
+                                    false => 0,
+                                }) as u8;
+                                let vec36 = texts28;
+                                let len36 = vec36.len();
+                                let layout36 = _rt::alloc::Layout::from_size_align(
+                                        vec36.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                        ::core::mem::size_of::<*const u8>(),
+                                    )
+                                    .unwrap();
+                                let (result36, _cleanup36) = wit_bindgen::rt::Cleanup::new(
+                                    layout36,
+                                );
+                                if let Some(cleanup) = _cleanup36 {
+                                    cleanup.forget();
+                                }
+                                for (i, e) in vec36.into_iter().enumerate() {
+                                    let base = result36
+                                        .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let vec35 = (e.into_bytes()).into_boxed_slice();
+                                        let ptr35 = vec35.as_ptr().cast::<u8>();
+                                        let len35 = vec35.len();
+                                        ::core::mem::forget(vec35);
+                                        *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len35;
+                                        *base.add(0).cast::<*mut u8>() = ptr35.cast_mut();
+                                    }
+                                }
+                                *ptr1
+                                    .add(30 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len36;
+                                *ptr1
+                                    .add(29 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = result36;
                             }
                             None => {
                                 *ptr1
-                                    .add(21 * ::core::mem::size_of::<*const u8>())
+                                    .add(23 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        match output_schema2 {
+                            Some(e) => {
+                                *ptr1
+                                    .add(31 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                let vec37 = (e.into_bytes()).into_boxed_slice();
+                                let ptr37 = vec37.as_ptr().cast::<u8>();
+                                let len37 = vec37.len();
+                                ::core::mem::forget(vec37);
+                                *ptr1
+                                    .add(33 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len37;
+                                *ptr1
+                                    .add(32 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr37.cast_mut();
+                            }
+                            None => {
+                                *ptr1
+                                    .add(31 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        match windows2 {
+                            Some(e) => {
+                                *ptr1
+                                    .add(34 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                let Windows { shape: shape38, grace: grace38 } = e;
+                                match shape38 {
+                                    WindowShape::Hopping(e) => {
+                                        *ptr1
+                                            .add(8 + 34 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (0i32) as u8;
+                                        let Hops { size: size39, every: every39 } = e;
+                                        *ptr1
+                                            .add(16 + 34 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<i64>() = _rt::as_i64(size39);
+                                        *ptr1
+                                            .add(24 + 34 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<i64>() = _rt::as_i64(every39);
+                                    }
+                                    WindowShape::Sliding(e) => {
+                                        *ptr1
+                                            .add(8 + 34 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (1i32) as u8;
+                                        *ptr1
+                                            .add(16 + 34 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<i64>() = _rt::as_i64(e);
+                                    }
+                                    WindowShape::Session(e) => {
+                                        *ptr1
+                                            .add(8 + 34 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (2i32) as u8;
+                                        *ptr1
+                                            .add(16 + 34 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<i64>() = _rt::as_i64(e);
+                                    }
+                                    WindowShape::Calendar(e) => {
+                                        *ptr1
+                                            .add(8 + 34 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (3i32) as u8;
+                                        let CalendarPeriod { unit: unit40, zone: zone40 } = e;
+                                        *ptr1
+                                            .add(16 + 34 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (unit40.clone() as i32) as u8;
+                                        match zone40 {
+                                            Some(e) => {
+                                                *ptr1
+                                                    .add(16 + 35 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (1i32) as u8;
+                                                let vec41 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr41 = vec41.as_ptr().cast::<u8>();
+                                                let len41 = vec41.len();
+                                                ::core::mem::forget(vec41);
+                                                *ptr1
+                                                    .add(16 + 37 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len41;
+                                                *ptr1
+                                                    .add(16 + 36 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>() = ptr41.cast_mut();
+                                            }
+                                            None => {
+                                                *ptr1
+                                                    .add(16 + 35 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (0i32) as u8;
+                                            }
+                                        };
+                                    }
+                                }
+                                *ptr1
+                                    .add(16 + 38 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<i64>() = _rt::as_i64(grace38);
+                            }
+                            None => {
+                                *ptr1
+                                    .add(34 * ::core::mem::size_of::<*const u8>())
                                     .cast::<u8>() = (0i32) as u8;
                             }
                         };
                         match needs2 {
                             Some(e) => {
                                 *ptr1
-                                    .add(29 * ::core::mem::size_of::<*const u8>())
+                                    .add(24 + 38 * ::core::mem::size_of::<*const u8>())
                                     .cast::<u8>() = (1i32) as u8;
-                                let Needs { clock: clock35, random: random35 } = e;
+                                let Needs { clock: clock42, random: random42 } = e;
                                 *ptr1
-                                    .add(1 + 29 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<u8>() = (match clock35 {
+                                    .add(25 + 38 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (match clock42 {
                                     true => 1,
                                     false => 0,
                                 }) as u8;
                                 *ptr1
-                                    .add(2 + 29 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<u8>() = (match random35 {
+                                    .add(26 + 38 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (match random42 {
                                     true => 1,
                                     false => 0,
                                 }) as u8;
                             }
                             None => {
                                 *ptr1
-                                    .add(29 * ::core::mem::size_of::<*const u8>())
+                                    .add(24 + 38 * ::core::mem::size_of::<*const u8>())
                                     .cast::<u8>() = (0i32) as u8;
                             }
                         };
-                        let vec42 = state_rules2;
-                        let len42 = vec42.len();
-                        let layout42 = _rt::alloc::Layout::from_size_align(
-                                vec42.len() * (4 * ::core::mem::size_of::<*const u8>()),
+                        let vec49 = state_rules2;
+                        let len49 = vec49.len();
+                        let layout49 = _rt::alloc::Layout::from_size_align(
+                                vec49.len() * (4 * ::core::mem::size_of::<*const u8>()),
                                 ::core::mem::size_of::<*const u8>(),
                             )
                             .unwrap();
-                        let (result42, _cleanup42) = wit_bindgen::rt::Cleanup::new(
-                            layout42,
+                        let (result49, _cleanup49) = wit_bindgen::rt::Cleanup::new(
+                            layout49,
                         );
-                        if let Some(cleanup) = _cleanup42 {
+                        if let Some(cleanup) = _cleanup49 {
                             cleanup.forget();
                         }
-                        for (i, e) in vec42.into_iter().enumerate() {
-                            let base = result42
+                        for (i, e) in vec49.into_iter().enumerate() {
+                            let base = result49
                                 .add(i * (4 * ::core::mem::size_of::<*const u8>()));
                             {
                                 let StateRule {
-                                    settings: settings36,
-                                    consequence: consequence36,
+                                    settings: settings43,
+                                    consequence: consequence43,
                                 } = e;
-                                let vec40 = settings36;
-                                let len40 = vec40.len();
-                                let layout40 = _rt::alloc::Layout::from_size_align(
-                                        vec40.len() * (5 * ::core::mem::size_of::<*const u8>()),
+                                let vec47 = settings43;
+                                let len47 = vec47.len();
+                                let layout47 = _rt::alloc::Layout::from_size_align(
+                                        vec47.len() * (5 * ::core::mem::size_of::<*const u8>()),
                                         ::core::mem::size_of::<*const u8>(),
                                     )
                                     .unwrap();
-                                let (result40, _cleanup40) = wit_bindgen::rt::Cleanup::new(
-                                    layout40,
+                                let (result47, _cleanup47) = wit_bindgen::rt::Cleanup::new(
+                                    layout47,
                                 );
-                                if let Some(cleanup) = _cleanup40 {
+                                if let Some(cleanup) = _cleanup47 {
                                     cleanup.forget();
                                 }
-                                for (i, e) in vec40.into_iter().enumerate() {
-                                    let base = result40
+                                for (i, e) in vec47.into_iter().enumerate() {
+                                    let base = result47
                                         .add(i * (5 * ::core::mem::size_of::<*const u8>()));
                                     {
-                                        let Setting { key: key37, default: default37 } = e;
-                                        let vec38 = (key37.into_bytes()).into_boxed_slice();
-                                        let ptr38 = vec38.as_ptr().cast::<u8>();
-                                        let len38 = vec38.len();
-                                        ::core::mem::forget(vec38);
+                                        let Setting { key: key44, default: default44 } = e;
+                                        let vec45 = (key44.into_bytes()).into_boxed_slice();
+                                        let ptr45 = vec45.as_ptr().cast::<u8>();
+                                        let len45 = vec45.len();
+                                        ::core::mem::forget(vec45);
                                         *base
                                             .add(::core::mem::size_of::<*const u8>())
-                                            .cast::<usize>() = len38;
-                                        *base.add(0).cast::<*mut u8>() = ptr38.cast_mut();
-                                        match default37 {
+                                            .cast::<usize>() = len45;
+                                        *base.add(0).cast::<*mut u8>() = ptr45.cast_mut();
+                                        match default44 {
                                             Some(e) => {
                                                 *base
                                                     .add(2 * ::core::mem::size_of::<*const u8>())
                                                     .cast::<u8>() = (1i32) as u8;
-                                                let vec39 = (e.into_bytes()).into_boxed_slice();
-                                                let ptr39 = vec39.as_ptr().cast::<u8>();
-                                                let len39 = vec39.len();
-                                                ::core::mem::forget(vec39);
+                                                let vec46 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr46 = vec46.as_ptr().cast::<u8>();
+                                                let len46 = vec46.len();
+                                                ::core::mem::forget(vec46);
                                                 *base
                                                     .add(4 * ::core::mem::size_of::<*const u8>())
-                                                    .cast::<usize>() = len39;
+                                                    .cast::<usize>() = len46;
                                                 *base
                                                     .add(3 * ::core::mem::size_of::<*const u8>())
-                                                    .cast::<*mut u8>() = ptr39.cast_mut();
+                                                    .cast::<*mut u8>() = ptr46.cast_mut();
                                             }
                                             None => {
                                                 *base
@@ -7703,45 +8001,45 @@ pub mod exports {
                                 }
                                 *base
                                     .add(::core::mem::size_of::<*const u8>())
-                                    .cast::<usize>() = len40;
-                                *base.add(0).cast::<*mut u8>() = result40;
-                                let vec41 = (consequence36.into_bytes()).into_boxed_slice();
-                                let ptr41 = vec41.as_ptr().cast::<u8>();
-                                let len41 = vec41.len();
-                                ::core::mem::forget(vec41);
+                                    .cast::<usize>() = len47;
+                                *base.add(0).cast::<*mut u8>() = result47;
+                                let vec48 = (consequence43.into_bytes()).into_boxed_slice();
+                                let ptr48 = vec48.as_ptr().cast::<u8>();
+                                let len48 = vec48.len();
+                                ::core::mem::forget(vec48);
                                 *base
                                     .add(3 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<usize>() = len41;
+                                    .cast::<usize>() = len48;
                                 *base
                                     .add(2 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<*mut u8>() = ptr41.cast_mut();
+                                    .cast::<*mut u8>() = ptr48.cast_mut();
                             }
                         }
                         *ptr1
-                            .add(31 * ::core::mem::size_of::<*const u8>())
-                            .cast::<usize>() = len42;
+                            .add(24 + 40 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len49;
                         *ptr1
-                            .add(30 * ::core::mem::size_of::<*const u8>())
-                            .cast::<*mut u8>() = result42;
+                            .add(24 + 39 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = result49;
                         match table_warning2 {
                             Some(e) => {
                                 *ptr1
-                                    .add(32 * ::core::mem::size_of::<*const u8>())
+                                    .add(24 + 41 * ::core::mem::size_of::<*const u8>())
                                     .cast::<u8>() = (1i32) as u8;
-                                let vec43 = (e.into_bytes()).into_boxed_slice();
-                                let ptr43 = vec43.as_ptr().cast::<u8>();
-                                let len43 = vec43.len();
-                                ::core::mem::forget(vec43);
+                                let vec50 = (e.into_bytes()).into_boxed_slice();
+                                let ptr50 = vec50.as_ptr().cast::<u8>();
+                                let len50 = vec50.len();
+                                ::core::mem::forget(vec50);
                                 *ptr1
-                                    .add(34 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<usize>() = len43;
+                                    .add(24 + 43 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len50;
                                 *ptr1
-                                    .add(33 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<*mut u8>() = ptr43.cast_mut();
+                                    .add(24 + 42 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr50.cast_mut();
                             }
                             None => {
                                 *ptr1
-                                    .add(32 * ::core::mem::size_of::<*const u8>())
+                                    .add(24 + 41 * ::core::mem::size_of::<*const u8>())
                                     .cast::<u8>() = (0i32) as u8;
                             }
                         };
@@ -7973,44 +8271,68 @@ pub mod exports {
                             len39 * (13 * ::core::mem::size_of::<*const u8>()),
                             ::core::mem::size_of::<*const u8>(),
                         );
-                        let l40 = i32::from(
+                        let l40 = *arg0
+                            .add(8 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>();
+                        let l41 = *arg0
+                            .add(9 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base44 = l40;
+                        let len44 = l41;
+                        for i in 0..len44 {
+                            let base = base44
+                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l42 = *base.add(0).cast::<*mut u8>();
+                                let l43 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l42, l43, 1);
+                            }
+                        }
+                        _rt::cabi_dealloc(
+                            base44,
+                            len44 * (2 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        );
+                        let l45 = i32::from(
                             *arg0
-                                .add(8 * ::core::mem::size_of::<*const u8>())
+                                .add(10 * ::core::mem::size_of::<*const u8>())
                                 .cast::<u8>(),
                         );
-                        match l40 {
+                        match l45 {
                             0 => {}
                             _ => {
-                                let l41 = i32::from(
+                                let l46 = i32::from(
                                     *arg0
-                                        .add(9 * ::core::mem::size_of::<*const u8>())
+                                        .add(11 * ::core::mem::size_of::<*const u8>())
                                         .cast::<u8>(),
                                 );
-                                match l41 {
+                                match l46 {
                                     0 => {}
                                     1 => {
-                                        let l42 = *arg0
-                                            .add(10 * ::core::mem::size_of::<*const u8>())
+                                        let l47 = *arg0
+                                            .add(12 * ::core::mem::size_of::<*const u8>())
                                             .cast::<*mut u8>();
-                                        let l43 = *arg0
-                                            .add(11 * ::core::mem::size_of::<*const u8>())
+                                        let l48 = *arg0
+                                            .add(13 * ::core::mem::size_of::<*const u8>())
                                             .cast::<usize>();
-                                        let base46 = l42;
-                                        let len46 = l43;
-                                        for i in 0..len46 {
-                                            let base = base46
+                                        let base51 = l47;
+                                        let len51 = l48;
+                                        for i in 0..len51 {
+                                            let base = base51
                                                 .add(i * (2 * ::core::mem::size_of::<*const u8>()));
                                             {
-                                                let l44 = *base.add(0).cast::<*mut u8>();
-                                                let l45 = *base
+                                                let l49 = *base.add(0).cast::<*mut u8>();
+                                                let l50 = *base
                                                     .add(::core::mem::size_of::<*const u8>())
                                                     .cast::<usize>();
-                                                _rt::cabi_dealloc(l44, l45, 1);
+                                                _rt::cabi_dealloc(l49, l50, 1);
                                             }
                                         }
                                         _rt::cabi_dealloc(
-                                            base46,
-                                            len46 * (2 * ::core::mem::size_of::<*const u8>()),
+                                            base51,
+                                            len51 * (2 * ::core::mem::size_of::<*const u8>()),
                                             ::core::mem::size_of::<*const u8>(),
                                         );
                                     }
@@ -8019,46 +8341,46 @@ pub mod exports {
                                     4 => {}
                                     5 => {}
                                     6 => {
-                                        let l47 = i32::from(
+                                        let l52 = i32::from(
                                             *arg0
-                                                .add(10 * ::core::mem::size_of::<*const u8>())
+                                                .add(12 * ::core::mem::size_of::<*const u8>())
                                                 .cast::<u8>(),
                                         );
-                                        match l47 {
+                                        match l52 {
                                             0 => {}
                                             _ => {
-                                                let l48 = i32::from(
+                                                let l53 = i32::from(
                                                     *arg0
-                                                        .add(11 * ::core::mem::size_of::<*const u8>())
+                                                        .add(13 * ::core::mem::size_of::<*const u8>())
                                                         .cast::<u8>(),
                                                 );
-                                                match l48 {
+                                                match l53 {
                                                     0 => {}
                                                     _ => {
-                                                        let l49 = *arg0
-                                                            .add(12 * ::core::mem::size_of::<*const u8>())
+                                                        let l54 = *arg0
+                                                            .add(14 * ::core::mem::size_of::<*const u8>())
                                                             .cast::<*mut u8>();
-                                                        let l50 = *arg0
-                                                            .add(13 * ::core::mem::size_of::<*const u8>())
+                                                        let l55 = *arg0
+                                                            .add(15 * ::core::mem::size_of::<*const u8>())
                                                             .cast::<usize>();
-                                                        _rt::cabi_dealloc(l49, l50, 1);
+                                                        _rt::cabi_dealloc(l54, l55, 1);
                                                     }
                                                 }
-                                                let l51 = i32::from(
+                                                let l56 = i32::from(
                                                     *arg0
-                                                        .add(15 * ::core::mem::size_of::<*const u8>())
+                                                        .add(17 * ::core::mem::size_of::<*const u8>())
                                                         .cast::<u8>(),
                                                 );
-                                                match l51 {
+                                                match l56 {
                                                     0 => {}
                                                     _ => {
-                                                        let l52 = *arg0
-                                                            .add(16 * ::core::mem::size_of::<*const u8>())
+                                                        let l57 = *arg0
+                                                            .add(18 * ::core::mem::size_of::<*const u8>())
                                                             .cast::<*mut u8>();
-                                                        let l53 = *arg0
-                                                            .add(17 * ::core::mem::size_of::<*const u8>())
+                                                        let l58 = *arg0
+                                                            .add(19 * ::core::mem::size_of::<*const u8>())
                                                             .cast::<usize>();
-                                                        _rt::cabi_dealloc(l52, l53, 1);
+                                                        _rt::cabi_dealloc(l57, l58, 1);
                                                     }
                                                 }
                                             }
@@ -8068,130 +8390,106 @@ pub mod exports {
                                 }
                             }
                         }
-                        let l54 = i32::from(
+                        let l59 = i32::from(
                             *arg0
-                                .add(18 * ::core::mem::size_of::<*const u8>())
+                                .add(20 * ::core::mem::size_of::<*const u8>())
                                 .cast::<u8>(),
                         );
-                        match l54 {
+                        match l59 {
                             0 => {}
                             _ => {
-                                let l55 = *arg0
-                                    .add(19 * ::core::mem::size_of::<*const u8>())
+                                let l60 = *arg0
+                                    .add(21 * ::core::mem::size_of::<*const u8>())
                                     .cast::<*mut u8>();
-                                let l56 = *arg0
-                                    .add(20 * ::core::mem::size_of::<*const u8>())
+                                let l61 = *arg0
+                                    .add(22 * ::core::mem::size_of::<*const u8>())
                                     .cast::<usize>();
-                                _rt::cabi_dealloc(l55, l56, 1);
+                                _rt::cabi_dealloc(l60, l61, 1);
                             }
                         }
-                        let l57 = i32::from(
+                        let l62 = i32::from(
                             *arg0
-                                .add(21 * ::core::mem::size_of::<*const u8>())
+                                .add(23 * ::core::mem::size_of::<*const u8>())
                                 .cast::<u8>(),
                         );
-                        match l57 {
+                        match l62 {
                             0 => {}
                             _ => {
-                                let l58 = *arg0
-                                    .add(22 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<*mut u8>();
-                                let l59 = *arg0
-                                    .add(23 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<usize>();
-                                let base65 = l58;
-                                let len65 = l59;
-                                for i in 0..len65 {
-                                    let base = base65
-                                        .add(i * (2 * ::core::mem::size_of::<*const u8>()));
-                                    {
-                                        let l60 = *base.add(0).cast::<*mut u8>();
-                                        let l61 = *base
-                                            .add(::core::mem::size_of::<*const u8>())
-                                            .cast::<usize>();
-                                        let base64 = l60;
-                                        let len64 = l61;
-                                        for i in 0..len64 {
-                                            let base = base64
-                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
-                                            {
-                                                let l62 = *base.add(0).cast::<*mut u8>();
-                                                let l63 = *base
-                                                    .add(::core::mem::size_of::<*const u8>())
-                                                    .cast::<usize>();
-                                                _rt::cabi_dealloc(l62, l63, 1);
-                                            }
-                                        }
-                                        _rt::cabi_dealloc(
-                                            base64,
-                                            len64 * (2 * ::core::mem::size_of::<*const u8>()),
-                                            ::core::mem::size_of::<*const u8>(),
-                                        );
-                                    }
-                                }
-                                _rt::cabi_dealloc(
-                                    base65,
-                                    len65 * (2 * ::core::mem::size_of::<*const u8>()),
-                                    ::core::mem::size_of::<*const u8>(),
-                                );
-                                let l66 = *arg0
+                                let l63 = *arg0
                                     .add(24 * ::core::mem::size_of::<*const u8>())
                                     .cast::<*mut u8>();
-                                let l67 = *arg0
+                                let l64 = *arg0
                                     .add(25 * ::core::mem::size_of::<*const u8>())
                                     .cast::<usize>();
-                                let base73 = l66;
-                                let len73 = l67;
-                                for i in 0..len73 {
-                                    let base = base73
+                                let base70 = l63;
+                                let len70 = l64;
+                                for i in 0..len70 {
+                                    let base = base70
                                         .add(i * (2 * ::core::mem::size_of::<*const u8>()));
                                     {
-                                        let l68 = *base.add(0).cast::<*mut u8>();
-                                        let l69 = *base
+                                        let l65 = *base.add(0).cast::<*mut u8>();
+                                        let l66 = *base
                                             .add(::core::mem::size_of::<*const u8>())
                                             .cast::<usize>();
-                                        let base72 = l68;
-                                        let len72 = l69;
-                                        for i in 0..len72 {
-                                            let base = base72
+                                        let base69 = l65;
+                                        let len69 = l66;
+                                        for i in 0..len69 {
+                                            let base = base69
                                                 .add(i * (2 * ::core::mem::size_of::<*const u8>()));
                                             {
-                                                let l70 = *base.add(0).cast::<*mut u8>();
-                                                let l71 = *base
+                                                let l67 = *base.add(0).cast::<*mut u8>();
+                                                let l68 = *base
                                                     .add(::core::mem::size_of::<*const u8>())
                                                     .cast::<usize>();
-                                                _rt::cabi_dealloc(l70, l71, 1);
+                                                _rt::cabi_dealloc(l67, l68, 1);
                                             }
                                         }
                                         _rt::cabi_dealloc(
-                                            base72,
-                                            len72 * (2 * ::core::mem::size_of::<*const u8>()),
+                                            base69,
+                                            len69 * (2 * ::core::mem::size_of::<*const u8>()),
                                             ::core::mem::size_of::<*const u8>(),
                                         );
                                     }
                                 }
                                 _rt::cabi_dealloc(
-                                    base73,
-                                    len73 * (2 * ::core::mem::size_of::<*const u8>()),
+                                    base70,
+                                    len70 * (2 * ::core::mem::size_of::<*const u8>()),
                                     ::core::mem::size_of::<*const u8>(),
                                 );
-                                let l74 = *arg0
-                                    .add(27 * ::core::mem::size_of::<*const u8>())
+                                let l71 = *arg0
+                                    .add(26 * ::core::mem::size_of::<*const u8>())
                                     .cast::<*mut u8>();
-                                let l75 = *arg0
-                                    .add(28 * ::core::mem::size_of::<*const u8>())
+                                let l72 = *arg0
+                                    .add(27 * ::core::mem::size_of::<*const u8>())
                                     .cast::<usize>();
-                                let base78 = l74;
-                                let len78 = l75;
+                                let base78 = l71;
+                                let len78 = l72;
                                 for i in 0..len78 {
                                     let base = base78
                                         .add(i * (2 * ::core::mem::size_of::<*const u8>()));
                                     {
-                                        let l76 = *base.add(0).cast::<*mut u8>();
-                                        let l77 = *base
+                                        let l73 = *base.add(0).cast::<*mut u8>();
+                                        let l74 = *base
                                             .add(::core::mem::size_of::<*const u8>())
                                             .cast::<usize>();
-                                        _rt::cabi_dealloc(l76, l77, 1);
+                                        let base77 = l73;
+                                        let len77 = l74;
+                                        for i in 0..len77 {
+                                            let base = base77
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let l75 = *base.add(0).cast::<*mut u8>();
+                                                let l76 = *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l75, l76, 1);
+                                            }
+                                        }
+                                        _rt::cabi_dealloc(
+                                            base77,
+                                            len77 * (2 * ::core::mem::size_of::<*const u8>()),
+                                            ::core::mem::size_of::<*const u8>(),
+                                        );
                                     }
                                 }
                                 _rt::cabi_dealloc(
@@ -8199,88 +8497,168 @@ pub mod exports {
                                     len78 * (2 * ::core::mem::size_of::<*const u8>()),
                                     ::core::mem::size_of::<*const u8>(),
                                 );
-                            }
-                        }
-                        let l79 = *arg0
-                            .add(30 * ::core::mem::size_of::<*const u8>())
-                            .cast::<*mut u8>();
-                        let l80 = *arg0
-                            .add(31 * ::core::mem::size_of::<*const u8>())
-                            .cast::<usize>();
-                        let base91 = l79;
-                        let len91 = l80;
-                        for i in 0..len91 {
-                            let base = base91
-                                .add(i * (4 * ::core::mem::size_of::<*const u8>()));
-                            {
-                                let l81 = *base.add(0).cast::<*mut u8>();
-                                let l82 = *base
-                                    .add(::core::mem::size_of::<*const u8>())
+                                let l79 = *arg0
+                                    .add(29 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l80 = *arg0
+                                    .add(30 * ::core::mem::size_of::<*const u8>())
                                     .cast::<usize>();
-                                let base88 = l81;
-                                let len88 = l82;
-                                for i in 0..len88 {
-                                    let base = base88
-                                        .add(i * (5 * ::core::mem::size_of::<*const u8>()));
+                                let base83 = l79;
+                                let len83 = l80;
+                                for i in 0..len83 {
+                                    let base = base83
+                                        .add(i * (2 * ::core::mem::size_of::<*const u8>()));
                                     {
-                                        let l83 = *base.add(0).cast::<*mut u8>();
-                                        let l84 = *base
+                                        let l81 = *base.add(0).cast::<*mut u8>();
+                                        let l82 = *base
                                             .add(::core::mem::size_of::<*const u8>())
                                             .cast::<usize>();
-                                        _rt::cabi_dealloc(l83, l84, 1);
-                                        let l85 = i32::from(
+                                        _rt::cabi_dealloc(l81, l82, 1);
+                                    }
+                                }
+                                _rt::cabi_dealloc(
+                                    base83,
+                                    len83 * (2 * ::core::mem::size_of::<*const u8>()),
+                                    ::core::mem::size_of::<*const u8>(),
+                                );
+                            }
+                        }
+                        let l84 = i32::from(
+                            *arg0
+                                .add(31 * ::core::mem::size_of::<*const u8>())
+                                .cast::<u8>(),
+                        );
+                        match l84 {
+                            0 => {}
+                            _ => {
+                                let l85 = *arg0
+                                    .add(32 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l86 = *arg0
+                                    .add(33 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l85, l86, 1);
+                            }
+                        }
+                        let l87 = i32::from(
+                            *arg0
+                                .add(34 * ::core::mem::size_of::<*const u8>())
+                                .cast::<u8>(),
+                        );
+                        match l87 {
+                            0 => {}
+                            _ => {
+                                let l88 = i32::from(
+                                    *arg0
+                                        .add(8 + 34 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<u8>(),
+                                );
+                                match l88 {
+                                    0 => {}
+                                    1 => {}
+                                    2 => {}
+                                    _ => {
+                                        let l89 = i32::from(
+                                            *arg0
+                                                .add(16 + 35 * ::core::mem::size_of::<*const u8>())
+                                                .cast::<u8>(),
+                                        );
+                                        match l89 {
+                                            0 => {}
+                                            _ => {
+                                                let l90 = *arg0
+                                                    .add(16 + 36 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l91 = *arg0
+                                                    .add(16 + 37 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l90, l91, 1);
+                                            }
+                                        }
+                                    }
+                                }
+                            }
+                        }
+                        let l92 = *arg0
+                            .add(24 + 39 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>();
+                        let l93 = *arg0
+                            .add(24 + 40 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base104 = l92;
+                        let len104 = l93;
+                        for i in 0..len104 {
+                            let base = base104
+                                .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l94 = *base.add(0).cast::<*mut u8>();
+                                let l95 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let base101 = l94;
+                                let len101 = l95;
+                                for i in 0..len101 {
+                                    let base = base101
+                                        .add(i * (5 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let l96 = *base.add(0).cast::<*mut u8>();
+                                        let l97 = *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        _rt::cabi_dealloc(l96, l97, 1);
+                                        let l98 = i32::from(
                                             *base
                                                 .add(2 * ::core::mem::size_of::<*const u8>())
                                                 .cast::<u8>(),
                                         );
-                                        match l85 {
+                                        match l98 {
                                             0 => {}
                                             _ => {
-                                                let l86 = *base
+                                                let l99 = *base
                                                     .add(3 * ::core::mem::size_of::<*const u8>())
                                                     .cast::<*mut u8>();
-                                                let l87 = *base
+                                                let l100 = *base
                                                     .add(4 * ::core::mem::size_of::<*const u8>())
                                                     .cast::<usize>();
-                                                _rt::cabi_dealloc(l86, l87, 1);
+                                                _rt::cabi_dealloc(l99, l100, 1);
                                             }
                                         }
                                     }
                                 }
                                 _rt::cabi_dealloc(
-                                    base88,
-                                    len88 * (5 * ::core::mem::size_of::<*const u8>()),
+                                    base101,
+                                    len101 * (5 * ::core::mem::size_of::<*const u8>()),
                                     ::core::mem::size_of::<*const u8>(),
                                 );
-                                let l89 = *base
+                                let l102 = *base
                                     .add(2 * ::core::mem::size_of::<*const u8>())
                                     .cast::<*mut u8>();
-                                let l90 = *base
+                                let l103 = *base
                                     .add(3 * ::core::mem::size_of::<*const u8>())
                                     .cast::<usize>();
-                                _rt::cabi_dealloc(l89, l90, 1);
+                                _rt::cabi_dealloc(l102, l103, 1);
                             }
                         }
                         _rt::cabi_dealloc(
-                            base91,
-                            len91 * (4 * ::core::mem::size_of::<*const u8>()),
+                            base104,
+                            len104 * (4 * ::core::mem::size_of::<*const u8>()),
                             ::core::mem::size_of::<*const u8>(),
                         );
-                        let l92 = i32::from(
+                        let l105 = i32::from(
                             *arg0
-                                .add(32 * ::core::mem::size_of::<*const u8>())
+                                .add(24 + 41 * ::core::mem::size_of::<*const u8>())
                                 .cast::<u8>(),
                         );
-                        match l92 {
+                        match l105 {
                             0 => {}
                             _ => {
-                                let l93 = *arg0
-                                    .add(33 * ::core::mem::size_of::<*const u8>())
+                                let l106 = *arg0
+                                    .add(24 + 42 * ::core::mem::size_of::<*const u8>())
                                     .cast::<*mut u8>();
-                                let l94 = *arg0
-                                    .add(34 * ::core::mem::size_of::<*const u8>())
+                                let l107 = *arg0
+                                    .add(24 + 43 * ::core::mem::size_of::<*const u8>())
                                     .cast::<usize>();
-                                _rt::cabi_dealloc(l93, l94, 1);
+                                _rt::cabi_dealloc(l106, l107, 1);
                             }
                         }
                     }
@@ -8305,15 +8683,144 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 pub use __export_millrace_plugin_describe_0_1_0_cabi;
+                #[repr(align(8))]
+                struct _RetArea(
+                    [::core::mem::MaybeUninit<
+                        u8,
+                    >; 24 + 44 * ::core::mem::size_of::<*const u8>()],
+                );
+                static mut _RET_AREA: _RetArea = _RetArea(
+                    [::core::mem::MaybeUninit::uninit(); 24
+                        + 44 * ::core::mem::size_of::<*const u8>()],
+                );
+            }
+            /// What an operator needs to write the config of a plugin. The console and `millrace plugin inspect` show it.
+            ///
+            /// The export is optional. The broker calls it on an instance that it has not configured.
+            #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+            pub mod help {
+                #[used]
+                #[doc(hidden)]
+                static __FORCE_SECTION_REF: fn() = super::super::super::super::__link_custom_section_describing_imports;
+                use super::super::super::super::_rt;
+                /// The help of a plugin. It can have 64 KiB.
+                #[derive(Clone)]
+                pub struct Page {
+                    /// One sentence that says what the plugin does.
+                    pub summary: _rt::String,
+                    /// The JSON Schema of its config. It is for people and editors: `configure` decides whether a config is valid.
+                    pub config_schema: _rt::String,
+                    /// The lines of a `[[plugin]]` table to begin with, apart from `use`, `stage` and `outputs`. The console replaces `FIELD` by a
+                    /// field of the topic's records, `VALUE` by one of its values, and `OUTPUT` by the quoted name of the output.
+                    pub example: _rt::String,
+                }
+                impl ::core::fmt::Debug for Page {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Page")
+                            .field("summary", &self.summary)
+                            .field("config-schema", &self.config_schema)
+                            .field("example", &self.example)
+                            .finish()
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_help_cabi<T_: Guest>() -> *mut u8 {
+                    unsafe {
+                        #[cfg(target_arch = "wasm32")] _rt::run_ctors_once();
+                        let result0 = { T_::help() };
+                        let ptr1 = (&raw mut _RET_AREA.0).cast::<u8>();
+                        let Page {
+                            summary: summary2,
+                            config_schema: config_schema2,
+                            example: example2,
+                        } = result0;
+                        let vec3 = (summary2.into_bytes()).into_boxed_slice();
+                        let ptr3 = vec3.as_ptr().cast::<u8>();
+                        let len3 = vec3.len();
+                        ::core::mem::forget(vec3);
+                        *ptr1.add(::core::mem::size_of::<*const u8>()).cast::<usize>() = len3;
+                        *ptr1.add(0).cast::<*mut u8>() = ptr3.cast_mut();
+                        let vec4 = (config_schema2.into_bytes()).into_boxed_slice();
+                        let ptr4 = vec4.as_ptr().cast::<u8>();
+                        let len4 = vec4.len();
+                        ::core::mem::forget(vec4);
+                        *ptr1
+                            .add(3 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len4;
+                        *ptr1
+                            .add(2 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = ptr4.cast_mut();
+                        let vec5 = (example2.into_bytes()).into_boxed_slice();
+                        let ptr5 = vec5.as_ptr().cast::<u8>();
+                        let len5 = vec5.len();
+                        ::core::mem::forget(vec5);
+                        *ptr1
+                            .add(5 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len5;
+                        *ptr1
+                            .add(4 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = ptr5.cast_mut();
+                        ptr1
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case)]
+                pub unsafe fn __post_return_help<T_: Guest>(arg0: *mut u8) {
+                    unsafe {
+                        let l0 = *arg0.add(0).cast::<*mut u8>();
+                        let l1 = *arg0
+                            .add(::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        _rt::cabi_dealloc(l0, l1, 1);
+                        let l2 = *arg0
+                            .add(2 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>();
+                        let l3 = *arg0
+                            .add(3 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        _rt::cabi_dealloc(l2, l3, 1);
+                        let l4 = *arg0
+                            .add(4 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>();
+                        let l5 = *arg0
+                            .add(5 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        _rt::cabi_dealloc(l4, l5, 1);
+                    }
+                }
+                pub trait Guest {
+                    /// Returns the help.
+                    #[allow(async_fn_in_trait)]
+                    fn help() -> Page;
+                }
+                #[doc(hidden)]
+                #[macro_export]
+                macro_rules! __export_millrace_plugin_help_0_1_0_cabi {
+                    ($ty:ident with_types_in $($path_to_types:tt)*) => {
+                        const _ : () = { #[unsafe (export_name =
+                        "millrace:plugin/help@0.1.0#help")] unsafe extern "C" fn
+                        export_help() -> * mut u8 { unsafe { $($path_to_types)*::
+                        _export_help_cabi::<$ty > () } } #[unsafe (export_name =
+                        "cabi_post_millrace:plugin/help@0.1.0#help")] unsafe extern "C"
+                        fn _post_return_help(arg0 : * mut u8,) { unsafe {
+                        $($path_to_types)*:: __post_return_help::<$ty > (arg0) } } };
+                    };
+                }
+                #[doc(hidden)]
+                pub use __export_millrace_plugin_help_0_1_0_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
                     [::core::mem::MaybeUninit<
                         u8,
-                    >; 35 * ::core::mem::size_of::<*const u8>()],
+                    >; 6 * ::core::mem::size_of::<*const u8>()],
                 );
                 static mut _RET_AREA: _RetArea = _RetArea(
-                    [::core::mem::MaybeUninit::uninit(); 35
+                    [::core::mem::MaybeUninit::uninit(); 6
                         * ::core::mem::size_of::<*const u8>()],
                 );
             }

@@ -9,7 +9,7 @@ mod interfaces;
 mod worlds;
 
 pub use interfaces::exports::millrace::plugin::{
-    aggregate, caller, describe, describe_connector, evaluate, filter, route, sink, source, transform,
+    aggregate, caller, describe, describe_connector, evaluate, filter, help, route, sink, source, transform,
 };
 pub use interfaces::millrace::plugin::{
     clock, connector_types, event_time, http, inputs, logging, ordering, outputs, random, reads, state, table,

@@ -1,6 +1,6 @@
 //! The plugin `add-headers`: adds and removes headers. `README.md` is its reference.
 
-use millrace::describe::{Action, Description, Field, Property};
+use millrace::describe::{Action, Description, Field, Help, Property};
 use millrace::{Change, NewRecord, Record};
 use toolkit::{Fallbacks, Json, Kind, Path, Table};
 
@@ -60,7 +60,12 @@ fn describe(config: &Config) -> Description {
     Description::in_place(&[Property::KeepsKeys, Property::KeepsValues]).with_fields(copied)
 }
 
-#[millrace::transform(caller = !config.caller.is_empty(), describe = describe(config))]
+fn help() -> Help {
+    let example = r#"config = { texts = { origin = "shop" } }"#;
+    Help::new("Adds and removes headers.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(caller = !config.caller.is_empty(), describe = config.fallbacks.described(describe(config)), help = help())]
 fn add_headers(record: &Record, config: &Config) -> Change {
     let change = if config.fields.is_empty() {
         config.fallbacks.with_value(record, &|_| Ok(Change::Keep))

@@ -1,6 +1,6 @@
 //! The plugin `cast-fields`: converts fields of JSON objects to other types. `README.md` is its reference.
 
-use millrace::describe::{Action, Description, Property, WantedTypes};
+use millrace::describe::{Action, Description, Help, Property, WantedTypes};
 use millrace::{Change, Record};
 use toolkit::types::{self, AMBIGUOUS, Type};
 use toolkit::{Fallbacks, Json, Kind, Paths, Retyping, Table, push_string, time};
@@ -49,7 +49,12 @@ fn describe(config: &Config) -> Description {
     }
 }
 
-#[millrace::transform(describe = describe(config))]
+fn help() -> Help {
+    let example = r#"config = { fields = { FIELD = "string" } }"#;
+    Help::new("Converts fields to other types.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(describe = config.fallbacks.described(describe(config)), help = help())]
 fn cast(record: &Record, config: &Config) -> Change {
     let types = toolkit::types_of(record);
     let change = config.fallbacks.with_object(record, &|scanner| {

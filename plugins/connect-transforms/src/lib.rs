@@ -18,6 +18,7 @@ mod unwrap;
 
 use data::Data;
 use keys::Keys;
+use millrace::describe::Help;
 use millrace::{Change, NewRecord, Record};
 use std::sync::atomic::{AtomicBool, Ordering};
 use toolkit::Table;
@@ -166,7 +167,12 @@ impl Edit {
     }
 }
 
-#[millrace::transform(describe = config.transform.describe())]
+fn help() -> Help {
+    let example = r#"config = { type = "MaskField$Value", fields = "FIELD" }"#;
+    Help::new("Runs a transform of Kafka Connect.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(describe = config.transform.describe(), help = help())]
 fn transform(record: &Record, config: &Config) -> Change {
     let types = toolkit::types_of(record);
     let change = config.apply(record, types.as_deref().unwrap_or(&Types::default()));

@@ -9,7 +9,7 @@ use millrace::{Change, Level, NewRecord, Record};
 use toolkit::{Json, Kind};
 
 /// The header from which a source connector takes the topic.
-const TOPIC: &str = "__connect.topic";
+const TOPIC: &str = "millrace.output";
 const UPDATED: &str = "a row of the outbox was updated, and only a new row is an event";
 
 /// Where a further column goes.

@@ -1,9 +1,12 @@
 //! The plugin `count-by-window`: counts the records of each key in windows of time. `README.md` is its reference.
 
-use millrace::describe::{Description, Property};
+use millrace::describe::{Description, Help, Property};
 use millrace::window::{Window, Windows};
 use millrace::{NewRecord, Record, State};
 use serde::Deserialize;
+
+const RESULT_SCHEMA: &str = r#"{"type": "object", "additionalProperties": false, "required": ["start", "end", "count"],
+    "properties": {"start": {"type": "integer"}, "end": {"type": "integer"}, "count": {"type": "integer"}}}"#;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -16,10 +19,17 @@ struct Config {
 
 fn describe(config: &Config) -> Description {
     // An update has the timestamp of its record, so nothing has to wait for the end of its window.
-    Description::new(&[Property::IgnoresOrder]).with_property_if(!config.updates, Property::StampsWindows)
+    let description =
+        Description::new(&[Property::IgnoresOrder]).with_property_if(!config.updates, Property::StampsWindows);
+    Description { windows: Some(config.window.into()), output_schema: Some(RESULT_SCHEMA.to_owned()), ..description }
 }
 
-#[millrace::aggregate(wake = close, describe = describe(config))]
+fn help() -> Help {
+    let example = concat!(r#"state = "64MiB""#, "\n", r#"config = { window = { tumbling = "1m" } }"#);
+    Help::new("Counts the records of each key in windows.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::aggregate(wake = close, describe = describe(config), help = help())]
 fn count(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
     let changed = config.window.add(state, record.key().unwrap_or_default(), record.timestamp(), 1, |a, b| a + b)?;
     let closed = close(state, config)?;

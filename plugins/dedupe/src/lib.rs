@@ -1,6 +1,6 @@
 //! The plugin `dedupe`: leaves out records whose id has occurred recently. `README.md` is its reference.
 
-use millrace::describe::{Action, Description, Field, Property};
+use millrace::describe::{Action, Description, Field, Help, Property};
 use millrace::window::Period;
 use millrace::{NewRecord, Record, State};
 use serde::Deserialize;
@@ -38,7 +38,12 @@ fn describe(config: &Config) -> Description {
         .with_state_rule(&[("by", Some("key"))], consequence)
 }
 
-#[millrace::aggregate(describe = describe(config))]
+fn help() -> Help {
+    let example = concat!(r#"state = "64MiB""#, "\n", r#"config = { within = "1h", by = { field = "FIELD" } }"#);
+    Help::new("Leaves out records whose id has occurred recently.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::aggregate(describe = describe(config), help = help())]
 fn dedupe(record: &Record, state: &mut State, config: &Config) -> Result<Option<NewRecord>, String> {
     let Some(value) = record.value() else { return Ok(Some(NewRecord::new())) };
     let id: Cow<[u8]> = match &config.by {

@@ -4,7 +4,7 @@
 mod sealed;
 
 use aes_gcm::Aes256Gcm;
-use millrace::describe::{Action, Description, Property, Replacement};
+use millrace::describe::{Action, Description, Help, Property, Replacement};
 use millrace::{Change, Level, Record};
 use sealed::PREFIX;
 use toolkit::tags::{self, Tags};
@@ -59,12 +59,20 @@ fn describe(config: &Config) -> Description {
     let action = if config.decrypts { Action::Converts } else { Action::Hides(Some(shortest)) };
     Description {
         fields: config.fields.described(&action),
+        tags: config.tags.iter().flat_map(Tags::names).cloned().collect(),
         tagged: config.tags.is_some().then_some(action),
         ..Description::in_place(&[Property::ReadsJson, Property::KeepsKeys, Property::KeepsTypes])
     }
+    .with_property_if(!config.fields.watches_key(), Property::AllowsInKey)
 }
 
-#[millrace::transform(describe = describe(config))]
+fn help() -> Help {
+    let example =
+        concat!("random = true", "\n", r#"config = { fields = ["FIELD"], keys = [{ id = "1", key = "${env:KEY}" }] }"#);
+    Help::new("Encrypts fields.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(describe = config.fallbacks.described(describe(config)), help = help())]
 fn process(record: &Record, config: &Config) -> Change {
     let Some(tags) = config.tags.as_ref().filter(|_| record.value().is_some()) else {
         return process_fields(record, config, &config.fields);

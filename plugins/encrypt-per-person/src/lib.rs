@@ -8,7 +8,7 @@ mod sealed;
 use aes_gcm::Aes256Gcm;
 use aes_gcm::aead::{Aead, Payload};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use millrace::describe::{Action, Description, Field, Property, Replacement};
+use millrace::describe::{Action, Description, Field, Help, Property, Replacement};
 use millrace::{Change, Record};
 use std::cell::LazyCell;
 use toolkit::{Fallbacks, Json, Kind, Path, Paths, Table, push_string};
@@ -88,7 +88,13 @@ fn describe(config: &Config) -> Description {
         .with_fields(config.person.iter().map(|path| Field::new(&path.names, Action::Reads)))
 }
 
-#[millrace::transform(describe = describe(config))]
+fn help() -> Help {
+    let example =
+        concat!(r#"table = { topic = "person-keys" }"#, "\n", r#"config = { person = "id", fields = ["FIELD"] }"#);
+    Help::new("Encrypts fields with a key for each person.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(describe = config.fallbacks.described(describe(config)), help = help())]
 fn process(record: &Record, config: &Config) -> Change {
     // A record without such fields needs no person.
     let (fields, key) = (&config.fields, LazyCell::new(|| config.key(record)));

@@ -5,9 +5,23 @@
 #[path = "../../enrich/src/row.rs"]
 mod row;
 
+use millrace::describe::Help;
 use millrace::{Change, Record};
 
-#[millrace::transform(describe = row::describe(config))]
+fn help() -> Help {
+    let example = concat!(
+        r#"table = { topic = "rates", history = "7d" }"#,
+        "\n",
+        r#"config = { field = "FIELD", into = "rate" }"#
+    );
+    Help::new(
+        "Adds the value that a key had at the time of the record.",
+        include_str!("../config.schema.json"),
+        example,
+    )
+}
+
+#[millrace::transform(describe = row::describe(config), help = help())]
 fn enrich(record: &Record, config: &row::Config) -> Change {
     row::add(record, config, |key| millrace::look_up_at(key, record.timestamp()))
 }

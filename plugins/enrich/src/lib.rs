@@ -2,9 +2,15 @@
 
 mod row;
 
+use millrace::describe::Help;
 use millrace::{Change, Record};
 
-#[millrace::transform(describe = row::describe(config))]
+fn help() -> Help {
+    let example = concat!(r#"table = { topic = "users" }"#, "\n", r#"config = { field = "FIELD", into = "user" }"#);
+    Help::new("Adds a value from a compacted topic.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(describe = row::describe(config), help = help())]
 fn enrich(record: &Record, config: &row::Config) -> Change {
     row::add(record, config, |key| Ok(millrace::look_up(key)))
 }

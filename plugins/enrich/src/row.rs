@@ -44,9 +44,10 @@ impl TryFrom<Table> for Config {
 pub fn describe(config: &Config) -> Description {
     // The row of a table mostly has its key, too.
     let key = config.field.iter().map(|path| Field::new(&path.names, Action::Copies));
-    Description::in_place(&[Property::ReadsJson, Property::KeepsKeys, Property::Reshapes])
+    let description = Description::in_place(&[Property::ReadsJson, Property::KeepsKeys, Property::Reshapes])
         .with_fields(key)
-        .with_fields([Field::new([&config.into], Action::Adds)])
+        .with_fields([Field::new([&config.into], Action::Adds)]);
+    config.fallbacks.described(description)
 }
 
 /// Adds the row that `look_up` finds to a record.

@@ -79,6 +79,7 @@ impl Filter {
             types: self.wanted_types(),
             ..Description::in_place(&properties)
         }
+        .with_property_if(self.tombstones == Some(Action::Drop), Property::DropsDeletions)
     }
 
     /// Asks for the types of the parts that are compared with a number or a time.

@@ -1,6 +1,6 @@
 //! The plugin `flatten`: moves the fields of nested JSON objects to the top level. `README.md` is its reference.
 
-use millrace::describe::{Description, Layout, Property};
+use millrace::describe::{Description, Help, Layout, Property};
 use millrace::{Change, Record};
 use toolkit::types::Field;
 use toolkit::{
@@ -39,7 +39,12 @@ fn describe(config: &Config) -> Description {
     Description { layout, ..Description::new(&[Property::ReadsJson, Property::KeepsKeys, Property::Reshapes]) }
 }
 
-#[millrace::transform(describe = describe(config))]
+fn help() -> Help {
+    let example = r#"config = { delimiter = "_" }"#;
+    Help::new("Moves nested fields to the top level.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(describe = config.fallbacks.described(describe(config)), help = help())]
 fn flatten(record: &Record, config: &Config) -> Change {
     let change = config.fallbacks.with_object(record, &|scanner| {
         let mut out = Vec::with_capacity(scanner.text().len() + 64);

@@ -1,7 +1,7 @@
 //! The plugin `hash-fields`: replaces fields of JSON objects, and keys, by their hashes. `README.md` is its reference.
 
 use hmac::{Hmac, Mac};
-use millrace::describe::{Action, Description, Field, Part, Property, Replacement};
+use millrace::describe::{Action, Description, Field, Help, Part, Property, Replacement};
 use millrace::{Change, NewRecord, Record};
 use sha2::{Digest, Sha256};
 use toolkit::{Fallbacks, Kind, Paths, Scanner, Table, ValueError, push_string};
@@ -79,7 +79,12 @@ fn describe(config: &Config) -> Description {
         .with_fields(of_key.into_iter().map(|field| Field { part: Part::Key, ..field }))
 }
 
-#[millrace::transform(describe = describe(config))]
+fn help() -> Help {
+    let example = r#"config = { fields = ["FIELD"], secret = "${env:HASH_SECRET}" }"#;
+    Help::new("Replaces fields by their hashes.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(describe = config.fallbacks.described(describe(config)), help = help())]
 fn hash(record: &Record, config: &Config) -> Change {
     // A tombstone needs the new key, too, or it would delete nothing.
     let new_key = match record.key().map_or(Ok(None), |key| config.hash_key(key)) {

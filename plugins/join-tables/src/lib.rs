@@ -16,7 +16,7 @@ mod partitions;
 mod tests;
 
 use foreign_key::ForeignKey;
-use millrace::describe::{Description, Property};
+use millrace::describe::{Description, Help, Property};
 use millrace::{NewRecord, Record, State, inputs};
 use partitions::Decision;
 use serde::Deserialize;
@@ -95,7 +95,12 @@ fn describe() -> Description {
     Description::new(&[Property::JoinsTables]).with_state_rule(&settings, consequence)
 }
 
-#[millrace::aggregate(wake = wake, describe = describe())]
+fn help() -> Help {
+    let example = concat!(r#"inputs = ["users"]"#, "\n", r#"state = "64MiB""#, "\n", r#"config = { kind = "left" }"#);
+    Help::new("Joins the current rows of two topics.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::aggregate(wake = wake, describe = describe(), help = help())]
 fn join(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
     let side = config.sides.of(record)?;
     let Some(key) = record.key() else { return Ok(Vec::new()) };

@@ -17,7 +17,7 @@
 #[cfg(test)]
 mod tests;
 
-use millrace::describe::{Description, Property};
+use millrace::describe::{Description, Help, Property};
 use millrace::window::Period;
 use millrace::{NewRecord, Record, State, inputs};
 use serde::Deserialize;
@@ -87,7 +87,13 @@ fn describe() -> Description {
     Description::new(&[Property::IgnoresOrder]).with_state_rule(&settings, consequence)
 }
 
-#[millrace::aggregate(wake = write_unmatched, describe = describe())]
+fn help() -> Help {
+    let example =
+        concat!(r#"inputs = ["payments"]"#, "\n", r#"state = "64MiB""#, "\n", r#"config = { within = "1m" }"#);
+    Help::new("Pairs the records of two topics by key and time.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::aggregate(wake = write_unmatched, describe = describe(), help = help())]
 fn join(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
     let (side, time) = (config.sides.of(record)?, record.timestamp());
     let Some(value) = value_of(record)?.map(|value| value.text) else { return Ok(Vec::new()) };

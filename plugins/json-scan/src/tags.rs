@@ -44,6 +44,11 @@ impl<T> Tags<T> {
         (!names.is_empty()).then(|| Self { names, seen_paths, recent: Mutex::default() })
     }
 
+    /// Returns the tags of the config.
+    pub fn names(&self) -> &[String] {
+        &self.names
+    }
+
     /// Returns what `build` makes of the tagged paths in a header, without those that lead into one of them or of `named`.
     ///
     /// # Errors

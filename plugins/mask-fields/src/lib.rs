@@ -10,7 +10,7 @@ mod replacement;
 use config::{Config, Mask, Method};
 use json_scan as scan;
 use mask::Masker;
-use millrace::describe::{Action, Description, Field, Property, Replacement, WantedTypes};
+use millrace::describe::{Action, Description, Field, Help, Property, Replacement, WantedTypes};
 use millrace::{Batch, Change, Changes, Level, Record};
 use scan::action::TOMBSTONE;
 use scan::tags::{self, Tags};
@@ -77,13 +77,21 @@ fn describe(Instance { config, named, needs_types, .. }: &Instance) -> Descripti
     };
     Description {
         fields: named.paths.iter().enumerate().map(field).collect(),
+        tags: config.tags.clone(),
         tagged: (!config.tags.is_empty()).then(|| Action::Hides(written_by(&config.with, true))),
         types: needs_types.then(|| wanted_types(config, named)),
         ..Description::in_place(&[Property::ReadsJson, Property::KeepsKeys, Property::KeepsTypes])
     }
+    .with_property_if(config.allow_in_key, Property::AllowsInKey)
+    .with_property_if(config.tombstones == scan::action::Action::Drop, Property::DropsDeletions)
 }
 
-#[millrace::transform(batch, describe = describe(config))]
+fn help() -> Help {
+    let example = r#"config = { fields = ["FIELD"] }"#;
+    Help::new("Masks fields.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(batch, describe = describe(config), help = help())]
 fn mask(batch: &Batch, changes: &mut Changes, instance: &Instance) {
     for record in batch.records() {
         let Some(value) = record.value() else {

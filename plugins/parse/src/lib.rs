@@ -18,7 +18,7 @@ mod tests;
 mod xml;
 
 use config::{Config, Placement};
-use millrace::describe::{Action, Description, Field, Layout, Property};
+use millrace::describe::{Action, Description, Field, Help, Layout, Property};
 use millrace::{Change, Record};
 use toolkit::Setting;
 
@@ -39,7 +39,12 @@ fn describe(Config { placement, .. }: &Config) -> Description {
         .with_fields([Field::new(&source.names, Action::Copies), written])
 }
 
-#[millrace::transform(describe = describe(config))]
+fn help() -> Help {
+    let example = r#"config = { format = "logfmt", field = "FIELD" }"#;
+    Help::new("Parses grok, logfmt, CSV or XML into JSON.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(describe = config.fallbacks.described(describe(config)), help = help())]
 fn parse(record: &Record, config: &Config) -> Change {
     let fallbacks = config.fallbacks;
     let change = match &config.placement {

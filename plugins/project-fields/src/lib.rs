@@ -1,6 +1,6 @@
 //! The plugin `project-fields`: keeps or removes fields of JSON objects. `README.md` is its reference.
 
-use millrace::describe::{Action, Description, OtherFields, Property};
+use millrace::describe::{Action, Description, Help, OtherFields, Property};
 use millrace::{Change, Record};
 use toolkit::{Fallbacks, Kind, Node, Paths, Scanner, Table, ValueError, push_name, separate};
 
@@ -35,7 +35,12 @@ fn describe(config: &Config) -> Description {
     }
 }
 
-#[millrace::transform(describe = describe(config))]
+fn help() -> Help {
+    let example = r#"config = { keep = ["FIELD"] }"#;
+    Help::new("Keeps or removes fields.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(describe = config.fallbacks.described(describe(config)), help = help())]
 fn project(record: &Record, config: &Config) -> Change {
     config.fallbacks.with_fields(record, &config.fields, &|scanner| {
         let mut out = Vec::with_capacity(scanner.text().len());

@@ -1,6 +1,6 @@
 //! The plugin `rate-limit`: copies at most a number of records for each key and period. `README.md` is its reference.
 
-use millrace::describe::{Description, Property};
+use millrace::describe::{Description, Help, Property};
 use millrace::window::Period;
 use millrace::{NewRecord, Record, State};
 use serde::Deserialize;
@@ -52,7 +52,12 @@ fn describe() -> Description {
         .with_state_rule(&[("per", None)], of_period)
 }
 
-#[millrace::aggregate(describe = describe())]
+fn help() -> Help {
+    let example = concat!(r#"state = "64MiB""#, "\n", r#"config = { records = 10, per = "1m" }"#);
+    Help::new("Copies a limited number of records for each key.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::aggregate(describe = describe(), help = help())]
 fn limit(record: &Record, state: &mut State, config: &Config) -> Result<Option<NewRecord>, &'static str> {
     if record.value().is_none() {
         return Ok(Some(NewRecord::new()));

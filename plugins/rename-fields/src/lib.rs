@@ -1,6 +1,6 @@
 //! The plugin `rename-fields`: renames fields of JSON objects. `README.md` is its reference.
 
-use millrace::describe::{Action, Description, Layout, Property, Relocation};
+use millrace::describe::{Action, Description, Help, Layout, Property, Relocation};
 use millrace::{Change, Record};
 use toolkit::{
     Fallbacks, Kind, Node, Paths, Retyping, Scanner, Table, ValueError, check_growth, push_name, push_plain_name,
@@ -59,7 +59,12 @@ fn describe(config: &Config) -> Description {
     }
 }
 
-#[millrace::transform(describe = describe(config))]
+fn help() -> Help {
+    let example = r#"config = { fields = { FIELD = "renamed" } }"#;
+    Help::new("Renames fields.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(describe = config.fallbacks.described(describe(config)), help = help())]
 fn rename(record: &Record, config: &Config) -> Change {
     let change = config.fallbacks.with_object(record, &|scanner| {
         let mut out = Vec::with_capacity(scanner.text().len() + 64);

@@ -10,7 +10,7 @@ use json_scan::path::Path;
 use json_scan::time::{self, Moment};
 use json_scan::types::{self, AMBIGUOUS, Type, Types};
 use json_scan::{Json, Kind, Scanner, ValueError, unavailable};
-use millrace::describe::{self, Description, Field, Property, WantedTypes};
+use millrace::describe::{self, Description, Field, Help, Property, WantedTypes};
 use millrace::{Batch, Output, Record, Routes};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -66,9 +66,15 @@ fn describe(router: &Router) -> Description {
         types: needs_types.then(|| WantedTypes { value: vec![path.clone()], ..WantedTypes::default() }),
         ..Description::in_place(&[Property::ReadsJson, Property::KeepsKeys, Property::KeepsValues, Property::Selects])
     }
+    .with_property_if(router.config.tombstones == Action::Drop, Property::DropsDeletions)
 }
 
-#[millrace::route(batch, describe = describe(config))]
+fn help() -> Help {
+    let example = r#"config = { field = "FIELD", routes = { eu = OUTPUT }, otherwise = OUTPUT }"#;
+    Help::new("Chooses an output by a field.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::route(batch, describe = describe(config), help = help())]
 fn route(batch: &Batch, routes: &mut Routes, router: &Router) {
     for record in batch.records() {
         match record.value() {

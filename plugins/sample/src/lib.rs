@@ -1,6 +1,6 @@
 //! The plugin `sample`: keeps a fraction of the records. `README.md` is its reference.
 
-use millrace::describe::{Action, Description, Field, Property};
+use millrace::describe::{Action, Description, Field, Help, Property};
 use millrace::{Change, Record};
 use sha2::{Digest, Sha256};
 use toolkit::{Fallbacks, Path, Table, ValueError, is_kept};
@@ -50,7 +50,12 @@ fn describe(config: &Config) -> Description {
         .with_fields(field)
 }
 
-#[millrace::filter(describe = describe(config))]
+fn help() -> Help {
+    let example = concat!("random = true", "\n", "config = { fraction = 0.1 }");
+    Help::new("Keeps a fraction of the records.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::filter(describe = config.fallbacks.described(describe(config)), help = help())]
 fn keep(record: &Record, config: &Config) -> Result<bool, String> {
     is_kept(sample(record, config))
 }

@@ -1,6 +1,6 @@
 //! The plugin `set-key`: makes the key of a record from fields of its value. `README.md` is its reference.
 
-use millrace::describe::{self, Action, Description, Property};
+use millrace::describe::{self, Action, Description, Help, Property};
 use millrace::{Change, NewRecord, Record};
 use toolkit::types::{Field, below, within};
 use toolkit::{Fallbacks, Json, Kind, Path, Retyping, Table, ValueError, push_plain_name, push_string};
@@ -51,7 +51,12 @@ fn describe(config: &Config) -> Description {
     }
 }
 
-#[millrace::transform(describe = describe(config))]
+fn help() -> Help {
+    let example = r#"config = { field = "FIELD" }"#;
+    Help::new("Makes the key from a field.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(describe = config.fallbacks.described(describe(config)), help = help())]
 fn set_key(record: &Record, config: &Config) -> Change {
     let with_key = |key| Change::Record(NewRecord::new().key(Some(key)));
     let change = config.fallbacks.with_object(record, &|scanner| config.key.of(scanner.value()?, record).map(with_key));

@@ -1,6 +1,6 @@
 //! The plugin `split`: replaces a record by one for each element of a JSON array. `README.md` is its reference.
 
-use millrace::describe::{Action, Description, Field, Layout, Property, Relocation};
+use millrace::describe::{Action, Description, Field, Help, Layout, Property, Relocation};
 use millrace::{Change, NewRecord, Record};
 use toolkit::{Fallbacks, Json, Kind, Path, Retyping, Scanner, Table, ValueError};
 
@@ -34,7 +34,12 @@ fn describe(config: &Config) -> Description {
     }
 }
 
-#[millrace::transform(describe = describe(config))]
+fn help() -> Help {
+    let example = r#"config = { field = "FIELD" }"#;
+    Help::new("Makes a record of each element of an array.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(describe = config.fallbacks.described(describe(config)), help = help())]
 fn split(record: &Record, config: &Config) -> Change {
     let change = config.fallbacks.with_value(record, &|value| {
         let whole = Json::parse(value)?;

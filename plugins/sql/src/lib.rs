@@ -1,6 +1,6 @@
 //! The plugin `sql`: runs a step of a query that has no state. `README.md` is its reference.
 
-use millrace::describe::{Description, Layout, OtherFields};
+use millrace::describe::{Description, Help, Layout, OtherFields};
 use millrace::{Batch, Changes};
 use serde::Deserialize;
 use sql_steps::{PluginConfig, StatelessStep};
@@ -40,7 +40,12 @@ fn describe(step: &StatelessStep) -> Description {
     Description { layout, other_fields, ..Description::new(&[]) }
 }
 
-#[millrace::transform(batch, caller = config.uses_caller, describe = with_step(describe))]
+/// The planner writes the config, so the example has a query instead.
+fn help() -> Help {
+    Help::new("Runs a query on each record.", "true", r#"query = 'SELECT * WHERE "FIELD" IS NOT NULL'"#)
+}
+
+#[millrace::transform(batch, caller = config.uses_caller, describe = with_step(describe), help = help())]
 fn run(batch: &Batch, changes: &mut Changes, _: &Config) {
     with_step(|step| step.transform(batch, changes));
 }

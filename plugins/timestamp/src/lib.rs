@@ -3,7 +3,7 @@
 mod format;
 
 use format::{Format, MILLISECOND, SECOND};
-use millrace::describe::{Action, Description, Field, Property, WantedTypes};
+use millrace::describe::{Action, Description, Field, Help, Property, WantedTypes};
 use millrace::{Change, NewRecord, Record};
 use toolkit::types::{self, AMBIGUOUS, Type, Types};
 use toolkit::{Fallbacks, Json, Path, Paths, Retyping, Setting, Table, add_fields, time};
@@ -84,7 +84,12 @@ fn describe(config: &Config) -> Description {
     }
 }
 
-#[millrace::transform(describe = describe(config))]
+fn help() -> Help {
+    let example = r#"config = { field = "FIELD", from = "unix-ms", to = "rfc3339" }"#;
+    Help::new("Converts times.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(describe = config.fallbacks.described(describe(config)), help = help())]
 fn convert(record: &Record, config: &Config) -> Change {
     let types = toolkit::types_of(record);
     let types = types.as_deref();

@@ -24,6 +24,7 @@ pub use paths::{Node, Paths};
 pub use typed::{Retyping, types_of, with_types};
 
 use json_scan::action::{Action, TOMBSTONE};
+use millrace::describe::{Description, Property};
 use millrace::{Change, Record};
 
 /// The keys `invalid`, `tombstones` and `missing` of a config: the answers for records that have no JSON object as their value, or one that
@@ -45,6 +46,11 @@ impl Fallbacks {
             tombstones: take("tombstones", Action::Keep)?,
             missing: take("missing", Action::Keep)?,
         })
+    }
+
+    /// Adds to the description of a plugin what these keys make it do.
+    pub fn described(self, description: Description) -> Description {
+        description.with_property_if(self.tombstones == Action::Drop, Property::DropsDeletions)
     }
 
     /// Returns the answer of `process` for the value of a record, or the configured one if the value is null or invalid.

@@ -125,6 +125,11 @@ impl Paths {
             .with_lookalikes())
     }
 
+    /// Returns true if a field that is also in the key is reported.
+    pub const fn watches_key(&self) -> bool {
+        self.watches_key
+    }
+
     /// Makes [`Self::report_lookalikes`] work. [`Self::watched`] includes this.
     pub fn with_lookalikes(self) -> Self {
         Self { lookalikes: Some(Lookalikes::new(&self.list)), ..self }

@@ -1,6 +1,6 @@
 //! The plugin `unwrap-debezium`: replaces a change event of Debezium by the row in it. `README.md` is its reference.
 
-use millrace::describe::{self, Action, Description, Layout, Property, Relocation};
+use millrace::describe::{self, Action, Description, Help, Layout, Property, Relocation};
 use millrace::{Change, NewRecord, Record};
 use toolkit::types::{Field, below, within};
 use toolkit::{Fallbacks, Json, Kind, Path, Retyping, Scanner, Table, ValueError, add_fields, unavailable};
@@ -60,9 +60,15 @@ fn describe(config: &Config) -> Description {
         fields: added.map(|name| describe::Field::new([name], Action::Adds)).collect(),
         ..Description::new(&[Property::ReadsJson, Property::KeepsKeys, Property::Reshapes])
     }
+    .with_property_if(config.deletes == Deletes::Drop, Property::DropsDeletions)
 }
 
-#[millrace::transform(describe = describe(config))]
+fn help() -> Help {
+    let example = r#"config = { deletes = "rewrite" }"#;
+    Help::new("Replaces a change event by its row.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::transform(describe = config.fallbacks.described(describe(config)), help = help())]
 fn unwrap(record: &Record, config: &Config) -> Change {
     let change = config.fallbacks.with_object(record, &|scanner| {
         let value = scanner.value()?;

@@ -9,7 +9,7 @@ use json_scan::action::{self, Action, TOMBSTONE};
 use json_scan::tree;
 use jsonschema::Validator;
 use millrace::Record;
-use millrace::describe::{Description, Needs, Property};
+use millrace::describe::{Description, Help, Needs, Property};
 use reason::{mistake, violation};
 use serde::Deserialize;
 use serde_json::Value;
@@ -59,13 +59,19 @@ impl TryFrom<Config> for Schema {
     }
 }
 
-fn describe() -> Description {
+fn describe(schema: &Schema) -> Description {
     // The validator's libraries import a clock, too, but they only seed their hash tables.
     let needs = Some(Needs { clock: false, random: true });
     Description { needs, ..Description::in_place(&[Property::ReadsJson, Property::KeepsKeys, Property::KeepsValues]) }
+        .with_property_if(schema.tombstones == Action::Drop, Property::DropsDeletions)
 }
 
-#[millrace::filter(describe = describe())]
+fn help() -> Help {
+    let example = r#"config = { schema = { required = ["FIELD"] } }"#;
+    Help::new("Rejects records that do not match a JSON Schema.", include_str!("../config.schema.json"), example)
+}
+
+#[millrace::filter(describe = describe(config), help = help())]
 fn validate(record: &Record, schema: &Schema) -> Result<bool, String> {
     let Some(value) = record.value() else { return schema.tombstones.apply(TOMBSTONE) };
     let value = match tree::parse(value) {

@@ -74,7 +74,7 @@ fn syntax_errors(error: load::Error<&str>) -> Vec<String> {
     }
 }
 
-#[millrace::transform(describe = Description::new(&[Property::ReadsJson]))]
+#[millrace::transform(describe = config.fallbacks.described(Description::new(&[Property::ReadsJson])))]
 fn run(record: &Record, config: &Config) -> Change {
     config.fallbacks.with_value(record, &|value| {
         // This also checks the value. jaq reads and writes more than JSON, and does not limit the depth.

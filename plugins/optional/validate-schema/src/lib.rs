@@ -108,7 +108,7 @@ impl Schemas {
     }
 }
 
-#[millrace::filter(describe = Description::new(&[Property::ReadsFrames]))]
+#[millrace::filter(describe = config.fallbacks.described(Description::new(&[Property::ReadsFrames])))]
 fn keep(record: &Record, config: &Config) -> Result<bool, String> {
     is_kept(validate(record, config))
 }

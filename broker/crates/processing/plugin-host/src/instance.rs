@@ -203,15 +203,12 @@ fn pack(data: &[u8], index: &[u32]) -> (Vec<u8>, [u32; 1]) {
     (packed, [u32::try_from(offset).unwrap_or(u32::MAX)])
 }
 
-/// Starts and configures an instance of a plugin of this kind, which exports `lifecycle` and `interface`. Returns the function for its records,
-/// and whether the instance has asked for its caller.
-fn start<T: Mode>(
+/// Starts an instance under the limits of its state.
+pub(crate) fn instantiate<T: Mode>(
     runtime: &Host,
-    (pre, state): (&InstancePre<T>, T),
-    (kind, lifecycle, interface): (Kind, &str, &str),
-    options: &AttachmentOptions,
-    client: Option<&CallerIdentity>,
-) -> Result<(Store<T>, Func, bool), AttachError> {
+    pre: &InstancePre<T>,
+    state: T,
+) -> Result<(Store<T>, wasmtime::component::Instance), AttachError> {
     let mut store = Store::new(pre.engine(), state);
     let interrupt = runtime.interrupt;
     store.limiter(|state| &mut state.as_mut().memory);
@@ -223,6 +220,20 @@ fn start<T: Mode>(
     }
     arm(&mut store, interrupt);
     let instance = T::instantiate(pre, &mut store).map_err(|error| fault(store.data_mut().as_mut(), &error))?;
+    Ok((store, instance))
+}
+
+/// Starts and configures an instance of a plugin of this kind, which exports `lifecycle` and `interface`. Returns the function for its records,
+/// and whether the instance has asked for its caller.
+fn start<T: Mode>(
+    runtime: &Host,
+    (pre, state): (&InstancePre<T>, T),
+    (kind, lifecycle, interface): (Kind, &str, &str),
+    options: &AttachmentOptions,
+    client: Option<&CallerIdentity>,
+) -> Result<(Store<T>, Func, bool), AttachError> {
+    let interrupt = runtime.interrupt;
+    let (mut store, instance) = instantiate(runtime, pre, state)?;
     let configure = function::<T, (Setup<'_>,), Configured>(&instance, &mut store, lifecycle, "configure")?;
     let name = kind.name();
     let index = export(&instance, &mut store, interface, name)?;

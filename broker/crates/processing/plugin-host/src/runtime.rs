@@ -94,7 +94,7 @@ impl Default for RuntimeOptions {
 
 /// Compiles and runs plugins. There is one per process; clones share it.
 #[derive(Clone, Debug)]
-pub struct Runtime(Arc<Host>);
+pub struct Runtime(pub(crate) Arc<Host>);
 
 impl Runtime {
     /// Starts the engine.
