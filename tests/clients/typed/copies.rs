@@ -1,7 +1,7 @@
 //! The broker knows no plugin by name: a copy of a built-in plugin under another name behaves like it.
 
 use super::*;
-use millrace_tests::guests;
+use millrace_tests::{guests, rest};
 
 /// The beginning of the names of the copies.
 const COPY: &str = "copied-";
@@ -133,4 +133,32 @@ fn a_version_that_begins_to_describe_itself_moves_no_state() {
     assert!(upgraded.contains("own@1.0.1") && !upgraded.contains("loses its state"), "{upgraded}");
     assert!(!plan(&broker, &[("in", &file)]).1.contains("loses its state"));
     assert!(!plan(&broker, &[("new", &file)]).1.contains("__repartition"));
+}
+
+#[test]
+fn plan_compares_the_results_that_a_copy_declares_with_the_next_plugin_and_the_output() {
+    let counts = ("count-by-window", "follow", "state = '1MiB'\nconfig = { window = { tumbling = '1m' } }");
+    let mask = |field| format!("outputs = ['out']\nconfig = {{ fields = ['{field}'] }}");
+    let (wrong, right, to_orders) = (mask("total"), mask("count"), COUNTS.replace("'out'", "'orders'"));
+    let plain = "partitions = 1\n";
+    compare_plans(&[
+        (
+            "in",
+            plain,
+            &[counts, ("mask-fields", "follow", &wrong)],
+            Ok("total, which the results of count-by-window lack"),
+        ),
+        ("in", plain, &[counts, ("mask-fields", "follow", &right)], Err("lack")),
+        ("in", plain, &[("count-by-window", "follow", &to_orders)], Ok("which the schema of orders lacks")),
+    ]);
+}
+
+#[test]
+fn a_copy_explains_its_config_like_the_original() {
+    let Some(broker) = start() else { return };
+    push_copies(&broker, ["dedupe"]);
+    let help = |name: &str| rest::call(broker.http(), "GET", &format!("/v1/plugin-help/{name}"), None).unwrap().1;
+    let copy: Value = serde_json::from_str(&help("copied-dedupe")).unwrap();
+    assert_eq!((&copy["stages"], &copy["config_schema"]["required"]), (&json!(["follow"]), &json!(["within"])));
+    assert_eq!(help("copied-dedupe"), help("dedupe"));
 }

@@ -3,73 +3,9 @@
 import * as ui from "../../ui.js";
 
 /** @import { Query } from "../../types.js" */
-/** @import { AddProps, Version } from "./types.js" */
+/** @import { AddProps, Help } from "./types.js" */
 
 const { html, SelectField } = ui;
-
-const STATE = 'state = "64MiB"';
-
-/**
- * What each built-in plugin does, a config to begin with, and its other keys. FIELD is a field of the records, and VALUE
- * one of its values.
- * @type {Record<string, string[]>}
- */
-const BUILT_IN = {
-	"add-headers": ["Adds and removes headers.", 'texts = { origin = "shop" }'],
-	"cast-fields": ["Converts fields to other types.", 'fields = { FIELD = "string" }'],
-	"connect-transforms": ["Runs a transform of Kafka Connect.", 'type = "MaskField$Value", fields = "FIELD"'],
-	"count-by-window": ["Counts the records of each key in windows.", 'window = { tumbling = "1m" }', STATE],
-	dedupe: ["Leaves out records whose id has occurred recently.", 'within = "1h", by = { field = "FIELD" }', STATE],
-	"encrypt-fields": [
-		"Encrypts fields.",
-		`fields = ["FIELD"], keys = [{ id = "1", key = "\${env:KEY}" }]`,
-		"random = true",
-	],
-	"encrypt-per-person": [
-		"Encrypts fields with a key for each person.",
-		'person = "id", fields = ["FIELD"]',
-		'table = { topic = "person-keys" }',
-	],
-	enrich: ["Adds a value from a compacted topic.", 'field = "FIELD", into = "user"', 'table = { topic = "users" }'],
-	"enrich-as-of": [
-		"Adds the value that a key had at the time of the record.",
-		'field = "FIELD", into = "rate"',
-		'table = { topic = "rates", history = "7d" }',
-	],
-	"filter-fields": ["Keeps the records that meet a condition.", `where = "FIELD == VALUE"`],
-	flatten: ["Moves nested fields to the top level.", 'delimiter = "_"'],
-	"hash-fields": ["Replaces fields by their hashes.", `fields = ["FIELD"], secret = "\${env:HASH_SECRET}"`],
-	join: ["Pairs the records of two topics by key and time.", 'within = "1m"', 'inputs = ["payments"]', STATE],
-	"join-tables": ["Joins the current rows of two topics.", 'kind = "left"', 'inputs = ["users"]', STATE],
-	"mask-fields": ["Masks fields.", 'fields = ["FIELD"]'],
-	"project-fields": ["Keeps or removes fields.", 'keep = ["FIELD"]'],
-	"rate-limit": ["Copies a limited number of records for each key.", 'records = 10, per = "1m"', STATE],
-	"rename-fields": ["Renames fields.", 'fields = { FIELD = "renamed" }'],
-	"route-by-field": ["Chooses an output by a field.", 'field = "FIELD", routes = { eu = OUTPUT }, otherwise = OUTPUT'],
-	sample: ["Keeps a fraction of the records.", "fraction = 0.1", "random = true"],
-	"set-key": ["Makes the key from a field.", 'field = "FIELD"'],
-	split: ["Makes a record of each element of an array.", 'field = "FIELD"'],
-	sql: ["Runs a query on each record.", 'SELECT * WHERE "FIELD" IS NOT NULL'],
-	timestamp: ["Converts times.", 'field = "FIELD", from = "unix-ms", to = "rfc3339"'],
-	"unwrap-debezium": ["Replaces a change event by its row.", 'deletes = "rewrite"'],
-	"validate-json": ["Rejects records that do not match a JSON Schema.", 'schema = { required = ["FIELD"] }'],
-};
-const ONLY_FOLLOW = [
-	"count-by-window",
-	"dedupe",
-	"enrich",
-	"enrich-as-of",
-	"join",
-	"join-tables",
-	"rate-limit",
-	"route-by-field",
-];
-
-/** @param {string} name */
-const entryOf = (name) => (Object.hasOwn(BUILT_IN, name) && BUILT_IN[name]) || [];
-
-/** Says what a built-in plugin does. @param {string} name */
-export const purposeOf = (name) => entryOf(name)[0];
 
 /** Returns the fields of JSON values that need no quotes, each with a value as a condition has it. @param {string[]} texts */
 function fieldsOf(texts) {
@@ -86,51 +22,78 @@ function fieldsOf(texts) {
 	return new Map(plain.slice(0, 1000).map(([name, value]) => [name, literal(value)]));
 }
 
-/** @param {string} name @param {string} stage @param {string} output @param {Record<string, string>} [sample] */
-function snippetOf(name, stage, output, sample) {
-	const [, config, ...keys] = entryOf(name);
+/** @param {string} name @param {string} stage @param {string} output @param {string} example @param {Record<string, string>} sample */
+function snippetOf(name, stage, output, example, sample) {
 	const quoted = JSON.stringify(output);
 	/** @type {Record<string, string>} */
 	const words = { OUTPUT: quoted, ...sample };
+	// A query takes the place of the plugin's name.
+	const use = example.startsWith("query =") ? [] : [`use = "${name}"`];
 	const outputs = stage === "follow" ? [`outputs = [${quoted}]`] : [];
-	const text = config?.replace(/OUTPUT|FIELD|VALUE/g, (it) => words[it] ?? it);
-	if (name === "sql") return ["[[plugin]]", `stage = "${stage}"`, ...outputs, `query = '${text}'\n`].join("\n");
-	const table = text ? `{ ${text} }` : "{}";
-	return ["[[plugin]]", `use = "${name}"`, `stage = "${stage}"`, ...outputs, ...keys, `config = ${table}\n`].join("\n");
+	const lines = example.replace(/OUTPUT|FIELD|VALUE/g, (it) => words[it] ?? it);
+	return ["[[plugin]]", ...use, `stage = "${stage}"`, ...outputs, `${lines}\n`].join("\n");
 }
 
 /** Returns the names of the plugins that are no connectors. @param {AbortSignal} signal */
 async function loadNames(signal) {
-	const [versions, connectors] = /** @type {[Version[], {class: string}[]]} */ (
-		await Promise.all([ui.get("/v1/plugins", { signal }), ui.get("/connector-plugins", { signal })])
+	const [names, connectors] = /** @type {[string[], {class: string}[]]} */ (
+		await Promise.all([ui.get("/v1/plugin-help", { signal }), ui.get("/connector-plugins", { signal })])
 	);
-	return [...new Set(versions.map((it) => it.name))].filter((name) => !connectors.some((it) => it.class === name));
+	return names.filter((name) => name !== "sql-aggregate" && !connectors.some((it) => it.class === name));
+}
+
+/** Lists the keys of a config. @param {{help: Help}} props */
+function ConfigKeys({ help }) {
+	const keys = Object.entries(help.config_schema?.properties ?? {});
+	const text = keys.map(([key, schema]) => `${key}: ${JSON.stringify(schema)}`).join("\n");
+	return keys.length > 0 && html`<${ui.Disclosure} title="Keys of the config"><${ui.Code} text=${text} /><//>`;
+}
+
+/** Shows what a plugin says about itself. @param {{name: string}} props */
+export function HelpDialog({ name }) {
+	/** @type {Query<Help>} */
+	const query = ui.useGet(ui.path`/v1/plugin-help/${name}`);
+	const show = (/** @type {Help} */ help) => html`
+		<p>${help.summary ?? "This plugin does not explain its config."}</p>
+		${help.example && html`<${ui.Code} text=${help.example} />`}
+		<${ConfigKeys} help=${help} />`;
+	return html`<${ui.Dialog} title=${name}><${ui.Loaded} query=${query}>${show}<//><//>`;
 }
 
 /** @param {AddProps} props */
 export function AddDialog({ isView, values, onAdd }) {
 	/** @type {Query<string[]>} */
-	const { data, error } = ui.useQuery("names", loadNames);
-	// Whoever may attach plugins can use those of the plugin store, also without the right to list them.
-	const names = [...new Set([...Object.keys(BUILT_IN), ...(data ?? [])])]
-		.filter((it) => it !== "sql-aggregate" && (!isView || !ONLY_FOLLOW.includes(it)))
-		.sort();
+	const names = ui.useQuery("names", loadNames);
 	const [{ name, output, ...chosen }, bind] = ui.useFields({ name: "mask-fields", stage: "", output: "", field: "" });
+	const helpPath = ui.path`/v1/plugin-help/${name}`;
+	/** @type {Query<Help>} */
+	const { data: help, error } = ui.useGet(helpPath);
 	const fields = ui.useMemo(() => fieldsOf(values), [values]);
 	const text = [...fields].find(([, value]) => value.startsWith("'"))?.[0];
 	const field = chosen.field || (fields.has("email") ? "email" : (text ?? [...fields.keys()][0] ?? "id"));
-	const stages = isView ? ["fetch"] : ONLY_FOLLOW.includes(name) ? ["follow"] : ["produce", "follow"];
-	const stage = stages.find((it) => it === chosen.stage) ?? stages[0] ?? "";
-	const snippet = snippetOf(name, stage, output.trim(), { FIELD: field, VALUE: fields.get(field) ?? "1" });
+	/** Returns the stages, the chosen one, and the table for the file. @param {Help} [help] */
+	const choose = (help) => {
+		const stages = (help?.stages ?? []).filter((it) => isView === (it === "fetch"));
+		const stage = stages.find((it) => it === chosen.stage) ?? stages[0] ?? "";
+		const sample = { FIELD: field, VALUE: fields.get(field) ?? "1" };
+		return { stages, stage, snippet: snippetOf(name, stage, output.trim(), help?.example ?? "config = {}", sample) };
+	};
+	const { stages, stage, snippet } = choose(help);
+	const add = async () => {
+		// The plugin may still be compiled.
+		const { stage, snippet } = choose(help ?? /** @type {Help} */ (await ui.get(helpPath)));
+		if (!stage) throw new Error(`${name} cannot run in a ${isView ? "view" : "topic"}.`);
+		onAdd(snippet, stage === "follow" ? name : `~${stage}`);
+	};
 	return html`
-		<${ui.FormDialog} title="Add a plugin" submit="Add to the file" onSubmit=${() => onAdd(snippet, stage === "follow" ? name : `~${stage}`)}>
-			<${ui.ErrorNotice} error=${error} />
+		<${ui.FormDialog} title="Add a plugin" submit="Add to the file" onSubmit=${add}>
+			<${ui.ErrorNotice} error=${names.error ?? error} />
 			<div class="fields">
-				<${SelectField} label="Plugin" options=${names} hint=${purposeOf(name)} ...${bind("name")} />
+				<${SelectField} label="Plugin" options=${names.data ?? [name]} hint=${help?.summary} ...${bind("name")} />
 				<${SelectField} label="Stage" options=${stages} ...${bind("stage")} value=${stage} />
-				${fields.size > 0 && entryOf(name)[1]?.includes("FIELD") && html`<${SelectField} label="Field" options=${[...fields.keys()]} ...${bind("field")} value=${field} />`}
+				${fields.size > 0 && help?.example?.includes("FIELD") && html`<${SelectField} label="Field" options=${[...fields.keys()]} ...${bind("field")} value=${field} />`}
 			</div>
 			${stage === "follow" && html`<${ui.TextField} label="Output" required hint="The topic that gets its results." ...${bind("output")} />`}
-			<${ui.Code} text=${snippet} />
+			${help && html`<${ui.Code} text=${snippet} /><${ConfigKeys} help=${help} />`}
 		<//>`;
 }

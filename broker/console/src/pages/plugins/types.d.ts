@@ -16,6 +16,13 @@ export interface Settings {
 	owner?: string;
 }
 
+export interface Help {
+	stages: Settings["stage"][];
+	summary: string | null;
+	config_schema: { properties?: Record<string, unknown> } | null;
+	example: string | null;
+}
+
 export interface Usage {
 	balance: Record<"read" | "written" | "filtered" | "late" | "dead_letters" | "dropped", number>;
 	seconds: number;

@@ -1,7 +1,7 @@
 // The uploaded versions of plugins.
 
 import * as ui from "../../ui.js";
-import { purposeOf } from "./snippets.js";
+import { HelpDialog } from "./snippets.js";
 import { pageOf } from "./status.js";
 
 /** @import { Column, ListPage, Query } from "../../types.js" */
@@ -63,8 +63,7 @@ export function PluginVersions() {
 	const columns = [
 		{
 			title: "Plugin",
-			cell: (it) =>
-				html`<span class="plugin-name"><${Text} value=${it.name} /></span> <div class="hint">${it.built_in && purposeOf(it.name)}</div>`,
+			cell: (it) => html`<span class="plugin-name"><${Text} value=${it.name} /></span>`,
 		},
 		{
 			title: "Version",
@@ -76,9 +75,9 @@ export function PluginVersions() {
 		{
 			title: "Actions",
 			kind: "actions",
-			cell: (it) =>
-				mayDelete(it) &&
-				html`<${Button} kind="quiet" icon="trash" label="Delete ${it.name}@${it.version}" onClick=${() => remove(it)} />`,
+			cell: (it) => html`
+				<${Button} kind="quiet" icon="info" label="About ${it.name}" onClick=${() => ui.openDialog(html`<${HelpDialog} name=${it.name} />`)} />
+				${mayDelete(it) && html`<${Button} kind="quiet" icon="trash" label="Delete ${it.name}@${it.version}" onClick=${() => remove(it)} />`}`,
 		},
 	];
 	const upload =

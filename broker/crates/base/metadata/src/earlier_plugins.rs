@@ -1,26 +1,81 @@
-//! What the broker knows about the first-party plugins of earlier releases, which do not describe themselves.
+//! What the broker knows about the plugins of earlier releases, which do not describe themselves: the first-party ones by their
+//! names, and all of them by some keys of their configs.
 //!
 //! The table also serves a cluster below metadata version 13, which cannot store a description. It is closed: a new plugin, or a new
 //! option of one, says what it does through `wit/describe.wit`.
 
 use crate::Property::{
-    Decrypts, IgnoresOrder, JoinsTables, KeepsKeys, KeepsTypes, KeepsValues, ReadsFrames, ReadsJson, ReplacesKeys,
-    Reshapes, Selects, StampsWindows,
+    AllowsInKey, Decrypts, DropsDeletions, IgnoresOrder, JoinsTables, KeepsKeys, KeepsTypes, KeepsValues,
+    ListsKeptFields, NewValues, ReadsFrames, ReadsJson, ReplacesKeys, Reshapes, Selects, ShowsTagged, StampsWindows,
 };
-use crate::{HostGrants, Property, StateRule, Traits};
+use crate::{HostGrants, Property, StateRule, Traits, WindowShape, Windows};
 use serde_json::Value;
 
-/// Returns the traits of a plugin. Those of an unknown one are empty.
+/// Returns the traits of a plugin. An unknown one has only those of [`conventions`].
 pub(crate) fn traits(name: &str, version: &str, config: &str) -> Traits {
+    let by_keys = conventions(config);
     let config = || serde_json::from_str::<Value>(config).unwrap_or_default();
     let tombstones = "a tombstone has no fields for its new key, so it keeps the old one unless that is an object with these \
                       fields; set `tombstones` to \"keep\" or \"drop\"";
     Traits {
-        properties: properties(name, version, &config),
+        properties: [properties(name, version, &config), by_keys.properties].concat(),
         needs: (name == "validate-json").then_some(HostGrants { clock: false, random: true }),
         state_rules: state_rules(name),
         table_warning: (name == "set-key" && config().get("tombstones").is_none()).then(|| tombstones.to_owned()),
+        ..by_keys
     }
+}
+
+/// Returns the traits that follow from the keys of a config, whatever its plugin is.
+pub(crate) fn conventions(config: &str) -> Traits {
+    // The config of a query's step is large, and most of it is a plan.
+    #[derive(serde::Deserialize, Default)]
+    #[serde(default, rename_all = "kebab-case")]
+    struct Keys {
+        tags: Value,
+        mode: Value,
+        allow_in_key: Value,
+        new_values: Value,
+        tombstones: Value,
+        deletes: Value,
+        keep: Value,
+        r#type: Value,
+        include: Value,
+        whitelist: Value,
+        window: Value,
+    }
+    let keys: Keys = serde_json::from_str(config).unwrap_or_default();
+    let includes = !keys.r#type.is_null() && [keys.include, keys.whitelist].iter().any(|list| !list.is_null());
+    let properties = [
+        (keys.mode == "decrypt", ShowsTagged),
+        (keys.allow_in_key == true, AllowsInKey),
+        (keys.new_values == true, NewValues),
+        (keys.tombstones == "drop" || keys.deletes == "drop", DropsDeletions),
+        (keys.keep.is_array() || includes, ListsKeptFields),
+    ];
+    Traits {
+        properties: properties.into_iter().filter_map(|(holds, property)| holds.then_some(property)).collect(),
+        tags: keys.tags.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect(),
+        windows: windows_in(&keys.window),
+        ..Traits::default()
+    }
+}
+
+/// Reads the table `window` of a config, where the SDKs expect it.
+fn windows_in(table: &Value) -> Option<Windows> {
+    let text = |key: &str| table.get(key)?.as_str();
+    let period = |key: &str| {
+        let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+        units.iter().find_map(|(unit, ms)| Some(i64::from(text(key)?.strip_suffix(unit)?.parse::<u32>().ok()?) * ms))
+    };
+    let shape = match ["tumbling", "hopping", "every", "sliding", "session"].map(period) {
+        [Some(size), ..] => WindowShape::Hopping { size, every: size },
+        [_, Some(size), Some(every), ..] => WindowShape::Hopping { size, every },
+        [.., Some(size), _] => WindowShape::Sliding(size),
+        [.., Some(gap)] => WindowShape::Session(gap),
+        _ => WindowShape::Calendar { unit: text("calendar")?.to_owned(), zone: text("zone").map(str::to_owned) },
+    };
+    Some(Windows { shape, grace_ms: period("grace").unwrap_or(0) })
 }
 
 /// Returns true if a connector without a description reads JSON. A built-in one is not here, because its newest version describes it.

@@ -25,6 +25,16 @@ pub enum Property {
     KeepsTypes,
     /// Its results hardly ever fit the schema of their records.
     Reshapes,
+    /// A value that it changes at the follow stage does not keep the schema of its record.
+    NewValues,
+    /// It drops tombstones, or the change events of deletions.
+    DropsDeletions,
+    /// The operator accepts that a field which it hides is also in the key.
+    AllowsInKey,
+    /// It does not hide the fields with its tags, as when it decrypts them.
+    ShowsTagged,
+    /// It keeps only the fields that its config names.
+    ListsKeptFields,
     /// It can leave out some records of a key and keep others.
     Selects,
     /// It decrypts fields with keys from its table.
@@ -46,6 +56,26 @@ pub struct StateRule {
     pub consequence: String,
 }
 
+/// How an aggregate groups records by time. Periods are in milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[expect(missing_docs, reason = "`wit/describe.wit` explains the shapes")]
+pub enum WindowShape {
+    Hopping { size: i64, every: i64 },
+    Sliding(i64),
+    Session(i64),
+    Calendar { unit: String, zone: Option<String> },
+}
+
+/// The windows of an aggregate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Windows {
+    /// Their shape.
+    pub shape: WindowShape,
+    /// The time for which a window accepts records after its end.
+    pub grace_ms: i64,
+}
+
 /// What a plugin does with one config.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -56,6 +86,12 @@ pub struct Traits {
     /// The grants that it needs, if its imports do not show that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub needs: Option<HostGrants>,
+    /// The tags by which it selects fields.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<String>,
+    /// Its windows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub windows: Option<Windows>,
     /// What its state depends on.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub state_rules: Vec<StateRule>,
@@ -65,6 +101,11 @@ pub struct Traits {
 }
 
 impl Traits {
+    /// Returns what some keys of a config say about a plugin without a description.
+    pub fn in_config(config: &str) -> Self {
+        earlier_plugins::conventions(config)
+    }
+
     /// Returns true if the plugin has this property.
     pub fn has(&self, property: Property) -> bool {
         self.properties.contains(&property)

@@ -42,6 +42,8 @@ pub struct InspectPluginOptions {
 struct Report {
     /// It is missing if a broker refuses the component.
     world: Option<String>,
+    summary: Option<String>,
+    config_schema: Option<serde_json::Value>,
     size: u64,
     hash: String,
     needs: Vec<&'static str>,
@@ -58,7 +60,9 @@ pub fn inspect(options: &InspectPluginOptions, builtins: &[Builtin], output: &mu
         Some(reference) => oci::download(&reference.parse().map_err(CliError::new)?)?,
         None => read_component(&options.file).map_err(CliError::new)?,
     };
-    let (_, plugin) = load(&bytes, builtins)?;
+    let (runtime, plugin) = load(&bytes, builtins)?;
+    let help = plugin.as_ref().ok().map(|plugin| runtime.help(plugin)).transpose();
+    let help = help.map_err(|error| CliError::new(format!("the plugin gives no help: {error}")))?.flatten();
     let world = plugin.as_ref().ok().map(|plugin| match plugin.kind() {
         Some(Kind::Filter) => "filter-plugin",
         Some(Kind::Transform) => "transform-plugin",
@@ -77,6 +81,8 @@ pub fn inspect(options: &InspectPluginOptions, builtins: &[Builtin], output: &mu
     };
     let report = Report {
         world: world.map(|world| format!("millrace:plugin/{world}")),
+        config_schema: help.as_ref().and_then(|help| serde_json::from_str(&help.config_schema).ok()),
+        summary: help.map(|help| help.summary),
         size: bytes.len() as u64,
         hash: ContentHash::of(&bytes).to_string(),
         needs: grants(&GRANTS),
@@ -100,6 +106,11 @@ pub fn inspect(options: &InspectPluginOptions, builtins: &[Builtin], output: &mu
 
 fn show(report: &Report, output: &mut Output) {
     report.world.iter().for_each(|world| output.line(format!("world    {world}")));
+    report.summary.iter().for_each(|summary| output.line(printable(&format!("summary  {summary}"))));
+    let keys = report.config_schema.as_ref().and_then(|schema| schema.get("properties")?.as_object());
+    for (key, schema) in keys.into_iter().flatten() {
+        output.line(printable(&format!("config   {key}: {schema}")));
+    }
     output.line(format!("size     {}", show_bytes(report.size)));
     output.line(format!("hash     {}", report.hash));
     report.needs.iter().for_each(|grant| output.line(format!("needs    {grant}")));

@@ -119,7 +119,7 @@ impl Timekeeper {
         let Step { attachment, follow, .. } = &*task.chain.main;
         let slot = |code| task.io.cluster.problems().slot(code, task.subject());
         Self {
-            window_lifetime: follow.state_bytes.and_then(|_| window_lifetime(&attachment.config)),
+            window_lifetime: follow.state_bytes.and_then(|_| window_lifetime(attachment.traits().windows.as_ref()?)),
             query: QueryRole::of(&task.chain),
             stamps_windows: attachment.has(Property::StampsWindows),
             ..Self::without_windows(Arc::clone(&task.io.clock), slot)

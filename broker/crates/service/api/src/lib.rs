@@ -73,7 +73,7 @@ pub use plan::{
     Action, ApplyRequest, Difference, Impact, PlanAnswer, PlannedQuery, PreviewRequest, QueryStep, ShadowRequest,
     StartInfo, Upload,
 };
-pub use plugins::{LogsAnswer, LogsQuery, PluginInfo, PluginLog, RefusalsAnswer, UsageAnswer};
+pub use plugins::{LogsAnswer, LogsQuery, PluginHelp, PluginInfo, PluginLog, RefusalsAnswer, UsageAnswer};
 pub use readers::{Backlog, Hold, ReaderKind, TopicReader};
 pub use reading::{
     HeaderInfo, HeaderInput, PartitionEnd, Payload, PayloadDecoder, PayloadEncoding, PayloadInput, ProduceRequest,

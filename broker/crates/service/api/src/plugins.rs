@@ -1,7 +1,7 @@
 //! The plugin store, and what attached plugins have done.
 
 use crate::UnansweredBroker;
-use millrace_metadata::{Attachment, Image, Plugin, Topic};
+use millrace_metadata::{Attachment, Image, Plugin, Stage, Topic};
 use millrace_metrics::PluginUsage;
 use millrace_plugin_types::RefusalInfo;
 use schemars::JsonSchema;
@@ -22,6 +22,19 @@ pub struct PluginLog {
     pub level: String,
     /// The text.
     pub line: String,
+}
+
+/// What a plugin says about its config.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct PluginHelp {
+    /// The stages at which it can run. A connector has none.
+    pub stages: Vec<Stage>,
+    /// One sentence that says what it does. This and the next two are null if the plugin has no help.
+    pub summary: Option<String>,
+    /// The JSON Schema of its config.
+    pub config_schema: Option<serde_json::Value>,
+    /// Lines of a `[[plugin]]` table to begin with.
+    pub example: Option<String>,
 }
 
 /// A plugin in the plugin store.

@@ -3,7 +3,6 @@
 //! All copies get a tombstone at once, so their times run side by side. Only the bucket follows the logs.
 
 use super::FileService;
-use crate::iceberg_warnings::drops_deletions;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{CopyKind, DataCopy, TopicCopies};
 use millrace_config::kafka_keys::{
@@ -189,7 +188,7 @@ fn readers_of<'a>(image: &'a Image, table: &Topic) -> Vec<&'a Topic> {
 fn unreached(image: &Image, source: &Topic) -> BTreeSet<String> {
     // A query and a join of tables retract their results, and a feed runs no plugin.
     let deletes = |(plugin, follow): &(&Attachment, &Follow)| {
-        (plugin.has(Property::KeepsKeys) && !drops_deletions(plugin))
+        (plugin.has(Property::KeepsKeys) && !plugin.has(Property::DropsDeletions))
             || follow.query.is_some()
             || follow.feed.is_some()
             || plugin.has(Property::JoinsTables)

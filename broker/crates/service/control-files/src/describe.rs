@@ -36,7 +36,9 @@ impl FileService {
                 Some(stored) => stored,
                 None if FileGuard(&self.guard).may_attach(caller, image, file, &attachment) => {
                     let description = self.store.describe(name, &attachment).await;
-                    description.map(|description| traits_of(&description).into()).unwrap_or_default()
+                    description
+                        .map(|description| traits_of(&description, &attachment.config).into())
+                        .unwrap_or_default()
                 }
                 None => Declared::default(),
             });

@@ -8,7 +8,6 @@ use millrace_files::iceberg::{CATALOG, WAREHOUSE};
 use millrace_metadata::{Attachment, Connector, Image, Property, Topic};
 use millrace_model::IntoOrdered as _;
 use millrace_topic_io::hidden::deletes_hidden_rows;
-use serde_json::Value;
 use sql_expr::Type;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -164,13 +163,7 @@ fn decrypted_rows(name: &str, image: &Image) -> Option<String> {
 
 /// Returns true if a plugin is known to drop some records of a key and keep others.
 fn may_hide_changes(attachment: &Attachment) -> bool {
-    attachment.has(Property::Selects) || drops_deletions(attachment)
-}
-
-/// Returns true if the config of a plugin says to drop tombstones or the events of deletions.
-pub(crate) fn drops_deletions(attachment: &Attachment) -> bool {
-    let config = serde_json::from_str::<Value>(&attachment.config).unwrap_or_default();
-    ["tombstones", "deletes"].iter().any(|key| config.get(key).is_some_and(|action| action == "drop"))
+    attachment.has(Property::Selects) || attachment.has(Property::DropsDeletions)
 }
 
 fn unshared_directory(sink: &Connector, image: &Image) -> Option<String> {

@@ -12,7 +12,6 @@ use millrace_metadata::{Attachment, Follow, Image, StateRule, is_merged, topic_o
 use millrace_plugin_host::zone_rules;
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 /// Returns the warnings about the aggregates of topic files.
 pub(super) fn of_files(desired: &[Desired], before: &Image, after: &Image, builtins: &[Builtin]) -> Vec<String> {
@@ -48,15 +47,15 @@ struct FileStep<'a> {
 #[derive(PartialEq, Eq)]
 enum WindowShape {
     Hopping {
-        size: Duration,
-        every: Duration,
+        size: i64,
+        every: i64,
     },
-    Sliding(Duration),
+    Sliding(i64),
     /// The gap is left out, because open sessions continue with another one.
     Session,
     /// A zone is compared by its rules, because it can have several names.
     Calendar {
-        unit: Value,
+        unit: String,
         rules: Option<&'static [u8]>,
     },
 }
@@ -231,30 +230,20 @@ impl<'a> FileStep<'a> {
         own == other || length(&own).is_some_and(|own| Some(own) == length(&other))
     }
 
-    fn period(self, pointer: &str) -> Option<Duration> {
-        units::duration(self.setting(pointer)?.as_str()?).ok()
-    }
-
-    /// Returns the windows in the table `window` of the config, where the SDKs read them.
+    /// Returns its windows in a form that is equal for those that an open window can continue in.
     fn windows(self) -> Option<WindowShape> {
-        let keys = ["tumbling", "hopping", "every", "sliding", "session"];
-        match keys.map(|key| self.period(&format!("/window/{key}"))) {
-            [Some(size), ..] => Some(WindowShape::Hopping { size, every: size }),
-            [_, Some(size), Some(every), ..] => Some(WindowShape::Hopping { size, every }),
-            [.., Some(size), _] => Some(WindowShape::Sliding(size)),
-            [.., Some(_)] => Some(WindowShape::Session),
-            _ => self.calendar_windows(),
-        }
-    }
-
-    fn calendar_windows(self) -> Option<WindowShape> {
-        let unit = self.setting("/window/calendar")?;
-        let zone = self.setting("/window/zone");
-        let rules = zone_rules(zone.as_ref().and_then(Value::as_str).unwrap_or("UTC")).ok();
-        if unit == "day" && rules == zone_rules("UTC").ok() {
-            let day = Duration::from_secs(86_400);
-            return Some(WindowShape::Hopping { size: day, every: day });
-        }
-        Some(WindowShape::Calendar { unit, rules })
+        const DAY_MS: i64 = 86_400_000;
+        Some(match self.attachment.traits().windows.clone()?.shape {
+            millrace_metadata::WindowShape::Hopping { size, every } => WindowShape::Hopping { size, every },
+            millrace_metadata::WindowShape::Sliding(size) => WindowShape::Sliding(size),
+            millrace_metadata::WindowShape::Session(_) => WindowShape::Session,
+            millrace_metadata::WindowShape::Calendar { unit, zone } => {
+                let rules = zone_rules(zone.as_deref().unwrap_or("UTC")).ok();
+                match unit == "day" && rules == zone_rules("UTC").ok() {
+                    true => WindowShape::Hopping { size: DAY_MS, every: DAY_MS },
+                    false => WindowShape::Calendar { unit, rules },
+                }
+            }
+        })
     }
 }

@@ -3,13 +3,15 @@
 use super::PluginService;
 use bytes::Bytes;
 use millrace_access::{Caller, Denied, Operation, Resource};
-use millrace_api::{Page, PageQuery, PluginInfo};
+use millrace_api::{Page, PageQuery, PluginHelp, PluginInfo};
 use millrace_config::builtin::{BUILTIN_SUFFIX, OPTIONAL, first_party};
 use millrace_config::component::newest;
-use millrace_control::ControlError;
 use millrace_control::rollout::share;
+use millrace_control::{ControlError, required};
 use millrace_files::topic::{check_plugin_name, check_plugin_version};
-use millrace_metadata::{Command, ContentHash, Image, Plugin};
+use millrace_metadata::{Command, ContentHash, Image, Plugin, Stage};
+use millrace_plugins::Kind;
+use std::collections::BTreeSet;
 
 impl PluginService {
     /// Returns a part of the stored plugins that the caller may describe.
@@ -19,6 +21,41 @@ impl PluginService {
         let visible =
             image.plugins().filter(|it| self.guard.may(caller, Operation::Describe, Resource::plugin(&it.name)));
         Ok(page.select(visible, |plugin| &plugin.name).map(|plugin| self.guard.visible_plugin(caller, &image, plugin)))
+    }
+
+    /// Returns the names for which the caller can ask for [help](Self::help).
+    pub fn names_with_help(&self, caller: &Caller) -> Result<BTreeSet<String>, ControlError> {
+        self.guard.admit(caller)?;
+        let image = self.metadata.image();
+        let is_visible = |name: &&str| self.guard.may(caller, Operation::Describe, Resource::plugin(name));
+        let stored = image.plugins().map(|plugin| plugin.name.as_str()).filter(is_visible);
+        Ok(stored.chain(self.builtins.iter().map(|builtin| builtin.name)).map(str::to_owned).collect())
+    }
+
+    /// Returns what the newest version of a plugin says about its config. The help of a built-in one needs no right.
+    ///
+    /// # Errors
+    /// Fails if there is no such plugin, or if it does not start.
+    pub async fn help(&self, caller: &Caller, name: &str) -> Result<PluginHelp, ControlError> {
+        self.guard.admit(caller)?;
+        let stored = newest(&self.metadata.image(), name, None).ok().map(|plugin| plugin.hash);
+        let built_in = self.builtins.iter().find(|builtin| builtin.name == name).map(|builtin| builtin.hash);
+        let hash = stored.or(built_in);
+        if hash.is_none() || hash != built_in {
+            self.guard.authorize(caller, Operation::Describe, Resource::plugin(name))?;
+        }
+        let hash = hash.ok_or_else(|| ControlError::UnknownPlugin(name.to_owned()))?;
+        let asked = required(&self.plugins)?.help(hash).await;
+        let (kind, help) =
+            asked.map_err(|error| ControlError::Unavailable(format!("{name} gives no help: {error}")))?;
+        let stages = match kind {
+            None => Vec::new(),
+            Some(Kind::Router | Kind::Aggregate) => vec![Stage::Follow],
+            Some(Kind::Filter | Kind::Transform | Kind::Function) => vec![Stage::Produce, Stage::Fetch, Stage::Follow],
+        };
+        let Some(help) = help else { return Ok(PluginHelp { stages, ..PluginHelp::default() }) };
+        let config_schema = serde_json::from_str(&help.config_schema).ok();
+        Ok(PluginHelp { stages, summary: Some(help.summary), config_schema, example: Some(help.example) })
     }
 
     /// Adds a plugin to the store.

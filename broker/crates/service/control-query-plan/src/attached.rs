@@ -92,7 +92,8 @@ fn has_filter(step: &StepConfig) -> bool {
 fn traits_of_step(step: &StepConfig) -> Traits {
     let keeps_keys = matches!(&step.output, Output::Results(results) if results.key == ResultPart::Unchanged);
     let selects = reads_values(step) && has_filter(step);
-    let properties = [keeps_keys.then_some(Property::KeepsKeys), selects.then_some(Property::Selects)];
+    let properties =
+        [Some(Property::NewValues), keeps_keys.then_some(Property::KeepsKeys), selects.then_some(Property::Selects)];
     Traits { properties: properties.into_iter().flatten().collect(), ..Traits::default() }
 }
 

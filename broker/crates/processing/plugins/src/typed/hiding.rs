@@ -4,22 +4,15 @@
 
 use super::Effects;
 use super::{TypedTopic, moves};
-use millrace_metadata::{Attachment, Stage};
+use millrace_metadata::{Attachment, Property, Stage, Traits};
 use millrace_model::lock;
 use millrace_plugin_host::{Attachment as Attached, Kind};
 use millrace_schema::{Lookups, Part, ReadError, Relatives, Selection, TaggedFields, Unseen, Writer};
-use serde_json::Value;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 /// The number of schemas for which the tagged fields are kept.
 const KEPT: usize = 32;
-
-/// Returns true if a config looks like an allow-list. This is for a plugin whose declaration is not at hand.
-pub(super) fn lists_kept_fields(config: &Value) -> bool {
-    config.get("keep").is_some_and(Value::is_array)
-        || config.get("type").is_some() && ["include", "whitelist"].iter().any(|key| config.get(key).is_some())
-}
 
 /// Returns the config of a plugin, unless it can name no field, or is the plan of a query, which resolves the versions itself.
 pub(super) fn naming_fields(attachment: &Attachment) -> &str {
@@ -39,13 +32,12 @@ pub(crate) struct Hiding {
     pub opaque_configs: String,
     /// True if a plugin has not declared its effects. A result that lacks a field then counts as that of an allow-list.
     pub has_undeclared: bool,
-    /// The config and the effects of each plugin.
-    plugins: Vec<(Value, Option<Effects>)>,
+    /// The traits and the effects of each plugin.
+    plugins: Vec<(Arc<Traits>, Option<Effects>)>,
 }
 
 impl Hiding {
     pub fn of<'a>(stage: Stage, plugins: impl Iterator<Item = (&'a Attachment, &'a Attached)>) -> Self {
-        let config = |attachment: &Attachment| serde_json::from_str::<Value>(&attachment.config).unwrap_or_default();
         let mut all = Vec::new();
         let mut configs = String::new();
         let mut opaque_configs = String::new();
@@ -55,15 +47,15 @@ impl Hiding {
             configs += text;
             // The results of an aggregate are new records.
             opaque_configs += if effects.is_none() && attached.kind() != Kind::Aggregate { text } else { "" };
-            all.push((config(attachment), effects));
+            all.push((attachment.traits(), effects));
         }
         let declared = || all.iter().filter_map(|(_, effects)| effects.as_ref());
         let has_undeclared = declared().count() < all.len();
         // The components of earlier releases declare nothing, and may leave all fields that they see.
-        let has_allow_list = all
-            .iter()
-            .any(|(config, effects)| effects.as_ref().map_or_else(|| lists_kept_fields(config), |it| it.allow_list));
-        let has_tags = all.iter().any(|(config, _)| !super::PipelineTraits::tags_in(config).is_empty());
+        let has_allow_list = all.iter().any(|(traits, effects)| {
+            effects.as_ref().map_or_else(|| traits.has(Property::ListsKeptFields), |it| it.allow_list)
+        });
+        let has_tags = all.iter().any(|(traits, _)| !traits.tags.is_empty());
         let hides = has_tags || declared().any(|it| it.hides.is_some());
         let unseen = match has_allow_list || stage == Stage::Fetch && (hides || has_undeclared) {
             true => Some(Unseen::Everywhere),
@@ -73,11 +65,11 @@ impl Hiding {
         Self { unseen, paths, configs, opaque_configs, has_undeclared, plugins: all }
     }
 
-    /// Returns the checks of the plugins that precede one which selects by tags, with their positions. `later` are the configs of further steps.
-    pub fn checks<'a>(&'a self, later: &'a [Value]) -> impl Iterator<Item = (usize, moves::Check)> + 'a {
+    /// Returns the checks of the plugins that precede one which selects by tags, with their positions. `later` are further steps.
+    pub fn checks<'a>(&'a self, later: &'a [Arc<Traits>]) -> impl Iterator<Item = (usize, moves::Check)> + 'a {
         self.plugins.iter().enumerate().filter_map(move |(at, (_, effects))| {
-            let configs = self.plugins.iter().skip(at + 1).map(|(config, _)| config).chain(later);
-            Some((at, moves::Check::new(effects.as_ref(), configs)?))
+            let later = self.plugins.iter().skip(at + 1).map(|(traits, _)| traits).chain(later);
+            Some((at, moves::Check::new(effects.as_ref(), later)?))
         })
     }
 }

@@ -34,7 +34,7 @@ pub(crate) use validate::Turn;
 pub(crate) use yield_point::YieldPoint;
 
 use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
-use millrace_metadata::{Attachment, FaultPolicy, Image, REPARTITION_PREFIX, Stage};
+use millrace_metadata::{Attachment, FaultPolicy, Image, Property, REPARTITION_PREFIX, Stage, Traits};
 use millrace_model::SharedSort as _;
 use millrace_model::record::{RecordError, RecordView};
 use millrace_schema::{Catalog, CatalogError, Catalogs, Lookups, Part, ReadError, Relatives, Subject, Writer};
@@ -47,6 +47,26 @@ const MAX_STEPS: usize = 100;
 
 /// Returns the catalog that has the schemas of a topic.
 type CatalogOf<'a> = dyn Fn(&TypedTopic) -> Result<Arc<dyn Catalog>, CatalogError> + 'a;
+
+/// Returns what the topic with a name says about its schemas.
+pub type TopicOf<'a> = dyn Fn(&str) -> TypedTopic + 'a;
+
+/// Where plugins are among those of their topic file.
+#[derive(Clone, Copy, Debug)]
+pub struct StepPlace<'a> {
+    /// Their stage.
+    pub stage: Stage,
+    /// The topic or the view to which they are attached.
+    pub topic: &'a str,
+    /// The topic that has their records.
+    pub source: &'a str,
+    /// The same, unless that is an internal topic: then the one from which its records come.
+    pub origin: &'a str,
+    /// Whether they get the results of another step, without a topic between them.
+    pub is_later_step: bool,
+    /// The steps that get their results, also behind internal topics.
+    pub later: &'a [&'a Attachment],
+}
 
 /// A topic, and what it says about its schemas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,44 +151,28 @@ impl TypedTopic {
 
 /// What matters about the plugins of a pipeline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PipelineTraits {
+struct PipelineTraits {
     /// Whether its plugin is an aggregate or a step of a topic's query, whose results are new records.
     pub is_aggregate: bool,
     /// Whether a record with an unknown schema can go to a dead-letter topic.
     pub has_dead_letters: bool,
     /// Whether it has plugins at all.
     pub has_plugins: bool,
-    /// The tags in the configs of its plugins.
+    /// The tags by which its plugins select fields.
     pub tags: Vec<String>,
-    /// Whether its plugin at the follow stage has `new-values` in its config. A value that it changes then loses its schema.
+    /// Whether a value that its plugin at the follow stage changes loses its schema.
     pub has_new_values: bool,
 }
 
 impl PipelineTraits {
-    /// Returns the traits of these plugins.
-    pub fn of(attachments: &[Attachment]) -> Self {
-        let tags =
-            attachments.iter().flat_map(|it| Self::tags_in(&serde_json::from_str(&it.config).unwrap_or_default()));
+    fn of(attachments: &[Attachment]) -> Self {
         Self {
             is_aggregate: attachments.iter().flat_map(|it| &it.follow).any(|it| it.state_bytes.is_some()),
             has_dead_letters: attachments.first().is_some_and(|it| it.on_fault == FaultPolicy::DeadLetter),
             has_plugins: !attachments.is_empty(),
-            tags: tags.collect(),
-            has_new_values: attachments
-                .iter()
-                .any(|it| Self::has_new_values(it.stage, &serde_json::from_str(&it.config).unwrap_or_default())),
+            tags: attachments.iter().flat_map(|it| it.traits().tags.clone()).collect(),
+            has_new_values: attachments.iter().any(|it| it.stage == Stage::Follow && it.has(Property::NewValues)),
         }
-    }
-
-    /// Returns true if the values that a plugin with this config changes are not of the kind that it has got.
-    pub fn has_new_values(stage: Stage, config: &serde_json::Value) -> bool {
-        stage == Stage::Follow && config.get("new-values").is_some_and(|flag| flag == true)
-    }
-
-    /// Returns the tags by which the config of a plugin selects fields.
-    pub fn tags_in(config: &serde_json::Value) -> Vec<String> {
-        let tags = config.get("tags").and_then(|tags| tags.as_array()).into_iter().flatten();
-        tags.filter_map(|tag| tag.as_str()).map(str::to_owned).collect()
     }
 }
 
@@ -195,45 +199,47 @@ impl PartialEq for Typing {
 }
 
 impl Typing {
-    /// Creates the typing of a pipeline. `targets` are the source itself at the produce stage, the view, or the outputs.
-    pub fn new(stage: Stage, source: TypedTopic, targets: Vec<TypedTopic>, traits: PipelineTraits) -> Arc<Self> {
-        Arc::new(Self {
-            stage,
-            origin: source.clone(),
-            source,
-            targets,
-            traits,
-            later: LaterSteps::default(),
-            tagged: Default::default(),
-        })
-    }
-
     /// Returns the typing of these plugins of a topic or a view.
     pub fn in_image(image: &Image, topic: &str, stage: Stage, attachments: &[Attachment]) -> Arc<Self> {
         if let Some(typing) = Self::of_query_step(image, attachments) {
             return typing;
         }
         let source = image.topic(topic).map_or(topic, |topic| &image.source(topic).name);
+        let name = attachments.first().and_then(|it| it.follow.as_ref()).map(|follow| follow.name.as_str());
+        let chain = image.topic(topic).zip(name).map(|(topic, name)| topic.chain_of(name)).unwrap_or_default();
+        let position = chain.iter().position(|step| name.is_some_and(|name| step.is_step(name))).unwrap_or(0);
+        let mut later: Vec<_> = chain.into_iter().skip(position + 1).collect();
+        while later.len() < MAX_STEPS
+            && let Some(last) = later.last().copied().or(attachments.first())
+            && let Some(internal) = last.outputs.iter().find(|output| output.starts_with(REPARTITION_PREFIX))
+            && let Some(next) = image.topic(internal).and_then(|topic| topic.chains().into_iter().next())
+        {
+            later.extend(next);
+        }
         let origin = origin_of(image, source).unwrap_or(source);
-        let [mut source, origin] = [source, origin].map(|name| TypedTopic::in_image(image, name));
-        let step = attachments.first().and_then(|it| it.follow.as_ref());
-        let chain = image.topic(topic).zip(step).map(|(topic, step)| topic.chain_of(&step.name)).unwrap_or_default();
-        if chain.first().zip(step).is_some_and(|(first, step)| !first.is_step(&step.name)) {
+        let place = StepPlace { stage, topic, source, origin, is_later_step: position > 0, later: &later };
+        Self::of_step(&|name| TypedTopic::in_image(image, name), &place, attachments)
+    }
+
+    /// Returns the typing of plugins at a place. `topic_of` returns what a topic says about its schemas.
+    pub fn of_step(topic_of: &TopicOf<'_>, place: &StepPlace<'_>, attachments: &[Attachment]) -> Arc<Self> {
+        let stage = place.stage;
+        let mut source = topic_of(place.source);
+        if place.is_later_step {
             source = source.between_steps();
         }
         let targets = match stage {
-            Stage::Produce | Stage::Fetch => vec![TypedTopic::in_image(image, topic)],
+            Stage::Produce | Stage::Fetch => vec![topic_of(place.topic)],
             Stage::Follow if attachments.iter().any(Attachment::passes_on) => vec![source.between_steps()],
-            Stage::Follow => {
-                attachments.iter().flat_map(|it| &it.outputs).map(|name| TypedTopic::in_image(image, name)).collect()
-            }
+            Stage::Follow => attachments.iter().flat_map(|it| &it.outputs).map(|name| topic_of(name)).collect(),
         };
         let mut traits = PipelineTraits::of(attachments);
-        let later = LaterSteps::of(image, attachments, &chain);
+        let later = LaterSteps::of(topic_of, attachments, place.later);
         // The records can lose their schemas on the way to those steps, so their tags are found here.
-        traits.tags.extend(later.with_tags.iter().flat_map(PipelineTraits::tags_in));
+        traits.tags.extend(later.with_tags.iter().flat_map(|it| it.tags.clone()));
         traits.tags.shared_sort();
         traits.tags.dedup();
+        let origin = topic_of(place.origin);
         Arc::new(Self { stage, source, origin, targets, traits, later, tagged: Default::default() })
     }
 
@@ -247,7 +253,18 @@ impl Typing {
             false => rows,
         };
         let traits = PipelineTraits { is_aggregate: true, tags: Vec::new(), ..PipelineTraits::of(attachments) };
-        Some(Self::new(Stage::Follow, source, vec![target], traits))
+        let later = LaterSteps::default();
+        let origin = source.clone();
+        let targets = vec![target];
+        Some(Arc::new(Self {
+            stage: Stage::Follow,
+            source,
+            origin,
+            targets,
+            traits,
+            later,
+            tagged: Default::default(),
+        }))
     }
 
     /// Returns true if records are decoded or encoded.
@@ -276,8 +293,8 @@ impl Typing {
         !self.traits.tags.is_empty()
     }
 
-    /// Returns the configs of the later steps that select fields by tags.
-    pub(crate) fn later_steps(&self) -> &[serde_json::Value] {
+    /// Returns the later steps that select fields by tags.
+    pub(crate) fn later_steps(&self) -> &[Arc<Traits>] {
         &self.later.with_tags
     }
 
@@ -331,8 +348,8 @@ impl Typing {
 struct LaterSteps {
     /// The configs of all steps. A value that has lost its schema can no longer be resolved for them.
     configs: String,
-    /// The configs of the steps that select fields by tags.
-    with_tags: Vec<serde_json::Value>,
+    /// The steps that select fields by tags.
+    with_tags: Vec<Arc<Traits>>,
     /// True if they get the tags of a value that has lost its schema. Those would lack the tags of a typed table's fields.
     get_tags: bool,
     /// True if one of the steps has an allow-list. In a value that has become JSON, it could not tell what a plugin has not seen.
@@ -342,28 +359,15 @@ struct LaterSteps {
 }
 
 impl LaterSteps {
-    /// `chain` has the steps that run with the first of these plugins.
-    fn of(image: &Image, attachments: &[Attachment], chain: &[&Attachment]) -> Self {
-        let name = attachments.first().and_then(|it| it.follow.as_ref()).map_or("", |follow| &follow.name);
-        let mut steps: Vec<_> = chain.iter().copied().skip_while(|step| !step.is_step(name)).skip(1).collect();
-        while steps.len() < MAX_STEPS
-            && let Some(last) = steps.last().copied().or(attachments.first())
-            && let Some(internal) = last.outputs.iter().find(|output| output.starts_with(REPARTITION_PREFIX))
-            && let Some(next) = image.topic(internal).and_then(|topic| topic.chains().into_iter().next())
-        {
-            steps.extend(next);
-        }
-        let configs = steps.iter().filter_map(|step| serde_json::from_str(&step.config).ok());
-        let have_allow_list = configs.clone().any(|config| hiding::lists_kept_fields(&config));
-        let is_json = |name: &String| TypedTopic::in_image(image, name).schemas.value.format == RecordFormat::Json;
-        let with_tags: Vec<_> = configs.filter(|config| !PipelineTraits::tags_in(config).is_empty()).collect();
+    fn of(topic_of: &TopicOf<'_>, attachments: &[Attachment], steps: &[&Attachment]) -> Self {
+        let with_tags: Vec<_> = steps.iter().map(|step| step.traits()).filter(|it| !it.tags.is_empty()).collect();
         let mut tables = attachments.iter().flat_map(|it| &it.follow).flat_map(|it| &it.table);
+        let is_json = |name: &String| topic_of(name).schemas.value.format == RecordFormat::Json;
         Self {
             configs: steps.iter().map(|step| hiding::naming_fields(step)).collect(),
-            get_tags: !with_tags.is_empty()
-                && !tables.any(|it| TypedTopic::in_image(image, &it.topic).is_typed(Part::Value)),
+            get_tags: !with_tags.is_empty() && !tables.any(|it| topic_of(&it.topic).is_typed(Part::Value)),
             with_tags,
-            have_allow_list,
+            have_allow_list: steps.iter().any(|step| step.has(Property::ListsKeptFields)),
             need_schema: steps.last().is_some_and(|last| !last.outputs.iter().all(is_json)),
         }
     }

@@ -3,13 +3,13 @@
 //! `plan` refuses such a pipeline. It still exists if an earlier release has attached it, or if a field gets its tag later.
 
 use super::Effects;
-use super::PipelineTraits;
 use json_scan::tags::{self, TaggedPaths, occurrences};
 use json_scan::{Json, Kind, Scanner, ValueError};
+use millrace_metadata::{Property, Traits};
 use millrace_model::record::{RecordView, Records};
 use millrace_partition::RecordRejection;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The shortest value that is looked for in the rest of a record. A shorter one could be there by chance.
 const SHORTEST: usize = 4;
@@ -22,9 +22,9 @@ pub(crate) struct Check {
     copies: Option<Vec<Vec<String>>>,
 }
 
-/// Returns the paths that a plugin copies to where the plugins with these configs would leave them in clear text.
-pub fn exposed_paths<'a>(effects: &Effects, mut configs: impl Iterator<Item = &'a Value>) -> Vec<Vec<String>> {
-    let allows_key = configs.all(|it| it.get("allow-in-key") == Some(&Value::Bool(true)));
+/// Returns the paths that a plugin copies to where these later plugins would leave them in clear text.
+pub fn exposed_paths(effects: &Effects, later: &[&Arc<Traits>]) -> Vec<Vec<String>> {
+    let allows_key = later.iter().all(|it| it.has(Property::AllowsInKey));
     effects.copies.iter().chain(effects.copies_to_key.iter().filter(|_| !allows_key)).cloned().collect()
 }
 
@@ -34,11 +34,11 @@ pub fn overlap(one: &[String], other: &[String]) -> bool {
 }
 
 impl Check {
-    /// Returns `None` if nothing has to be checked. `later` are the configs of the plugins that follow.
-    pub fn new<'a>(effects: Option<&Effects>, later: impl Iterator<Item = &'a Value>) -> Option<Self> {
-        let later = Vec::from_iter(later.filter(|config| !PipelineTraits::tags_in(config).is_empty()));
-        let tags: Vec<_> = later.iter().flat_map(|config| PipelineTraits::tags_in(config)).collect();
-        let copies = effects.filter(|it| it.in_place).map(|it| exposed_paths(it, later.into_iter()));
+    /// Returns `None` if nothing has to be checked. `later` are the plugins that follow.
+    pub fn new<'a>(effects: Option<&Effects>, later: impl Iterator<Item = &'a Arc<Traits>>) -> Option<Self> {
+        let later: Vec<_> = later.filter(|it| !it.tags.is_empty()).collect();
+        let tags: Vec<_> = later.iter().flat_map(|it| it.tags.clone()).collect();
+        let copies = effects.filter(|it| it.in_place).map(|it| exposed_paths(it, &later));
         (!tags.is_empty() && copies.as_ref().is_none_or(|it| !it.is_empty())).then_some(Self { tags, copies })
     }
 
@@ -183,7 +183,7 @@ mod tests {
 
     const VALUE: &str = r#"{"id":1234,"user":{"email":"ann@example.org","age":7}}"#;
 
-    fn is_at_fault(effects: Option<Effects>, config: Value, key: &str, value: &str) -> bool {
+    fn is_at_fault(effects: Option<Effects>, config: serde_json::Value, key: &str, value: &str) -> bool {
         let section = |key: &str, value: &str| {
             let pairs =
                 [(tags::HEADER.as_bytes(), Some(&br#"{"PII":[["user","email"],["user","age"]],"B":[["id"]]}"#[..]))];
@@ -194,7 +194,7 @@ mod tests {
             out
         };
         let (before, after) = (section("k", VALUE), section(key, value));
-        let check = Check::new(effects.as_ref(), [config].iter());
+        let check = Check::new(effects.as_ref(), [Arc::new(Traits::in_config(&config.to_string()))].iter());
         check.is_some_and(|it| !it.faults(Records::new(&before, 1), Records::new(&after, 1)).is_empty())
     }
 

@@ -4,14 +4,13 @@ use super::{FileStep, WindowShape};
 use millrace_config::builtin::Builtin;
 use millrace_metadata::Image;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 /// Returns a warning if a step with calendar windows gets the results of such windows, and one of the two has changed.
 pub(super) fn misfit(step: FileStep<'_>, before: &Image, after: &Image, builtins: &[Builtin]) -> Option<String> {
     let Some(WindowShape::Calendar { rules: Some(rules), .. }) = step.windows() else { return None };
     let is_new = |it: FileStep<'_>| before.topic(it.topic).is_none_or(|old| !old.attachments.contains(it.attachment));
     let periods = periods_of(rules);
-    let fits = |size: Duration| periods.iter().all(|it| (u128::from(*it) * 1000).is_multiple_of(size.as_millis()));
+    let fits = |size: i64| periods.iter().all(|it| (u64::from(*it) * 1000).is_multiple_of(size.unsigned_abs()));
     let spans_midnight =
         |it: FileStep<'_>| matches!(it.windows(), Some(WindowShape::Hopping { size, .. }) if !fits(size));
     let first = windows_before(after, step.topic, builtins)

@@ -3,7 +3,7 @@
 use crate::PluginService;
 use futures::FutureExt;
 use millrace_access::Operation::{Delete, Write};
-use millrace_api::{ErrorKind, PageQuery, PluginInfo};
+use millrace_api::{ErrorKind, PageQuery, PluginHelp, PluginInfo};
 use millrace_http::Rule::{Each, Plugin, Upload};
 use millrace_http::{
     Answer, ApiError, Call, Content, IntoResponse, Method, Route, StatusCode, json, paged, to_service, within_limit,
@@ -24,6 +24,15 @@ pub(super) fn routes(service: &Arc<PluginService>) -> Vec<Route> {
         )
         .query::<PageQuery>()
         .returns(Content::json::<Vec<PluginInfo>>()),
+        Route::new(Method::GET, "/v1/plugin-help", to_service(Each, service, names), "Lists the names of the plugins")
+            .returns(Content::json::<Vec<String>>()),
+        Route::new(
+            Method::GET,
+            "/v1/plugin-help/{name}",
+            to_service(Each, service, help),
+            "Explains the config of a plugin",
+        )
+        .returns(Content::json::<PluginHelp>()),
         Route::new(
             Method::PUT,
             of_version,
@@ -52,6 +61,14 @@ pub(super) fn routes(service: &Arc<PluginService>) -> Vec<Route> {
 
 async fn plugins(service: Arc<PluginService>, call: Call) -> Answer {
     Ok(paged(&service.list(&call.caller, &call.page_query()?)?))
+}
+
+async fn names(service: Arc<PluginService>, call: Call) -> Answer {
+    Ok(json(&service.names_with_help(&call.caller)?))
+}
+
+async fn help(service: Arc<PluginService>, call: Call) -> Answer {
+    Ok(json(&within_limit(service.help(&call.caller, call.name()).boxed()).await?))
 }
 
 async fn push(service: Arc<PluginService>, call: Call) -> Answer {

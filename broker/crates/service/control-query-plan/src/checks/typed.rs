@@ -21,7 +21,6 @@ use millrace_control_plan::{Desired, Plan};
 use millrace_files::query::Definition;
 use millrace_metadata::{Attachment, Command, Image, Property, REPARTITION_PREFIX, Stage, Topic, topic_of_file};
 use millrace_plugins::description::{Action, Layout, OtherFields};
-use millrace_plugins::typed::PipelineTraits;
 use millrace_schema::{
     Catalog as _, ChangeOfMeaning, Part, Query, TaggedFields, Writer, renumbered_fields, unknown_fields,
 };
@@ -185,7 +184,7 @@ impl SchemaChecks {
         }
         values.keeps_key_schema = attachment.follow.is_none()
             && TopicSchemas::of(&topic.name, &topic.config).key.format != RecordFormat::Json;
-        let is_aggregate = PipelineTraits::of(std::slice::from_ref(attachment)).is_aggregate;
+        let is_aggregate = attachment.follow.as_ref().is_some_and(|follow| follow.state_bytes.is_some());
         let targets = attachment.outputs.iter().filter_map(|name| image.topic(name)).map(AsRef::as_ref);
         for target in targets.chain(attachment.follow.is_none().then_some(topic)) {
             let settings = TopicSchemas::of(&target.name, &target.config).value;
@@ -308,11 +307,12 @@ impl Findings {
             ));
         }
         let mut tagged = Vec::new();
-        for tag in PipelineTraits::tags_in(&plugin.config).iter().filter(|_| plugin.tagged().is_some()) {
+        for tag in plugin.traits.tags.iter().filter(|_| plugin.tagged().is_some()) {
             tagged.extend(self.tagged(values, name, tag));
         }
         self.check_tags_of_keys(values, plugin);
         self.check_fields(values, plugin, &tagged);
+        self.check_declared_results(values, plugin);
         self.check_condition(values, plugin);
         for field in plugin.named_fields() {
             if let Action::Matches(texts) = &field.action {

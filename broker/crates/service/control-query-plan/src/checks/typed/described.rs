@@ -2,20 +2,19 @@
 
 use crate::SchemaChecks;
 use millrace_config::builtin::first_party;
-use millrace_metadata::{Attachment, PluginReference};
+use millrace_metadata::{Attachment, PluginReference, Traits};
 use millrace_plugins::description::{self, Action, Description, Field, Layout, Property};
-use millrace_schema::Part;
-use serde_json::Value;
+use millrace_schema::{Format, Part, Registered, Schema, Writer};
 use std::sync::Arc;
 
 /// The names that lead to a field.
 pub(super) type Names = Vec<String>;
 
-/// An attachment with its config and its description.
+/// An attachment with its traits and its description.
 pub(super) struct Described<'a> {
     pub attachment: &'a Attachment,
     pub name: &'a str,
-    pub config: Value,
+    pub traits: Arc<Traits>,
     pub description: Option<Arc<Description>>,
     /// False for a first-party component of an earlier release, which may not know the types of fields.
     pub is_current: bool,
@@ -39,8 +38,7 @@ impl SchemaChecks {
             let plugin = PluginReference { hash: present.hash, ..plugin.clone() };
             description = self.store.describe(topic, &Attachment { plugin, ..attachment.clone() }).await;
         }
-        let config = serde_json::from_str(&attachment.config).unwrap_or_default();
-        Described { attachment, name: &plugin.name, config, description, is_current }
+        Described { attachment, name: &plugin.name, traits: attachment.traits(), description, is_current }
     }
 }
 
@@ -53,8 +51,11 @@ pub(super) const fn part_of(field: &Field) -> Part {
 }
 
 impl Described<'_> {
-    pub fn text(&self, key: &str) -> Option<&str> {
-        self.config.get(key)?.as_str()
+    /// Returns the schema of its results, if it declares a valid one.
+    pub fn output_schema(&self) -> Option<Writer> {
+        let text = self.description.as_ref()?.output_schema.as_ref()?;
+        let schema = Arc::new(Schema::parse(Format::Json, text, &[]).ok()?);
+        Writer::new(Arc::new(Registered { id: 0, guid: None, schema, tags: Default::default() }), None).ok()
     }
 
     /// Returns the fields of its records that its config names, apart from those in a condition.

@@ -107,6 +107,10 @@ fn new_fields(old: Root<'_>, new: Root<'_>, named: &[Names]) -> Vec<Names> {
     new.leaves().into_iter().filter(|path| !old.has(path) && !is_covered(path, named)).collect()
 }
 
+fn is_absent(version: &Writer, path: &[String]) -> bool {
+    Root::with_field(version, path).is_none() && !may_have(version, path)
+}
+
 fn is_covered(path: &[String], named: &[Names]) -> bool {
     named.iter().any(|outer| path.starts_with(outer))
 }
@@ -174,6 +178,27 @@ impl Findings {
         let Some(Action::Hides(Some(text))) = plugin.tagged() else { return };
         for path in tagged.iter().filter(|it| origin(Part::Value, it, &values.earlier).is_certain) {
             self.check_replacement(values.written(Part::Value), plugin, path, text);
+        }
+    }
+
+    /// Compares a plugin with the results that the one before it declares, and its own results with the schema of its output.
+    pub(super) fn check_declared_results(&mut self, values: &Values<'_>, plugin: &Described<'_>) {
+        let name = plugin.name;
+        if let Some((earlier, schema)) = values.earlier.last().and_then(|it| Some((it.name, it.output_schema()?))) {
+            let paths = plugin.named_fields().into_iter().filter(|it| part_of(it) == Part::Value).map(|it| &it.path);
+            let absent: Vec<_> = paths.filter(|path| is_absent(&schema, path)).cloned().collect();
+            if !absent.is_empty() {
+                self.warnings.push(format!("{name} names {}, which the results of {earlier} lack", listed(&absent)));
+            }
+        }
+        let Some(((output, written), results)) = values.written.as_ref().zip(plugin.output_schema()) else { return };
+        let fields = Root::all(&results).into_iter().flat_map(Root::leaves);
+        let absent: Vec<_> = fields.filter(|path| is_absent(written, path)).collect();
+        if !absent.is_empty() {
+            self.warnings.push(format!(
+                "the results of {name} have {}, which the schema of {output} lacks, so they cause faults",
+                listed(&absent)
+            ));
         }
     }
 

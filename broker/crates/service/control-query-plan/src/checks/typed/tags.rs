@@ -5,8 +5,8 @@
 use super::described::Described;
 use super::{Findings, Values, is_typed};
 use crate::SchemaChecks;
-use millrace_metadata::{Attachment, FaultPolicy, Image, Stage};
-use millrace_plugins::typed::{Effects, PipelineTraits, exposed_paths, overlap};
+use millrace_metadata::{Attachment, FaultPolicy, Image, Property, Stage};
+use millrace_plugins::typed::{Effects, exposed_paths, overlap};
 use millrace_schema::TaggedFields;
 
 impl SchemaChecks {
@@ -17,11 +17,10 @@ impl SchemaChecks {
         values: &Values<'_>,
         plugin: &Described<'_>,
     ) -> Option<String> {
-        let tags =
-            Some(PipelineTraits::tags_in(&plugin.config)).filter(|it| !it.is_empty() && is_typed(values.source))?;
+        let tags = Some(&plugin.traits.tags).filter(|it| !it.is_empty() && is_typed(values.source))?;
         let name = plugin.name;
-        let mut tagged = values.tagged(&tags).map(|it| it.common_paths()).unwrap_or_default();
-        if plugin.attachment.on_fault == FaultPolicy::Pass && plugin.text("mode") != Some("decrypt") {
+        let mut tagged = values.tagged(tags).map(|it| it.common_paths()).unwrap_or_default();
+        if plugin.attachment.on_fault == FaultPolicy::Pass && !plugin.traits.has(Property::ShowsTagged) {
             return Some(format!(
                 "with on-fault = \"pass\", a record that {name} cannot read keeps its tagged fields in clear text; choose another policy"
             ));
@@ -40,7 +39,7 @@ impl SchemaChecks {
                 return Some(reason);
             }
             let Some(effects) = effects else { continue };
-            let exposed = exposed_paths(&effects, [&plugin.config].into_iter());
+            let exposed = exposed_paths(&effects, &[&plugin.traits]);
             if let Some(path) = tagged.iter().find(|path| exposed.iter().any(|it| overlap(it, path))) {
                 let earlier = &attachment.plugin.name;
                 let field = path.join(".");
@@ -49,8 +48,7 @@ impl SchemaChecks {
                 ));
             }
             if let Some(hidden) = effects.hides.filter(|_| is_stored) {
-                let config = serde_json::from_str(&attachment.config).unwrap_or_default();
-                let by_tag = values.tagged(&PipelineTraits::tags_in(&config)).map(|it| it.common_paths());
+                let by_tag = values.tagged(&attachment.traits().tags).map(|it| it.common_paths());
                 tagged.retain(|path| !hidden.iter().chain(by_tag.iter().flatten()).any(|it| path.starts_with(it)));
             }
         }
@@ -78,12 +76,11 @@ fn loses_tags(image: &Image, attachment: &Attachment, effects: Option<&Effects>,
 impl Findings {
     /// Finds a tag that a plugin hides in values, and that the schema of the keys has, too.
     pub(super) fn check_tags_of_keys(&mut self, values: &Values<'_>, plugin: &Described<'_>) {
-        let is_allowed =
-            plugin.config.get("allow-in-key").is_some_and(|it| it == true) || plugin.text("mode") == Some("decrypt");
+        let is_allowed = plugin.traits.has(Property::AllowsInKey) || plugin.traits.has(Property::ShowsTagged);
         let Some(latest) = values.keys.last().filter(|_| !is_allowed) else { return };
-        let tags = PipelineTraits::tags_in(&plugin.config);
         let all = values.keys.iter().map(|it| it.registered.clone());
-        let tagged = TaggedFields::new(latest.registered.clone(), latest.root, &tags, &Vec::from_iter(all));
+        let tagged =
+            TaggedFields::new(latest.registered.clone(), latest.root, &plugin.traits.tags, &Vec::from_iter(all));
         if let Some(path) = tagged.common_paths().first() {
             self.conflicts.push(format!(
                 "the field {} of the keys of {} has a tag that {name} hides only in values; hash that field in \
