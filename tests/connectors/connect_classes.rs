@@ -79,7 +79,7 @@ fn a_transform_chooses_topics_within_the_grant_and_the_limit() {
     let (http, bootstrap) = (broker.http(), broker.bootstrap());
     let routed = |further: Value| {
         let steps = json!({
-            "transforms": "choose,prefix", "transforms.choose.type": "add-headers", "transforms.choose.fields": r#"{"__connect.topic": "n"}"#,
+            "transforms": "choose,prefix", "transforms.choose.type": "add-headers", "transforms.choose.fields": r#"{"millrace.output": "n"}"#,
             "transforms.prefix.type": "RegexRouter", "transforms.prefix.regex": r"\d", "transforms.prefix.replacement": "n.$0",
         });
         source(with(with(steps, json!({"count": 5})), further))

@@ -359,3 +359,18 @@ fn a_mirror_copies_only_what_its_owner_may_in_both_directions() {
     here.grant("alice", &rights);
     there.await_numbers("out-orders", &[1, 2]);
 }
+
+#[test]
+fn a_result_reaches_the_topic_that_it_names_only_with_the_rights_of_the_owner() {
+    let site = Site::start();
+    site.create(&["orders", "other", "n-1", "n-2"]);
+    let file = "[topic]\nname = 'orders'\n[[plugin]]\nuse = 'add-headers'\nstage = 'follow'\noutputs = ['other']\n\
+                routed-outputs.pattern = 'n-*'\non-fault = 'drop'\nconfig.fields.'millrace.output' = 'number'\n";
+    site.grant("alice", &["all topic orders", "write topic other", "write topic n-2", "write topic n-3"]);
+    site.apply("alice", &[file]);
+    [1, 3, 2].into_iter().for_each(|number| site.post("orders", number));
+    site.await_numbers("n-2", &[2]);
+    assert_eq!(site.numbers("n-1"), Ok(vec![]));
+    site.await_text("/v1/topics/orders/refusals", "User:alice lacks WRITE on the topic \\\"n-1");
+    site.await_text("/v1/topics/orders/refusals", "User:alice lacks CREATE on the topic \\\"n-3");
+}

@@ -23,7 +23,7 @@ fn compare(java: &Java, has_schemas: bool, cases: &[(&str, Vec<Value>)]) {
             run("connect-transforms", &format!("{{ {}, 'quoted.strings' = true }}", keys.join(", ")), records);
         // A connector removes the header that names the topic.
         for headers in ours.iter_mut().filter_map(|result| result.get_mut("headers")?.as_array_mut()) {
-            headers.retain(|header| header["key"] != "__connect.topic");
+            headers.retain(|header| header["key"] != "millrace.output");
         }
         tasks.push(json!({"transform": settings(config), "records": records, "schemas": has_schemas}));
         tasks.push(json!({"records": ours, "schemas": has_schemas}));

@@ -11,6 +11,7 @@ mod hiding;
 mod logical;
 mod produce;
 mod protoc;
+mod routed;
 mod serializers;
 mod tags;
 mod validation;

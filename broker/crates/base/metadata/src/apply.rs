@@ -41,6 +41,7 @@ impl Image {
             Command::CreatePartitions { topics } => self.create_partitions(topics),
             Command::SetTopicConfig { topic, set, replace } => self.set_topic_config(*topic, set, *replace),
             Command::SetAttachments { topic, attachments } => self.set_attachments(*topic, attachments),
+            Command::AddOutputs { topic, name, outputs } => self.add_outputs(*topic, name, outputs),
             Command::Query { topic, change } => self.change_query(*topic, change),
             Command::Connector { name, change } => self.change_connector(name, change),
             Command::SetMirror { topic, source } => self.set_mirror(*topic, source),
@@ -155,6 +156,9 @@ impl Image {
         let queries = Vec::from_iter(deleted.clone().filter(|topic| topic.build.is_some()).cloned());
         let links = deleted.flat_map(|topic| self.links_of_topic(topic)).collect();
         self.keep_links(links, &BTreeSet::new());
+        let names = topics.iter().filter(|id| !used.contains_key(id)).filter_map(|id| self.topic_by_id(*id));
+        let names: BTreeSet<_> = names.map(|topic| topic.name.clone()).collect();
+        self.remove_routed_outputs(&names);
         let inputs = Vec::from_iter(topics.iter().filter_map(|id| self.topic_by_id(*id)).flat_map(|it| it.fed_by()));
         let delete = |id: &TopicId| used.get(id).cloned().map_or_else(|| self.delete_topic(*id), Err);
         let deleted = topics.iter().map(delete).collect();
@@ -242,13 +246,16 @@ impl Image {
         self.check_attachments(attachments)?;
         let topic = self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?;
         topic.check_mirror_attachments(attachments)?;
+        // A task can have added an output since the change was planned.
+        let mut attachments = attachments.to_vec();
+        attachments.iter_mut().for_each(|attachment| attachment.inherit_routed_outputs(&topic.attachments));
         // The same plugins in the same order keep their generation, so that pipelines are not replaced.
         if topic.attachments != attachments {
             let (links, inputs, mut topic) = (self.links_of_topic(topic), topic.fed_by(), Topic::clone(topic));
             if self.version >= MetadataVersion::V2 {
                 topic.previous_attachments = std::mem::take(&mut topic.attachments);
             }
-            topic.set_attachments(attachments, self.index);
+            topic.set_attachments(&attachments, self.index);
             self.keep_links(links, &self.links_of_topic(&topic));
             self.put_topic(Arc::new(topic));
             self.derive_feeds(inputs);

@@ -3,7 +3,7 @@
 
 use crate::names::CHANGELOGS;
 use crate::security::Owner;
-use crate::{Declared, Feed, Image, Input, MetadataVersion, Predecessor, QueryMark, is_merged};
+use crate::{Declared, Feed, Image, Input, MetadataVersion, Predecessor, QueryMark, RoutedOutputs, is_merged};
 use millrace_model::ContentHash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -219,7 +219,9 @@ impl Attachment {
     /// Returns the first metadata version that has its options, and the names of those. Older nodes would ignore them.
     pub(crate) fn version(&self) -> (MetadataVersion, &'static str) {
         let has = |option: fn(&Follow) -> bool| self.follow.as_ref().is_some_and(option);
-        if !self.declared.is_none() {
+        if self.routed().is_some() {
+            (MetadataVersion::V13, "routed outputs")
+        } else if !self.declared.is_none() {
             (MetadataVersion::V13, "the descriptions of plugins")
         } else if self.passes_on()
             || has(|it| !it.inputs.is_empty() || it.continues.is_some())
@@ -303,6 +305,9 @@ pub struct Follow {
     /// Whether each output that does not get a record gets a tombstone for its key (`retract = true`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retracts: bool,
+    /// The topics that its results may name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub routed: Option<RoutedOutputs>,
     /// The topics whose records the broker copies into the plugin's own, which is internal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<Input>,
@@ -371,6 +376,7 @@ impl Follow {
             standby: false,
             time: TimeOptions::default(),
             retracts: false,
+            routed: None,
             inputs: Vec::new(),
             feed: None,
             continues: None,

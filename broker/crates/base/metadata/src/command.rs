@@ -61,6 +61,15 @@ pub enum Command {
         /// The topic's attachments of all stages, in the order in which they run.
         attachments: Vec<Attachment>,
     },
+    /// Appends topics to the outputs of an attachment whose results may name them. Needs metadata version 13.
+    AddOutputs {
+        /// The topic of the attachment.
+        topic: TopicId,
+        /// The name of the attachment.
+        name: String,
+        /// The topics.
+        outputs: Vec<String>,
+    },
     /// Pauses, resumes or resets an attachment at the follow stage. Needs metadata version 2.
     ControlFollower {
         /// The topic.

@@ -82,6 +82,7 @@ mod recover;
 mod registration;
 mod replicas;
 mod restore;
+mod routed;
 pub mod schemas;
 pub mod security;
 mod sorted;
@@ -143,10 +144,11 @@ pub use query::{
 pub use queues::{HOLD_RETENTION, QUEUE_CONFIGS_OF_V12, QueueChange};
 pub use recover::RecoveryCost;
 pub use restore::{DeletionStep, RestoreChange, RestoredCluster};
+pub use routed::{OUTPUT_HEADER, RoutedOutputs};
 pub use sorted::{Order, Sorted};
 pub use tiering::{DELETE_ON_DISABLE, NO_BUCKET, ONLY_DELETE_POLICY};
 pub use topic::{NO_LEADER, Partition, Topic};
-pub use traits::{DELETE_SCOPE, Declared, Property, StateRule, Traits};
+pub use traits::{DELETE_SCOPE, Declared, Property, StateRule, Traits, WindowShape, Windows};
 pub use unclean_recovery::LogEnd;
 pub use version::MetadataVersion;
 

@@ -251,7 +251,7 @@ impl Image {
 /// Returns the topics that an attachment to a topic uses, each with its role.
 fn links(topic: &str, attachment: &Attachment) -> std::vec::IntoIter<(String, &'static str)> {
     let follow = attachment.follow.as_ref();
-    let mut all: Vec<_> = attachment.outputs.iter().map(|output| (output.clone(), "an output")).collect();
+    let mut all: Vec<_> = attachment.outputs_in_file().iter().map(|output| (output.clone(), "an output")).collect();
     all.extend(attachment.dead_letters().map(|target| (target.to_owned(), "the dead-letter topic")));
     all.extend(attachment.lookup_table().map(|table| (table.topic.clone(), "the table")));
     all.extend(follow.filter(|it| it.state_bytes.is_some()).map(|it| (it.changelog(topic), "the state")));

@@ -58,7 +58,7 @@ pub enum MetadataVersion {
     /// The cluster has the connector `iceberg`.
     V12 = 12,
     /// A node can return with an empty data directory. A partition can come back from the bucket, and a damaged archive can be
-    /// written again. An attachment has the traits that its plugin has declared.
+    /// written again. An attachment has the traits that its plugin has declared, and its results can name their outputs.
     V13 = 13,
 }
 
@@ -112,7 +112,7 @@ impl Command {
     /// Returns the first version that has the command. Its arguments can need a later one.
     pub(crate) const fn version(&self) -> MetadataVersion {
         match self {
-            Self::Restore(crate::RestoreChange::Deletion(_)) => MetadataVersion::V13,
+            Self::Restore(crate::RestoreChange::Deletion(_)) | Self::AddOutputs { .. } => MetadataVersion::V13,
             Self::ControlFollower { .. }
             | Self::MoveReplicas { .. }
             | Self::UnpinPartitions

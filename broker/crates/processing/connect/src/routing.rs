@@ -4,7 +4,7 @@
 use crate::error::TaskError;
 use crate::rows::Rows;
 use millrace_connector_config::{MOST_ROUTED_TOPICS, ROUTED_TOPICS, RoutedTopics, Router};
-use millrace_metadata::check_topic_name;
+use millrace_metadata::{OUTPUT_HEADER, check_topic_name};
 use millrace_model::record::NewRecord;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Offset, PartitionId};
@@ -13,8 +13,7 @@ use std::sync::Arc;
 
 /// The header in which the plugin `connect-transforms` gets the topic, and in a sink the partition and the offset.
 const PLACE: &[u8] = b"__connect.place";
-/// The header in which a transform names the topic of its result.
-const CHOSEN_TOPIC: &[u8] = b"__connect.topic";
+const CHOSEN_TOPIC: &[u8] = OUTPUT_HEADER.as_bytes();
 
 /// Where records are from and where they go, by their positions among those that were polled or fetched.
 #[derive(Debug, Default)]

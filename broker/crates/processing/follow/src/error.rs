@@ -47,6 +47,8 @@ pub enum FollowError {
     TakenOver(LeaderEpoch),
     #[error("the plugin was reset while this node had no controller")]
     ResetWithoutController,
+    #[error("the plugin has got further outputs, and starts again")]
+    OutputsChanged,
     #[error("the query was rebuilt or removed")]
     BuildEnded,
     #[error("the partition cannot be synced: {0}")]

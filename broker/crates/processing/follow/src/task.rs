@@ -5,6 +5,7 @@ mod compacted;
 mod merged;
 mod redriven;
 mod results;
+mod routed;
 mod start;
 mod steps;
 mod windows;

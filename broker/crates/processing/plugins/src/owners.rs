@@ -1,8 +1,8 @@
 //! Stops the plugins of a pipeline while the owner of one of them lacks a right that it needs.
 
-use crate::{NodeAccess, Options};
-use millrace_access::{Caller, KeptDecision, rights};
-use millrace_metadata::Attachment;
+use crate::{NodeAccess, Options, Plugins};
+use millrace_access::{Caller, KeptDecision, Operation, Right, rights};
+use millrace_metadata::{Attachment, Image};
 use millrace_problems::{Code, Probe, Slot};
 use std::sync::Arc;
 
@@ -48,6 +48,18 @@ impl Owners {
         };
         let needs = || self.attachments.iter().filter_map(of_one).collect();
         let denied = self.decision.get(authorizer, &image, needs).err()?;
+        Some(format!("the owner {denied}"))
+    }
+}
+
+impl Plugins {
+    /// Returns the reason if the owner of an attachment may not write to a topic, or create it if it is missing.
+    pub fn objection_to_output(&self, image: &Image, attachment: &Attachment, name: &str) -> Option<String> {
+        let owner = Caller::from(attachment.owner.as_ref()?);
+        let authorizer = self.0.options.node.as_ref()?.authorizer.get()?;
+        let mut needed = vec![Right::topic(Operation::Write, name)];
+        needed.extend(image.topic(name).is_none().then(|| Right::topic(Operation::Create, name)));
+        let denied = KeptDecision::default().get(authorizer, image, || vec![(owner, needed)]).err()?;
         Some(format!("the owner {denied}"))
     }
 }

@@ -197,7 +197,7 @@ fn inputs(attachment: &Attachment, broadcast: bool) -> Option<Value> {
 type PartOf = fn(&Attachment) -> Option<Value>;
 
 /// The parts of an attachment in the notation of topic files. Empty parts have no value.
-const PARTS: [(&str, PartOf); 23] = [
+const PARTS: [(&str, PartOf); 24] = [
     (".stage", |one| Some(one.stage.name().into())),
     (".owner", |one| Some(one.owner.as_ref()?.principal.as_str().into())),
     (".on-fault", |one| Some(one.on_fault.name().into())),
@@ -210,6 +210,7 @@ const PARTS: [(&str, PartOf); 23] = [
     (".dirs", |one| Some(one.grants.dirs.clone()).filter(|all| !all.is_empty()).map(Into::into)),
     (".name", |one| one.follow.as_ref().map(|follow| follow.name.as_str().into())),
     (".outputs", |one| one.follow.as_ref().filter(|_| !one.passes_on()).map(|_| one.outputs.clone().into())),
+    (".routed-outputs", |one| Some(json!(one.routed()?))),
     (".inputs", |one| inputs(one, false)),
     (".broadcast", |one| inputs(one, true)),
     (".from", |one| one.follow.as_ref().map(|follow| follow.from.to_string().into())),

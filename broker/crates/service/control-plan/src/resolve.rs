@@ -90,6 +90,7 @@ pub fn resolved(
         reference = attached.map_or(reference, |it| it.plugin.clone());
     }
     let mut attachment = attachment(name, plugin, reference, image.version());
+    attachment.inherit_routed_outputs(present);
     if millrace_secrets::is_query_step(&attachment.config) {
         return Ok((attachment, register));
     }
@@ -182,6 +183,7 @@ pub fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, v
         standby: options.standby,
         time: options.time,
         retracts: options.retracts,
+        routed: options.routed.clone(),
         inputs: options.inputs.value.clone(),
         feed: None,
         query: None,

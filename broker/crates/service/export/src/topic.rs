@@ -71,7 +71,7 @@ fn plugins(file: &mut ExportedFile, image: &Image, topic: &Topic, is_registered:
             match internal {
                 Some(internal) if is_merged(&internal.name) => {}
                 Some(internal) => file.set("repartition", internal.partitions.len()),
-                None => file.set("outputs", attachment.outputs.clone()),
+                None => file.set("outputs", attachment.outputs_in_file().to_vec()),
             }
             let mut later = topic.chain_of(&follow.name).into_iter().skip_while(|it| *it != attachment).skip(1);
             let is_known = key == "use" && attachment.has(Property::KeepsKeys);
@@ -124,6 +124,7 @@ fn write_follow(file: &mut ExportedFile, follow: &Follow) {
         StartAt::Time(time) if time % 1000 == 0 => Some(date_text(time)),
         StartAt::Time(time) => Some(timestamp_text(time)),
     };
+    file.set("routed-outputs", follow.routed.as_ref().map(|routed| serde_json::json!(routed)));
     file.set("from", from);
     file.set("state", follow.state_bytes.map(exact_bytes));
     file.set("standby", follow.standby.then_some(true));

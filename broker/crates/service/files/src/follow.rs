@@ -5,6 +5,7 @@
 //! use = "filter-fields@1"
 //! stage = "follow"
 //! outputs = ["orders-eu"]              # or repartition = 6; without both, the next plugin gets the records
+//! routed-outputs = { pattern = "orders.*", max = 100 }  # further outputs, which results name in a header
 //! from = "beginning"                   # or "now", an offset, a date
 //! keep = false                         # deletes processed records
 //! name = "eu"                          # the default is the name of the plugin
@@ -26,11 +27,12 @@ use super::document::{Located, Section};
 use super::topic::check_plugin_name;
 use millrace_config::topic_name::check_topic_name;
 use millrace_config::{FileLocation, units};
-use millrace_metadata::{Input, LookupTable, StartAt, TimeOptions};
+use millrace_metadata::{Input, LookupTable, RoutedOutputs, StartAt, TimeOptions};
 use millrace_model::IntoOrdered as _;
 
 /// The keys that only plugins at the follow stage have.
-const KEYS: [&str; 9] = ["outputs", "repartition", "from", "name", "state", "keep", "rate", "standby", "retract"];
+const KEYS: [&str; 10] =
+    ["outputs", "routed-outputs", "repartition", "from", "name", "state", "keep", "rate", "standby", "retract"];
 /// Those that only aggregates have.
 const TIME_KEYS: [&str; 3] = ["late", "idle-timeout", "upstream-idle"];
 /// Those with which an aggregate reads an internal topic.
@@ -71,6 +73,8 @@ pub struct FollowOptions {
     pub time: TimeOptions,
     /// Whether the outputs that do not get a record get a tombstone for its key.
     pub retracts: bool,
+    /// The topics that its results may name.
+    pub routed: Option<RoutedOutputs>,
 }
 
 impl FollowOptions {
@@ -91,6 +95,7 @@ impl FollowOptions {
             standby: false,
             time: TimeOptions::default(),
             retracts: false,
+            routed: None,
         }
     }
 }
@@ -151,7 +156,9 @@ pub(super) fn read(section: &Section<'_, '_>, has_next: bool) -> Option<FollowOp
     let time = read_time(section);
     let place = repartition.as_ref().map_or_else(|| section.place_of("outputs"), |it| it.place.clone());
     let (inputs, partitions) = (read_inputs(section, from), section.integer("partitions", 1, 10_000));
+    let routed = read_routed(section, outputs.as_ref().map_or(0, |outputs| outputs.value.len()));
     Some(FollowOptions {
+        routed,
         outputs: outputs.unwrap_or(Located { value: Vec::new(), place }),
         repartition,
         keeps_keys,
@@ -167,6 +174,26 @@ pub(super) fn read(section: &Section<'_, '_>, has_next: bool) -> Option<FollowOp
         time,
         retracts: section.flag("retract").is_some_and(|it| it.value),
     })
+}
+
+/// Reads the topics that results may name. `outputs` is the number of those in the file.
+fn read_routed(section: &Section<'_, '_>, outputs: usize) -> Option<RoutedOutputs> {
+    let table = section.table("routed-outputs")?;
+    table.require("pattern", "missing: write the name of the topics with * for the part that a result names");
+    let pattern = table.text("pattern").map(|pattern| pattern.value);
+    let max = table.integer("max", 1, 1000).map_or(100, |max: Located<u32>| max.value);
+    match pattern.as_ref().map(|pattern| (pattern.matches('*').count(), check_topic_name(&pattern.replace('*', "x")))) {
+        None | Some((1, Ok(()))) => {}
+        Some((1, Err(reason))) => table.complain("pattern", reason),
+        Some(_) => table.complain("pattern", "write one * for the part that a result names, as in \"orders.*\""),
+    }
+    table.finish();
+    if outputs != 1 || section.has("state") || section.has("retract") {
+        let reason =
+            "this needs a plugin without state and retract, and one topic in outputs for the results that name none";
+        section.complain("routed-outputs", reason);
+    }
+    Some(RoutedOutputs { pattern: pattern?, max })
 }
 
 /// Reads the topics that an aggregate reads besides that of its file.

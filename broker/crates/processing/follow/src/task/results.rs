@@ -34,6 +34,9 @@ impl Task {
         let offsets = &passage.offsets;
         let mut balance = processed.balances.first().copied().unwrap_or_default();
         let mut refused = std::mem::take(&mut processed.unfit);
+        if !processed.unrouted.is_empty() {
+            refused.extend(Box::pin(self.add_outputs(step, std::mem::take(&mut processed.unrouted))).await?);
+        }
         let mut dead_letters = std::mem::take(&mut processed.dead_letters);
         dead_letters.append(&mut processed.late_dead_letters);
         if !step.attachment.passes_on() {
