@@ -5,11 +5,13 @@
 //! one more result: `{"at_end": [RECORD]}`.
 
 use crate::caller::CallerOptions;
+use crate::pipeline::LocalPipeline;
 use crate::project::Project;
 use crate::records::JsonRecord;
+use crate::schemas::Schemas;
 use crate::shadow::resolve;
-use crate::trial::{LocalPlugin, config_of};
-use crate::{exceptions, left_out, local, pipeline};
+use crate::trial::{compiled, config_of, start_error};
+use crate::{exceptions, left_out, local};
 use millrace_api::bundle::Bundle;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::Output;
@@ -17,11 +19,11 @@ use millrace_cli_base::steps::{FileStep, pipelines};
 use millrace_cli_deploy::oci::read_bundle;
 use millrace_config::builtin::Builtin;
 use millrace_control_query_plan::TopicColumns;
-use millrace_metadata::Plugin;
+use millrace_metadata::{Plugin, topic_of_file};
+use millrace_plugin_host::RuntimeOptions;
 use millrace_toolchains::below;
 use serde_json::{Value, json};
 use std::path::Path;
-use std::time::Duration;
 
 pub(crate) const NO_STORE: &str =
     "a test has no plugin store, so it runs only built-in plugins and those that the topic file locates";
@@ -51,7 +53,8 @@ pub(crate) fn resolve_locally(
 
 /// The started steps of a project's pipeline.
 pub(crate) struct ProjectChain {
-    pub plugins: Vec<LocalPlugin>,
+    pub steps: Vec<FileStep>,
+    pub pipeline: LocalPipeline,
     pub left_out: Vec<String>,
 }
 
@@ -70,6 +73,7 @@ impl ProjectChain {
             (&bundle, &file),
             &chain,
             (&project.sources.dir, "test/chain"),
+            None,
             &project.caller,
             project.builtins,
         )?;
@@ -87,10 +91,14 @@ impl ProjectChain {
         (bundle, file): (&Bundle, &[(FileStep, Value)]),
         chain: &[FileStep],
         (dir, samples): (&Path, &str),
+        schemas: Option<&Schemas>,
         caller: &CallerOptions,
         builtins: &'static [Builtin],
     ) -> Result<Self, CliError> {
-        let mut started = Self { plugins: Vec::new(), left_out: Vec::new() };
+        let plugins =
+            local::in_memory(builtins, RuntimeOptions { shows_exceptions: true, ..RuntimeOptions::default() })?;
+        let mut steps = Vec::new();
+        let mut left_out = Vec::new();
         let mut unused = Vec::from_iter(file);
         for step in chain {
             let hash = &step.plugin.hash;
@@ -101,7 +109,7 @@ impl ProjectChain {
             // Only the steps at the follow stage have names. The others are in the order of the file.
             let whole = unused.iter().position(|(it, _)| it.topic == step.topic && it.name() == step.name());
             let config = config_of(&step.plugin, whole.map(|at| &unused.remove(at).1))?;
-            let mut plugin = LocalPlugin::start(step, &config, component, caller, builtins, true)?;
+            let mut plugin = compiled(&plugins, step, &config, component)?;
             let mut notes = left_out::of_state(step);
             if let Some(table) = step.plugin.lookup_table() {
                 let path = format!("{samples}/tables/{}.jsonl", table.topic);
@@ -109,31 +117,20 @@ impl ProjectChain {
                 notes.push(format!("the table has the rows of {path}"));
             }
             let name = step.name().unwrap_or(&step.plugin.plugin);
-            started.left_out.extend(notes.into_iter().map(|note| format!("{name}: {note}")));
-            started.plugins.push(plugin);
+            left_out.extend(notes.into_iter().map(|note| format!("{name}: {note}")));
+            steps.push(plugin);
         }
-        Ok(started)
-    }
-
-    /// Returns the time and the memory that the steps have used.
-    pub fn cost(&self) -> (Duration, u64) {
-        let totals = self.plugins.iter().map(|it| &it.totals);
-        (Duration::from_secs_f64(totals.clone().map(|it| it.seconds).sum()), totals.map(|it| it.memory_bytes).sum())
+        let topic = chain.first().map_or("", |first| topic_of_file(&first.topic));
+        let started = LocalPipeline::start(&plugins, topic, &steps, schemas, caller)?;
+        let pipeline = started.map_err(|(at, error)| start_error(&steps, at, error))?;
+        Ok(Self { steps: chain.to_vec(), pipeline, left_out })
     }
 
     /// Returns the result of each record, and then that of the end of the input if there is one. The caller must take their [`exceptions`].
-    pub fn run(&mut self, topic: &str, mut records: Vec<JsonRecord>) -> Result<Vec<Value>, CliError> {
-        for (line, record) in (1..).zip(&mut records) {
-            record.topic.take_if(|named| named.as_str() == topic);
-            record.offset.get_or_insert(line - 1);
-            let is_read =
-                |named: &str| self.plugins.iter().any(|it| it.step.other_inputs().any(|other| other == named));
-            if let Some(named) = record.topic.as_deref().filter(|named| !is_read(named)) {
-                let error = CliError::new(format!("record {line} has the topic {named}, which no step reads"));
-                return Err(error.next("correct the record, or add its topic to `inputs` in topic.toml"));
-            }
-        }
-        let (mut results, mut at_end) = pipeline::run(&mut self.plugins, &records, true)?;
+    pub fn run(&mut self, records: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
+        let outcome = self.pipeline.run(records, true)?;
+        let mut results = outcome.of_records();
+        let mut at_end = outcome.at_end();
         exceptions::take(&mut at_end);
         if !at_end.is_empty() {
             results.push(json!({"at_end": at_end}));

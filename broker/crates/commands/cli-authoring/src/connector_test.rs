@@ -1,7 +1,7 @@
 //! Runs the source or the sink of a project in this process, with the config and the grants of its connector file.
 
-use crate::local::{encode, load_with};
-use crate::records::JsonRecord;
+use crate::local::load_with;
+use crate::records::{JsonRecord, encode};
 use millrace_cli_base::error::CliError;
 use millrace_config::Problems;
 use millrace_config::builtin::Builtin;

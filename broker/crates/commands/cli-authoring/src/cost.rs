@@ -2,13 +2,13 @@
 //!
 //! The switch to a guest thread and back is not included, and neither is compression.
 
-use crate::local::{attach_with, encode, stores};
+use crate::local::{attach_with, table_of};
 use crate::project::Project;
-use crate::records::JsonRecord;
+use crate::records::{JsonRecord, encode};
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::Output;
 use millrace_model::SharedSort as _;
-use millrace_plugin_host::{Answer, Applied, CancelToken, KeyedStore, OnRejection, Records, RuntimeOptions};
+use millrace_plugin_host::{Answer, Applied, CancelToken, KeyedStore, OnRejection, Records, RuntimeOptions, Stores};
 use millrace_plugin_types::Fault;
 use rustix::time::{ClockId, clock_gettime};
 use std::ops::Range;
@@ -32,9 +32,10 @@ pub(crate) fn measure(
         return Err(CliError::new("test/input.jsonl has no records"));
     }
     // As in a broker, the plugin spends no time on the texts of exceptions.
-    let step = attach_with(project, RuntimeOptions::default())?;
-    let attached = step.plugin();
-    let stores = stores(project)?;
+    let pipeline = attach_with(project, None, RuntimeOptions::default())?;
+    let Some(attached) = pipeline.plugins().next() else { return Ok(()) };
+    let state = project.plugin.follow.as_ref().and_then(|follow| Some(KeyedStore::new(follow.state.as_ref()?.value)));
+    let stores = Stores { state, table: table_of(project)?, caller: project.caller.identity(), origins: None };
     let cancel = CancelToken::default();
     let call = |records: &Records, range: Range<usize>| {
         let answer = attached.call_with(&stores, attached.options().limits.time, &cancel, records, range);

@@ -5,7 +5,7 @@
 use crate::build::{BUNDLED, build};
 use crate::caller::CallerOptions;
 use crate::connector_test::ConnectorProject;
-use crate::local::{attach, read, run, stores};
+use crate::local::{attach, read};
 use crate::project::{Project, ProjectOptions, open_sources};
 use crate::query_test::{QueryFile, QueryTest};
 use crate::records::JsonRecord;
@@ -124,10 +124,9 @@ impl Started {
     fn plugin(options: &DevPluginOptions, builtins: &'static [Builtin], output: &mut Output) -> Result<Self, CliError> {
         build(&options.project, output)?;
         let project = Project { caller: options.caller.clone(), ..Project::open(&options.project.dir, builtins)? };
-        let plugin = attach(&project)?;
-        let stores = stores(&project)?;
+        let mut plugin = attach(&project, None)?;
         Ok(Self {
-            run: Box::new(move |records| Ok(run(&plugin, &stores, records)?.0)),
+            run: Box::new(move |records| Ok(plugin.run(records, false)?.of_plugin(0).0)),
             left_out: left_out::of_project(&project),
             path: project.sources.path("topic.toml"),
             examples: project.sources.path("test/input.jsonl"),

@@ -24,12 +24,13 @@ mod query_inputs;
 mod query_test;
 mod records;
 mod replay;
+mod results;
 mod schema_files;
+mod schemas;
 mod shadow;
 mod test;
 mod topic_query;
 mod trial;
-mod typed;
 
 use clap::Subcommand;
 use dev::DevPluginOptions;

@@ -1,147 +1,173 @@
-//! Passes records through the steps of a pipeline on this machine, for `millrace plugin test --chain`, `replay` and
-//! `shadow`.
-//!
-//! An internal topic brings equal keys together, so it is run as one partition. That gets the records of all partitions
-//! and inputs in the order of their times, as the broker merges them.
+//! The steps of a pipeline on this machine. They run like those of a trial in the broker, in a [`Runner`].
 
+use crate::caller::{CallerOptions, JsonCaller};
+use crate::local;
 use crate::records::JsonRecord;
-use crate::trial::LocalPlugin;
+use crate::results::Results;
+use crate::schemas::Schemas;
 use millrace_cli_base::error::CliError;
-use millrace_model::SharedSort as _;
-use millrace_plugins::END_OF_INPUT;
-use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use millrace_cli_base::runtime::wait_for;
+use millrace_metadata::{Attachment, Stage};
+use millrace_plugin_host::{Attachment as Attached, CallerIdentity, KeyedStore};
+use millrace_plugin_types::PluginTotals;
+use millrace_plugins::sandbox::{Destination, Portion, Purpose, Runner, Step};
+use millrace_plugins::{AttachmentError, Plugins};
+use std::sync::Arc;
+use std::time::Duration;
 
-/// A record on its way through a pipeline.
+/// Maximum number of runs without records in a row. Each of them can make thousands of calls.
+const MAX_WAKES: usize = 16;
+
+/// A plugin whose component is compiled.
 #[derive(Clone)]
-pub(crate) struct Passing {
-    /// The position of the input record that has caused it, or `None` if the end of the input has.
-    pub cause: Option<usize>,
-    /// Its partition in the topic of the step that gets it.
-    partition: i32,
-    /// The record, or why it has not got further.
-    pub record: Result<JsonRecord, Value>,
+pub(crate) struct LocalStep {
+    pub attachment: Attachment,
+    /// Whether it is attached to an internal topic.
+    pub is_internal: bool,
+    pub table: Option<KeyedStore>,
 }
 
-impl Passing {
-    /// Returns the input record at a position.
-    pub fn new(cause: usize, record: JsonRecord) -> Self {
-        Self { cause: Some(cause), partition: record.partition, record: Ok(record) }
-    }
-
-    /// Returns the record, or the reason, as JSON.
-    pub fn shown(&self) -> Value {
-        self.record.as_ref().map_or_else(Value::clone, |record| json!(record))
-    }
+/// Started plugins, each of which gets the results of the one before it.
+pub(crate) struct LocalPipeline {
+    plugins: Plugins,
+    runner: Runner,
+    /// The topic of the file and the other inputs, each with the position of the step that gets its records.
+    topics: Vec<(Arc<str>, usize)>,
+    caller: Option<Arc<CallerIdentity>>,
+    /// Whether all records count as those of one partition.
+    has_one_partition: bool,
+    /// The bytes after which a batch ends.
+    pub batch_bytes: usize,
 }
 
-/// Returns several results as one.
-pub(crate) fn as_one(mut results: Vec<Value>) -> Value {
-    match results.len() {
-        0 => json!({"dropped": true}),
-        1 => results.remove(0),
-        _ => json!({"emitted": results}),
-    }
-}
+impl LocalPipeline {
+    /// Starts the plugins of a topic file. Without any, the pipeline only decodes. The inner error has the position of a plugin.
+    pub fn start(
+        plugins: &Plugins,
+        topic: &str,
+        steps: &[LocalStep],
+        schemas: Option<&Schemas>,
+        caller: &CallerOptions,
+    ) -> Result<Result<Self, (usize, AttachmentError)>, CliError> {
+        let used: Vec<_> = steps.iter().map(|step| step.attachment.plugin.hash).collect();
+        local::retain_compiled(plugins.runtime(), &used, plugins.builtins());
+        // Before the follow stage, a typed record is decoded once for all plugins.
+        let mut groups: Vec<_> =
+            steps.chunk_by(|_, next| schemas.is_some() && next.attachment.stage != Stage::Follow).collect();
+        groups.extend(steps.is_empty().then_some(steps));
+        let topics = inputs_of(topic, &groups);
+        let names: Vec<_> = topics.iter().map(|(name, _)| Arc::clone(name)).collect();
 
-/// Returns for each record what the last plugin returns, or why the record does not get that far. A record that names a
-/// topic goes to the step that has this input. With `ends`, open windows are then closed and timers fire; their results
-/// are returned separately.
-pub(crate) fn run(
-    plugins: &mut [LocalPlugin],
-    input: &[JsonRecord],
-    ends: bool,
-) -> Result<(Vec<Value>, Vec<Value>), CliError> {
-    let of = |is_wanted: &dyn Fn(Option<&str>) -> bool| -> Vec<Passing> {
-        let wanted = input.iter().enumerate().filter(|(_, record)| is_wanted(record.topic.as_deref()));
-        wanted.map(|(at, record)| Passing::new(at, record.clone())).collect()
-    };
-    let mut all = of(&|named| named.is_none());
-    let mut topic = String::new();
-    for plugin in plugins {
-        if plugin.step.is_internal() && plugin.step.topic != topic {
-            all.extend(of(&|named| plugin.step.other_inputs().any(|other| Some(other) == named)));
-            all = merged(all);
-        }
-        topic.clone_from(&plugin.step.topic);
-        all = step(plugin, all, ends)?.0;
-    }
-    let mut results = vec![Vec::new(); input.len()];
-    let mut at_end = Vec::new();
-    for passing in all {
-        passing.cause.and_then(|at| results.get_mut(at)).unwrap_or(&mut at_end).push(passing.shown());
-    }
-    Ok((results.into_iter().map(as_one).collect(), at_end))
-}
-
-/// Puts records into one partition: those of each source in their order, by the largest timestamp that the source has
-/// had so far.
-fn merged(all: Vec<Passing>) -> Vec<Passing> {
-    let (mut reached, mut turns) = (BTreeMap::<(Option<String>, i32), i64>::new(), Vec::new());
-    for passing in all {
-        let record = passing.record.as_ref().ok();
-        let time = reached.entry((record.and_then(|it| it.topic.clone()), passing.partition)).or_default();
-        *time = record.map_or(0, |it| it.timestamp).max(*time);
-        turns.push(((passing.cause.is_none(), *time), Passing { partition: 0, ..passing }));
-    }
-    turns.shared_sort_by_key(|(turn, _)| *turn);
-    turns.into_iter().map(|(_, passing)| passing).collect()
-}
-
-/// Gives records to one plugin. Returns what the next one gets, and the plugin's own results for those that an input
-/// record has caused.
-pub(crate) fn step(
-    plugin: &mut LocalPlugin,
-    all: Vec<Passing>,
-    ends: bool,
-) -> Result<(Vec<Passing>, Vec<Value>), CliError> {
-    let mut next = Vec::new();
-    let mut own = Vec::new();
-    for group in all.chunk_by(|one, other| one.partition == other.partition) {
-        let Some(&Passing { cause, partition, .. }) = group.last() else { continue };
-        let input: Vec<JsonRecord> = group.iter().filter_map(|it| it.record.as_ref().ok()).cloned().collect();
-        let mut results = plugin.run(partition, &input)?.into_iter();
-        for passing in group {
-            let Ok(record) = &passing.record else {
-                next.push(passing.clone());
-                continue;
+        let mut runner = Runner::default();
+        for (at, group) in groups.iter().enumerate() {
+            let attachments: Vec<_> = group.iter().map(|step| step.attachment.clone()).collect();
+            let mut step = match wait_for(plugins.sandbox(&names, &attachments, Purpose::Author))? {
+                Ok(sandbox) => Step::new(sandbox),
+                Err((position, error)) => return Ok(Err((at + position, error))),
             };
-            let result = results.next().unwrap_or_default();
-            for output in plugin.outputs(record, &result) {
-                // Only an aggregate with inputs tells topics apart.
-                let output = output.map(|it| JsonRecord {
-                    topic: None,
-                    caller: record.caller.clone(),
-                    ..it.with_origin_of(record)
-                });
-                next.push(Passing { cause: passing.cause, partition, record: output });
+            for (position, table) in group.iter().enumerate().filter_map(|(at, it)| Some((at, it.table.clone()?))) {
+                step.sandbox.set_table(position, table);
             }
-            own.extend(passing.cause.map(|_| result));
+            step.destination = if at + 1 < groups.len() { Destination::Step(at + 1) } else { Destination::Caller };
+            step.merges = group.iter().any(|it| it.is_internal);
+            step.max_wakes = MAX_WAKES;
+            runner.steps.push(step);
         }
-        next.extend(plugin.wake(partition, 0).into_iter().map(|record| Passing { cause, partition, record }));
+        if let Some(schemas) = schemas {
+            let all: Vec<_> = runner.steps.iter().map(|step| step.sandbox.attachments().to_vec()).collect();
+            for ((at, step), own) in runner.steps.iter_mut().enumerate().zip(&all) {
+                let later: Vec<_> = all.iter().skip(at + 1).flatten().collect();
+                step.sandbox.set_typing(schemas.typing(own, at > 0, &later), Some(schemas.catalogs.clone()));
+            }
+        }
+        let plugins = plugins.clone();
+        Ok(Ok(Self {
+            plugins,
+            runner,
+            topics,
+            caller: caller.identity(),
+            has_one_partition: false,
+            batch_bytes: 1 << 20,
+        }))
     }
-    for partition in plugin.partitions().into_iter().filter(|_| ends) {
-        let woken = plugin.wake(partition, END_OF_INPUT);
-        next.extend(woken.into_iter().map(|record| Passing { cause: None, partition, record }));
+
+    /// Gives its only plugin one state, and calls it only with records.
+    pub fn alone(mut self) -> Self {
+        self.runner.steps.iter_mut().for_each(|step| step.max_wakes = 0);
+        Self { has_one_partition: true, ..self }
     }
-    Ok((next, own))
+
+    pub fn plugins(&self) -> impl Iterator<Item = &Attached> {
+        self.runner.steps.iter().flat_map(|step| step.sandbox.plugins())
+    }
+
+    pub fn totals(&self) -> Vec<PluginTotals> {
+        self.runner.steps.iter().flat_map(|step| step.sandbox.totals()).collect()
+    }
+
+    /// Returns the time and the memory that the plugins have used.
+    pub fn cost(&self) -> (Duration, u64) {
+        let totals = self.totals();
+        (
+            Duration::from_secs_f64(totals.iter().map(|it| it.seconds).sum()),
+            totals.iter().map(|it| it.memory_bytes).sum(),
+        )
+    }
+
+    pub fn clear_states(&mut self) {
+        self.runner.steps.iter_mut().for_each(|step| step.states.clear());
+    }
+
+    /// Runs records. One that names a topic goes to the step that has this input. With `ends`, open windows then close and timers fire.
+    pub fn run(&mut self, records: &[JsonRecord], ends: bool) -> Result<Results, CliError> {
+        let mut portions = Vec::<(usize, Portion)>::new();
+        for (position, record) in records.iter().enumerate() {
+            let (topic, step) = self.input_of(record, position)?;
+            let source = (topic, if self.has_one_partition { 0 } else { record.partition });
+            let caller = record.caller.as_ref().map(JsonCaller::identity).or_else(|| self.caller.clone());
+            let has_room = |open: &Portion| {
+                open.source == source && open.caller == caller && open.records.bytes() < self.batch_bytes
+            };
+            if !portions.last().is_some_and(|(_, open)| has_room(open)) {
+                portions.push((step, Portion { source, caller, ..Portion::default() }));
+            }
+            portions.last_mut().map_or(Ok(()), |(_, open)| record.push_to(&mut open.records, topic, position))?;
+        }
+        portions.into_iter().for_each(|(step, portion)| self.runner.push(step, portion));
+        if ends {
+            self.runner.end_input();
+        }
+        let results = Results::new(records.len(), &self.runner);
+        self.runner.next_number = Some(results.next_number());
+        wait_for(self.runner.run(&self.plugins, results))?.map_err(CliError::new)?.checked()
+    }
+
+    /// Returns the positions of a record's topic and of the step that gets it. Fails if no plugin reads that topic.
+    fn input_of(&self, record: &JsonRecord, position: usize) -> Result<(u32, usize), CliError> {
+        let Some(named) = record.topic.as_deref() else { return Ok((0, 0)) };
+        let found = (0..).zip(&self.topics).find(|(_, (topic, _))| **topic == *named);
+        found.map(|(at, (_, step))| (at, *step)).ok_or_else(|| {
+            let topics = Vec::from_iter(self.topics.iter().map(|(topic, _)| &**topic)).join(", ");
+            let readers = if self.has_one_partition {
+                format!("but the plugin reads {topics}")
+            } else {
+                "which no step reads".to_owned()
+            };
+            CliError::new(format!("record {} has the topic {named}, {readers}", position + 1))
+                .next("correct the record, or add its topic to `inputs` in topic.toml")
+        })
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sources_are_merged_by_time_and_each_keeps_its_order() {
-        let records = [(None, 0, 10), (None, 0, 5), (None, 0, 30), (None, 1, 20), (Some("other"), 0, 7)];
-        let passing = |(at, (topic, partition, timestamp)): (usize, (Option<&str>, i32, i64))| {
-            Passing::new(
-                at,
-                JsonRecord { topic: topic.map(str::to_owned), partition, timestamp, ..JsonRecord::default() },
-            )
-        };
-        let all = merged(records.into_iter().enumerate().map(passing).collect());
-        assert_eq!(Vec::from_iter(all.iter().filter_map(|it| it.cause)), [4, 0, 1, 3, 2]);
-        assert!(all.iter().all(|it| it.partition == 0));
+/// Returns the topic of a file and the other inputs of its steps, each with the position of the first step that reads it.
+fn inputs_of(topic: &str, steps: &[&[LocalStep]]) -> Vec<(Arc<str>, usize)> {
+    let mut topics: Vec<(Arc<str>, usize)> = vec![(topic.into(), 0)];
+    for (at, step) in steps.iter().enumerate() {
+        for name in step.iter().flat_map(|it| &it.attachment.follow).flat_map(|follow| follow.input_names(topic)) {
+            if topics.iter().all(|(known, _)| **known != *name) {
+                topics.push((name.into(), at));
+            }
+        }
     }
+    topics
 }

@@ -3,14 +3,12 @@
 use crate::caller::CallerOptions;
 use crate::connector_test::ConnectorProject;
 use crate::query_test::QueryFile;
-use crate::typed::Shape;
 use clap::Args;
 use millrace_cli_base::error::CliError;
 use millrace_config::Problems;
 use millrace_config::builtin::Builtin;
 use millrace_files::TopicFile;
 use millrace_files::topic::{Component, PluginUse};
-use millrace_plugins::typed::PipelineTraits;
 use millrace_toolchains::{Sources, below};
 use std::path::{Path, PathBuf};
 
@@ -42,15 +40,6 @@ pub struct Project {
 }
 
 impl Project {
-    /// Returns what the plugin does, as far as schemas are concerned.
-    pub(crate) fn shape(&self) -> Shape {
-        let follow = self.plugin.follow.as_ref();
-        let config = serde_json::from_str(&self.plugin.config.value);
-        let outputs = follow.map(|follow| follow.outputs.value.clone()).unwrap_or_default();
-        let tags = PipelineTraits::tags_in(&config.unwrap_or_default());
-        Shape::new(self.plugin.stage, outputs, follow.is_some_and(|follow| follow.state.is_some()), tags)
-    }
-
     /// Reads the topic file of a project.
     ///
     /// # Errors

@@ -4,11 +4,11 @@
 
 use crate::exceptions;
 use crate::left_out;
-use crate::local::{attach, run_in_batches, stores};
+use crate::local::attach;
 use crate::project::Project;
 use crate::records::JsonRecord;
+use crate::schemas::Schemas;
 use crate::shadow::last_records;
-use crate::typed::Types;
 use millrace_cli_base::client::KafkaConnection;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::kafka::Record;
@@ -43,18 +43,19 @@ pub(crate) fn check(
     output: &mut Output,
 ) -> Result<(), CliError> {
     output.divert_text();
-    let (partitions, types) = connection.run(async |mut kafka| {
+    let (partitions, schemas) = connection.run(async |mut kafka| {
         kafka.read_committed();
         let names = (if project.file.view_of.is_some() { &project.topic } else { topic }, topic);
-        let types = Types::load((&mut kafka, &connection.http), names, Some(project.shape())).await?;
-        Ok((last_records(&mut kafka, topic, last, output).await?, types))
+        let outputs = project.plugin.follow.as_ref().map_or(&[][..], |follow| &follow.outputs.value);
+        let schemas = Schemas::load((&mut kafka, &connection.http), names, outputs).await?;
+        Ok((last_records(&mut kafka, topic, last, output).await?, schemas))
     })?;
     let places: Vec<_> =
         partitions.iter().flatten().map(|it| format!("{topic}/{}@{}", it.partition, it.offset)).collect();
     if places.is_empty() {
         return Err(CliError::new(format!("{topic} has no records")));
     }
-    let Pass { results, thrown, time, memory } = pass((project, types.as_ref()), &partitions, None)?;
+    let Pass { results, thrown, time, memory } = pass((project, schemas.as_ref()), &partitions, None)?;
     exceptions::show(&thrown, |at| places.get(at).cloned().unwrap_or_default(), output);
     let [dropped, rejected] =
         ["dropped", "rejected"].map(|name| results.iter().filter(|result| result.get(name).is_some()).count());
@@ -73,7 +74,7 @@ pub(crate) fn check(
     let repeats =
         [("the same results in a new instance", None), ("the same results with one record in each call", Some(0))];
     for (property, call_bytes) in repeats.into_iter().filter(|_| !faults_only) {
-        let others = pass((project, types.as_ref()), &partitions, call_bytes)?.results;
+        let others = pass((project, schemas.as_ref()), &partitions, call_bytes)?.results;
         let differences = places.iter().zip(&results).zip(&others).filter(|((_, first), other)| first != other);
         let differences: Vec<_> = differences
             .map(|((place, first), other)| (place, format!("\n- {}\n+ {}", shown(first), shown(other))))
@@ -88,27 +89,20 @@ pub(crate) fn check(
 
 /// Runs all records through a new instance. Each partition begins with an empty state.
 fn pass(
-    (project, types): (&Project, Option<&Types>),
+    (project, schemas): (&Project, Option<&Schemas>),
     partitions: &[Vec<Record>],
     call_bytes: Option<usize>,
 ) -> Result<Pass, CliError> {
-    let step = attach(project)?;
-    let attached = step.plugin();
-    Types::serve(types, [attached]);
-    let mut pass =
-        Pass { results: Vec::new(), thrown: Vec::new(), time: Duration::ZERO, memory: attached.idle_memory() };
+    let mut pipeline = attach(project, schemas)?;
+    pipeline.batch_bytes = call_bytes.unwrap_or(pipeline.batch_bytes);
+    let mut results = Vec::new();
     for records in partitions {
         let input: Vec<_> = records.iter().cloned().map(JsonRecord::from).collect();
-        let call_bytes = call_bytes.unwrap_or_else(|| attached.call_bytes());
-        pass.results.extend(Types::run(types, &input, |input| {
-            let (results, time) = run_in_batches(&step, &stores(project)?, input, call_bytes)?;
-            pass.time += time;
-            Ok(results)
-        })?);
-        pass.memory = pass.memory.max(attached.idle_memory());
+        pipeline.clear_states();
+        results.extend(pipeline.run(&input, false)?.of_plugin(0).0);
     }
-    pass.thrown = exceptions::take(&mut pass.results);
-    Ok(pass)
+    let (time, memory) = pipeline.cost();
+    Ok(Pass { thrown: exceptions::take(&mut results), results, time, memory })
 }
 
 /// Prints that a property holds, or prints the first records that violate it and fails.

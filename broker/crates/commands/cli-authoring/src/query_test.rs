@@ -10,8 +10,7 @@ use crate::query_inputs::{NearbyFiles, SampleTopic};
 use crate::records::JsonRecord;
 use crate::shadow::all_pipelines;
 use crate::topic_query::LocalTopicQuery;
-use crate::trial::{LocalPlugin, is_query_step};
-use crate::typed::{Shape, Types};
+use crate::trial::is_query_step;
 use millrace_api::bundle::Bundle;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::Output;
@@ -80,7 +79,6 @@ struct AttachedQuery {
     /// The topic whose records it gets.
     source: String,
     input: SampleTopic,
-    types: Option<Types>,
 }
 
 enum TestedQuery {
@@ -121,7 +119,7 @@ impl QueryTest {
         } else {
             let mut attached = AttachedQuery::start(file, &bundle, nearby.input_of(&file.topic)?, caller, builtins)?;
             nearby.notes.append(&mut attached.chain.left_out);
-            let is_produced = attached.chain.plugins.iter().any(|it| it.step.plugin.stage == Stage::Produce);
+            let is_produced = attached.chain.steps.iter().any(|it| it.plugin.stage == Stage::Produce);
             stored_input = Some(attached.source.clone()).filter(|_| !is_produced);
             TestedQuery::Attached(Box::new(attached))
         };
@@ -130,12 +128,15 @@ impl QueryTest {
 
     /// Takes the undeclared names that no record has had.
     pub fn take_absent_fields(&mut self) -> Vec<String> {
-        let (mut all, plugins) = match &mut self.query {
-            TestedQuery::Attached(query) => (Vec::new(), &query.chain.plugins),
+        let chain = match &mut self.query {
+            TestedQuery::Attached(query) => &query.chain,
             TestedQuery::OfTopic(query) => return std::mem::take(&mut query.absent_fields),
         };
-        for plugin in plugins.iter().filter(|it| is_query_step(&it.step.plugin)) {
-            plugin.attached().field_reports().if_changed(|fields| all.extend(fields.iter().map(ToString::to_string)));
+        let mut all = Vec::new();
+        for (_, plugin) in
+            chain.steps.iter().zip(chain.pipeline.plugins()).filter(|(step, _)| is_query_step(&step.plugin))
+        {
+            plugin.field_reports().if_changed(|fields| all.extend(fields.iter().map(ToString::to_string)));
         }
         all
     }
@@ -144,7 +145,7 @@ impl QueryTest {
     pub fn run(&mut self, records: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
         let results;
         (results, self.cost) = match &mut self.query {
-            TestedQuery::Attached(query) => (query.run(records.to_vec())?, query.chain.cost()),
+            TestedQuery::Attached(query) => (query.run(records.to_vec())?, query.chain.pipeline.cost()),
             TestedQuery::OfTopic(query) => query.run(records)?,
         };
         Ok(results)
@@ -164,31 +165,26 @@ impl AttachedQuery {
         let all = all_pipelines(&Vec::from_iter(resolved.iter().map(|(step, _)| step.clone())), &topic.name.value);
         let steps = all.iter().find(|steps| steps.iter().any(|step| is_query_step(&step.plugin)));
         let steps = steps.ok_or_else(|| CliError::of_path(&file.path, "no record of its topic reaches a query"))?;
+        let schemas = input.typed.as_ref().map(|(source, schemas)| schemas.around(source, topic));
+        let samples = (file.dir.as_path(), &*file.samples());
         let mut chain =
-            ProjectChain::of_steps((bundle, &resolved), steps, (&file.dir, &file.samples()), caller, builtins)?;
+            ProjectChain::of_steps((bundle, &resolved), steps, samples, schemas.as_ref(), caller, builtins)?;
         if all.len() > 1 {
             chain.left_out.push("of the pipelines of the file, only the first one with a query runs".to_owned());
         }
-        if caller.identity().is_none() && chain.plugins.iter().any(|plugin| plugin.attached().uses_caller()) {
+        if caller.identity().is_none() && chain.pipeline.plugins().any(|plugin| plugin.uses_caller()) {
             chain.left_out.push("without --caller, the query has a caller only for records with \"caller\"".to_owned());
         }
-        let shape = Shape::of(&Vec::from_iter(steps.iter().map(|step| &step.plugin)));
-        let types =
-            input.typed.as_ref().zip(shape).and_then(|((source, schemas), shape)| schemas.types(source, topic, shape));
-        Types::serve(types.as_ref(), chain.plugins.iter().map(LocalPlugin::attached));
-        Ok(Self { chain, source: topic.view_of.as_ref().unwrap_or(&topic.name).value.clone(), input, types })
+        Ok(Self { chain, source: topic.view_of.as_ref().unwrap_or(&topic.name).value.clone(), input })
     }
 
     fn run(&mut self, mut records: Vec<JsonRecord>) -> Result<Vec<Value>, CliError> {
         if let Some((file, schemas)) = &self.input.typed {
             schemas.encode(file, 1, &mut records)?;
         }
-        let mut at_end = Vec::new();
-        let results = Types::run(self.types.as_ref(), &records, |records| {
-            let mut results = self.chain.run(&self.source, records.to_vec())?;
-            at_end = results.split_off(records.len());
-            Ok(results)
-        })?;
-        Ok([results, at_end].concat())
+        for record in &mut records {
+            record.topic.take_if(|named| *named == self.source);
+        }
+        self.chain.run(&records)
     }
 }

@@ -7,6 +7,8 @@ use millrace_cli_topics::json::{Bytes, JsonHeader};
 use millrace_model::Timestamp;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::record::{NewRecord, RecordView};
+use millrace_plugin_host::Records;
+use millrace_plugins::sandbox::Trace;
 use millrace_plugins::{RecordOrigin, TracedRecords};
 use serde::{Deserialize, Serialize};
 
@@ -44,11 +46,6 @@ pub struct JsonRecord {
 }
 
 impl JsonRecord {
-    /// Returns it with a caller.
-    pub fn with_caller(self, caller: Option<JsonCaller>) -> Self {
-        Self { caller, ..self }
-    }
-
     /// Returns it with the topic, the partition and the offset of another record.
     pub fn with_origin_of(self, other: &Self) -> Self {
         Self { topic: other.topic.clone(), partition: other.partition, offset: other.offset, ..self }
@@ -64,7 +61,8 @@ impl JsonRecord {
             headers: HeaderSource::Pairs(&headers),
         };
         let offset = self.offset.or(position.try_into().ok()).unwrap_or(0);
-        records.push(record, RecordOrigin { topic, partition: self.partition, offset, time: 0 }).map_err(CliError::new)
+        let origin = RecordOrigin { topic, partition: self.partition, offset, time: 0 };
+        records.push(record, Trace { origin, number: Some(position) }).map_err(CliError::new)
     }
 
     fn header_pairs(&self) -> Vec<(&[u8], Option<&[u8]>)> {
@@ -115,6 +113,18 @@ impl From<Record> for JsonRecord {
             ..Self::default()
         }
     }
+}
+
+/// Returns records as the host gives them to a plugin.
+pub(crate) fn encode(input: &[JsonRecord]) -> Result<Records, CliError> {
+    let mut section = Vec::new();
+    for (offset_delta, record) in (0..).zip(input) {
+        record.append_to(offset_delta, &mut section)?;
+    }
+    let mut records = Records::default();
+    let count = i32::try_from(input.len()).unwrap_or(i32::MAX);
+    records.parse(section.into(), count, 0).map_err(CliError::new)?;
+    Ok(records)
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]

@@ -13,10 +13,11 @@
 
 use crate::caller::CallerOptions;
 use crate::left_out;
-use crate::pipeline::{self, Passing};
+use crate::local;
+use crate::pipeline::LocalStep;
 use crate::records::JsonRecord;
-use crate::trial::{LocalPlugin, Trial, is_query_step, name};
-use crate::typed::{Types, rejected};
+use crate::schemas::Schemas;
+use crate::trial::{Trial, is_query_step, name};
 use clap::Args;
 use millrace_api::{AttachmentInfo, ErrorKind, GenerationInfo, JoinInfo, TopicInfo};
 use millrace_cli_base::client::{Client, KafkaConnection};
@@ -33,6 +34,7 @@ use millrace_dead_letter_format::headers::{ATTACHMENT_HEADER, PLUGIN_HEADERS};
 use millrace_follow::{VersionHistory, origin_in_header};
 use millrace_metadata::{Stage, is_merged, topic_of_file};
 use millrace_model::Offset;
+use millrace_plugin_host::RuntimeOptions;
 use serde_json::{Value, json};
 
 /// Maximum number of results of open windows and timers that are printed.
@@ -107,9 +109,9 @@ impl Selected {
         Self { component_origin: origin.to_owned(), ..self }
     }
 
-    /// Starts the plugin. If the broker no longer has its component, it becomes the one that has replaced it.
-    async fn start(&mut self, trial: &mut Trial<'_>, topic: &TopicInfo) -> Result<LocalPlugin, CliError> {
-        let gone = match trial.start(&self.step(&topic.name), None).await {
+    /// Compiles the plugin. If the broker no longer has its component, it becomes the one that has replaced it.
+    async fn prepare(&mut self, trial: &mut Trial<'_>, topic: &TopicInfo) -> Result<LocalStep, CliError> {
+        let gone = match trial.prepare(&self.step(&topic.name), None).await {
             Err(error) if error.kind == Some(ErrorKind::NotFound) => {
                 format!("the broker no longer has the component of {}", self.attachment.plugin)
             }
@@ -122,7 +124,7 @@ impl Selected {
         self.attachment = successor.clone();
         self.component_origin = format!("{IN_FORCE}, because {gone}");
         self.config_origin = IN_FORCE;
-        trial.start(&self.step(&topic.name), None).await
+        trial.prepare(&self.step(&topic.name), None).await
     }
 }
 
@@ -152,7 +154,8 @@ pub fn replay(options: &ReplayOptions, builtins: &'static [Builtin], output: &mu
         };
         let source = stored_in(&topic)?;
         let caller = &options.caller;
-        let mut trial = Trial { kafka, client, http, topic: &topic.name, source, files: &[], caller, builtins };
+        let plugins = local::in_memory(builtins, RuntimeOptions::default())?;
+        let mut trial = Trial { kafka, client, http, topic: &topic.name, source, files: &[], caller, plugins };
         let input = with_origin(&topic.name, &mut record, selection.is_result);
         let results = selection.run(&mut trial, &topic, &input).await?;
         let mut shown = [record];
@@ -366,41 +369,35 @@ impl Selection {
         let is_chained = |_: &Selected, next: &Selected| next.is_later_step || next.attachment.stage != Stage::Follow;
         for chain in self.plugins.chunk_by_mut(is_chained) {
             let steps: Vec<_> = chain.iter().map(|it| it.step(&topic.name)).collect();
-            let types = trial.types(&steps, self.is_result).await?;
-            let mut left = steps.len();
-            let mut started = Vec::new();
+            let schemas = trial.schemas(&steps).await?.map(|it| Schemas { gets_results: self.is_result, ..it });
+            // The plugins before one that does not start still run.
+            let mut prepared = Vec::new();
+            let mut failure = None;
             for selected in chain {
-                started.push(selected.start(trial, topic).await);
-            }
-            Types::serve(types.as_ref(), started.iter().flatten().map(LocalPlugin::attached));
-            let decoded = types.as_ref().map_or(Ok(None), |types| types.decode(stored).map(|mut all| all.pop()))?;
-            let mut unreadable = decoded.clone().and_then(Result::err);
-            let first = decoded.unwrap_or_else(|| Ok(record.clone())).ok();
-            let mut passing = Vec::from_iter(first.map(|record| Passing::new(0, record)));
-            for started in started {
-                let input = std::mem::take(&mut passing);
-                left -= 1;
-                let mut results;
-                (passing, results) = match started {
-                    Ok(mut plugin) => pipeline::step(&mut plugin, input, true)?,
-                    Err(error) => {
-                        all.push(Replayed { result: json!({"not run": error.error}), at_end: Vec::new() });
-                        continue;
-                    }
-                };
-                results.extend(unreadable.take().map(rejected));
-                // Only what the last plugin returns is encoded.
-                if let Some(types) = types.as_ref().filter(|_| left == 0) {
-                    results.chunks_mut(1).try_for_each(|result| types.check(stored, result))?;
+                match selected.prepare(trial, topic).await {
+                    Ok(step) => prepared.extend(failure.is_none().then_some(step)),
+                    Err(error) => failure = failure.or(Some(error)),
                 }
-                let result = match results.as_slice() {
-                    [] => json!({"not run": "no record reaches it"}),
-                    [only] => only.clone(),
-                    several => json!(several),
+            }
+            let mut pipeline = loop {
+                match trial.start(&prepared, schemas.as_ref())? {
+                    Ok(pipeline) => break pipeline,
+                    Err((at, error)) => {
+                        prepared.truncate(at);
+                        failure = Some(error);
+                    }
+                }
+            };
+            let outcome = pipeline.run(if prepared.is_empty() { &[] } else { stored }, true)?;
+            for position in 0..steps.len() {
+                let (results, at_end) = outcome.of_plugin(position);
+                let result = match (results.as_slice(), failure.take_if(|_| position == prepared.len())) {
+                    (_, Some(error)) => json!({"not run": error.error}),
+                    ([], None) => json!({"not run": "no record reaches it"}),
+                    ([only], None) => only.clone(),
+                    (several, None) => json!(several),
                 };
-                let at_end = passing.iter().filter(|it| it.cause.is_none()).map(Passing::shown).collect();
                 all.push(Replayed { result, at_end });
-                passing.retain(|it| it.record.is_ok());
             }
         }
         Ok(all)

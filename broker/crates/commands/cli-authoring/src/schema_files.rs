@@ -2,16 +2,13 @@
 
 use crate::project::Project;
 use crate::records::JsonRecord;
-use crate::typed::{Shape, Types};
+use crate::schemas::Schemas;
 use millrace_cli_base::error::CliError;
 use millrace_cli_topics::json::Bytes;
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas};
 use millrace_config::{Problem, Problems};
 use millrace_files::schema_file::{parse_schemas, read_schema};
 use millrace_files::topic::{SourceFile, TopicFile};
-use millrace_metadata::Stage;
-use millrace_model::IntoOrdered as _;
-use millrace_plugins::typed::{TypedTopic, Typing};
 use millrace_registry::format_of;
 use millrace_schema::{
     Cached, Catalog, CatalogError, Fetch, Format, Part, Query, Reference, Registered, Schema, SchemaId, Writer, wire,
@@ -80,17 +77,14 @@ impl SchemaFiles {
     }
 
     /// Returns the schemas of a pipeline in the file `own`, which gets the records of `topic`. The two differ for a view.
-    pub fn types(self: &Arc<Self>, topic: &TopicFile, own: &TopicFile, shape: Shape) -> Option<Types> {
-        let [source, target] = [topic, own].map(|file| TypedTopic::new(&file.name.value, &file.configs()));
-        let as_json = millrace_metadata::VIEW_KEYS.map(|key| (key.to_owned(), "json".to_owned())).into_map();
-        let outputs = shape.outputs.iter().map(|name| TypedTopic::new(name, &as_json));
-        let targets = match shape.stage {
-            Stage::Follow if shape.outputs.is_empty() => vec![source.between_steps()],
-            Stage::Follow => outputs.collect(),
-            Stage::Produce | Stage::Fetch => vec![target],
-        };
-        let catalogs = [topic, own].map(|file| (file.name.value.clone(), Arc::clone(self) as Arc<dyn Catalog>)).into();
-        Types::new(Typing::new(shape.stage, source, targets, shape.traits), shape.outputs, catalogs)
+    pub fn around(self: &Arc<Self>, topic: &TopicFile, own: &TopicFile) -> Schemas {
+        Schemas {
+            topic: own.name.value.clone(),
+            source: topic.name.value.clone(),
+            configs: [topic, own].map(|file| (file.name.value.clone(), file.configs())).into(),
+            catalogs: [topic, own].map(|file| (file.name.value.clone(), Arc::clone(self) as Arc<dyn Catalog>)).into(),
+            gets_results: false,
+        }
     }
 
     fn find(&self, query: &Query) -> Option<Arc<Registered>> {
@@ -120,7 +114,7 @@ impl Catalog for SchemaFiles {
 
 /// If the topic file is typed and has schemas, encodes the JSON of the records under them and returns them. At the follow stage the results stay JSON,
 /// because the file does not describe the outputs.
-pub(crate) fn encode_input(project: &Project, records: &mut [JsonRecord]) -> Result<Option<Types>, CliError> {
+pub(crate) fn encode_input(project: &Project, records: &mut [JsonRecord]) -> Result<Option<Schemas>, CliError> {
     // The records of several inputs arrive as JSON, and the file has only the schemas of one.
     let has_inputs = project.plugin.follow.as_ref().is_some_and(|follow| !follow.inputs.value.is_empty());
     if has_inputs
@@ -131,5 +125,5 @@ pub(crate) fn encode_input(project: &Project, records: &mut [JsonRecord]) -> Res
     }
     let files = Arc::new(SchemaFiles::read(&project.file, &[])?);
     files.encode(&project.file, 1, records)?;
-    Ok(files.types(&project.file, &project.file, project.shape()))
+    Ok(Some(files.around(&project.file, &project.file)))
 }

@@ -7,10 +7,11 @@
 //! records whose outputs change are reported.
 
 use crate::caller::CallerOptions;
+use crate::pipeline::LocalPipeline;
 use crate::records::JsonRecord;
-use crate::trial::{LocalPlugin, Trial, name};
-use crate::typed::Types;
-use crate::{left_out, pipeline, query_inputs};
+use crate::results::as_one;
+use crate::trial::{Trial, name};
+use crate::{left_out, local, query_inputs};
 use clap::Args;
 use millrace_api::bundle::Bundle;
 use millrace_api::{AttachmentInfo, PluginInfo, ShadowRequest, TopicInfo};
@@ -33,6 +34,7 @@ use millrace_control_query_plan::{TopicColumns, expand_attached};
 use millrace_files::topic::parse_all;
 use millrace_metadata::{Command, Image, MetadataVersion, Plugin, REPARTITION_PREFIX, Stage};
 use millrace_model::IntoOrdered as _;
+use millrace_plugin_host::RuntimeOptions;
 use millrace_plugin_types::{PluginTotals, ShadowReport};
 use millrace_plugins::LONGEST_SHADOW;
 use serde::{Serialize, Serializer};
@@ -95,10 +97,9 @@ struct Produced<'a> {
 }
 
 /// Plugins of which each gets the output of the one before it.
-#[derive(Default)]
 struct Chain {
-    plugins: Vec<LocalPlugin>,
-    types: Option<Types>,
+    steps: Vec<FileStep>,
+    pipeline: LocalPipeline,
 }
 
 #[derive(Serialize)]
@@ -196,7 +197,7 @@ fn compare_locally(
             topic: &topic.name,
             source,
             files: &bundle.components,
-            builtins,
+            plugins: local::in_memory(builtins, RuntimeOptions::default())?,
             caller: &options.caller,
         };
         comparisons = start(&mut trial, in_force, new).await?;
@@ -247,11 +248,12 @@ async fn start(
     for pair in &pairs {
         let Some(first) = pair.iter().rev().flatten().next() else { continue };
         let has_inputs = pair.iter().flatten().any(|step| step.other_inputs().next().is_some());
-        let mut sides = [Chain::default(), Chain::default()];
+        let mut sides = Vec::new();
         let mut left_out = BTreeSet::new();
-        for (chain, steps) in sides.iter_mut().zip(pair) {
+        for steps in pair {
             // The records of several inputs are decoded before, each under the schemas of its topic.
-            chain.types = if has_inputs { None } else { trial.types(steps, false).await? };
+            let schemas = if has_inputs { None } else { trial.schemas(steps).await? };
+            let mut prepared = Vec::new();
             for (at, step) in steps.iter().enumerate() {
                 // Only the file has the secrets. They are those of the nearest plugin with this name.
                 let of_file =
@@ -259,12 +261,14 @@ async fn start(
                 let nearest = of_file.enumerate().min_by_key(|(other, (it, _))| {
                     (name(&it.plugin.plugin) != name(&step.plugin.plugin), other.abs_diff(at))
                 });
-                chain.plugins.push(trial.start(step, nearest.map(|(_, (_, config))| config)).await?);
+                prepared.push(trial.prepare(step, nearest.map(|(_, (_, config))| config)).await?);
                 let of = step.name().filter(|_| steps.len() > 1).map(|name| format!("{name}: ")).unwrap_or_default();
                 left_out.extend(left_out::of_attachment(step).into_iter().map(|note| format!("{of}{note}")));
             }
+            let pipeline = trial.start(&prepared, schemas.as_ref())?.map_err(|(_, error)| error)?;
+            sides.push(Chain { steps: steps.clone(), pipeline });
         }
-        let [in_force, new] = sides;
+        let Ok([in_force, new]) = <[Chain; 2]>::try_from(sides) else { continue };
         all.push(Comparison {
             stage: first.plugin.stage,
             name: first.name().map(str::to_owned),
@@ -364,23 +368,9 @@ pub(crate) async fn last_records(
     Ok(partitions)
 }
 
-impl Chain {
-    /// Returns the results of records, and with `ends` those of the end of the input.
-    fn run(&mut self, records: &[JsonRecord], ends: bool) -> Result<(Vec<Value>, Vec<Value>), CliError> {
-        Types::serve(self.types.as_ref(), self.plugins.iter().map(LocalPlugin::attached));
-        let mut at_end = Vec::new();
-        let results = Types::run(self.types.as_ref(), records, |records| {
-            let results;
-            (results, at_end) = pipeline::run(&mut self.plugins, records, ends)?;
-            Ok(results)
-        })?;
-        Ok((results, at_end))
-    }
-}
-
 impl Serialize for Chain {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.plugins.iter().map(|plugin| &plugin.totals))
+        serializer.collect_seq(self.pipeline.totals())
     }
 }
 
@@ -401,7 +391,7 @@ impl Comparison {
     /// Compares the records that were kept, with the last ones of the other inputs, and then the results of open
     /// windows and timers.
     async fn finish(&mut self, trial: &mut Trial<'_>, last: i64, output: &mut Output) -> Result<(), CliError> {
-        let steps = self.in_force.plugins.iter().chain(&self.new.plugins).map(|plugin| &plugin.step);
+        let steps = self.in_force.steps.iter().chain(&self.new.steps);
         let has_state = steps.clone().any(FileStep::has_state);
         let others: BTreeSet<String> = steps.flat_map(|step| step.other_inputs()).map(str::to_owned).collect();
         let mut own = self.kept.take().unwrap_or_default();
@@ -424,16 +414,9 @@ impl Comparison {
 
     fn compare(&mut self, input: &[JsonRecord], ends: bool) -> Result<(), CliError> {
         // Without a plugin, the follow stage has no output. The other stages leave the records unchanged.
-        let types = self.in_force.types.as_ref().or(self.new.types.as_ref());
-        let is_one_sided = self.in_force.plugins.is_empty() || self.new.plugins.is_empty();
-        let unchanged =
-            is_one_sided.then(|| Types::run(types, input, |all| Ok(all.iter().map(|it| json!(it)).collect())));
-        let [in_force, new] = [&mut self.in_force, &mut self.new].map(|chain| match (self.stage, &unchanged) {
-            (Stage::Follow, _) if chain.plugins.is_empty() => {
-                Ok((vec![json!({"dropped": true}); input.len()], Vec::new()))
-            }
-            (_, Some(unchanged)) if chain.plugins.is_empty() => unchanged.clone().map(|all| (all, Vec::new())),
-            _ => chain.run(input, ends),
+        let [in_force, new] = [&mut self.in_force, &mut self.new].map(|chain| match self.stage {
+            Stage::Follow if chain.steps.is_empty() => Ok((vec![json!({"dropped": true}); input.len()], Vec::new())),
+            _ => chain.pipeline.run(input, ends).map(|results| (results.of_records(), results.at_end())),
         });
         let (in_force, end_in_force) = in_force?;
         let (new, end_of_new) = new?;
@@ -448,8 +431,8 @@ impl Comparison {
         }
         if end_in_force != end_of_new {
             let same = end_in_force.iter().zip(&end_of_new).take_while(|(a, b)| a == b).count();
-            let [in_force, new] = [end_in_force, end_of_new]
-                .map(|all| pipeline::as_one(all.into_iter().skip(same).take(SHOWN).collect()));
+            let [in_force, new] =
+                [end_in_force, end_of_new].map(|all| as_one(all.into_iter().skip(same).take(SHOWN).collect()));
             self.differs_at_end = true;
             self.examples.push(Example { record: "at the end".to_owned(), in_force, new });
         }
@@ -462,8 +445,7 @@ impl Comparison {
         let end = if self.differs_at_end { "; those of open windows and timers differ at the end" } else { "" };
         let title = format!("{name}the {stage} stage: {different} of {records} results differ{end}");
         output.line(output.paint(Paint::Bold, title));
-        let totals = |chain: &Chain| chain.plugins.iter().map(|plugin| plugin.totals.clone()).collect::<Vec<_>>();
-        print_totals(&totals(&self.in_force), &totals(&self.new), output);
+        print_totals(&self.in_force.pipeline.totals(), &self.new.pipeline.totals(), output);
         self.left_out.iter().for_each(|note| output.note(printable(&format!("note: {note}"))));
         for Example { record, in_force, new } in &self.examples {
             output.line(record);

@@ -10,12 +10,11 @@
 use crate::caller::CallerOptions;
 use crate::chain_test::ProjectChain;
 use crate::connector_test::ConnectorProject;
-use crate::local::{attach, read, run, stores};
+use crate::local::{attach, read};
 use crate::project::{Project, ProjectOptions};
 use crate::properties::{self, SHOWN, TEST_FAILED};
 use crate::query_test::{QueryFile, QueryTest};
 use crate::records::JsonRecord;
-use crate::typed::Types;
 use crate::{cost, dev, exceptions, left_out, pitfalls, schema_files};
 use clap::Args;
 use millrace_cli_base::client::KafkaConnection;
@@ -88,30 +87,22 @@ pub fn test(options: &TestPluginOptions, builtins: &'static [Builtin], output: &
     let input = project.sources.path("test/input.jsonl");
     let expected = project.sources.path("test/expected.jsonl");
     let mut records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
-    let types = schema_files::encode_input(&project, &mut records)?;
-    let step = attach(&project)?;
-    let attached = step.plugin();
-    Types::serve(types.as_ref(), [attached]);
+    let schemas = schema_files::encode_input(&project, &mut records)?;
+    let mut pipeline = attach(&project, schemas.as_ref())?;
+    let outcome = pipeline.run(&records, false)?;
     if options.cost {
-        let records = types
-            .map_or(Ok(records.clone()), |it| it.decode(&records).map(|all| all.into_iter().flatten().collect()))?;
-        return cost::measure(&project, &records, &options.batches, output);
+        return cost::measure(&project, &outcome.given, &options.batches, output);
     }
-    let mut time = Duration::ZERO;
-    let mut results = Types::run(types.as_ref(), &records, |records| {
-        let results;
-        (results, time) = run(&step, &stores(&project)?, records)?;
-        for warning in pitfalls::warnings(&project, attached.kind(), records, &results) {
-            output.note(format!("warning: {warning}"));
-        }
-        Ok(results)
-    })?;
+    let (mut results, _) = outcome.of_plugin(0);
+    for warning in pipeline.plugins().flat_map(|it| pitfalls::warnings(&project, it.kind(), &outcome.given, &results)) {
+        output.note(format!("warning: {warning}"));
+    }
     exceptions::show(&exceptions::take(&mut results), |at| format!("{}:{}", input.display(), at + 1), output);
-    if attached.uses_caller() && options.caller.identity().is_none() && records.iter().all(|it| it.caller.is_none()) {
+    let uses_caller = pipeline.plugins().any(|plugin| plugin.uses_caller());
+    if uses_caller && options.caller.identity().is_none() && records.iter().all(|it| it.caller.is_none()) {
         output.note("note: the plugin uses the caller and gets none; name one with --caller, or with \"caller\" in test/input.jsonl");
     }
-    let used = (time, attached.idle_memory());
-    conclude(&results, (&input, &expected), used, &left_out, options.update, output)
+    conclude(&results, (&input, &expected), pipeline.cost(), &left_out, options.update, output)
 }
 
 /// `millrace plugin test --chain`
@@ -120,9 +111,9 @@ fn test_chain(project: &Project, updates: bool, output: &mut Output) -> Result<(
     let records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
     let mut chain = ProjectChain::start(project, output)?;
     chain.left_out.iter().for_each(|note| output.note(format!("note: {note}")));
-    let mut results = chain.run(&project.topic, records)?;
+    let mut results = chain.run(&records)?;
     exceptions::show(&exceptions::take(&mut results), |at| format!("{}:{}", input.display(), at + 1), output);
-    conclude(&results, (&input, &expected), chain.cost(), &chain.left_out, updates, output)
+    conclude(&results, (&input, &expected), chain.pipeline.cost(), &chain.left_out, updates, output)
 }
 
 /// `millrace plugin test` for a topic file with a query.

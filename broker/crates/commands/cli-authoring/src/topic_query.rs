@@ -3,13 +3,14 @@
 //! The records arrive one at a time in the order of their file, and the stream time is the largest of their times so far. A
 //! faulty record gets that as its result under every fault policy.
 
+use crate::caller::CallerOptions;
 use crate::chain_test::{NO_STORE, built_in_store};
 use crate::local;
-use crate::pipeline::as_one;
+use crate::pipeline::LocalPipeline;
 use crate::query_inputs::SampleTopic;
 use crate::records::JsonRecord;
+use crate::results::as_one;
 use crate::shadow::image_with;
-use crate::typed::{Shape, rejected};
 use millrace_api::bundle::Bundle;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::progress::progress;
@@ -19,7 +20,6 @@ use millrace_config::builtin::Builtin;
 use millrace_control_queries::{PlanRunner, RunnerOptions, RunnerOutput, resolve_functions};
 use millrace_files::TopicFile;
 use millrace_files::query::STATE;
-use millrace_metadata::Stage;
 use millrace_model::IntoOrdered as _;
 use millrace_plugin_host::{CancelToken, RuntimeOptions};
 use millrace_plugins::{Plugins, TracedRecords};
@@ -112,13 +112,19 @@ impl LocalTopicQuery {
             CliError::new(format!("record {line} names no topic that the query reads"))
                 .next(format!("give it a \"topic\" among {names}"))
         })?;
-        let mut records = [sample.clone()];
-        let shape = Shape::new(Stage::Follow, Vec::new(), false, Vec::new());
+        let mut records = [JsonRecord { topic: None, ..sample.clone() }];
         let Some((file, schemas)) = &topic.typed else { return Ok((name, sample.clone())) };
         schemas.encode(file, line, &mut records)?;
-        let decoded = schemas.types(file, file, shape).map(|types| types.decode(&records)).transpose()?;
-        let record = decoded.and_then(|mut all| all.pop()).unwrap_or_else(|| Ok(sample.clone()));
-        Ok((name, record.map_err(|reason| CliError::new(format!("record {line}: {reason}")))?))
+        let decoder = LocalPipeline::start(
+            &self.plugins,
+            name,
+            &[],
+            Some(&schemas.around(file, file)),
+            &CallerOptions::default(),
+        )?;
+        let decoded = decoder.map_err(|(_, error)| CliError::new(error))?.run(&records, false)?.of_records().pop();
+        let record = serde_json::from_value::<JsonRecord>(decoded.unwrap_or_default());
+        Ok((name, record.map_err(|error| CliError::new(format!("record {line}: {error}")))?.with_origin_of(sample)))
     }
 }
 
@@ -129,7 +135,7 @@ fn drain(runner: &mut PlanRunner) -> Result<Vec<Value>, CliError> {
         runner.work(&CancelToken::default()).map_err(CliError::new)?
     {
         all.extend(results.iter().map(|(record, _)| json!(JsonRecord::from(&record))));
-        all.extend(faults.into_iter().map(|(_, reason)| rejected(reason)));
+        all.extend(faults.into_iter().map(|(_, reason)| json!({"rejected": reason})));
         all.extend((late > 0).then(|| json!({"late": true})));
         if all.len() > MAX_RESULTS {
             return Err(CliError::new(format!("the query has more than {MAX_RESULTS} results at once"))

@@ -1,9 +1,9 @@
-//! Runs the plugins of a topic on this machine, for `millrace plugin replay` and `shadow`. Nothing changes on the broker.
+//! Starts the plugins that a broker has shown on this machine, for `millrace plugin replay` and `shadow`. Nothing changes on the broker.
 
 use crate::caller::CallerOptions;
 use crate::local;
-use crate::records::JsonRecord;
-use crate::typed::{Shape, Types};
+use crate::pipeline::{LocalPipeline, LocalStep};
+use crate::schemas::Schemas;
 use millrace_api::AttachmentInfo;
 use millrace_api::bundle::ComponentFile;
 use millrace_cli_base::client::{Client, Connection};
@@ -11,13 +11,10 @@ use millrace_cli_base::error::CliError;
 use millrace_cli_base::kafka::Kafka;
 use millrace_cli_base::steps::FileStep;
 use millrace_cli_topics::typed::Reader;
-use millrace_config::builtin::Builtin;
 use millrace_files::query;
-use millrace_metadata::{Attachment, FaultPolicy, Grants, HostGrants, LookupTable, PluginReference, topic_of_file};
-use millrace_plugin_host::{Attachment as Attached, KeyedStore, Plugin, RuntimeOptions, Stores};
-use millrace_plugin_types::PluginTotals;
-use millrace_plugins::{AttachmentFault, SandboxStep};
-use serde::Deserialize as _;
+use millrace_metadata::{Attachment, Grants, HostGrants, LookupTable, PluginReference, topic_of_file};
+use millrace_plugin_host::{KeyedStore, Plugin};
+use millrace_plugins::{AttachmentError, AttachmentFault, Plugins};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -32,24 +29,13 @@ pub(crate) struct Trial<'a> {
     /// The components that the broker may not have.
     pub files: &'a [ComponentFile],
     pub caller: &'a CallerOptions,
-    pub builtins: &'static [Builtin],
-}
-
-/// A plugin that runs on this machine.
-pub(crate) struct LocalPlugin {
-    pub step: FileStep,
-    running: SandboxStep,
-    on_fault: FaultPolicy,
-    state_bytes: Option<u64>,
-    states: BTreeMap<i32, KeyedStore>,
-    pub table: Option<KeyedStore>,
-    caller: CallerOptions,
-    pub totals: PluginTotals,
+    pub plugins: Plugins,
 }
 
 impl Trial<'_> {
-    /// Starts a plugin. It gets its secrets from the config `known`. The error has the kind `NotFound` if the broker lacks the component.
-    pub async fn start(&mut self, step: &FileStep, known: Option<&Value>) -> Result<LocalPlugin, CliError> {
+    /// Compiles a plugin, and reads its table. It gets its secrets from the config `known`. The error has the kind `NotFound` if the broker
+    /// lacks the component.
+    pub async fn prepare(&mut self, step: &FileStep, known: Option<&Value>) -> Result<LocalStep, CliError> {
         let plugin = &step.plugin;
         let config = config_of(plugin, known)?;
         let downloaded;
@@ -60,19 +46,27 @@ impl Trial<'_> {
                 &downloaded
             }
         };
-        let mut started = LocalPlugin::start(step, &config, component, self.caller, self.builtins, false)?;
+        let mut prepared = compiled(&self.plugins, step, &config, component)?;
         if let Some(table) = plugin.lookup_table() {
-            started.table = Some(self.read_table(table).await?);
+            prepared.table = Some(self.read_table(table).await?);
         }
-        Ok(started)
+        Ok(prepared)
     }
 
-    /// Returns the schemas of a pipeline, unless nothing is typed. With `gets_results`, its records come from an
-    /// earlier step.
-    pub async fn types(&mut self, steps: &[FileStep], gets_results: bool) -> Result<Option<Types>, CliError> {
-        let plugins: Vec<_> = steps.iter().map(|step| &step.plugin).collect();
-        let shape = Shape::of(&plugins).map(|shape| Shape { gets_results, ..shape });
-        Types::load((&mut self.kafka, self.http), (self.topic, self.source), shape).await
+    /// Returns the schemas of a pipeline, unless nothing is typed.
+    pub async fn schemas(&mut self, steps: &[FileStep]) -> Result<Option<Schemas>, CliError> {
+        let outputs = steps.last().map_or(&[][..], |last| &last.plugin.outputs);
+        Schemas::load((&mut self.kafka, self.http), (self.topic, self.source), outputs).await
+    }
+
+    /// Starts a pipeline. The inner error has the position of a plugin that does not start.
+    pub fn start(
+        &self,
+        steps: &[LocalStep],
+        schemas: Option<&Schemas>,
+    ) -> Result<Result<LocalPipeline, (usize, CliError)>, CliError> {
+        let started = LocalPipeline::start(&self.plugins, topic_of_file(self.topic), steps, schemas, self.caller)?;
+        Ok(started.map_err(|(at, error)| (at, start_error(steps, at, error))))
     }
 
     async fn read_table(&mut self, lookup: &LookupTable) -> Result<KeyedStore, CliError> {
@@ -135,93 +129,29 @@ fn attachment_of(shown: &AttachmentInfo, config: &Value, compiled: &Plugin) -> A
     }
 }
 
-impl LocalPlugin {
-    pub fn attached(&self) -> &Attached {
-        self.running.plugin()
-    }
-
-    /// Starts a plugin, without a table. With `shows_exceptions`, its results carry those, and the caller must take them.
-    pub fn start(
-        step: &FileStep,
-        config: &Value,
-        component: &[u8],
-        caller: &CallerOptions,
-        builtins: &'static [Builtin],
-        shows_exceptions: bool,
-    ) -> Result<Self, CliError> {
-        let plugin = &step.plugin;
-        let failed = |reason: &dyn std::fmt::Display| CliError::new(format!("{}: {reason}", plugin.plugin));
-        let plugins = local::in_memory(builtins, RuntimeOptions { shows_exceptions, ..RuntimeOptions::default() })?;
-        let compiled = local::compile(&plugins, "the plugin", component)?.map_err(|error| failed(&error))?;
-        let attachment = attachment_of(plugin, config, &compiled);
-        let running =
-            local::start(&plugins, topic_of_file(&step.topic), &attachment)?.map_err(|error| match error.cause {
-                AttachmentFault::Secret(reason) => failed(&format!("on this machine, {reason}")),
-                cause => failed(&cause),
-            })?;
-        let follow = plugin.follow.as_ref();
-        Ok(Self {
-            step: step.clone(),
-            running,
-            on_fault: plugin.on_fault,
-            state_bytes: follow.and_then(|follow| follow.state_bytes),
-            states: BTreeMap::new(),
-            table: None,
-            caller: caller.clone(),
-            totals: PluginTotals { plugin: plugin.plugin.clone(), ..PluginTotals::default() },
-        })
-    }
-
-    fn stores(&mut self, partition: i32) -> Stores {
-        let state = self
-            .state_bytes
-            .map(|limit| self.states.entry(partition).or_insert_with(|| KeyedStore::new(limit)).clone());
-        Stores { state, table: self.table.clone(), caller: self.caller.identity(), origins: None }
-    }
-
-    /// Returns what an aggregate emits in calls without records, as the time of a partition advances to `until`.
-    pub fn wake(&mut self, partition: i32, until: i64) -> Vec<Result<JsonRecord, Value>> {
-        let stores = self.stores(partition);
-        if !stores.state.as_ref().is_some_and(|state| state.is_due(until)) {
-            return Vec::new();
-        }
-        outside_task(|| local::wake(&self.running, &stores, until))
-    }
-
-    /// Returns the partitions in which it has a state.
-    pub fn partitions(&self) -> Vec<i32> {
-        self.states.keys().copied().collect()
-    }
-
-    /// Returns the results for records of one partition. The state is empty at first.
-    pub fn run(&mut self, partition: i32, input: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
-        let stores = self.stores(partition);
-        // An instance that fails is discarded, so there may be none to measure afterwards.
-        let memory_before = self.attached().idle_memory();
-        let (results, time) = outside_task(|| local::run(&self.running, &stores, input))?;
-        let PluginTotals { records, dropped, rejected, faults, seconds, memory_bytes, .. } = &mut self.totals;
-        for (total, name) in [(dropped, "dropped"), (rejected, "rejected"), (faults, "fault")] {
-            *total += results.iter().filter(|result| result.get(name).is_some()).count() as u64;
-        }
-        *records += input.len() as u64;
-        *seconds += time.as_secs_f64();
-        *memory_bytes = self.running.plugin().idle_memory().max(memory_before).max(*memory_bytes);
-        Ok(results)
-    }
-
-    /// Applies the fault policy to the result for a record. Returns the records that the next plugin gets, or else the result as an error.
-    pub fn outputs(&self, input: &JsonRecord, result: &Value) -> Vec<Result<JsonRecord, Value>> {
-        if self.on_fault == FaultPolicy::Pass && result.get("rejected").or(result.get("fault")).is_some() {
-            return vec![Ok(input.clone())];
-        }
-        let all = result.get("emitted").and_then(Value::as_array).map_or(std::slice::from_ref(result), Vec::as_slice);
-        all.iter().map(|one| JsonRecord::deserialize(one).map_err(|_| one.clone())).collect()
-    }
+/// Compiles the plugin of a step. It has no table yet.
+pub(crate) fn compiled(
+    plugins: &Plugins,
+    step: &FileStep,
+    config: &Value,
+    component: &[u8],
+) -> Result<LocalStep, CliError> {
+    let compiled = local::compile(plugins, "the plugin", component)?;
+    let compiled = compiled.map_err(|error| CliError::new(format!("{}: {error}", step.plugin.plugin)))?;
+    Ok(LocalStep {
+        attachment: attachment_of(&step.plugin, config, &compiled),
+        is_internal: step.is_internal(),
+        table: None,
+    })
 }
 
-/// Calls a plugin on another thread, because that of a task cannot wait for one with grants.
-fn outside_task<T: Send>(call: impl FnOnce() -> T + Send) -> T {
-    std::thread::scope(|scope| scope.spawn(call).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+/// Returns the error for the step at a position, which does not start.
+pub(crate) fn start_error(steps: &[LocalStep], at: usize, error: AttachmentError) -> CliError {
+    let plugin = steps.get(at).map(|step| step.attachment.plugin.to_string()).unwrap_or_default();
+    CliError::new(match error.cause {
+        AttachmentFault::Secret(reason) => format!("{plugin}: on this machine, {reason}"),
+        cause => format!("{plugin}: {cause}"),
+    })
 }
 
 /// Returns the name in `name@version`.

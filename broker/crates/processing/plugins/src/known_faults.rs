@@ -13,7 +13,7 @@ use millrace_schema::Part;
 use std::collections::BTreeMap;
 
 /// The records that a plugin has got or has returned, and their number.
-pub(super) type Snapshot = (Bytes, i32);
+pub(crate) type Snapshot = (Bytes, i32);
 
 /// A record at fault.
 #[derive(Debug)]

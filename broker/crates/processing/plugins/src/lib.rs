@@ -43,7 +43,7 @@ mod owners;
 mod pipeline;
 mod refusals;
 mod run;
-mod sandbox;
+pub mod sandbox;
 mod shadow;
 mod stage;
 mod stage_problems;
@@ -55,20 +55,18 @@ pub mod typed;
 
 pub use components::{ComponentBackup, ComponentError, Components};
 pub use connector_descriptions::{ConnectorDescription, describe_connector};
-pub use descriptions::traits_of;
+pub use descriptions::{traits_of, window_lifetime};
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
 pub use node_access::{NodeAccess, TopicAccess};
 pub use pipeline::{Diagnosis, Processed};
-pub use sandbox::{
-    END_OF_INPUT, SANDBOX_MEMORY, Sandbox, SandboxOutput, SandboxStep, StepError, StepOutput, TracedRecords,
-};
+pub use sandbox::{SANDBOX_MEMORY, TracedRecords};
 pub use shadow::LONGEST_SHADOW;
 pub use stage::{Halt, TopicStage};
 pub use table::{Table, TableError, TableFiles};
 
 pub use millrace_plugin_host::{
-    KeyChange, KeyedStore, RecordOrigin, RecordOrigins, ResultOrdering, Route, RoutePartition, StoredValue, Stores,
-    Values, allocator, description, window_lifetime,
+    KeyChange, KeyedStore, Kind, RecordOrigin, RecordOrigins, ResultOrdering, Route, RoutePartition, StoredValue,
+    Stores, Values, allocator, description,
 };
 
 use futures::FutureExt;
@@ -86,7 +84,7 @@ use millrace_model::{Clock, IntoOrdered as _, TopicId, lock};
 use millrace_partition::{BatchStage, StageProvider};
 use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Failure};
 use millrace_plugin_host::inline::InlineBudget;
-use millrace_plugin_host::{Attachment as Attached, GuestThreads, Kind, Lane, Plugin, Runtime};
+use millrace_plugin_host::{Attachment as Attached, GuestThreads, Lane, Plugin, Runtime};
 use millrace_plugin_types::{AttachmentOptions, Limits, RefusalInfo};
 use millrace_problems::Problems;
 use millrace_schema::Catalogs;
@@ -496,7 +494,10 @@ fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static s
 
 /// Refuses several outputs for a plugin that would write only to the first.
 fn check_outputs(plugin: &Plugin, attachment: &Attachment) -> Result<(), AttachmentFault> {
-    let reason = match plugin.kind().filter(|_| attachment.outputs.len() > 1) {
+    if attachment.routed().is_some() && plugin.kind() == Some(Kind::Router) {
+        return Err(AttachmentFault::Outputs("a router chooses among its `outputs`, so it has no `routed-outputs`"));
+    }
+    let reason = match plugin.kind().filter(|_| attachment.outputs_in_file().len() > 1) {
         Some(Kind::Aggregate) if !plugin.chooses_outputs() => {
             "this aggregate does not choose the outputs of its results, so it can have only one"
         }

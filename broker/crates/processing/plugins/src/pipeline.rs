@@ -8,6 +8,7 @@
 //!
 //! The result of a view may end before its batch does. It then has a lower last offset, and the consumer asks for the rest.
 
+mod routed;
 mod typed;
 
 use super::known_faults::{KnownFaults, Snapshot};
@@ -18,7 +19,7 @@ use super::typed::{Describer, Hiding, PlannedStep, Session, Turn, Typing, Typing
 use super::{AttachmentError, Halt, PluginsInner, Table};
 use bytes::Bytes;
 use millrace_metadata::{Attachment, FaultPolicy, Grants, QUERY_STAGE, Stage, is_merged};
-use millrace_metrics::{Metrics, PluginMetrics, RecordBalance};
+use millrace_metrics::{Metrics, PluginMetrics, PluginUsage, RecordBalance};
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::builder::Section;
 use millrace_model::codec::{CodecError, Compression};
@@ -29,7 +30,8 @@ use millrace_plugin_host::inline::{self, Attempt, InlinePolicy, RunMode};
 use millrace_plugin_host::{
     Applied, Attachment as Attached, CallerIdentity, CancelToken, RecordOrigins, Records, Route, Stores,
 };
-use millrace_plugin_types::{Effect, RefusalInfo};
+use millrace_plugin_types::{Effect, PluginTotals, RefusalInfo};
+use routed::Routing;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -44,6 +46,7 @@ pub(super) struct Pipeline {
     pub(super) plugins: Arc<PluginsInner>,
     stage: Stage,
     retracts: bool,
+    pub(super) routing: Option<Routing>,
     pub(super) attachments: Vec<(Attached, Arc<AttachmentState>)>,
     /// It is there if a plugin has asked for the types of fields.
     pub(super) describer: Option<Describer>,
@@ -120,6 +123,13 @@ impl AttachmentState {
             })
         };
         attachments.iter().enumerate().map(state).collect()
+    }
+
+    /// Returns what the plugin has done so far. It has had at least so many bytes of memory.
+    pub(super) fn totals(&self, memory: u64) -> PluginTotals {
+        let PluginUsage { plugin, records, dropped, refused, failed, seconds, memory_bytes, .. } = self.metrics.usage();
+        let memory_bytes = memory_bytes.max(memory);
+        PluginTotals { plugin, records, dropped, rejected: refused, faults: failed, seconds, memory_bytes }
     }
 
     /// Returns what happens to refused records.
@@ -217,6 +227,8 @@ pub struct Diagnosis {
     pub failed: BTreeSet<i32>,
     /// The texts and stacks of its exceptions.
     pub exceptions: BTreeMap<i32, String>,
+    /// The records that each plugin has got.
+    pub given: Vec<Snapshot>,
 }
 
 /// The result of a batch.
@@ -239,6 +251,10 @@ pub struct Processed {
     /// The records whose results do not fit the schema of their output, at the follow stage. The batch does not have them, and the fault policy is
     /// not applied yet.
     pub unfit: Vec<RecordRejection>,
+    /// The records whose results name topics that are no outputs yet, by those names. The batch does not have these results.
+    pub unrouted: BTreeMap<String, Vec<i32>>,
+    /// In a sandbox, the results for the next step, if the batch has JSON in place of their typed keys and values.
+    pub passed_on: Option<Snapshot>,
     /// The outputs of each record, if the plugin is a router, or an aggregate with several outputs.
     pub routes: Vec<Route>,
     /// The offset delta of the first record that is left for the next run. It is never that of the first record.
@@ -372,6 +388,7 @@ impl Pipeline {
             plugins,
             stage,
             retracts,
+            routing: attachments.last().and_then(Routing::of),
             attachments: started,
             describer,
             later_describer,
@@ -598,13 +615,15 @@ impl BatchRun<'_> {
             if position > 0 {
                 self.pipeline.plugins.threads.next_share();
             }
+            processed.diagnosis.given.extend(state.is_for_author.then(|| snapshot(records)));
             let (tally, result) = AttachmentRun::new(self, (position, attached, state), records, faults).run();
             match self.mode {
                 RunMode::Inline => self.withheld.borrow_mut().push(tally),
                 RunMode::GuestThread => tally.show(state, self),
             }
             let RunResult { mut applied, refusals, dropped, late, deferred: rest, balance, diagnosis } = result?;
-            processed.diagnosis = diagnosis;
+            processed.diagnosis.failed.extend(diagnosis.failed);
+            processed.diagnosis.exceptions.extend(diagnosis.exceptions);
             deferred = rest.or(deferred);
             processed.balances.push(balance);
             processed.dropped.extend(dropped);
@@ -623,6 +642,9 @@ impl BatchRun<'_> {
                 changed = Some(replace(records, applied, self.base)?);
             }
             snapshots.extend(faults.is_typed.then(|| snapshot(records)));
+        }
+        if let Some(routing) = &self.pipeline.routing {
+            changed = Some(self.route(routing, records, &mut processed)?);
         }
         Ok(Passed { processed, changed, deferred, snapshots })
     }

@@ -6,48 +6,80 @@
 //! - A sandbox has instances of its own. It changes no log, refusal, dead letter or metric of the node.
 //! - Its plugins reach no network and no directory, whatever their attachments grant, except on their author's machine.
 //! - Its jobs have no slot and a low priority, so the plugins of topics do not wait for them.
-//! - It handles all records of a batch, and names each refused one under every fault policy.
+//! - It names each refused record under every fault policy.
 
-mod step;
+mod output;
+mod runner;
 mod traced;
 
-pub use step::{SandboxStep, StepError, StepOutput};
-pub use traced::TracedRecords;
+pub use output::{Refusal, StepOutput};
+pub use runner::{Destination, Observer, Portion, Runner, Step, StepRun};
+pub use traced::{Trace, TracedRecords};
 
 use super::pipeline::{AttachmentState, BatchTypes, Pipeline, Processed};
 use super::stage::windows::wake;
-use super::typed::{Describer, Typing};
-use super::{AttachmentError, Plugins, check_support, job};
+use super::typed::{Describer, Session, Typing};
+use super::{AttachmentError, Plugins, check_support, job, traits_of};
 use futures::future::BoxFuture;
 use millrace_metadata::{Attachment, FaultPolicy, Grants, Image, Limits, Stage};
 use millrace_metrics::Metrics;
-use millrace_model::Batch;
-use millrace_partition::{RecordRejection, StageContext, StageOutcome};
-use millrace_plugin_host::{CancelToken, KeyedStore, Lane, Route, Stores};
-use millrace_plugin_types::Effect;
+use millrace_model::{PartitionId, Timestamp};
+use millrace_partition::{RecordOffsets, StageContext, StageOutcome};
+use millrace_plugin_host::{Attachment as Attached, CancelToken, KeyedStore, Kind, Lane, RecordOrigins, Stores};
+use millrace_plugin_types::{Effect, PluginTotals};
+use millrace_schema::{Catalog, CatalogError};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use thiserror::Error;
 
 /// The most memory of a plugin in a sandbox, in bytes.
 pub const SANDBOX_MEMORY: u64 = 128 << 20;
 
-/// The time up to which a trial closes windows and fires timers after its last record. No sum of times overflows there.
-pub const END_OF_INPUT: i64 = i64::MAX / 4;
-
-/// Started plugins that belong to no topic.
-pub struct Sandbox {
-    pipeline: Pipeline,
-    typing: Arc<Typing>,
+/// The reason why a sandbox cannot run. No single record is to blame for it.
+#[derive(Debug, Error)]
+pub enum StepError {
+    /// A plugin has asked for more runs without records than its step allows.
+    #[error("further timers are left out, because there are too many")]
+    TooManyTimers,
+    /// The text has the reason.
+    #[error("{0}")]
+    Failed(String),
 }
 
-/// What the plugins of a sandbox make of a batch.
-#[derive(Debug, Default)]
-pub struct SandboxOutput {
-    /// The results, each with the offset delta of its record, and with JSON in place of typed keys and values.
-    pub batch: Option<Batch>,
-    /// Their outputs, if a router has chosen them.
-    pub routes: Vec<Route>,
-    /// The refused records, each with the position of the plugin at fault. Under `pass`, they have results, too.
-    pub refusals: Vec<(Option<usize>, RecordRejection)>,
+impl StepError {
+    fn of(reason: impl ToString) -> Self {
+        Self::Failed(reason.to_string())
+    }
+}
+
+/// For whom plugins run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// A query or a search. Under the fault policy `halt`, the results end at the first fault.
+    Query,
+    /// A trial of a topic file. Late records count as refused.
+    Trial,
+    /// The author of a plugin, on their own machine. The plugin keeps its grants, and its log is shown.
+    Author,
+}
+
+/// Started plugins of one stage that belong to no topic.
+pub struct Sandbox {
+    pipeline: Pipeline,
+    attachments: Vec<Attachment>,
+    typing: Arc<Typing>,
+    /// The schemas by the names of their topics, if they are not those of the node.
+    catalogs: Option<BTreeMap<String, Arc<dyn Catalog>>>,
+    /// The session of a run that has lacked a schema.
+    pending: Option<Session>,
+    context: StageContext,
+    /// The topics that the origins of records refer to. There are none before the follow stage, where a record has no place yet.
+    topics: Option<Vec<Arc<str>>>,
+    state_bytes: Option<u64>,
+    table: Option<KeyedStore>,
+    halts: bool,
+    /// The memory of each plugin at the start. An instance that fails is discarded, so there may be none to measure later.
+    first_memory: Vec<u64>,
 }
 
 impl Plugins {
@@ -63,40 +95,80 @@ impl Plugins {
         })
     }
 
-    /// Starts plugins of one stage. `image` says which topics are typed.
+    /// Starts plugins of one stage of the first of these topics. They get records as they are, until [`Sandbox::set_typing`].
     ///
     /// # Errors
     /// Fails with the position and the error of a plugin that does not start.
     pub fn sandbox<'a>(
         &'a self,
-        image: &'a Image,
-        (topic, stage): (&'a str, Stage),
+        topics: &'a [Arc<str>],
         attachments: &'a [Attachment],
+        purpose: Purpose,
     ) -> BoxFuture<'a, Result<Sandbox, (usize, AttachmentError)>> {
         Box::pin(async move {
-            let topic = Arc::<str>::from(topic);
-            let confined: Vec<_> = attachments.iter().map(confined).collect();
-            attachments.iter().enumerate().try_for_each(|(at, it)| check_support(it).map_err(|error| (at, error)))?;
-            let naming: Vec<_> = attachments.iter().map(naming_refusals).collect();
+            let topic = topics.first().cloned().unwrap_or_default();
+            let mut started = Vec::new();
+            for (at, attachment) in attachments.iter().enumerate() {
+                started.push(self.start_in_sandbox(&topic, attachment, purpose).await.map_err(|error| (at, error))?);
+            }
+            let naming: Vec<_> =
+                attachments.iter().zip(&started).map(|(it, attached)| as_it_runs(it, attached)).collect();
             let mut states = AttachmentState::all(&Metrics::new(), &topic, &naming, &[]);
-            for state in states.iter_mut().filter_map(Arc::get_mut) {
-                state.can_defer = false;
-                state.defers_when_slow = false;
-                state.late = Effect::DeadLettered;
-            }
-            let error = match Pipeline::start(Arc::clone(&self.0), (&topic, stage), &confined, states).await {
-                Ok(pipeline) => {
-                    let typing = Typing::in_image(image, &topic, stage, &naming);
-                    return Ok(Sandbox { pipeline: pipeline.into_shadow(), typing });
+            for (state, attached) in states.iter_mut().filter_map(Arc::get_mut).zip(&started) {
+                state.is_for_author = purpose == Purpose::Author;
+                // The timers of an aggregate then fire within the call of a record, so that their results count as its own.
+                state.can_defer &= purpose == Purpose::Query || attached.kind() != Kind::Aggregate;
+                // The plugins before it would get the deferred records twice.
+                state.can_defer &= attachments.len() == 1;
+                if purpose == Purpose::Trial {
+                    state.late = Effect::DeadLettered;
                 }
-                Err(error) => error,
-            };
-            // The error names the plugin, but a pipeline can have the same one several times.
-            for (at, attachment) in confined.iter().enumerate().filter(|_| confined.len() > 1) {
-                self.0.attach(Arc::clone(&topic), attachment).await.map_err(|error| (at, error))?;
             }
-            Err((0, error))
+            let first = attachments.first();
+            let stage = first.map_or(Stage::Fetch, |first| first.stage);
+            let first_memory = started.iter().map(Attached::idle_memory).collect();
+            let mut pipeline =
+                Pipeline::of_started(Arc::clone(&self.0), stage, &naming, started.into_iter().zip(states).collect());
+            pipeline.is_shadow = true;
+            let partition = PartitionId::new(0);
+            Ok(Sandbox {
+                pipeline,
+                typing: Typing::in_image(&Image::default(), &topic, stage, &naming),
+                catalogs: None,
+                pending: None,
+                context: StageContext {
+                    topic,
+                    partition,
+                    now: Timestamp::NONE,
+                    offsets: RecordOffsets::None,
+                    caller: None,
+                },
+                topics: (stage == Stage::Follow).then(|| topics.to_vec()),
+                state_bytes: first.and_then(|first| first.follow.as_ref()?.state_bytes),
+                table: None,
+                halts: purpose == Purpose::Query && first.is_some_and(|first| first.on_fault == FaultPolicy::Halt),
+                first_memory,
+                attachments: naming,
+            })
         })
+    }
+
+    async fn start_in_sandbox(
+        &self,
+        topic: &Arc<str>,
+        attachment: &Attachment,
+        purpose: Purpose,
+    ) -> Result<Attached, AttachmentError> {
+        check_support(attachment)?;
+        let topic = Arc::clone(topic);
+        let attached = match purpose {
+            // A step of a query gets both the origins of its records and a caller, which no stage offers together.
+            Purpose::Query => self.0.start(topic, &confined(attachment)).await?,
+            Purpose::Trial => self.0.attach(topic, &confined(attachment)).await?,
+            Purpose::Author => return self.0.attach(topic, attachment).await,
+        };
+        attached.mute();
+        Ok(attached)
     }
 }
 
@@ -111,104 +183,151 @@ fn confined(attachment: &Attachment) -> Attachment {
     }
 }
 
-/// Gives an attachment the fault policy under which a pipeline goes on and returns the refused records.
-fn naming_refusals(attachment: &Attachment) -> Attachment {
+/// Gives an attachment the traits of its plugin, and the fault policy under which a pipeline goes on and returns the refused records.
+fn as_it_runs(attachment: &Attachment, attached: &Attached) -> Attachment {
     let on_fault = if attachment.on_fault == FaultPolicy::Pass { FaultPolicy::Pass } else { FaultPolicy::DeadLetter };
-    Attachment { on_fault, limits: Limits { failures: None, ..attachment.limits }, ..attachment.clone() }
+    let limits = Limits { failures: None, ..attachment.limits };
+    // The traits of a query's step come from its plan.
+    let description = attached.description().filter(|_| !millrace_secrets::is_query_step(&attachment.config));
+    let declared =
+        description.map_or_else(|| attachment.declared.clone(), |it| traits_of(it, &attachment.config).into());
+    Attachment { on_fault, limits, declared, ..attachment.clone() }
 }
 
 impl Sandbox {
-    /// Returns what makes the header with the types for [`Self::run_untyped`], if a plugin has asked for those.
+    /// Returns the started plugins.
+    pub fn plugins(&self) -> impl Iterator<Item = &Attached> {
+        self.pipeline.attachments.iter().map(|(attached, _)| attached)
+    }
+
+    /// Returns what each plugin has done so far.
+    pub fn totals(&self) -> impl Iterator<Item = PluginTotals> {
+        let all = self.pipeline.attachments.iter().zip(&self.first_memory);
+        all.map(|((attached, state), first)| state.totals(attached.idle_memory().max(*first)))
+    }
+
+    /// Returns what makes the header with the types for records that are already JSON, if a plugin has asked for those.
     pub const fn describer(&self) -> Option<&Describer> {
         self.pipeline.describer.as_ref()
     }
 
-    /// Gives the plugin at a position these entries as its table, at the stages produce and fetch. Otherwise it gets that of the stores.
-    pub fn set_table(&self, position: usize, entries: KeyedStore) {
-        if let Some(table) = self.pipeline.attachments.get(position).and_then(|(_, state)| state.table.as_ref()) {
-            table.set_loaded(entries);
+    /// Returns the attachments as they run here, for their [`Typing`]. A record whose schema is missing is refused then, and does not wait.
+    pub fn attachments(&self) -> &[Attachment] {
+        &self.attachments
+    }
+
+    /// Lets the plugins get typed records as JSON. Without `catalogs`, the schemas are those of the node.
+    pub fn set_typing(&mut self, typing: Arc<Typing>, catalogs: Option<BTreeMap<String, Arc<dyn Catalog>>>) {
+        self.typing = typing;
+        self.catalogs = catalogs;
+    }
+
+    /// Gives the plugin at a position these entries as its table.
+    pub fn set_table(&mut self, position: usize, entries: KeyedStore) {
+        match self.pipeline.attachments.get(position).and_then(|(_, state)| state.table.as_ref()) {
+            Some(table) => table.set_loaded(entries),
+            None => self.table = Some(entries),
         }
     }
 
-    /// Runs records that need no schema through the plugins. It blocks, so call it in [`Plugins::in_background`].
+    fn session(&self) -> Result<Option<Session>, CatalogError> {
+        let Some(catalogs) = &self.catalogs else { return self.typing.session(self.pipeline.plugins.catalogs()) };
+        self.typing.session_with(&|topic| {
+            let unknown = || CatalogError::Refused(format!("the schemas of {} are not known", topic.name()));
+            catalogs.get(topic.name()).cloned().ok_or_else(unknown)
+        })
+    }
+
+    async fn fetch_schemas(&mut self) -> Result<(), StepError> {
+        let Some(session) = &mut self.pending else { return Ok(()) };
+        Box::pin(session.fetch()).await.map_err(StepError::of)
+    }
+
+    /// Like [`Self::run_untyped`], for all records. Returns `None` if a schema is not loaded.
+    fn run(
+        &mut self,
+        input: &mut TracedRecords,
+        stores: &Stores,
+        cancel: &CancelToken,
+    ) -> Result<Option<(StepOutput, TracedRecords)>, StepError> {
+        let session = self.pending.take().map_or_else(|| self.session(), |session| Ok(Some(session)));
+        let mut types =
+            BatchTypes { typing: Arc::clone(&self.typing), session: session.map_err(StepError::of)?, problems: None };
+        let outcome = self.run_with(input, &mut types, stores, cancel);
+        self.pending = types.session.filter(|session| outcome.is_err() && session.is_pending());
+        if self.pending.is_some() { Ok(None) } else { outcome.map(Some) }
+    }
+
+    /// Runs records that need no schema through the plugins. It blocks, so call it in [`Plugins::in_background`]. Takes the records that
+    /// are left for the next run from the input, and returns them beside the output.
     ///
     /// # Errors
-    /// Fails with the reason if the plugins cannot run.
+    /// Fails if the plugins cannot run.
     pub fn run_untyped(
         &self,
-        batch: &Batch,
-        context: &StageContext,
+        input: &mut TracedRecords,
+        stores: &Stores,
         cancel: &CancelToken,
-    ) -> Result<SandboxOutput, String> {
-        let mut types = BatchTypes { typing: Arc::clone(&self.typing), session: None, problems: None };
-        output(batch, self.pipeline.run((batch, context), &mut types, &Stores::default(), cancel))
+    ) -> Result<(StepOutput, TracedRecords), StepError> {
+        self.run_with(
+            input,
+            &mut BatchTypes { typing: Arc::clone(&self.typing), session: None, problems: None },
+            stores,
+            cancel,
+        )
     }
 
-    /// Makes the calls without records that an aggregate has asked for up to a time, or the first ones if there are
-    /// many.
-    ///
-    /// # Errors
-    /// Fails with the reason if a call fails.
-    pub fn wake(self: &Arc<Self>, stores: Stores, until: i64) -> BoxFuture<'_, Result<SandboxOutput, String>> {
-        Box::pin(async move {
-            let plugins = Plugins(Arc::clone(&self.pipeline.plugins));
-            let sandbox = Arc::clone(self);
-            let calls = plugins.in_background(move |cancel| wake(&sandbox.pipeline, (&stores, None), until, cancel));
-            let woken = calls.await.ok_or("the broker panicked while it ran the plugin")?;
-            let Processed { batch, routes, .. } = woken.map_err(|halt| halt.reason)?;
-            Ok(SandboxOutput { batch, routes, refusals: Vec::new() })
-        })
-    }
-
-    /// Runs records through the plugins, which get typed ones as JSON.
-    ///
-    /// # Errors
-    /// Fails with the reason if the plugins cannot run, or if a schema is missing.
-    pub fn run(
-        self: &Arc<Self>,
-        batch: Batch,
-        context: StageContext,
-        stores: Stores,
-    ) -> BoxFuture<'_, Result<SandboxOutput, String>> {
-        Box::pin(async move {
-            let plugins = Plugins(Arc::clone(&self.pipeline.plugins));
-            let session = self.typing.session(plugins.catalogs()).map_err(|error| error.to_string())?;
-            let mut types = BatchTypes { typing: Arc::clone(&self.typing), session, problems: None };
-            loop {
-                let sandbox = Arc::clone(self);
-                let input = batch.clone();
-                let context = context.clone();
-                let stores = stores.clone();
-                let run = plugins.in_background(move |cancel| {
-                    (sandbox.pipeline.run((&input, &context), &mut types, &stores, cancel), types)
-                });
-                let outcome;
-                (outcome, types) = run.await.ok_or("the broker panicked while it ran the plugins")?;
-                match types.session.as_mut().filter(|session| outcome.is_err() && session.is_pending()) {
-                    Some(session) => Box::pin(session.fetch()).await.map_err(|error| error.to_string())?,
-                    None => return output(&batch, outcome),
-                }
+    fn run_with(
+        &self,
+        input: &mut TracedRecords,
+        types: &mut BatchTypes,
+        stores: &Stores,
+        cancel: &CancelToken,
+    ) -> Result<(StepOutput, TracedRecords), StepError> {
+        let batch = input.to_batch().map_err(StepError::of)?;
+        let records = input.traces.iter().map(|trace| trace.origin).collect();
+        let origins = self.topics.clone().map(|topics| Arc::new(RecordOrigins { topics, records }));
+        let stores = Stores { origins, ..stores.clone() };
+        let mut rest = BTreeSet::new();
+        let processed = match self.pipeline.run((&batch, &self.context), types, &stores, cancel) {
+            Ok(processed) => {
+                rest.extend(processed.deferred.unwrap_or(input.traces.len())..input.traces.len());
+                Processed { batch: processed.batch.or(Some(batch)), ..processed }
             }
-        })
+            // Validation refuses a whole batch for some of its records.
+            Err(StageOutcome::Rejected { records, .. }) if !records.is_empty() => {
+                let refused: BTreeSet<_> = records.iter().filter_map(|it| usize::try_from(it.index).ok()).collect();
+                rest.extend((0..input.traces.len()).filter(|at| !refused.contains(at)));
+                Processed { unfit: records, ..Processed::default() }
+            }
+            Err(outcome) => return Err(StepError::Failed(reason_of(outcome))),
+        };
+        discard_changes(&stores)?;
+        let trace_of =
+            |index| usize::try_from(index).ok().and_then(|at| input.traces.get(at)).copied().unwrap_or(Trace::NONE);
+        let output = self.output(processed, &trace_of)?;
+        if rest.is_empty() {
+            return Ok((output, TracedRecords::default()));
+        }
+        let left = input.select(&|at, _| rest.contains(&at)).map_err(StepError::of)?;
+        *input = input.select(&|at, _| !rest.contains(&at)).map_err(StepError::of)?;
+        Ok((output, left))
+    }
+
+    /// Makes the calls without records that are due up to a time, or the first ones if there are many. Their results get this trace.
+    fn wake(&self, stores: &Stores, until: i64, trace: Trace, cancel: &CancelToken) -> Result<StepOutput, StepError> {
+        let woken =
+            wake(&self.pipeline, (stores, None), until, cancel).map_err(|halt| StepError::Failed(halt.reason))?;
+        discard_changes(stores)?;
+        self.output(woken, &|_| trace)
     }
 }
 
-fn output(input: &Batch, outcome: Result<Processed, StageOutcome>) -> Result<SandboxOutput, String> {
-    let refused = |records: Vec<RecordRejection>| SandboxOutput {
-        refusals: records.into_iter().map(|record| (None, record)).collect(),
-        ..SandboxOutput::default()
-    };
-    match outcome {
-        Ok(Processed { unfit, .. }) if !unfit.is_empty() => Ok(refused(unfit)),
-        Ok(Processed { batch, dead_letters, refused_by, late_dead_letters, passed, routes, .. }) => {
-            let late = late_dead_letters.into_iter().map(|record| (0, record));
-            let all = passed.into_iter().chain(refused_by.into_iter().zip(dead_letters)).chain(late);
-            let refusals = all.map(|(plugin, record)| (Some(plugin), record)).collect();
-            Ok(SandboxOutput { batch: batch.or_else(|| Some(input.clone())), routes, refusals })
-        }
-        Err(StageOutcome::Rejected { records, .. }) if !records.is_empty() => Ok(refused(records)),
-        Err(outcome) => Err(reason_of(outcome)),
-    }
+/// Frees the list of changes that a state keeps for a changelog.
+fn discard_changes(stores: &Stores) -> Result<(), StepError> {
+    let Some(state) = &stores.state else { return Ok(()) };
+    while state.take_changes().map_err(StepError::of)?.0.is_none() {}
+    Ok(())
 }
 
 /// Returns why the plugins have not handled a batch.

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_cluster::PluginError;
 use millrace_metadata::{Attachment, Limits, Stage, Topic};
-use millrace_metrics::{Metrics, PluginUsage};
+use millrace_metrics::Metrics;
 use millrace_model::record::{RecordView, Records};
 use millrace_model::{Batch, SharedSort as _, lock, rewrite};
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
@@ -163,13 +163,7 @@ impl Side {
     }
 
     fn totals(&self) -> Vec<PluginTotals> {
-        let totals = |(state, first_memory): &(Arc<AttachmentState>, u64)| {
-            let PluginUsage { plugin, records, dropped, refused, failed, seconds, memory_bytes, .. } =
-                state.metrics.usage();
-            let memory_bytes = memory_bytes.max(*first_memory);
-            PluginTotals { plugin, records, dropped, rejected: refused, faults: failed, seconds, memory_bytes }
-        };
-        self.plugins.iter().map(totals).collect()
+        self.plugins.iter().map(|(state, first_memory)| state.totals(*first_memory)).collect()
     }
 
     /// Returns the output for a batch, not compressed, and with JSON in place of typed keys and values. Returns `None` if a schema is not loaded.

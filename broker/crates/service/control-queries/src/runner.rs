@@ -1,11 +1,7 @@
 //! Runs a plan in memory, as one partition, through the plugins that would run it in a cluster.
 //!
-//! ```text
-//! push ─▶ inbox ─step─▶ inbox ─step─▶ … ─▶ a table, or the results of `work`
-//! ```
-//!
-//! The last step that has work runs first, so the inboxes stay small however many results a record has. The stream time
-//! advances only while all inboxes are empty, task by task in the order of the plan.
+//! A [`Runner`] passes the records from step to step. The stream time advances only while no step has work, task by task in the order of
+//! the plan.
 //!
 //! The tasks that lead to one table are a *phase*, and those that lead to the results are the last one. A phase looks up
 //! keys only in the tables of earlier phases.
@@ -13,10 +9,12 @@
 mod start;
 mod time;
 
+use millrace_plugin_host::CallerIdentity;
 use millrace_plugin_host::CancelToken;
-use millrace_plugins::{KeyedStore, RecordOrigin, SandboxStep, StepOutput, Stores, TracedRecords};
+use millrace_plugins::sandbox::{Destination, Portion, Runner, Step, StepOutput};
+use millrace_plugins::{KeyedStore, RecordOrigin, TracedRecords};
 pub use start::RunnerOptions;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use time::TaskTime;
 
@@ -48,36 +46,20 @@ pub struct RunnerOutput {
     pub late: u64,
 }
 
-/// Where the results of a step go.
-enum Destination {
-    NextStep,
-    /// The first step of another task, by its position.
-    Task(usize),
-    Table(KeyedStore),
-    Results,
-}
-
-struct RunningStep {
+/// What the plan says about a step of the runner.
+struct PlannedStep {
     name: String,
-    sandbox: SandboxStep,
-    stores: Stores,
-    inbox: VecDeque<TracedRecords>,
     task: usize,
     phase: usize,
-    destination: Destination,
     absent_fields: Vec<String>,
-}
-
-impl RunningStep {
-    fn is_due(&self, until: i64) -> bool {
-        self.stores.state.as_ref().is_some_and(|state| state.is_due(until))
-    }
 }
 
 /// A started plan.
 #[derive(Default)]
 pub struct PlanRunner {
-    steps: Vec<RunningStep>,
+    runner: Runner,
+    steps: Vec<PlannedStep>,
+    caller: Option<Arc<CallerIdentity>>,
     tasks: Vec<TaskTime>,
     inputs: Vec<PlanInput>,
     tables: Vec<KeyedStore>,
@@ -106,6 +88,11 @@ impl PlanRunner {
     pub fn next_phase(&mut self) -> bool {
         let has_next = self.steps.iter().any(|step| step.phase > self.phase);
         self.phase += usize::from(has_next);
+        self.runner
+            .steps
+            .iter_mut()
+            .zip(&self.steps)
+            .for_each(|(step, planned)| step.is_paused = planned.phase > self.phase);
         has_next
     }
 
@@ -120,7 +107,7 @@ impl PlanRunner {
             records.raise_times(&mut task.reached);
         }
         if let Some(first) = self.steps.iter().position(|step| step.task == input.task) {
-            self.enqueue(first, records);
+            self.runner.push(first, Portion { records, source: (0, 0), caller: self.caller.clone() });
         }
     }
 
@@ -137,9 +124,7 @@ impl PlanRunner {
 
     /// Returns the size of the states, the tables and the inboxes.
     pub fn memory(&self) -> u64 {
-        let stores = self.steps.iter().filter_map(|step| step.stores.state.as_ref()).chain(&self.tables);
-        let waiting = self.steps.iter().flat_map(|step| &step.inbox).map(|records| records.bytes() as u64);
-        stores.map(KeyedStore::bytes).chain(waiting).sum()
+        self.runner.steps.iter().map(Step::memory).chain(self.tables.iter().map(KeyedStore::bytes)).sum()
     }
 
     /// Returns the first undeclared names that no record of their topic has had so far.
@@ -164,59 +149,36 @@ impl PlanRunner {
     /// # Errors
     /// Fails with the reason if a step cannot run. The runner must then not be used again, nor after it has halted.
     pub fn work(&mut self, cancel: &CancelToken) -> Result<Option<RunnerOutput>, String> {
-        let has_work = |step: &RunningStep| step.phase <= self.phase && (step.is_due(0) || !step.inbox.is_empty());
-        let busy = self.steps.iter().rposition(has_work);
+        let busy = self.runner.busy();
         if let Some((_, fault)) = self.halted.take_if(|(halted, _)| busy <= Some(*halted)) {
             return Ok(Some(RunnerOutput { faults: vec![fault], ..RunnerOutput::default() }));
         }
         let Some((at, until)) = busy.map(|at| (at, 0)).or_else(|| self.advance()) else { return Ok(None) };
-        let Some(step) = self.steps.get_mut(at) else { return Ok(None) };
-        let input = if step.is_due(until) { None } else { step.inbox.pop_front() };
-        let outcome = match input {
-            Some(input) => step.sandbox.run(input, &step.stores, cancel),
-            None => step
-                .sandbox
-                .wake(&step.stores, until, cancel)
-                .map(|results| StepOutput { results, ..StepOutput::default() }),
+        let run = self.runner.run_step(at, until, cancel);
+        let (Some(run), Some(step), Some(planned)) = (run, self.runner.steps.get(at), self.steps.get_mut(at)) else {
+            return Ok(None);
         };
-        let StepOutput { results, rest, mut faults, late } =
-            outcome.map_err(|reason| format!("the step {} cannot continue: {reason}", step.name))?;
-        step.sandbox.update_absent_fields(&mut step.absent_fields);
-        if !rest.is_empty() {
-            step.inbox.push_front(rest);
+        let StepOutput { mut results, refusals, late, .. } =
+            run.output.map_err(|reason| format!("the step {} cannot continue: {reason}", planned.name))?;
+        for plugin in step.sandbox.plugins() {
+            plugin
+                .field_reports()
+                .if_changed(|fields| planned.absent_fields = fields.iter().map(ToString::to_string).collect());
         }
+        if let Some(task) = self.tasks.get_mut(planned.task).filter(|task| self.follows && task.timing_step == Some(at))
+        {
+            results.raise_times(&mut task.reached);
+        }
+        if !matches!(step.destination, Destination::Caller) {
+            results = TracedRecords::default();
+        }
+        let mut faults: Vec<_> = refusals.into_iter().map(|it| (it.trace.origin, it.reason)).collect();
         if self.halts
             && let Some(first) = faults.drain(..).next()
         {
             self.halted = Some((at, first));
         }
-        Ok(Some(RunnerOutput { results: self.deliver(at, results)?, faults, late }))
-    }
-
-    fn enqueue(&mut self, at: usize, records: TracedRecords) {
-        if let Some(step) = self.steps.get_mut(at).filter(|_| !records.is_empty()) {
-            step.inbox.push_back(records);
-        }
-    }
-
-    /// Passes the results of a step on. Returns them if they are those of the query.
-    fn deliver(&mut self, at: usize, results: TracedRecords) -> Result<TracedRecords, String> {
-        let Some(step) = self.steps.get(at) else { return Ok(results) };
-        if let Some(task) = self.tasks.get_mut(step.task).filter(|task| self.follows && task.timing_step == Some(at)) {
-            results.raise_times(&mut task.reached);
-        }
-        match &step.destination {
-            Destination::NextStep => self.enqueue(at + 1, results),
-            &Destination::Task(first) => self.enqueue(first, results.without_ticks().map_err(|it| it.to_string())?),
-            Destination::Table(table) => {
-                for (record, _) in results.iter() {
-                    table.insert_row(record.key().unwrap_or_default(), record.value(), 0, record.timestamp_delta());
-                }
-                table.forget_old(0);
-            }
-            Destination::Results => return Ok(results),
-        }
-        Ok(TracedRecords::default())
+        Ok(Some(RunnerOutput { results, faults, late }))
     }
 
     /// Advances the stream times up to the first step that must be woken. Returns its position and its new time.
@@ -228,7 +190,7 @@ impl PlanRunner {
             for (at, step) in
                 self.steps.iter().enumerate().filter(|(_, it)| it.task == position && it.phase <= self.phase)
             {
-                let Some(state) = &step.stores.state else { continue };
+                let Some(state) = self.runner.steps.get(at).and_then(|it| it.states.get(&0)) else { continue };
                 let time = if step.phase < self.ended { END_OF_TIME } else { input.time.min(END_OF_TIME) };
                 if state.is_due(time) {
                     return Some((at, time));

@@ -177,12 +177,14 @@ impl BatchRun<'_> {
         records: &mut Records,
     ) -> Result<Passed, StageOutcome> {
         let unfit = std::mem::take(&mut encoded.unfit).into_iter();
-        passed.processed.unfit = unfit.map(|it| RecordRejection { index: it.index, reason: it.reason }).collect();
+        passed.processed.unfit.extend(unfit.map(|it| RecordRejection { index: it.index, reason: it.reason }));
         // Only the follow stage has outputs that can refuse what no plugin has changed.
         if let Some(first) = passed.processed.unfit.first().filter(|_| !self.pipeline.is_at_follow()) {
             return Err(unencodable(&first.reason));
         }
         if self.pipeline.is_shadow {
+            let stored = Bytes::from(encoded.bytes).slice(HEADER_LEN..);
+            passed.processed.passed_on = Some((stored, encoded.count)).filter(|_| session.typing().passes_types_on());
             decoded.for_display();
             encoded = decoded.encode(session, records.data(), count_of(records), &passed.processed.routes)?;
         }

@@ -8,48 +8,65 @@ use millrace_model::{Batch, BatchBuilder, SharedSort as _, Timestamp};
 use millrace_plugin_host::RecordOrigin;
 use std::collections::BTreeMap;
 
-/// Records with their origins. Their base timestamp is 0, so the timestamp delta of each is its time.
-#[derive(Debug, Default)]
+/// Where a record comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Trace {
+    /// The stored record that has caused it.
+    pub origin: RecordOrigin,
+    /// The [number](super::Runner::next_number) of the record that a step has got, or of which it has made this one.
+    pub number: Option<usize>,
+}
+
+impl Trace {
+    /// The trace of what no record has caused.
+    pub const NONE: Self = Self { origin: RecordOrigin { topic: 0, partition: -1, offset: -1, time: 0 }, number: None };
+}
+
+impl From<RecordOrigin> for Trace {
+    fn from(origin: RecordOrigin) -> Self {
+        Self { origin, number: None }
+    }
+}
+
+/// Records with their traces. Their base timestamp is 0, so the timestamp delta of each is its time.
+#[derive(Clone, Debug, Default)]
 pub struct TracedRecords {
     section: Section,
-    origins: Vec<RecordOrigin>,
+    pub(super) traces: Vec<Trace>,
 }
 
 impl TracedRecords {
-    /// The origin of the results of a call without records.
-    pub const NO_ORIGIN: RecordOrigin = RecordOrigin { topic: 0, partition: -1, offset: -1, time: 0 };
-
     /// Appends a record.
     ///
     /// # Errors
     /// Fails if the records would not fit into a batch.
-    pub fn push(&mut self, record: NewRecord<'_>, origin: RecordOrigin) -> Result<(), BuildError> {
+    pub fn push(&mut self, record: NewRecord<'_>, trace: Trace) -> Result<(), BuildError> {
         let NewRecord { timestamp, key, value, headers } = record;
         let offset_delta = self.section.count();
         self.section.push(&RecordParts { offset_delta, timestamp_delta: timestamp.get(), key, value, headers })?;
-        self.origins.push(origin);
+        self.traces.push(trace);
         Ok(())
     }
 
     /// Returns the records in their order.
-    pub fn iter(&self) -> impl Iterator<Item = (RecordView<'_>, &RecordOrigin)> {
-        Records::new(self.section.records(), self.section.count()).flatten().zip(&self.origins)
+    pub fn iter(&self) -> impl Iterator<Item = (RecordView<'_>, &Trace)> {
+        Records::new(self.section.records(), self.section.count()).flatten().zip(&self.traces)
     }
 
     /// Returns true if there are no records.
     pub const fn is_empty(&self) -> bool {
-        self.origins.is_empty()
+        self.traces.is_empty()
     }
 
-    /// Returns the bytes that the records and their origins take in memory.
+    /// Returns the bytes that the records and their traces take in memory.
     pub fn bytes(&self) -> usize {
-        self.section.records().len() + size_of_val(self.origins.as_slice())
+        self.section.records().len() + size_of_val(self.traces.as_slice())
     }
 
     /// Raises the time of each partition to the largest timestamp of its records.
     pub fn raise_times(&self, times: &mut BTreeMap<i32, i64>) {
-        for (record, origin) in self.iter() {
-            let time = times.entry(origin.partition).or_default();
+        for (record, trace) in self.iter() {
+            let time = times.entry(trace.origin.partition).or_default();
             *time = record.timestamp_delta().max(*time);
         }
     }
@@ -59,56 +76,49 @@ impl TracedRecords {
     /// # Errors
     /// Fails like [`Self::push`].
     pub fn merged(&self) -> Result<Self, BuildError> {
-        let mut reached = BTreeMap::<i32, i64>::new();
-        let mut all: Vec<_> = self
-            .iter()
-            .map(|(record, origin)| {
-                let time = reached.entry(origin.partition).or_default();
-                *time = record.timestamp_delta().max(*time);
-                (*time, record, origin)
-            })
-            .collect();
+        Self::by_time(&mut self.iter().map(|(record, trace)| ((0, trace.origin.partition), record, trace)))
+    }
+
+    /// Merges the records of partitions, each by the largest timestamp that its partition has had so far.
+    pub(super) fn by_time(
+        records: &mut dyn Iterator<Item = ((u32, i32), RecordView<'_>, &Trace)>,
+    ) -> Result<Self, BuildError> {
+        let mut reached = BTreeMap::<_, i64>::new();
+        let mut all = Vec::new();
+        for (partition, record, trace) in records {
+            let time = reached.entry(partition).or_default();
+            *time = record.timestamp_delta().max(*time);
+            all.push((*time, record, trace));
+        }
         all.shared_sort_by_key(|(time, ..)| *time);
-        Self::copy_of(&mut all.into_iter().map(|(_, record, origin)| (record, origin)))
+        Self::copy_of(&mut all.into_iter().map(|(_, record, trace)| (record, trace)))
     }
 
-    /// Leaves out the records without a value and without headers, which only carry a time.
-    ///
-    /// # Errors
-    /// Fails like [`Self::push`].
-    pub fn without_ticks(&self) -> Result<Self, BuildError> {
-        Self::copy_of(&mut self.iter().filter(|(record, _)| record.value().is_some() || !record.headers().is_empty()))
+    /// Returns the records that meet a condition, which also gets their positions.
+    pub(super) fn select(&self, is_selected: &dyn Fn(usize, &RecordView<'_>) -> bool) -> Result<Self, BuildError> {
+        let selected = self.iter().enumerate().filter(|(at, (record, _))| is_selected(*at, record));
+        Self::copy_of(&mut selected.map(|(_, traced)| traced))
     }
 
-    fn copy_of(records: &mut dyn Iterator<Item = (RecordView<'_>, &RecordOrigin)>) -> Result<Self, BuildError> {
+    fn copy_of(records: &mut dyn Iterator<Item = (RecordView<'_>, &Trace)>) -> Result<Self, BuildError> {
         let mut all = Self::default();
-        for (record, origin) in records {
-            let timestamp = Timestamp::new(record.timestamp_delta());
-            let headers = record.headers().into();
-            all.push(NewRecord { timestamp, key: record.key(), value: record.value(), headers }, *origin)?;
+        for (record, trace) in records {
+            all.push(copied(&record, Timestamp::new(0)), *trace)?;
         }
         Ok(all)
     }
 
-    /// Returns the records of an uncompressed batch for whose offset deltas there is an origin.
-    pub(super) fn of_batch(batch: &Batch, origin_of: &dyn Fn(usize) -> Option<RecordOrigin>) -> Result<Self, String> {
-        let section = batch.records_section();
-        let header = batch.header();
-        let mut all = Self::default();
-        for record in Records::new(&section, header.records_count) {
-            let record = record.map_err(|error| error.to_string())?;
-            if let Some(origin) = usize::try_from(record.offset_delta()).ok().and_then(origin_of) {
-                all.push(NewRecord::of(header, &record), origin).map_err(|error| error.to_string())?;
-            }
-        }
-        Ok(all)
-    }
-
-    pub(super) fn into_batch(self) -> Result<(Batch, Vec<RecordOrigin>), BuildError> {
+    pub(super) fn to_batch(&self) -> Result<Batch, BuildError> {
         let mut template = BatchBuilder::new();
         template.append(Timestamp::new(0), None, None, HeaderSource::None)?;
         let mut header = *template.build()?.header();
         header.last_offset_delta = self.section.count() - 1;
-        Ok((self.section.seal(header, Compression::None, None)?, self.origins))
+        self.section.clone().seal(header, Compression::None, None)
     }
+}
+
+/// Returns the parts of a record in a batch with this base timestamp.
+pub(super) fn copied<'a>(record: &RecordView<'a>, base: Timestamp) -> NewRecord<'a> {
+    let timestamp = base.plus_ms(record.timestamp_delta());
+    NewRecord { timestamp, key: record.key(), value: record.value(), headers: record.headers().into() }
 }

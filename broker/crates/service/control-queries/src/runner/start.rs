@@ -1,15 +1,16 @@
 //! Starts the plugins of a plan, and connects them.
 
 use super::time::TaskTime;
-use super::{Destination, PlanInput, PlanRunner, RunningStep};
+use super::{PlanInput, PlanRunner, PlannedStep};
 use millrace_control_query_plan::step_config;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, Limits, LookupTable, PluginReference, Stage};
 use millrace_model::SharedSort as _;
 use millrace_plugin_host::CallerIdentity;
-use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY, Stores};
+use millrace_plugins::sandbox::{self, Destination, Purpose, Runner};
+use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY};
 use millrace_sql::{Plan, Program, Step, Task, TaskInput, TaskOutput};
 use sql_plan::Operator;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The longest time limit of a call. Other queries and searches wait for it.
@@ -38,6 +39,7 @@ impl PlanRunner {
     pub async fn start(plugins: &Plugins, plan: &Plan, options: &RunnerOptions) -> Result<Self, String> {
         let phases = phases(plan);
         let (topics, inputs) = inputs(plan, &phases);
+        let mut runner = Runner::default();
         let mut steps = Vec::new();
         let mut tasks = Vec::new();
         let mut tables = BTreeMap::new();
@@ -54,34 +56,32 @@ impl PlanRunner {
                 let name = step.name.clone();
                 let attachment =
                     attachment(plugins, step, options).ok_or_else(|| format!("the step {name} has no plugin"))?;
-                let sandbox = plugins.sandbox_step(&topics, &attachment).await;
-                let sandbox = sandbox.map_err(|error| format!("the step {name} does not start: {error}"))?;
+                let started = plugins.sandbox(&topics, &[attachment], Purpose::Query).await;
+                let mut started = started.map_err(|(_, error)| format!("the step {name} does not start: {error}"))?;
+                if let Some(name) = &step.table {
+                    started.set_table(0, table(name));
+                }
                 let destination = match &task.output {
-                    _ if at + 1 < task.steps.len() => Destination::NextStep,
+                    _ if at + 1 < task.steps.len() => Destination::Step(steps.len() + 1),
                     TaskOutput::Task(_) => {
                         Destination::Task(plan.tasks.iter().take(writes_to.unwrap_or(0)).map(|it| it.steps.len()).sum())
                     }
                     TaskOutput::Table(name) => Destination::Table(table(name)),
-                    TaskOutput::Results => Destination::Results,
+                    TaskOutput::Results => Destination::Caller,
                 };
-                let state = step.state.as_ref().map(|_| new_state(options));
-                let caller = options.caller.clone();
-                let stores = Stores { state, table: step.table.as_ref().map(&mut table), caller, origins: None };
-                steps.push(RunningStep {
-                    name,
-                    sandbox,
-                    stores,
-                    inbox: VecDeque::new(),
-                    task: position,
-                    phase,
-                    destination,
-                    absent_fields: Vec::new(),
-                });
+                let mut running = sandbox::Step::new(started);
+                running.destination = destination;
+                running.is_observed = options.follows && sets_time(step);
+                running.caller.clone_from(&options.caller);
+                running.is_paused = phase > 0;
+                running.states.extend(step.state.as_ref().map(|_| (0, new_state(options))));
+                runner.steps.push(running);
+                steps.push(PlannedStep { name, task: position, phase, absent_fields: Vec::new() });
             }
         }
         let tables = tables.into_values().collect();
-        let RunnerOptions { follows, halts, .. } = options;
-        Ok(Self { steps, tasks, inputs, tables, follows: *follows, halts: *halts, phase: 0, ended: 0, halted: None })
+        let RunnerOptions { follows, halts, caller, .. } = options.clone();
+        Ok(Self { runner, steps, caller, tasks, inputs, tables, follows, halts, phase: 0, ended: 0, halted: None })
     }
 }
 

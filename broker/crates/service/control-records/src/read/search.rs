@@ -6,12 +6,13 @@ use crate::RecordService;
 use millrace_access::Caller;
 use millrace_config::builtin::CONDITION;
 use millrace_control::{ControlError, required};
-use millrace_metadata::{Attachment, FaultPolicy, Image, Limits, PluginReference, Stage};
-use millrace_model::record::Records;
-use millrace_model::{Batch, PartitionId, Timestamp};
-use millrace_partition::{RecordOffsets, StageContext};
-use millrace_plugin_host::{AttachError, CancelToken};
-use millrace_plugins::{AttachmentFault, SANDBOX_MEMORY, Sandbox};
+use millrace_metadata::{Attachment, FaultPolicy, Limits, PluginReference, Stage};
+use millrace_model::Batch;
+use millrace_model::record::{NewRecord, Records};
+use millrace_plugin_host::{AttachError, CallerIdentity, CancelToken};
+use millrace_plugins::sandbox::{Purpose, Sandbox, Trace};
+use millrace_plugins::{AttachmentFault, SANDBOX_MEMORY, Stores, TracedRecords};
+use std::sync::Arc;
 
 /// The time limit of a call. It is enough for the largest record that fits into the memory of the plugin.
 const CALL_MS: u32 = 5000;
@@ -22,7 +23,7 @@ pub(super) type Verdict = Result<bool, String>;
 /// A started condition.
 pub(super) struct Search {
     sandbox: Sandbox,
-    context: StageContext,
+    stores: Stores,
 }
 
 impl Search {
@@ -38,14 +39,7 @@ impl Search {
         drop(sandbox(service, topic, condition).await?);
         // The plugin applies a condition to tombstones only if it names the caller.
         let sandbox = sandbox(service, topic, &format!("({condition}) and $caller.principal != ''")).await?;
-        let context = StageContext {
-            topic: topic.into(),
-            partition: PartitionId::new(0),
-            now: Timestamp::NONE,
-            offsets: RecordOffsets::None,
-            caller: caller.with_roles(&service.metadata.image()).client().cloned().map(std::sync::Arc::new),
-        };
-        Ok(Self { sandbox, context })
+        Ok(Self { sandbox, stores: Stores { caller: service.identity_of(caller), ..Stores::default() } })
     }
 
     /// Returns the header with the types that the condition needs of a decoded key and value.
@@ -58,20 +52,24 @@ impl Search {
     /// # Errors
     /// Fails with the reason if the plugin cannot run.
     pub fn judge(&self, batch: &Batch, cancel: &CancelToken) -> Result<Vec<Verdict>, String> {
-        let output = self.sandbox.run_untyped(batch, &self.context, cancel)?;
-        let mut verdicts = Vec::from_iter((0..batch.header().records_count).map(|_| Ok(false)));
-        let mut set = |index: i32, verdict: Verdict| {
-            if let Some(place) = usize::try_from(index).ok().and_then(|at| verdicts.get_mut(at)) {
-                *place = verdict;
-            }
-        };
-        if let Some(kept) = &output.batch {
-            let section = kept.records_section();
-            Records::new(&section, kept.header().records_count)
-                .flatten()
-                .for_each(|it| set(it.offset_delta(), Ok(true)));
+        let mut verdicts = Vec::new();
+        let mut records = TracedRecords::default();
+        for record in Records::new(&batch.records_section(), batch.header().records_count).flatten() {
+            let trace = Trace { number: Some(verdicts.len()), ..Trace::NONE };
+            records.push(NewRecord::of(batch.header(), &record), trace).map_err(|error| error.to_string())?;
+            verdicts.push(Ok(false));
         }
-        output.refusals.into_iter().for_each(|(_, refused)| set(refused.index, Err(refused.reason)));
+        while !records.is_empty() {
+            let output;
+            (output, records) =
+                self.sandbox.run_untyped(&mut records, &self.stores, cancel).map_err(|error| error.to_string())?;
+            let kept = output.results.iter().map(|(_, trace)| (*trace, Ok(true)));
+            for (trace, verdict) in kept.chain(output.refusals.into_iter().map(|it| (it.trace, Err(it.reason)))) {
+                if let Some(place) = trace.number.and_then(|at| verdicts.get_mut(at)) {
+                    *place = verdict;
+                }
+            }
+        }
         Ok(verdicts)
     }
 }
@@ -86,11 +84,19 @@ async fn sandbox(service: &RecordService, topic: &str, condition: &str) -> Resul
     let config = serde_json::json!({"where": condition}).to_string();
     let limits = Limits { memory_bytes, time_ms: CALL_MS, failures: None };
     let attachment = Attachment::new(plugin, Stage::Fetch, config, limits, FaultPolicy::Drop);
-    let started = plugins.sandbox(&Image::default(), (topic, Stage::Fetch), &[attachment]).await;
+    let started = plugins.sandbox(&[topic.into()], &[attachment], Purpose::Trial).await;
     started.map_err(|(_, error)| match error.cause {
         AttachmentFault::Attach(AttachError::Configure(reason)) => {
             invalid(format!("the condition is wrong: {:.1000}", millrace_files::serde_text::plain(&reason)))
         }
         cause => ControlError::Unavailable(format!("the search does not start: {cause}")),
     })
+}
+
+impl RecordService {
+    /// Returns who calls the plugins of a search or a trial.
+    pub(crate) fn identity_of(&self, caller: &Caller) -> Option<Arc<CallerIdentity>> {
+        let caller = caller.with_roles(&self.metadata.image());
+        caller.client().map(|client| Arc::new(CallerIdentity::new(&client.principal, &client.groups)))
+    }
 }

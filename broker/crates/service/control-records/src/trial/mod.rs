@@ -1,7 +1,7 @@
 //! Runs the plugins of a topic file on stored records, and returns what they make of each. Nothing changes.
 //!
 //! Each pipeline gets the stored record, one record at a time. A later step at the follow stage gets the results of the
-//! one before it. An internal topic brings equal keys together, so it is run as one partition.
+//! one before it, from a [`Runner`].
 
 mod results;
 mod steps;
@@ -16,11 +16,11 @@ use millrace_control::requests::invalid;
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, required};
 use millrace_control_plan::planner::refused;
 use millrace_control_plan::{Desired, FilePlanner};
-use millrace_metadata::{Attachment, Stage};
+use millrace_metadata::{Attachment, Follow, REPARTITION_PREFIX, Stage};
 use millrace_model::record::Records;
-use millrace_model::{Clock, PartitionId};
-use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY, Sandbox, Stores};
-use std::collections::BTreeMap;
+use millrace_plugins::sandbox::{Destination, Purpose, Runner, Step};
+use millrace_plugins::typed::Typing;
+use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -37,16 +37,15 @@ const RUN_TIME: Duration = Duration::from_secs(10);
 const ANSWER_BYTES: usize = 4 << 20;
 /// Maximum number of bytes of a table, and of the states of an aggregate.
 const STORE_BYTES: u64 = 32 << 20;
+/// Maximum number of results of a record that the next step gets.
+const PASSED_ON: usize = 200;
 
-/// A started pipeline of the file.
+/// A pipeline of the file. It has the position of its step in the runner.
+#[derive(Clone)]
 struct Pipeline {
     /// The topic or view that has the plugins.
     topic: String,
     attachments: Arc<[Attachment]>,
-    sandbox: Arc<Sandbox>,
-    table: Option<KeyedStore>,
-    /// The state of an aggregate in each partition.
-    states: BTreeMap<PartitionId, KeyedStore>,
     /// Whether it gets the results of the pipeline before it, without a topic between them.
     is_later_step: bool,
     at_end: Option<TrialResult>,
@@ -57,7 +56,10 @@ struct Trial<'a> {
     service: &'a TrialService,
     caller: &'a Caller,
     name: &'a str,
+    /// That topic, and then the other inputs of its plugins.
+    topics: Vec<Arc<str>>,
     pipelines: Vec<Pipeline>,
+    runner: Runner,
     notes: Vec<String>,
     cut: usize,
 }
@@ -71,7 +73,6 @@ pub struct TrialService {
     records: Arc<RecordService>,
     /// Runs plugins on records that are not appended.
     sandboxes: Option<Plugins>,
-    clock: Option<Arc<dyn Clock>>,
 }
 
 impl TrialService {
@@ -94,7 +95,6 @@ impl TrialService {
             files,
             records,
             sandboxes: node.map(|node| node.plugins.clone()),
-            clock: node.map(|node| Arc::clone(&node.io.clock)),
         }
     }
 
@@ -119,8 +119,16 @@ impl TrialService {
             )));
         }
         let options = ReadOptions::of(&query)?.with_whole_records();
-        let mut trial =
-            Trial { service: self, caller, name, pipelines: Vec::new(), notes: Vec::new(), cut: options.cut };
+        let mut trial = Trial {
+            service: self,
+            caller,
+            name,
+            topics: vec![name.into()],
+            pipelines: Vec::new(),
+            runner: Runner::default(),
+            notes: Vec::new(),
+            cut: options.cut,
+        };
         let start = async {
             let permit = self.records.budget().trial().await?;
             trial.start(&request.bundle).await.map(|()| permit)
@@ -157,16 +165,16 @@ impl Pipeline {
         }
     }
 
+    fn follow(&self) -> Option<&Follow> {
+        self.attachments.first()?.follow.as_ref()
+    }
+
     fn passes_on(&self) -> bool {
         self.attachments.iter().any(Attachment::passes_on)
     }
 
-    fn stores(&mut self, partition: PartitionId) -> Stores {
-        let used = self.states.values().map(KeyedStore::bytes).sum::<u64>();
-        let limit = self.attachments.first().and_then(|attachment| attachment.follow.as_ref()?.state_bytes);
-        let new = |limit: u64| KeyedStore::new(limit.min(STORE_BYTES.saturating_sub(used)));
-        let state = limit.map(|limit| self.states.entry(partition).or_insert_with(|| new(limit)).clone());
-        Stores { state, table: self.table.clone(), ..Stores::default() }
+    fn is_internal(&self) -> bool {
+        self.topic.starts_with(REPARTITION_PREFIX)
     }
 }
 
@@ -174,6 +182,12 @@ impl Trial<'_> {
     async fn start(&mut self, bundle: &ApplyRequest) -> Result<(), ControlError> {
         let (desired, planned) = self.service.files.plan_trial(self.caller, self.name, bundle).await?;
         let plugins = required(&self.service.sandboxes)?;
+        let follows = desired.iter().flat_map(|it| &it.attachments).flat_map(|it| &it.follow);
+        for input in follows.flat_map(Follow::open_inputs).map(|input| Arc::from(input.topic.as_str())) {
+            if !self.topics.contains(&input) {
+                self.topics.push(input);
+            }
+        }
         let mut problems = Vec::new();
         for Desired { file, attachments, .. } in &desired {
             let left_out = "a trial does not run the query that defines the topic; `millrace sql --file FILE` does";
@@ -187,34 +201,40 @@ impl Trial<'_> {
                 let Some(first) = attachments.first() else { continue };
                 self.notes
                     .extend(attachments.iter().flat_map(|it| results::notes_on_plugin(topic, it, SANDBOX_MEMORY)));
-                match plugins.sandbox(&planned, (topic, first.stage), &attachments).await {
-                    Ok(sandbox) => {
-                        for (at, later) in attachments.iter().enumerate().skip(1) {
-                            if let Some(table) = self.table(later).await? {
-                                sandbox.set_table(at, table);
-                            }
-                        }
-                        let topic = topic.clone();
-                        let sandbox = Arc::new(sandbox);
-                        let table = self.table(first).await?;
-                        let is_later_step = self.pipelines.last().is_some_and(Pipeline::passes_on);
-                        let states = BTreeMap::new();
-                        let at_end = None;
-                        self.pipelines.push(Pipeline {
-                            topic,
-                            attachments,
-                            sandbox,
-                            table,
-                            states,
-                            is_later_step,
-                            at_end,
-                        });
+                let mut sandbox = match plugins.sandbox(&self.topics, &attachments, Purpose::Trial).await {
+                    Ok(sandbox) => sandbox,
+                    Err((at, error)) => {
+                        problems.extend(group.get(at).map(|(plugin, _)| refused(plugin, &error)));
+                        continue;
                     }
-                    Err((at, error)) => problems.extend(group.get(at).map(|(plugin, _)| refused(plugin, &error))),
+                };
+                sandbox.set_typing(Typing::in_image(&planned, topic, first.stage, sandbox.attachments()), None);
+                for (at, attachment) in attachments.iter().enumerate() {
+                    if let Some(table) = self.table(attachment).await? {
+                        sandbox.set_table(at, table);
+                    }
                 }
+                let is_later_step = self.pipelines.last().is_some_and(Pipeline::passes_on);
+                self.pipelines.push(Pipeline { topic: topic.clone(), attachments, is_later_step, at_end: None });
+                self.runner.steps.push(Step::new(sandbox));
             }
         }
+        self.connect_steps();
         Ok(Problems::check(problems)?)
+    }
+
+    fn connect_steps(&mut self) {
+        for ((at, pipeline), step) in self.pipelines.iter().enumerate().zip(&mut self.runner.steps) {
+            let outputs = pipeline.attachments.first().map_or(&[][..], |first| &first.outputs);
+            let behind_topic =
+                self.pipelines.iter().position(|next| next.is_internal() && outputs.contains(&next.topic));
+            let next = pipeline.passes_on().then_some(at + 1).or(behind_topic);
+            step.destination = next.map_or(Destination::Caller, Destination::Step);
+            step.merges = pipeline.is_internal();
+            step.max_state_bytes = STORE_BYTES;
+            step.max_passed_on = PASSED_ON;
+            step.max_wakes = 1;
+        }
     }
 
     /// Reads the table of a plugin, if it has one.

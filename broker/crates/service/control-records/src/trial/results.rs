@@ -1,5 +1,6 @@
 //! Describes what the pipelines of a trial have returned.
 
+use super::{PASSED_ON, Pipeline};
 use crate::read::show::{self, Decoded};
 use crate::read::{Found, dead_letters};
 use millrace_api::{Payload, RecordsAnswer, TrialOutcome, TrialOutput, TrialRecord, TrialRefusal, TrialResult};
@@ -8,24 +9,39 @@ use millrace_dead_letter_format::headers::ATTACHMENT_HEADER;
 use millrace_follow::origin_in_header;
 use millrace_metadata::{Attachment, REPARTITION_PREFIX};
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::record::{RecordView, Records};
+use millrace_model::record::{NewRecord, RecordView, Records};
 use millrace_model::{Batch, BatchBuilder, Timestamp};
-use millrace_plugins::{Route, SandboxOutput};
+use millrace_plugins::TracedRecords;
+use millrace_plugins::sandbox::{Observer, Refusal, StepError, StepOutput, StepRun, Trace};
 use millrace_schema::Part;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Maximum number of results of a record that are shown.
 const RESULTS: usize = 20;
-/// Maximum number of results of a record that the next step gets.
-pub(super) const PASSED_ON: usize = 200;
 
-/// The runs of one pipeline for one stored record, or for the end of the input.
-pub(super) struct PipelineRuns {
-    pub attachments: Arc<[Attachment]>,
-    pub found: Option<Arc<Found>>,
-    /// Each record that the pipeline has got, with its output. Calls without records have only that.
-    pub runs: Vec<(Option<Batch>, Result<SandboxOutput, String>)>,
-    pub cut: usize,
+/// What the pipelines make of one stored record, or of the end of the input.
+pub(super) struct Outcomes {
+    pipelines: Vec<Pipeline>,
+    found: Option<Arc<Found>>,
+    cut: usize,
+    /// By the positions of the pipelines that have run.
+    partial: BTreeMap<usize, Partial>,
+    /// The results that further steps get, by their numbers, as they are shown.
+    passed_on: BTreeMap<usize, Batch>,
+    next_number: usize,
+    notes: Vec<String>,
+}
+
+/// The runs of one pipeline so far.
+#[derive(Default)]
+struct Partial {
+    inputs: u64,
+    record_count: u64,
+    records: Vec<TrialOutput>,
+    refusals: Vec<TrialRefusal>,
+    has_changed: bool,
+    failure: Option<String>,
 }
 
 pub(super) fn not_run(reason: String) -> TrialResult {
@@ -43,6 +59,13 @@ fn single(timestamp: Timestamp, record: &RecordView<'_>, headers: HeaderSource<'
     let mut batch = BatchBuilder::new();
     batch.append(timestamp, record.key(), record.value(), headers).ok()?;
     batch.build().ok()
+}
+
+/// Returns the first record of a batch for a step.
+pub(super) fn traced(batch: &Batch, trace: Trace) -> Option<TracedRecords> {
+    let mut records = TracedRecords::default();
+    with_record(batch, |record| records.push(NewRecord::of(batch.header(), record), trace).ok())??;
+    Some(records)
 }
 
 /// Returns the record that a dead letter has.
@@ -78,75 +101,79 @@ pub(super) fn step_of_dead_letter(dead_letter: &Batch) -> Option<String> {
     name.flatten()
 }
 
-impl PipelineRuns {
-    /// Returns the result, and the first records for the next step, each as a batch.
-    pub fn show(&self) -> (TrialResult, Vec<Batch>) {
-        let mut passed_on = Vec::new();
-        let mut is_same = true;
-        let mut result = not_run("no record reaches it".to_owned());
-        if self.runs.is_empty() {
-            return (result, passed_on);
+impl Observer for Outcomes {
+    fn observe(&mut self, StepRun { step, input, output, .. }: StepRun) {
+        let Some(pipeline) = self.pipelines.get(step).cloned() else { return };
+        let mut partial = self.partial.remove(&step).unwrap_or_default();
+        partial.inputs += input.iter().count() as u64;
+        match output {
+            Ok(output) => self.add(&pipeline, &input, &output, &mut partial),
+            Err(StepError::TooManyTimers) if self.found.is_some() => {}
+            Err(StepError::TooManyTimers) => {
+                let name = pipeline.follow().map_or("", |follow| follow.name.as_str());
+                self.notes.push(format!("only the first timers of {name} have fired after the last record"));
+            }
+            Err(StepError::Failed(reason)) => partial.failure = Some(format!("{reason:.2000}")),
         }
-        result.refusals.clear();
-        for (input, output) in &self.runs {
-            let SandboxOutput { batch, routes, refusals } = match output {
-                Ok(output) => output,
-                Err(reason) => return (not_run(format!("{reason:.2000}")), Vec::new()),
+        self.partial.insert(step, partial);
+    }
+}
+
+impl Outcomes {
+    pub const fn new(pipelines: Vec<Pipeline>, found: Option<Arc<Found>>, cut: usize) -> Self {
+        let notes = Vec::new();
+        Self { pipelines, found, cut, partial: BTreeMap::new(), passed_on: BTreeMap::new(), next_number: 1, notes }
+    }
+
+    /// Returns the result of each pipeline that has run, and what was left out.
+    pub fn finish(mut self) -> (Vec<Option<TrialResult>>, Vec<String>) {
+        let result = |Partial { inputs, record_count, records, refusals, has_changed, failure }: Partial| {
+            let outcome = match record_count {
+                0 if refusals.is_empty() => TrialOutcome::Dropped,
+                0 => TrialOutcome::Refused,
+                count if count == inputs && !has_changed => TrialOutcome::Kept,
+                _ => TrialOutcome::Changed,
             };
-            result.refusals.extend(refusals.iter().take(RESULTS).map(|(at, it)| self.refusal(*at, &it.reason)));
-            let Some(batch) = batch else { continue };
-            let section = batch.records_section();
-            let header = batch.header();
-            result.record_count += u64::from(header.records_count.unsigned_abs());
-            let room = PASSED_ON.saturating_sub(passed_on.len());
-            for (at, record) in Records::new(&section, header.records_count).flatten().take(room).enumerate() {
-                let timestamp = header.base_timestamp.plus_ms(record.timestamp_delta());
-                passed_on.extend(single(timestamp, &record, record.headers().into()));
-                if result.records.len() == RESULTS {
-                    continue;
-                }
-                let is_input =
-                    |input: &Batch| timestamp == input.header().base_timestamp && self.is_unchanged(input, &record);
-                is_same &= input.as_ref().is_some_and(is_input);
-                let to = self.outputs(routes, at);
-                let [key, value] = Part::BOTH.map(|part| self.payload(&record, part));
-                let headers = show::headers(record.headers(), self.cut);
-                result.records.push(TrialOutput { to, timestamp: timestamp.get(), key, value, headers });
-            }
-        }
-        // A typed record that a router writes to several outputs is one result for each.
-        let is_routed = self.attachments.iter().any(|attachment| attachment.outputs.len() > 1);
-        result.outcome = match result.record_count {
-            0 if result.refusals.is_empty() => TrialOutcome::Dropped,
-            0 => TrialOutcome::Refused,
-            count
-                if is_same
-                    && (count == self.runs.iter().filter(|(input, _)| input.is_some()).count() as u64 || is_routed) =>
-            {
-                TrialOutcome::Kept
-            }
-            _ => TrialOutcome::Changed,
+            failure.map_or(TrialResult { outcome, records, record_count, refusals }, not_run)
         };
-        (result, passed_on)
+        ((0..self.pipelines.len()).map(|at| self.partial.remove(&at).map(result)).collect(), self.notes)
     }
 
-    fn refusal(&self, position: Option<usize>, reason: &str) -> TrialRefusal {
-        let attachment = position.and_then(|at| self.attachments.get(at));
-        TrialRefusal {
-            plugin: attachment.map(|attachment| attachment.plugin.to_string()),
-            on_fault: attachment.map(|attachment| attachment.on_fault),
-            reason: format!("{reason:.2000}"),
+    fn add(&mut self, pipeline: &Pipeline, input: &TracedRecords, output: &StepOutput, partial: &mut Partial) {
+        let refusal = |Refusal { plugin, reason, .. }: &Refusal| {
+            let attachment = plugin.and_then(|at| pipeline.attachments.get(at));
+            TrialRefusal {
+                plugin: attachment.map(|attachment| attachment.plugin.to_string()),
+                on_fault: attachment.map(|attachment| attachment.on_fault),
+                reason: format!("{reason:.2000}"),
+            }
+        };
+        partial.refusals.extend(output.refusals.iter().take(RESULTS).map(refusal));
+        let outputs = pipeline.attachments.first().map_or(&[][..], |attachment| &attachment.outputs);
+        let has_next = pipeline.passes_on() || outputs.iter().any(|output| output.starts_with(REPARTITION_PREFIX));
+        let alone =
+            |record: &RecordView<'_>| single(Timestamp::new(record.timestamp_delta()), record, record.headers().into());
+        for (at, (record, trace)) in output.results.iter().enumerate() {
+            partial.record_count += 1;
+            self.next_number += 1;
+            if has_next && partial.record_count <= PASSED_ON as u64 {
+                self.passed_on.extend(alone(&record).map(|record| (self.next_number - 1, record)));
+            } else if has_next && partial.record_count == PASSED_ON as u64 + 1 {
+                self.notes.push(format!("in a trial, a step passes on at most {PASSED_ON} results of one record"));
+            }
+            if partial.records.len() == RESULTS {
+                continue;
+            }
+            let own = input.iter().find(|(_, given)| given.number == trace.number);
+            let given = own.and_then(|(own, _)| self.passed_on.get(&trace.number?).cloned().or_else(|| alone(&own)));
+            partial.has_changed |= !given.is_some_and(|given| self.is_unchanged(&given, &record));
+            let chosen =
+                output.targets.get(at).map(|all| all.iter().take(RESULTS).map(|(name, _)| name.clone()).collect());
+            let [key, value] = Part::BOTH.map(|part| self.payload(&record, part));
+            let headers = show::headers(record.headers(), self.cut);
+            let to = chosen.unwrap_or_else(|| outputs.to_vec());
+            partial.records.push(TrialOutput { to, timestamp: record.timestamp_delta(), key, value, headers });
         }
-    }
-
-    /// Returns the topics that get the result at a position.
-    fn outputs(&self, routes: &[Route], at: usize) -> Vec<String> {
-        let outputs = self.attachments.first().map_or(&[][..], |attachment| &attachment.outputs);
-        if routes.is_empty() {
-            return outputs.to_vec();
-        }
-        let own = routes.iter().filter(|route| route.record == at).take(RESULTS);
-        own.filter_map(|route| outputs.get(route.output).cloned()).collect()
     }
 
     /// Returns true if a key or a value is that of the stored record, with or without decoding.
@@ -166,7 +193,7 @@ impl PipelineRuns {
             Part::BOTH.into_iter().all(|part| is_given(part) || self.is_stored(result, part))
                 && given.filter(|it| is_own(it.key)).eq(returned.filter(|it| is_own(it.key)))
         });
-        is_unchanged.unwrap_or(false)
+        is_unchanged == Some(true) && result.timestamp_delta() == input.header().base_timestamp.get()
     }
 
     fn payload(&self, result: &RecordView<'_>, part: Part) -> Payload {

@@ -1,48 +1,23 @@
-//! Passes the records of a trial from step to step.
+//! Gives the records of a trial to the pipelines that would get them.
 
-use super::results::{self, PASSED_ON, PipelineRuns, not_run};
+use super::results::{self, Outcomes, not_run};
 use super::{ANSWER_BYTES, Pipeline, READ_TIME, RUN_TIME, Trial};
-use crate::read::{Found, ReadOptions, Reader, panicked};
+use crate::read::{Found, ReadOptions, Reader};
 use millrace_access::{Operation, Resource, rights};
 use millrace_api::{RecordOrder, RecordsQuery, TrialOutcome, TrialRecord, TrialResult};
 use millrace_control::{ControlError, required};
-use millrace_metadata::{Follow, REPARTITION_PREFIX, is_merged};
-use millrace_model::{Batch, IntoOrdered as _, PartitionId, SharedSort as _};
-use millrace_partition::{RecordOffsets, StageContext};
-use millrace_plugins::{END_OF_INPUT, RecordOrigin, RecordOrigins, Stores};
-use std::collections::{BTreeMap, BTreeSet};
+use millrace_metadata::is_merged;
+use millrace_model::{Batch, SharedSort as _};
+use millrace_plugins::RecordOrigin;
+use millrace_plugins::sandbox::{Portion, Trace};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
-/// A record that a step gets.
-#[derive(Clone)]
-struct StepInput {
-    record: Batch,
-    /// The topic, the partition and the offset of the stored record that has caused it.
-    origin: (String, i32, i64),
-}
+/// The topic, the partition and the offset of a stored record.
+type Place = (String, i32, i64);
 
-/// The records that wait for the pipelines, by the positions of those.
-type Waiting = BTreeMap<usize, Vec<StepInput>>;
-
-impl Pipeline {
-    fn follow(&self) -> Option<&Follow> {
-        self.attachments.first()?.follow.as_ref()
-    }
-
-    /// Returns true if the broker copies this topic for it.
-    fn has_input(&self, topic: &str) -> bool {
-        self.follow().is_some_and(|follow| follow.open_inputs().any(|input| input.topic == topic))
-    }
-
-    /// Returns the origin of a record for a plugin at the follow stage.
-    fn origins(&self, (name, partition, offset): &(String, i32, i64)) -> Option<Arc<RecordOrigins>> {
-        let topics: Vec<Arc<str>> = self.follow()?.input_names(&self.topic).map(Arc::from).collect();
-        let topic = topics.iter().position(|it| **it == **name).and_then(|at| u32::try_from(at).ok()).unwrap_or(0);
-        let records = vec![RecordOrigin { topic, partition: *partition, offset: *offset, time: 0 }];
-        Some(Arc::new(RecordOrigins { topics, records }))
-    }
-}
+/// The pipelines that get a stored record, by their positions, each with the form in which it gets it.
+type Readers = (Place, Vec<(usize, Batch)>);
 
 fn stored(found: &Found) -> Result<Batch, String> {
     found.whole.as_ref().map(|it| it.stored.clone()).ok_or_else(|| "the record was not kept".to_owned())
@@ -71,7 +46,8 @@ impl Trial<'_> {
         limit: usize,
     ) -> Result<Vec<TrialRecord>, ControlError> {
         let mut topics = vec![(None, found)];
-        for input in self.other_inputs() {
+        let others: Vec<String> = self.topics.iter().skip(1).map(ToString::to_string).collect();
+        for input in others {
             if are_dead_letters {
                 self.notes.push(format!("a trial of dead letters has no other records of the input {input}"));
             } else {
@@ -96,7 +72,8 @@ impl Trial<'_> {
             bytes += results::weight(&record);
             records.push(record);
         }
-        let Some(at_end) = timeout_at(until, self.pass(Waiting::new(), None)).await.ok().transpose()? else {
+        self.runner.end_input();
+        let Some(at_end) = timeout_at(until, self.drain(None)).await.ok().transpose()? else {
             self.notes.push(format!("open windows are left out, because a trial ends after {} s", RUN_TIME.as_secs()));
             return Ok(records);
         };
@@ -104,11 +81,6 @@ impl Trial<'_> {
             pipeline.at_end = result.filter(|it| it.outcome != TrialOutcome::Dropped);
         }
         Ok(records)
-    }
-
-    fn other_inputs(&self) -> BTreeSet<String> {
-        let inputs = self.pipelines.iter().filter_map(Pipeline::follow).flat_map(Follow::open_inputs);
-        inputs.map(|input| input.topic.clone()).filter(|topic| topic != self.name).collect()
     }
 
     /// Returns the newest records of another input, oldest first.
@@ -137,9 +109,9 @@ impl Trial<'_> {
             false => self.readers_of_stored(input.as_deref().unwrap_or(self.name), &found),
         };
         let found = Arc::new(found);
-        let results: Vec<TrialResult> = match waiting {
-            Ok(waiting) => {
-                let all = self.pass(waiting, Some(Arc::clone(&found))).await?;
+        let results: Vec<TrialResult> = match waiting.and_then(|readers| self.push(readers)) {
+            Ok(()) => {
+                let all = self.drain(Some(Arc::clone(&found))).await?;
                 all.into_iter().map(|it| it.unwrap_or_else(|| not_run("no record reaches it".to_owned()))).collect()
             }
             Err(reason) => self.pipelines.iter().map(|_| not_run(reason.clone())).collect(),
@@ -147,98 +119,44 @@ impl Trial<'_> {
         Ok(TrialRecord { stored: found.info.clone(), input, results })
     }
 
-    /// Gives each pipeline its records, and its results to the next step. Without a stored record, the input has ended.
-    /// A pipeline that is not called has no result.
-    async fn pass(
-        &mut self,
-        mut waiting: Waiting,
-        found: Option<Arc<Found>>,
-    ) -> Result<Vec<Option<TrialResult>>, ControlError> {
-        let service = self.service;
-        let plugins = required(&service.sandboxes)?;
-        let clock = required(&service.clock)?;
-        let caller = self.caller.with_roles(&service.metadata.image()).client().cloned().map(Arc::new);
-        let until = if found.is_some() { 0 } else { END_OF_INPUT };
-        let mut all = Vec::new();
-        for at in 0..self.pipelines.len() {
-            let next = self.step_after(at);
-            let Some(pipeline) = self.pipelines.get_mut(at) else { break };
-            let is_internal = pipeline.topic.starts_with(REPARTITION_PREFIX);
-            let mut runs = Vec::new();
-            let mut last = (self.name.to_owned(), 0, 0);
-            for StepInput { record, origin } in waiting.remove(&at).unwrap_or_default() {
-                let partition = PartitionId::new(if is_internal { 0 } else { origin.1 });
-                let topic = pipeline.topic.as_str().into();
-                let now = clock.now();
-                let context =
-                    StageContext { topic, partition, now, offsets: RecordOffsets::None, caller: caller.clone() };
-                let stores = Stores { origins: pipeline.origins(&origin), ..pipeline.stores(partition) };
-                runs.push((Some(record.clone()), pipeline.sandbox.run(record, context, stores).await));
-                last = (self.name.to_owned(), origin.1, origin.2);
-            }
-            let partitions: Vec<PartitionId> = pipeline.states.keys().copied().collect();
-            for partition in partitions {
-                let stores = pipeline.stores(partition);
-                let is_due = || stores.state.as_ref().is_some_and(|state| state.is_due(until));
-                if is_due() {
-                    runs.push((None, pipeline.sandbox.wake(stores.clone(), until).await));
-                }
-                if found.is_none() && is_due() {
-                    let name = pipeline.follow().map_or("", |follow| follow.name.as_str());
-                    self.notes.push(format!("only the first timers of {name} have fired after the last record"));
-                }
-            }
-            if runs.is_empty() {
-                all.push(None);
-                continue;
-            }
-            let attachments = Arc::clone(&pipeline.attachments);
-            let tried = PipelineRuns { attachments, found: found.clone(), runs, cut: self.cut };
-            let (result, passed_on) = plugins.in_background(move |_| tried.show()).await.ok_or_else(panicked)?;
-            if let Some(next) = next {
-                if result.record_count > PASSED_ON as u64 {
-                    self.notes.push(format!("in a trial, a step passes on at most {PASSED_ON} results of one record"));
-                }
-                let inputs = passed_on.into_iter().map(|record| StepInput { record, origin: last.clone() });
-                waiting.entry(next).or_default().extend(inputs);
-            }
-            all.push(Some(result));
+    fn push(&mut self, ((name, partition, offset), readers): Readers) -> Result<(), String> {
+        let topic = (0..).zip(&self.topics).find(|(_, topic)| ***topic == name).map_or(0, |(at, _)| at);
+        let trace = Trace { origin: RecordOrigin { topic, partition, offset, time: 0 }, number: Some(0) };
+        let caller = self.service.records.identity_of(self.caller);
+        for (at, record) in readers {
+            let records = results::traced(&record, trace).ok_or("the record cannot be read")?;
+            self.runner.push(at, Portion { records, source: (topic, partition), caller: caller.clone() });
         }
-        self.notes.dedup();
-        Ok(all)
+        Ok(())
     }
 
-    /// Returns the position of the pipeline that gets the results of another one.
-    fn step_after(&self, at: usize) -> Option<usize> {
-        let pipeline = self.pipelines.get(at)?;
-        if pipeline.passes_on() {
-            return Some(at + 1);
-        }
-        let outputs = &pipeline.attachments.first()?.outputs;
-        self.pipelines
-            .iter()
-            .position(|next| next.topic.starts_with(REPARTITION_PREFIX) && outputs.contains(&next.topic))
+    /// Runs the pipelines until none has work. Without a stored record, the input has ended. A pipeline that is not called has no result.
+    async fn drain(&mut self, found: Option<Arc<Found>>) -> Result<Vec<Option<TrialResult>>, ControlError> {
+        self.runner.next_number = Some(1);
+        let outcomes = Outcomes::new(self.pipelines.clone(), found, self.cut);
+        let outcomes = self.runner.run(required(&self.service.sandboxes)?, outcomes).await;
+        let (results, notes) = outcomes.map_err(|error| ControlError::Unavailable(error.to_string()))?.finish();
+        self.notes.extend(notes);
+        self.notes.dedup();
+        Ok(results)
     }
 
     /// Returns the pipelines that get a stored record of a topic.
-    fn readers_of_stored(&self, topic: &str, found: &Found) -> Result<Waiting, String> {
+    fn readers_of_stored(&self, topic: &str, found: &Found) -> Result<Readers, String> {
         let whole = found.whole.as_ref().ok_or("the record was not kept")?;
-        let origin = (topic.to_owned(), found.info.partition, found.info.offset);
-        let mut waiting = Waiting::new();
-        for (at, pipeline) in self.pipelines.iter().enumerate() {
-            let record = match pipeline.has_input(topic) {
-                true => whole.decoded.clone(),
-                false if pipeline.topic == topic && !pipeline.is_later_step => whole.stored.clone(),
-                false => continue,
-            };
-            waiting.insert(at, vec![StepInput { record, origin: origin.clone() }]);
-        }
-        Ok(waiting)
+        let form = |pipeline: &Pipeline| {
+            // The broker copies an input as JSON.
+            let is_input = pipeline.follow().is_some_and(|it| it.open_inputs().any(|input| input.topic == topic));
+            let is_own = pipeline.topic == topic && !pipeline.is_later_step;
+            is_input.then_some(&whole.decoded).or(is_own.then_some(&whole.stored)).cloned()
+        };
+        let readers = self.pipelines.iter().enumerate().filter_map(|(at, pipeline)| Some((at, form(pipeline)?)));
+        Ok(((topic.to_owned(), found.info.partition, found.info.offset), readers.collect()))
     }
 
     /// Returns the pipelines that get the record of a dead letter. That of a later step is the result of the one before
     /// it.
-    async fn readers_of_dead_letter(&self, found: &Found) -> Result<Waiting, String> {
+    async fn readers_of_dead_letter(&self, found: &Found) -> Result<Readers, String> {
         let dead_letter =
             found.info.dead_letter.as_ref().ok_or("it is not a dead letter: no headers name its topic")?;
         let topic = dead_letter.topic.as_str();
@@ -267,6 +185,6 @@ impl Trial<'_> {
         let of_topic = || self.pipelines.iter().enumerate().filter(|(_, it)| it.topic == topic);
         let later = of_topic().find(|(_, it)| is_writer(it)).map(|(at, _)| at);
         let readers = of_topic().filter(|(at, it)| later.map_or(!it.is_later_step, |later| later == *at));
-        Ok(readers.map(|(at, _)| (at, vec![StepInput { record: record.clone(), origin: origin.clone() }])).into_map())
+        Ok((origin, readers.map(|(at, _)| (at, record.clone())).collect()))
     }
 }

@@ -182,7 +182,7 @@ impl Portion {
         let stored =
             NewRecord { timestamp, key: record.key(), value: record.value(), headers: record.headers().into() };
         let origin = self.origin(partition, offset);
-        let Some(decoder) = decoder else { return self.records.push(stored, origin) };
+        let Some(decoder) = decoder else { return self.records.push(stored, origin.into()) };
         let [key, value] = decoder.decode(record, false);
         let mut writers = Part::BOTH.into_iter().zip([&key.writer, &value.writer]);
         let misfit = writers.find_map(|(part, writer)| (self.check)(part, writer.as_ref()?).err());
@@ -190,6 +190,7 @@ impl Portion {
             self.fault(partition, offset..offset.next(), reason);
             return Ok(());
         }
-        self.records.push(NewRecord { key: key.bytes.as_deref(), value: value.bytes.as_deref(), ..stored }, origin)
+        self.records
+            .push(NewRecord { key: key.bytes.as_deref(), value: value.bytes.as_deref(), ..stored }, origin.into())
     }
 }
