@@ -37,7 +37,7 @@ fn results_go_to_the_topics_that_they_name_within_the_pattern_and_the_limit() {
     assert!(!has_topic(&broker, "in-asia"));
     let listed = done(&broker, &["dead-letters", "list", "orders-dead-letters"], "");
     has(&listed, "gives no valid topic name");
-    has(&listed, "cannot go to the topic in-asia: the plugin has named 2 others");
+    has(&listed, "cannot go to the topic in-asia: the plugin has named 2, and `routed-outputs.max` is 2");
     has(&done(&broker, &["topic", "describe", "in-eu"], ""), "compact");
 
     // The file still describes the topic, and so does its export.
@@ -95,13 +95,16 @@ fn of_two_names_in_a_batch_that_collide_the_second_is_a_fault() {
 }
 
 #[test]
-fn a_result_does_not_return_to_its_own_topic() {
+fn a_result_reaches_neither_its_own_topic_nor_its_dead_letters() {
     let Some(broker) = start() else { return };
     let orders = format!("{PLAIN}{}", by_region("pattern = '*'"));
     apply(&broker, &[("orders", &orders), ("other", PLAIN), ("orders-dead-letters", PLAIN)]);
-    store(&broker, "orders", &[keyed("a", r#""orders""#), keyed("b", r#""__consumer_offsets""#)]);
-    assert_eq!(values(&broker, "orders-dead-letters", 2).len(), 2);
-    has(&done(&broker, &["dead-letters", "list", "orders-dead-letters"], ""), "records would return from orders");
+    let names = [r#""orders""#, r#""__consumer_offsets""#, r#""orders-dead-letters""#];
+    store(&broker, "orders", &names.map(|name| keyed("k", name)));
+    assert_eq!(values(&broker, "orders-dead-letters", 3).len(), 3);
+    let listed = done(&broker, &["dead-letters", "list", "orders-dead-letters"], "");
+    has(&listed, "records would return from orders");
+    has(&listed, "it has the dead letters of this topic");
 }
 
 #[test]

@@ -7,6 +7,8 @@ use millrace_cli_base::steps::FileStep;
 
 const EMPTY_STATE: &str =
     "the plugin begins with an empty state, so it knows no earlier records, and only these records close its windows";
+const ANY_OUTPUT: &str =
+    "the plugin names any topic of its pattern; a broker also checks the limit, the rights and the links";
 
 /// Returns what is left out of the state of a step.
 pub(crate) fn of_state(step: &FileStep) -> Vec<String> {
@@ -21,7 +23,8 @@ pub(crate) fn of_attachment(step: &FileStep) -> Vec<String> {
     let table = step.plugin.lookup_table().map(|table| {
         format!("the table {} has its current rows, not those that it had when a record was processed", table.topic)
     });
-    of_state(step).into_iter().chain(table).collect()
+    let routed = step.plugin.follow.iter().flat_map(|follow| &follow.routed).map(|_| ANY_OUTPUT.to_owned());
+    of_state(step).into_iter().chain(table).chain(routed).collect()
 }
 
 /// Returns what is left out in the test of a project.
@@ -42,5 +45,6 @@ pub(crate) fn of_project(project: &Project) -> Vec<String> {
         .iter()
         .any(|it| it.follow.as_ref().is_some_and(|follow| follow.repartition.is_some()))
         .then(|| "`repartition` has no effect, so the records are not grouped by their new keys".to_owned());
-    [state, table, others, repartition].into_iter().flatten().collect()
+    let routed = follow.and_then(|it| it.routed.as_ref()).map(|_| ANY_OUTPUT.to_owned());
+    [state, table, others, repartition, routed].into_iter().flatten().collect()
 }

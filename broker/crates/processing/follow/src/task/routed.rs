@@ -4,7 +4,7 @@ use super::Task;
 use crate::FollowError;
 use crate::chain::Step;
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas};
-use millrace_metadata::{ApplyError, Command, Image, NewTopic};
+use millrace_metadata::{ApplyError, Attachment, Command, Image, NewTopic, topic_of_file};
 use millrace_partition::RecordRejection;
 use millrace_topic_io::TopicError;
 use std::collections::BTreeMap;
@@ -61,17 +61,21 @@ impl Task {
 
     /// Returns why a topic cannot become an output, after so many others have.
     fn objection_to_output(&self, image: &Image, step: &Step, name: &str, added: usize) -> Option<String> {
-        let max = step.attachment.routed().map_or(0, |routed| routed.max);
-        if step.attachment.routed_outputs().len() + added >= max as usize {
-            return Some(format!("the plugin has named {max} others; delete one, or raise `routed-outputs.max`"));
+        let source = &self.keys.main.topic;
+        let of_file = image.topics_of_file(topic_of_file(source)).flat_map(|topic| &topic.attachments);
+        if of_file.filter_map(Attachment::dead_letters).any(|dead_letters| dead_letters == name) {
+            return Some("it has the dead letters of this topic".to_owned());
         }
-        if let Some(denied) = self.plugins.objection_to_output(image, &step.attachment, name) {
-            return Some(denied);
-        }
-        match image.topic(name) {
-            Some(_) => image.check_output(&self.keys.main.topic, name).err(),
+        let unusable = match image.topic(name) {
+            Some(_) => image.check_output(source, name).err(),
             None => image.is_guarded(name).then(|| "it had plugins and was deleted; apply its topic file".to_owned()),
-        }
+        };
+        let count = step.attachment.routed_outputs().len() + added;
+        let max = step.attachment.routed().map_or(0, |routed| routed.max);
+        let full =
+            || format!("the plugin has named {count}, and `routed-outputs.max` is {max}; raise that, or delete some");
+        let denied = self.plugins.objection_to_output(image, &step.attachment, name);
+        denied.or(unusable).or_else(|| (count >= max as usize).then(full))
     }
 
     fn like_first_output(&self, image: &Image, step: &Step, name: &str) -> Result<NewTopic, TopicError> {

@@ -60,7 +60,7 @@ impl<'a> Attached<'a> {
 
     /// Returns the outputs of its chain.
     fn outputs(self) -> &'a [String] {
-        self.chain().last().map_or(&[], |last| &last.attachment.outputs)
+        self.chain().last().map_or(&[], |last| last.attachment.outputs_in_file())
     }
 
     fn reads_internal_topic(self) -> bool {

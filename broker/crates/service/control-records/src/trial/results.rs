@@ -226,6 +226,10 @@ pub(super) fn notes_on_plugin(topic: &str, attachment: &Attachment, memory: u64)
             "looks up the current rows of its table, not earlier ones".to_owned(),
         ),
         (is_repartitioned && has_state, "has one state for all partitions of its internal topic".to_owned()),
+        (
+            attachment.routed().is_some(),
+            "names any topic of its pattern, whatever the limit, the rights and the links".to_owned(),
+        ),
         (follow.is_some_and(|follow| follow.retracts), "writes no tombstones for `retract`".to_owned()),
     ];
     let notes = notes.into_iter().filter(|(applies, _)| *applies);
