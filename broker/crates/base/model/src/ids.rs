@@ -132,8 +132,22 @@ impl Timestamp {
 
 /// A topic id. A topic that is deleted and created again
 /// under the same name gets another id (KIP-516).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+    derive_more::Debug,
+    derive_more::Display,
+)]
 #[serde(transparent)]
+#[debug("TopicId({})", self.0)]
 pub struct TopicId(#[schemars(with = "String")] Uuid);
 
 impl TopicId {
@@ -159,18 +173,6 @@ impl TopicId {
     /// Returns the id's UUID.
     pub const fn get(self) -> Uuid {
         self.0
-    }
-}
-
-impl fmt::Display for TopicId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl fmt::Debug for TopicId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "TopicId({})", self.0)
     }
 }
 

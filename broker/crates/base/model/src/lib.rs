@@ -32,6 +32,7 @@ mod ids;
 mod join;
 pub mod legacy;
 mod log_limiter;
+mod millis;
 mod mutex;
 mod ordering;
 mod partitioner;
@@ -50,6 +51,7 @@ pub use ids::{
 };
 pub use join::join_all;
 pub use log_limiter::LogLimiter;
+pub use millis::{duration_of, millis};
 pub use mutex::lock;
 pub use ordering::{IntoOrdered, SharedSort};
 pub use partitioner::{partition_of_key, usual_partitions_of_key};
