@@ -243,6 +243,13 @@ impl Acls {
         found
     }
 
+    /// Returns the resource types that have ACLs.
+    pub(super) fn types(&self) -> Vec<ResourceType> {
+        let mut types: Vec<_> = self.index.keys().map(|(resource, _)| *resource).collect();
+        types.dedup();
+        types
+    }
+
     /// Returns all ACLs, in order.
     pub fn all(&self) -> Vec<Acl> {
         let mut all = Vec::with_capacity(self.count);

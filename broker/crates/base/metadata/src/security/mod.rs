@@ -133,7 +133,7 @@ impl Image {
             && self.version < MetadataVersion::V11
             && new.iter().any(|acl| acl.resource == ResourceType::Subject)
         {
-            return Err(ApplyError::Request { reason: "ACLs for subjects need metadata version 11".to_owned() });
+            return Err(ApplyError::request("ACLs for subjects need metadata version 11"));
         }
         let Security { acls, users, quotas, tokens, roles, described, copied, revision, .. } = &mut self.security;
         *revision += u64::from(change.is_revision());
@@ -163,7 +163,7 @@ impl Image {
                 Arc::make_mut(tokens).insert(token.id.clone(), Arc::new(token.clone()));
             }
             SecurityChange::RenewToken { id, expires } => {
-                let unknown = || ApplyError::Request { reason: "the delegation token does not exist".to_owned() };
+                let unknown = || ApplyError::request("the delegation token does not exist");
                 Arc::make_mut(Arc::make_mut(tokens).get_mut(id).ok_or_else(unknown)?).expires = *expires;
             }
             SecurityChange::RemoveTokens(ids) => ids.iter().for_each(|id| drop(Arc::make_mut(tokens).remove(id))),

@@ -62,17 +62,13 @@ impl Subject {
 impl fmt::Display for Subject {
     /// Writes `user alice`, `role readers` or `quota user=* client-id=batch`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let QuotaEntity { user, client_id, ip } = match self {
+        let entity = match self {
             Self::User(name) => return write!(f, "user {}", name.escape_debug()),
             Self::Role(name) => return write!(f, "role {}", name.escape_debug()),
             Self::Quota(entity) => entity,
         };
         f.write_str("quota")?;
-        [("user", user), ("client-id", client_id), ("ip", ip)].into_iter().try_for_each(|(key, name)| match name {
-            Some(QuotaName::Named(name)) => write!(f, " {key}={}", name.escape_debug()),
-            Some(QuotaName::Default) => write!(f, " {key}=*"),
-            None => Ok(()),
-        })
+        entity.parts().try_for_each(|(kind, name)| write!(f, " {kind}={}", name.unwrap_or("*").escape_debug()))
     }
 }
 
@@ -84,10 +80,8 @@ impl Security {
 
     /// Returns the ACLs of all resource types that name this principal. The time grows with the number of resource names.
     pub fn acls_of(&self, principal: &str) -> BTreeSet<Acl> {
-        use super::ResourceType::{Connector, Grant, Plugin, Secret};
-        let types = [None, Some(Plugin), Some(Connector), Some(Secret), Some(Grant)];
         let filter = |resource| AclFilter { resource, principal: Some(principal.to_owned()), ..AclFilter::default() };
-        types.into_iter().flat_map(|resource| self.acls.matching(&filter(resource))).into_set()
+        self.acls.types().into_iter().flat_map(|resource| self.acls.matching(&filter(Some(resource)))).into_set()
     }
 
     /// Returns true if the subject has a credential, a role, a quota or an ACL.
