@@ -1,9 +1,9 @@
 //! Connectors describe themselves, so a copy of a built-in one under another name is checked like it.
 
-use crate::support::{push, rest};
+use crate::support::{command, push, rest};
 use millrace_tests::broker::Broker;
 use millrace_tests::guests;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 /// Returns the errors of a config that is written as `key=value`, separated by spaces. Each begins with its key.
 fn errors(http: u16, class: &str, settings: &str) -> Vec<String> {
@@ -87,4 +87,31 @@ fn a_copy_translates_the_keys_of_the_java_connectors() {
         ("postgres-sink", &format!("{sink} primary.key.mode=RECORD_KEY"), ""),
         ("postgres-sink", &format!("{sink} db.timezone=Europe/Berlin"), "db.timezone: not supported"),
     ]);
+}
+
+#[test]
+fn a_config_can_name_a_class_that_a_pushed_connector_declares() {
+    let mut broker = Broker::start();
+    let class = "io.other.connect.jdbc.JdbcSinkConnector";
+    let component = guests::replaced(&guests::plugin("postgres-sink"), "io.aiven.connect", "io.other.connect");
+    let route = |class: &str| format!("/connector-plugins/{class}/config/validate");
+    let (status, answer) = rest(broker.http(), "PUT", &route(class), Some(json!({"connector.class": class})));
+    assert!(status == 400 && answer.to_string().contains("Java classes cannot run here"), "{answer}");
+
+    push(broker.http(), "other-sink", &component);
+    broker.restart();
+    let http = broker.http();
+    let sink = "topics=t connection.url=jdbc:postgresql://db/shop?user=u grants.network=db:5432";
+    assert_eq!(errors(http, class, sink), [""; 0]);
+    assert!(errors(http, class, &format!("{sink} db.timezone=CET"))[0].starts_with("db.timezone: not supported"));
+
+    // The other classes of the copy stay those of the built-in connector.
+    let (_, plugins) = rest(http, "GET", "/v1/plugins", None);
+    let pushed = plugins.as_array().unwrap().iter().find(|it| it["name"] == "other-sink").unwrap();
+    assert_eq!(pushed["java_classes"], json!([class]));
+
+    let file = tempfile::NamedTempFile::with_suffix(".wasm").unwrap();
+    std::fs::write(&file, component).unwrap();
+    let (is_pushed, printed) = command(http, &["push", file.path().to_str().unwrap(), "--name", "second"]);
+    assert!(!is_pushed && printed.contains(&format!("other-sink@1.0.0 already stands for {class}")), "{printed}");
 }

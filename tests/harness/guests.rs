@@ -27,6 +27,18 @@ pub fn plugin(name: &str) -> Vec<u8> {
     guest(name)
 }
 
+/// Returns a component in which another text of the same length stands in place of one that it contains.
+#[allow(dead_code, reason = "not every test needs it")]
+pub fn replaced(component: &[u8], old: &str, new: &str) -> Vec<u8> {
+    let mut changed = component.to_vec();
+    let starts = component.windows(old.len()).enumerate().filter(|(_, text)| *text == old.as_bytes());
+    for (start, _) in starts {
+        changed.splice(start..start + old.len(), new.bytes());
+    }
+    assert!(changed != component, "the component does not contain {old}");
+    changed
+}
+
 /// Returns the root of the repository: the nearest parent directory that contains `wit/`.
 fn repository() -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -6,7 +6,7 @@ use millrace_config::kafka_keys::STANDARD_AUTHORIZER;
 use millrace_tests::broker::Options;
 use millrace_tests::cluster::{Cluster, Layout};
 use millrace_tests::node::Node;
-use millrace_tests::{paths, patience, ports, rest};
+use millrace_tests::{guests, paths, patience, ports, rest};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -225,6 +225,27 @@ fn downloading_pushing_and_deleting_a_plugin_are_rights_of_their_own() {
     site.lacks("alice", "DELETE /v1/plugins/team-mask/9.0.0", &Value::Null, "DELETE on the plugin \"team-mask\"");
     site.grant("alice", &["delete plugin team-*"]);
     site.ok("alice", "DELETE /v1/plugins/team-mask/9.0.0", &Value::Null);
+}
+
+#[test]
+fn only_an_administrator_pushes_a_connector_that_stands_for_a_java_class() {
+    let (site, alice) = (Site::start(), basic("alice", "alice-password"));
+    let copy = guests::plugin("postgres-sink");
+    let declaring = guests::replaced(&copy, "io.aiven.connect", "io.other.connect");
+    let push = |name, component| send_bytes(&site.0, &format!("PUT /v1/plugins/{name}/1.0.0"), &alice, component).0;
+    site.grant("alice", &["write plugin team-*"]);
+    assert_eq!([push("team-copy", &copy), push("team-sink", &declaring)], [200, 403]);
+    site.grant("alice", &["write plugin team-*", "alter cluster"]);
+    assert_eq!(push("team-sink", &declaring), 200);
+}
+
+#[test]
+fn a_removed_user_leaves_no_acl_of_any_type() {
+    let site = Site::start();
+    site.grant("alice", &["read topic orders", "read plugin mask-fields", "write subject orders-value"]);
+    site.ok("admin", "POST /v1/access", &json!({"remove-user": "alice"}));
+    let metadata = site.get("admin", "/v1/metadata").to_string();
+    assert!(!metadata.contains("orders"), "{metadata}");
 }
 
 /// Each step is refused for the right that the next one has.

@@ -75,7 +75,7 @@ fn commands() -> Vec<Command> {
     vec![
         Command::FormCluster { cluster_id: "MkU3OEVBNTcwNTJENDM2Qk".into() },
         Command::RegisterBroker(broker),
-        Command::RegisterPlugin(Plugin { name: "mask".into(), version: "1.0.0".into(), hash, size: 10 }),
+        Command::RegisterPlugin(Plugin::new("mask", "1.0.0", hash, 10)),
         Command::CreateTopics { topics: vec![topic, other] },
         Command::CreatePartitions { topics: vec![more] },
         Command::ExpectConfig { of: ConfigOf::Topic(id), configs },

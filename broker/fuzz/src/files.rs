@@ -136,8 +136,7 @@ fn image() -> Image {
         node_address: None,
         lost_unsynced: false,
     };
-    let plugin =
-        Plugin { name: "mask-fields".into(), version: "1.0.0".into(), hash: ContentHash::new([3; 32]), size: 10 };
+    let plugin = Plugin::new("mask-fields", "1.0.0", ContentHash::new([3; 32]), 10);
     let (image, _) = Image::default().apply(1, &Command::RegisterBroker(broker));
     image.apply(2, &Command::RegisterPlugin(plugin)).0
 }

@@ -8826,7 +8826,7 @@ pub mod exports {
             }
             /// What a source or a sink needs and does with a config, and which keys of Kafka Connect's Java connectors it understands.
             ///
-            /// The export is optional. The broker calls both functions on an instance without grants, before it stores a config and before it opens
+            /// The export is optional. The broker calls its functions on an instance without grants, before it stores a config and before it opens
             /// a task. Their results must depend only on their arguments.
             #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
             pub mod describe_connector {
@@ -8934,6 +8934,73 @@ pub mod exports {
                             .field("origins", &self.origins)
                             .field("refused", &self.refused)
                             .finish()
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_java_classes_cabi<T_: Guest>() -> *mut u8 {
+                    unsafe {
+                        #[cfg(target_arch = "wasm32")] _rt::run_ctors_once();
+                        let result0 = { T_::java_classes() };
+                        let ptr1 = (&raw mut _RET_AREA.0).cast::<u8>();
+                        let vec3 = result0;
+                        let len3 = vec3.len();
+                        let layout3 = _rt::alloc::Layout::from_size_align(
+                                vec3.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result3, _cleanup3) = wit_bindgen::rt::Cleanup::new(
+                            layout3,
+                        );
+                        if let Some(cleanup) = _cleanup3 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec3.into_iter().enumerate() {
+                            let base = result3
+                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let vec2 = (e.into_bytes()).into_boxed_slice();
+                                let ptr2 = vec2.as_ptr().cast::<u8>();
+                                let len2 = vec2.len();
+                                ::core::mem::forget(vec2);
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len2;
+                                *base.add(0).cast::<*mut u8>() = ptr2.cast_mut();
+                            }
+                        }
+                        *ptr1.add(::core::mem::size_of::<*const u8>()).cast::<usize>() = len3;
+                        *ptr1.add(0).cast::<*mut u8>() = result3;
+                        ptr1
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case)]
+                pub unsafe fn __post_return_java_classes<T_: Guest>(arg0: *mut u8) {
+                    unsafe {
+                        let l0 = *arg0.add(0).cast::<*mut u8>();
+                        let l1 = *arg0
+                            .add(::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base4 = l0;
+                        let len4 = l1;
+                        for i in 0..len4 {
+                            let base = base4
+                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l2 = *base.add(0).cast::<*mut u8>();
+                                let l3 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l2, l3, 1);
+                            }
+                        }
+                        _rt::cabi_dealloc(
+                            base4,
+                            len4 * (2 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        );
                     }
                 }
                 #[doc(hidden)]
@@ -9550,6 +9617,10 @@ pub mod exports {
                     }
                 }
                 pub trait Guest {
+                    /// Returns the Java classes that it stands for, with their packages. Once an administrator has pushed the plugin, a config can
+                    /// name one of them as its `connector.class`. The classes of the built-in connectors stay theirs.
+                    #[allow(async_fn_in_trait)]
+                    fn java_classes() -> _rt::Vec<_rt::String>;
                     /// Translates a config. The stored one stays as the operator has written it.
                     ///
                     /// `config` has all settings but the broker's, also those that `fields` does not define. `java-class` is the class that the config
@@ -9569,6 +9640,14 @@ pub mod exports {
                 macro_rules! __export_millrace_plugin_describe_connector_0_1_0_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
+                        "millrace:plugin/describe-connector@0.1.0#java-classes")] unsafe
+                        extern "C" fn export_java_classes() -> * mut u8 { unsafe {
+                        $($path_to_types)*:: _export_java_classes_cabi::<$ty > () } }
+                        #[unsafe (export_name =
+                        "cabi_post_millrace:plugin/describe-connector@0.1.0#java-classes")]
+                        unsafe extern "C" fn _post_return_java_classes(arg0 : * mut u8,)
+                        { unsafe { $($path_to_types)*:: __post_return_java_classes::<$ty
+                        > (arg0) } } #[unsafe (export_name =
                         "millrace:plugin/describe-connector@0.1.0#translate")] unsafe
                         extern "C" fn export_translate(arg0 : i32, arg1 : * mut u8, arg2
                         : usize, arg3 : i32, arg4 : * mut u8, arg5 : usize,) -> * mut u8

@@ -524,9 +524,9 @@ macro_rules! __export_self_describing_connector_impl {
         #[cfg(target_arch = "wasm32")] #[unsafe (link_section =
         "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.0:self-describing-connector:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
-        __WIT_BINDGEN_COMPONENT_TYPE : [u8; 891] = *
+        __WIT_BINDGEN_COMPONENT_TYPE : [u8; 916] = *
         b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xeb\x05\x01A\x02\x01\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\x84\x06\x01A\x02\x01\
 A\x06\x01B\x0e\x01o\x02ss\x01p\0\x04\0\x08settings\x03\0\x01\x01m\x05\x04text\x08\
 password\x07boolean\x07integer\x05texts\x04\0\x0afield-type\x03\0\x03\x01ks\x01r\
 \x05\x04names\x04kind\x04\x08required\x7f\x07default\x05\x0ddocumentations\x04\0\
@@ -534,18 +534,18 @@ password\x07boolean\x07integer\x05texts\x04\0\x0afield-type\x03\0\x03\x01ks\x01r
 r\x02\x06reasons\x09retriable\x7f\x04\0\x07failure\x03\0\x0a\x01r\x04\x09connect\
 ors\x05indexy\x05county\x06config\x02\x04\0\x04task\x03\0\x0c\x03\0%millrace:plu\
 gin/connector-types@0.1.0\x05\0\x02\x03\0\0\x08settings\x02\x03\0\0\x07problem\x01\
-B\x14\x02\x03\x02\x01\x01\x04\0\x08settings\x03\0\0\x02\x03\x02\x01\x02\x04\0\x07\
+B\x17\x02\x03\x02\x01\x01\x04\0\x08settings\x03\0\0\x02\x03\x02\x01\x02\x04\0\x07\
 problem\x03\0\x02\x01ks\x01q\x04\x04read\x01s\0\x05write\x01s\0\x07connect\x01\x04\
 \0\x06listen\x01\x04\0\x04\0\x06access\x03\0\x05\x01r\x02\x07settings\x06access\x06\
 \x04\0\x04need\x03\0\x07\x01p\x08\x01k\x09\x01r\x04\x05needs\x0a\x0areads-json\x7f\
 \x0bhas-structs\x7f\x0freads-envelopes\x7f\x04\0\x0bdescription\x03\0\x0b\x01p\x03\
 \x01r\x03\x06config\x01\x07origins\x01\x07refused\x0d\x04\0\x0btranslation\x03\0\
-\x0e\x01@\x03\x0ajava-class\x04\x05typed\x7f\x06config\x01\0\x0f\x04\0\x09transl\
-ate\x01\x10\x01@\x01\x06config\x01\0\x0c\x04\0\x08describe\x01\x11\x04\0(millrac\
-e:plugin/describe-connector@0.1.0\x05\x03\x04\0/millrace:plugin/self-describing-\
-connector@0.1.0\x04\0\x0b\x1f\x01\0\x19self-describing-connector\x03\0\0\0G\x09p\
-roducers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rust\
-\x060.61.1";
+\x0e\x01ps\x01@\0\0\x10\x04\0\x0cjava-classes\x01\x11\x01@\x03\x0ajava-class\x04\
+\x05typed\x7f\x06config\x01\0\x0f\x04\0\x09translate\x01\x12\x01@\x01\x06config\x01\
+\0\x0c\x04\0\x08describe\x01\x13\x04\0(millrace:plugin/describe-connector@0.1.0\x05\
+\x03\x04\0/millrace:plugin/self-describing-connector@0.1.0\x04\0\x0b\x1f\x01\0\x19\
+self-describing-connector\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit\
+-component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
         };
     };
 }

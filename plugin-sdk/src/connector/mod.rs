@@ -175,6 +175,10 @@ macro_rules! __connector {
         }
 
         impl exports::describe_connector::Guest for Exports {
+            fn java_classes() -> Vec<String> {
+                <$connector as $kind>::JAVA_CLASSES.iter().map(ToString::to_string).collect()
+            }
+
             fn translate(
                 java_class: Option<String>,
                 typed: bool,

@@ -27,6 +27,9 @@ pub trait Source: Sized {
     /// The definitions of the settings. A source writes to the topic `topic`, or to topics that begin with `topic.prefix`.
     const FIELDS: &[Field];
 
+    /// The classes of the Java connectors that it stands for, with their packages. A config can name them in place of the plugin.
+    const JAVA_CLASSES: &[&str] = &[];
+
     /// Translates the keys of a Java connector that it stands for. By default, the config stays as it is.
     fn translate(_config: &mut super::Translation) {}
 

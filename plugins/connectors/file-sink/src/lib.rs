@@ -26,6 +26,7 @@ enum FileSink {
 impl Sink for FileSink {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
+    const JAVA_CLASSES: &[&str] = &["org.apache.kafka.connect.file.FileStreamSinkConnector"];
 
     fn describe(description: &mut Description) {
         description.reads_json = description.get("format") != Some("envelope");

@@ -42,6 +42,7 @@ struct FileSource {
 impl Source for FileSource {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
+    const JAVA_CLASSES: &[&str] = &["org.apache.kafka.connect.file.FileStreamSourceConnector"];
 
     fn describe(description: &mut Description) {
         if !description.needs_file("file", Access::Read) {

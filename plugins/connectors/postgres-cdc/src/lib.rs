@@ -183,6 +183,7 @@ struct PostgresCdc {
 impl Source for PostgresCdc {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
+    const JAVA_CLASSES: &[&str] = &["io.debezium.connector.postgresql.PostgresConnector"];
 
     fn translate(config: &mut Translation) {
         debezium::translate(config);

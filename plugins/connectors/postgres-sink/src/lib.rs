@@ -55,6 +55,11 @@ struct PostgresSink {
 impl Sink for PostgresSink {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
+    const JAVA_CLASSES: &[&str] = &[
+        "io.debezium.connector.jdbc.JdbcSinkConnector",
+        "io.confluent.connect.jdbc.JdbcSinkConnector",
+        "io.aiven.connect.jdbc.JdbcSinkConnector",
+    ];
 
     fn translate(config: &mut Translation) {
         jdbc::translate(config);

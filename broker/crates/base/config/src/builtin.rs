@@ -4,7 +4,6 @@
 //! plugin or an SDK compiles no other crate again.
 
 use millrace_model::ContentHash;
-use std::fmt;
 
 pub use crate::optional::OPTIONAL;
 
@@ -24,8 +23,8 @@ pub const SCHEMA_CONVERTER: &str = "convert-schema";
 /// The plugin that runs the transforms of Kafka Connect and Debezium.
 pub const JAVA_TRANSFORMS: &str = "connect-transforms";
 
-/// The classes of Java connectors that a config can name in place of a first-party plugin. A plugin cannot claim a class itself,
-/// because it would get the passwords of all configs with that class.
+/// The classes that the built-in connectors declare, with the short forms that Kafka Connect accepts. A node registers these plugins
+/// without compiling them, so it cannot ask them.
 pub const JAVA_CONNECTORS: [(&str, &str); 7] = [
     ("FileStreamSource", "file-source"),
     ("FileStreamSink", "file-sink"),
@@ -52,7 +51,8 @@ pub const SIMILAR_PLUGINS: [(&str, &str); 10] = [
 ];
 
 /// A first-party plugin.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
+#[debug("{}@{} ({} bytes)", self.name, self.version, self.component.len())]
 pub struct Builtin {
     /// Its name.
     pub name: &'static str,
@@ -62,12 +62,6 @@ pub struct Builtin {
     pub hash: ContentHash,
     /// Its component.
     pub component: &'static [u8],
-}
-
-impl fmt::Debug for Builtin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{} ({} bytes)", self.name, self.version, self.component.len())
-    }
 }
 
 /// Returns the built-in plugin of which an entry of the plugin store is a version, unless that is a user's.

@@ -174,14 +174,12 @@ impl ConnectorPolicy {
     pub fn grant(&self, wanted: &millrace_metadata::Grants, secrets: &mut Vec<String>) -> Result<Grants, String> {
         let mut grants = Grants::default();
         for text in &wanted.network {
-            grants
-                .network
-                .push(address(text, "network", self.network.as_ref()).map_err(|it| format!("network: {it}"))?);
+            let checked = address(text, "network", self.network.as_ref());
+            grants.network.push(checked.map_err(|reason| format!("network: {reason}"))?);
         }
         for text in &wanted.dirs {
-            grants
-                .read
-                .push(self.path(text, "read", self.read.as_ref(), Path::is_dir).map_err(|it| format!("dirs: {it}"))?);
+            let checked = self.path(text, "read", self.read.as_ref(), Path::is_dir);
+            grants.read.push(checked.map_err(|reason| format!("dirs: {reason}"))?);
         }
         for (name, text) in &wanted.env {
             let value =

@@ -69,6 +69,11 @@ pub(super) fn plugin_of(class: &str) -> (&str, Option<&str>) {
     }
 }
 
+/// Returns true if a pushed plugin can stand for this class: it is not the name of a plugin, and nothing built in stands for it.
+pub fn is_free_class(class: &str) -> bool {
+    plugin_of(class) == (class, None) && !is_native(class) && class.contains(|it: char| it.is_ascii_uppercase())
+}
+
 /// Finds the plugin that a config names as `name`, as `name@version`, or by the Java class for which it stands.
 ///
 /// # Errors
@@ -77,7 +82,10 @@ pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, String
     let (name, version) = plugin_of(class);
     // The names of plugins have no capital letters.
     if name.contains(|it: char| it.is_ascii_uppercase()) {
-        return Err(instead_of(class.trim()));
+        // Only versions that declare the class count, because an administrator has pushed those.
+        let declaring = image.plugins().filter(|plugin| plugin.java_classes.iter().any(|it| it == class.trim()));
+        let newest = declaring.max_by_key(|plugin| component::numbers(&plugin.version));
+        return newest.map(|plugin| plugin.reference()).ok_or_else(|| instead_of(class.trim()));
     }
     match version.and_then(|version| image.plugin(name, version)) {
         Some(exact) => Ok(exact.reference()),

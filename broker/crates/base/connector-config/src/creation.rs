@@ -1,6 +1,7 @@
 //! The settings `topic.creation.*`, with which a source creates its topics (KIP-158).
 
 use super::{Reader, items, whole_names};
+use itertools::Itertools as _;
 use millrace_config::kafka_keys;
 use millrace_metadata::Settings;
 use regex::Regex;
@@ -67,9 +68,8 @@ impl Reader<'_> {
         }
         let group = |name| {
             let prefix = format!("topic.creation.{name}.");
-            let [included, excluded] = ["include", "exclude"].map(|key| {
-                self.parsed(&format!("{prefix}{key}"), |text| whole_names(&Vec::from_iter(items(text)).join("|")))
-            });
+            let [included, excluded] = ["include", "exclude"]
+                .map(|key| self.parsed(&format!("{prefix}{key}"), |text| whole_names(&items(text).join("|"))));
             let own = self.creation(&prefix);
             let creation = TopicCreation {
                 is_set: true,

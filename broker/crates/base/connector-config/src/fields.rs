@@ -2,10 +2,9 @@
 
 use super::database_url::hide_passwords;
 use super::foreign::OLD_PREFIX;
-use super::mirror_security::guards_password;
 use super::routed::{MOST_ROUTED_TOPICS, ROUTED_TOPICS};
 use super::transforms::is_run_by_broker;
-use super::withheld::{directs, is_of_iceberg_access};
+use super::withheld::{directs, is_of_access};
 use super::{CLASS, URL, typed};
 use millrace_metadata::{ConnectorKind, ConnectorSpec, Settings};
 use millrace_plugin_types::FieldType::{Boolean, Integer, Text, Texts};
@@ -269,11 +268,7 @@ fn restore_hidden(settings: &mut Settings, before: &ConnectorSpec) -> Vec<FieldP
     }
     let keys = settings.keys().chain(before.settings.keys()).map(String::as_str);
     let changed = Vec::from_iter(keys.filter(|key| settings.get(*key) != before.settings.get(*key)));
-    let guards = |key: &str| {
-        [CLASS, "grants.network"].contains(&key)
-            || is_of_iceberg_access(key, before)
-            || (guards_password(key) || typed::is_of_registry_access(key)) && !before.passwords.contains(key)
-    };
+    let guards = |key: &str| [CLASS, "grants.network"].contains(&key) || is_of_access(key, before);
     let problem = |field: String| {
         // A header goes wherever the URL leads.
         let is_header = !before.passwords.contains(&field) && field.to_lowercase().contains("header");

@@ -21,7 +21,7 @@ mod typed;
 mod withheld;
 
 pub use access::{ConnectorPolicy, Resolved, absolute_path};
-pub use classes::{find_plugin, is_database_class, key_of_java_class};
+pub use classes::{find_plugin, is_database_class, is_free_class, key_of_java_class};
 pub use converters::{Converter, SCHEMA_PLUGIN};
 pub use creation::{TopicCreation, is_of_creation_group};
 pub use fields::{
@@ -42,6 +42,7 @@ pub use typed::{
 pub use withheld::{masked, restore_secrets};
 
 use creation::{CreationGroup, TOPIC_CREATION};
+use itertools::Itertools as _;
 use millrace_config::{topic_name, units};
 use millrace_metadata::{ConnectorKind, Settings, check_topic_name};
 use millrace_model::{Compression, NodeId};
@@ -54,7 +55,7 @@ pub const CLASS: &str = "connector.class";
 /// Maximum number of tasks of a connector.
 const MAX_TASKS: u32 = 1024;
 const URL: &str = "connection.url";
-const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
+const DEAD_LETTERS: &str = millrace_metadata::DEAD_LETTER_TOPIC;
 
 /// The topics that a connector may use.
 #[derive(Clone, Debug)]
@@ -169,9 +170,7 @@ impl<'a> Reader<'a> {
     fn choice<T: Copy>(&mut self, key: &str, choices: &[(&str, T)]) -> Option<T> {
         self.parsed(key, |text| {
             let found = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|(_, value)| *value);
-            found.ok_or_else(|| {
-                format!("must be one of {}", choices.iter().map(|it| it.0).collect::<Vec<_>>().join(", "))
-            })
+            found.ok_or_else(|| format!("must be one of {}", choices.iter().map(|it| it.0).join(", ")))
         })
     }
 
@@ -243,8 +242,7 @@ impl ConnectorSettings {
     }
 
     fn read_with(kind: ConnectorKind, mut reader: Reader<'_>) -> (Self, Vec<FieldProblem>) {
-        let codecs = [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
-        let codecs: Vec<_> = ["none", "gzip", "snappy", "lz4", "zstd"].into_iter().zip(codecs).collect();
+        let codecs = Compression::ALL.map(|codec| (codec.name(), codec));
         let retry_timeout =
             reader.integer::<i64>("errors.retry.timeout", -1, 1 << 40).and_then(|ms| ms.try_into().ok());
         let (converters, converts_first, transforms, typed) = reader.conversions(kind);

@@ -1,6 +1,7 @@
 //! The settings with which a mirror connects to its other cluster: those of a Kafka client, after `source.cluster.` or
 //! `target.cluster.`.
 
+use super::fields::field;
 use super::{Resolved, items};
 use millrace_config::HostPort;
 use millrace_config::client::{ClientSecurity, Login, SECRET_KEYS, TokenSource, is_security_key};
@@ -27,17 +28,11 @@ pub(super) fn fields() -> impl Iterator<Item = Field> {
     let public = public.into_iter().map(|(key, text)| (key, FieldType::Text, text));
     // The first two of these can have the private key before the chain.
     let secret = ["ssl.keystore.certificate.chain", "ssl.certificate.pem"].into_iter().chain(SECRET_KEYS);
-    public.chain(secret.map(|key| (key, FieldType::Password, "As for a Kafka client."))).flat_map(
-        |(key, kind, text)| {
-            [true, false].map(|is_inbound| Field {
-                name: format!("{}{key}", prefix(is_inbound)),
-                kind,
-                required: false,
-                default: None,
-                documentation: text.to_owned(),
-            })
-        },
-    )
+    let all = public.chain(secret.map(|key| (key, FieldType::Password, "As for a Kafka client.")));
+    all.flat_map(|(key, kind, text)| {
+        [true, false]
+            .map(|is_inbound| Field { name: format!("{}{key}", prefix(is_inbound)), ..field(&(key, kind, None, text)) })
+    })
 }
 
 /// Returns the reason to refuse a key that chooses a protocol for something else than the other cluster.

@@ -2,6 +2,7 @@
 
 use super::classes::is_outbox_router;
 use super::{Reader, Router, Topics, Transform, whole_names};
+use itertools::Itertools as _;
 use millrace_metadata::{ConnectorKind, MOST_CONNECTOR_TOPICS};
 
 /// The key of the pattern.
@@ -25,7 +26,7 @@ impl Reader<'_> {
             return None;
         }
         let routers = transforms.iter().flat_map(Transform::steps).filter_map(|step| step.router.as_ref());
-        let of_routers = Vec::from_iter(routers.map(Router::pattern_of_results)).join("|");
+        let of_routers = routers.map(Router::pattern_of_results).join("|");
         let pattern = match self.parsed(ROUTED_TOPICS, whole_names) {
             Some(pattern) => pattern,
             None if of_routers.is_empty() => return None,

@@ -2,12 +2,13 @@
 
 use super::Reader;
 use super::classes::{is_outbox_router, simple_name};
+use super::fields::{Definition, field};
 use millrace_config::client::SECRET_KEYS;
 use millrace_config::registries;
 use millrace_config::registries::RegistrySettings;
 use millrace_metadata::{ConnectorKind, Settings};
+use millrace_plugin_types::Field;
 use millrace_plugin_types::FieldType::{Boolean, Text};
-use millrace_plugin_types::{Field, FieldType};
 use std::path::PathBuf;
 
 /// The language of the schemas of a converter.
@@ -98,7 +99,7 @@ impl Typing {
 /// The beginnings of the keys that tell how to reach a registry.
 const OF_ACCESS: [&str; 3] = ["schema.registry.", "basic.auth.", "bearer.auth."];
 
-const FIELDS: [(&str, FieldType, Option<&str>, &str); 11] = [
+const FIELDS: [Definition; 11] = [
     (
         registries::URL,
         Text,
@@ -144,13 +145,10 @@ const LIMITS: [(&str, &[&str], &str); 7] = [
 /// Returns the definitions of the settings.
 pub(super) fn fields() -> impl Iterator<Item = Field> {
     ["key", "value"].into_iter().flat_map(|part| {
-        FIELDS.map(|(name, kind, default, documentation)| Field {
-            name: format!("{part}.converter.{}", name.replace("PART", part)),
-            kind,
-            required: false,
-            default: default.map(str::to_owned),
-            documentation: documentation.to_owned(),
-        })
+        FIELDS
+            .iter()
+            .map(field)
+            .map(move |it| Field { name: format!("{part}.converter.{}", it.name.replace("PART", part)), ..it })
     })
 }
 

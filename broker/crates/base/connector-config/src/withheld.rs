@@ -49,11 +49,12 @@ pub fn restore_secrets(settings: &mut Settings, before: Option<&ConnectorSpec>) 
     changed.map(|key| refuse(withheld, &format!("{key} changes"))).unwrap_or_default()
 }
 
-/// Returns true if a setting of an Iceberg sink, other than a password, decides how it reaches its catalog or its store.
-pub(super) fn is_of_iceberg_access(key: &str, before: &ConnectorSpec) -> bool {
-    before.plugin.is_iceberg()
-        && matches!(key.split('.').next(), Some("warehouse" | "catalog" | "s3" | "adls" | "gcs" | "ssl"))
-        && !before.passwords.contains(key)
+/// Returns true if a setting, other than a password, decides how an Iceberg sink reaches its catalog or its store, a
+/// mirror its other cluster, or a converter its registry.
+pub(super) fn is_of_access(key: &str, before: &ConnectorSpec) -> bool {
+    let is_of_iceberg = before.plugin.is_iceberg()
+        && matches!(key.split('.').next(), Some("warehouse" | "catalog" | "s3" | "adls" | "gcs" | "ssl"));
+    (is_of_iceberg || guards_password(key) || typed::is_of_registry_access(key)) && !before.passwords.contains(key)
 }
 
 /// Returns true if a setting decides which component gets the secrets, or where it sends them.
@@ -64,6 +65,5 @@ pub(super) fn directs(key: &str, before: &ConnectorSpec) -> bool {
         || key.starts_with("grants.")
         || is_of_step(key) && key.ends_with(".type")
         || lower.split(['.', '_', '-']).any(is_of_address)
-        || is_of_iceberg_access(key, before)
-        || (guards_password(key) || typed::is_of_registry_access(key)) && !before.passwords.contains(key)
+        || is_of_access(key, before)
 }

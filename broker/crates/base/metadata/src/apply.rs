@@ -16,7 +16,7 @@ impl Image {
     /// Applies a command. Returns the next image and the command's result. `index` is the command's index in
     /// the log; the next image has it even if the command failed.
     pub fn apply(&self, index: u64, command: &Command) -> (Self, Result<Response, ApplyError>) {
-        let moved = Self { index, ..self.clone() };
+        let moved = self.at(index);
         let mut next = moved.clone();
         match next.change(command, 0).and_then(|response| next.check_connector_offsets(self).map(|()| response)) {
             Ok(response) => {
@@ -47,7 +47,13 @@ impl Image {
             Command::SetMirror { topic, source } => self.set_mirror(*topic, source),
             Command::SetClusterConfig { set, replace } => self.set_cluster_config(set, *replace),
             Command::SetBrokerConfig { broker, set, replace } => {
-                set_keys_of(Arc::make_mut(&mut self.broker_configs), *broker, set, *replace)
+                let all = Arc::make_mut(&mut self.broker_configs);
+                let mut configs = all.remove(broker).unwrap_or_default();
+                set_keys(&mut configs, set, *replace)?;
+                if !configs.is_empty() {
+                    all.insert(*broker, configs);
+                }
+                Ok(Response::Done)
             }
             Command::SetGroupConfig { group, set, replace } => {
                 let mut configs = self.group_configs.get(group).cloned().unwrap_or_default();
@@ -109,7 +115,7 @@ impl Image {
 
     fn all(&mut self, commands: &[Command], depth: usize) -> Result<Response, ApplyError> {
         if depth >= MAX_NESTING {
-            return Err(ApplyError::Request { reason: "commands are nested too deeply".to_owned() });
+            return Err(ApplyError::request("commands are nested too deeply"));
         }
         let mut responses = Vec::with_capacity(commands.len());
         for command in commands {
@@ -154,10 +160,9 @@ impl Image {
         // This comes first, because a view may be deleted after its source.
         let deleted = topics.iter().filter(|id| !used.contains_key(id)).filter_map(|id| self.topic_by_id(*id));
         let queries = Vec::from_iter(deleted.clone().filter(|topic| topic.build.is_some()).cloned());
+        let names: BTreeSet<_> = deleted.clone().map(|topic| topic.name.clone()).collect();
         let links = deleted.flat_map(|topic| self.links_of_topic(topic)).collect();
         self.keep_links(links, &BTreeSet::new());
-        let names = topics.iter().filter(|id| !used.contains_key(id)).filter_map(|id| self.topic_by_id(*id));
-        let names: BTreeSet<_> = names.map(|topic| topic.name.clone()).collect();
         self.remove_routed_outputs(&names);
         let inputs = Vec::from_iter(topics.iter().filter_map(|id| self.topic_by_id(*id)).flat_map(|it| it.fed_by()));
         let delete = |id: &TopicId| used.get(id).cloned().map_or_else(|| self.delete_topic(*id), Err);
@@ -168,19 +173,12 @@ impl Image {
     }
 
     fn delete_topic(&mut self, id: TopicId) -> Result<DeletedTopic, ApplyError> {
-        let topic = self.topic_by_id(id).cloned().ok_or(ApplyError::UnknownTopicId { id })?;
+        let topic = Arc::clone(self.existing_topic(id)?);
         self.discard_topic(&topic);
         if !topic.attachments.is_empty() {
             Arc::make_mut(&mut self.guarded).insert(topic.name.clone());
         }
         Ok(DeletedTopic { id, name: topic.name.clone() })
-    }
-
-    /// Deletes a topic, whatever uses it.
-    pub(crate) fn discard_topic(&mut self, topic: &Topic) {
-        self.take_topic(topic.id);
-        self.remember_deleted(topic.id);
-        self.forget_archives(topic);
     }
 
     fn set_topic_config(
@@ -189,7 +187,7 @@ impl Image {
         set: &BTreeMap<String, Option<String>>,
         replace: bool,
     ) -> Result<Response, ApplyError> {
-        let before = self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?;
+        let before = self.existing_topic(id)?;
         if !self.changes_formats(before, set) {
             self.check_not_a_view(before)?;
         }
@@ -233,7 +231,7 @@ impl Image {
     fn expect_config(&self, of: &ConfigOf, expected: &BTreeMap<String, String>) -> Result<Response, ApplyError> {
         let none = BTreeMap::new();
         let configs = match of {
-            ConfigOf::Topic(id) => &self.topic_by_id(*id).ok_or(ApplyError::UnknownTopicId { id: *id })?.config,
+            ConfigOf::Topic(id) => &self.existing_topic(*id)?.config,
             ConfigOf::Cluster => self.cluster_config(),
             ConfigOf::Broker(id) => self.broker_config(*id).unwrap_or(&none),
             ConfigOf::Subscription(name) => self.subscription(name).unwrap_or(&none),
@@ -244,7 +242,7 @@ impl Image {
 
     fn set_attachments(&mut self, id: TopicId, attachments: &[Attachment]) -> Result<Response, ApplyError> {
         self.check_attachments(attachments)?;
-        let topic = self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?;
+        let topic = self.existing_topic(id)?;
         topic.check_mirror_attachments(attachments)?;
         // A task can have added an output since the change was planned.
         let mut attachments = attachments.to_vec();
@@ -267,7 +265,7 @@ impl Image {
         if let Some((needed, options)) =
             attachments.iter().map(Attachment::version).find(|(needed, _)| *needed > self.version)
         {
-            return Err(ApplyError::Request { reason: format!("{options} need metadata version {needed}") });
+            return Err(ApplyError::request(format!("{options} need metadata version {needed}")));
         }
         attachments.iter().try_for_each(|attachment| self.check_registered(&attachment.plugin))
     }
@@ -289,6 +287,13 @@ impl Image {
             }
             return Ok(Response::Plugin(plugin.hash));
         }
+        for class in &plugin.java_classes {
+            self.require(MetadataVersion::V13)?;
+            if let Some(other) = self.plugins().find(|it| it.name != plugin.name && it.java_classes.contains(class)) {
+                let reason = format!("{} already stands for {class}; delete that plugin first", other.reference());
+                return Err(ApplyError::Request { reason });
+            }
+        }
         let key = (plugin.name.clone(), plugin.version.clone());
         Arc::make_mut(&mut self.plugins).insert(key, Arc::new(plugin.clone()));
         Ok(Response::Plugin(plugin.hash))
@@ -301,7 +306,7 @@ impl Image {
             return Err(ApplyError::PluginInUse { plugin, topic: topic.name.clone() });
         }
         if let Some(connector) = self.connectors().find(|connector| connector.spec.plugins().any(is_it)) {
-            return Err(ApplyError::Request { reason: format!("the connector {} runs {plugin}", connector.name) });
+            return Err(ApplyError::request(format!("the connector {} runs {plugin}", connector.name)));
         }
         match Arc::make_mut(&mut self.plugins).remove(&(name.to_owned(), version.to_owned())) {
             Some(_) => Ok(Response::Done),
@@ -311,7 +316,7 @@ impl Image {
 
     fn allocate_producer_ids(&mut self, count: u32) -> Result<Response, ApplyError> {
         if count == 0 {
-            return Err(ApplyError::Request { reason: "a block of producer ids must hold at least one id".to_owned() });
+            return Err(ApplyError::request("a block of producer ids must hold at least one id"));
         }
         let first = self.next_producer_id;
         self.next_producer_id = first.checked_add(i64::from(count)).ok_or(ApplyError::ProducerIdsExhausted)?;
@@ -342,21 +347,6 @@ fn set_keys(
         }
     }
     Ok(())
-}
-
-/// Changes the configs of one broker or group. Removes its entry if no config is left.
-fn set_keys_of<K: Ord>(
-    all: &mut BTreeMap<K, BTreeMap<String, String>>,
-    of: K,
-    set: &BTreeMap<String, Option<String>>,
-    replace: bool,
-) -> Result<Response, ApplyError> {
-    let mut config = all.remove(&of).unwrap_or_default();
-    set_keys(&mut config, set, replace)?;
-    if !config.is_empty() {
-        all.insert(of, config);
-    }
-    Ok(Response::Done)
 }
 
 /// Checks a plugin's name or version, which are used in file paths.

@@ -22,9 +22,17 @@ pub struct Plugin {
     /// The size of its component in bytes.
     #[serde(default)]
     pub size: u64,
+    /// The classes of Java connectors that a config can name in place of it. No other plugin has one of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub java_classes: Vec<String>,
 }
 
 impl Plugin {
+    /// Returns the entry of a plugin that stands for no Java class.
+    pub fn new(name: &str, version: &str, hash: ContentHash, size: u64) -> Self {
+        Self { name: name.to_owned(), version: version.to_owned(), hash, size, java_classes: Vec::new() }
+    }
+
     /// Returns the reference with which attachments and connectors name this plugin.
     pub fn reference(&self) -> PluginReference {
         PluginReference { name: self.name.clone(), version: self.version.clone(), hash: self.hash }
@@ -32,7 +40,8 @@ impl Plugin {
 }
 
 /// The exact plugin that an attachment runs.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, derive_more::Display)]
+#[display("{name}@{version}")]
 pub struct PluginReference {
     /// Its name.
     pub name: String,
@@ -40,12 +49,6 @@ pub struct PluginReference {
     pub version: String,
     /// The hash of its component.
     pub hash: ContentHash,
-}
-
-impl fmt::Display for PluginReference {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}", self.name, self.version)
-    }
 }
 
 /// The stage at which a plugin processes records.

@@ -12,8 +12,7 @@ mod recovery;
 
 pub use recovery::{Recovery, Revival};
 
-use crate::sorted::Order;
-use crate::tiering::disables_backup;
+use crate::tiering::{disables_backup, is_set};
 use crate::{ApplyError, Image, MetadataVersion, NewPartitions, Response, Topic};
 use millrace_model::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -240,27 +239,15 @@ pub enum ArchiveStep {
     Discard,
 }
 
-/// Sorts archives by partition.
-#[derive(Debug)]
-pub(crate) struct ByPartition;
-
-impl Order<(TopicPartition, Archive)> for ByPartition {
-    type Key = TopicPartition;
-
-    fn key(value: &(TopicPartition, Archive)) -> &TopicPartition {
-        &value.0
-    }
-}
-
 impl Topic {
     /// Returns true if the topic has [`REMOTE_STORAGE`].
     pub fn is_tiered(&self) -> bool {
-        self.config.get(REMOTE_STORAGE).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        is_set(&self.config, REMOTE_STORAGE)
     }
 }
 
 fn refused<T>(reason: impl Into<String>) -> Result<T, ApplyError> {
-    Err(ApplyError::Request { reason: reason.into() })
+    Err(ApplyError::request(reason))
 }
 
 impl Image {

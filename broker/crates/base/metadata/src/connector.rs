@@ -353,12 +353,12 @@ impl Image {
             }
             _ => return Ok(()),
         };
-        Err(ApplyError::Request { reason: format!("{CONNECTOR_OFFSETS} has the offsets of connectors, and {reason}") })
+        Err(ApplyError::request(format!("{CONNECTOR_OFFSETS} has the offsets of connectors, and {reason}")))
     }
 
     pub(crate) fn change_connector(&mut self, name: &str, change: &ConnectorChange) -> Result<Response, ApplyError> {
         if self.version < MetadataVersion::V6 {
-            return Err(ApplyError::Request { reason: "connectors need metadata version 6".to_owned() });
+            return Err(ApplyError::request("connectors need metadata version 6"));
         }
         if matches!(change, ConnectorChange::CaughtUp(_)) {
             self.require(MetadataVersion::V12)?;

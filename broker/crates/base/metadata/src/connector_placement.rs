@@ -38,10 +38,6 @@ impl Image {
         self.connectors != before
     }
 
-    fn is_alive(&self, broker: BrokerEpoch) -> bool {
-        self.broker(broker.id).is_some_and(|found| found.epoch == broker.epoch && !found.fenced)
-    }
-
     /// Returns the brokers on which the connector can run. Drained ones count only if there is no other.
     fn candidates(&self, connector: &Connector) -> impl Iterator<Item = BrokerEpoch> {
         let is_allowed = move |id| connector.spec.node.is_none_or(|node| node == id);

@@ -50,16 +50,14 @@ impl Image {
         name: &str,
         action: FollowAction,
     ) -> Result<Response, ApplyError> {
-        let mut topic = Topic::clone(self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?);
+        let mut topic = Topic::clone(self.existing_topic(id)?);
         // The steps of a chain share their transactions, so they stop and begin anew together.
         // Those of a query obey only the commands for its topic.
         let steps = topic.chain_of(name).into_iter().filter(|step| step.query_mark().is_none());
         let steps = steps.filter_map(|step| Some(step.follow.as_ref()?.name.clone()));
         let steps = Vec::from_iter(steps.filter(|step| step == name || !matches!(action, FollowAction::Continue(_))));
         if steps.is_empty() {
-            return Err(ApplyError::Request {
-                reason: format!("{} has no plugin {name:.64} at the follow stage", topic.name),
-            });
+            return Err(ApplyError::request(format!("{} has no plugin {name:.64} at the follow stage", topic.name)));
         }
         for step in steps {
             let since = topic.followed_since.entry(step.clone()).or_insert(self.index);

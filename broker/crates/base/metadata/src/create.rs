@@ -57,7 +57,7 @@ impl Image {
             if matches!(wanted.placement, Placement::Spread { .. } | Placement::Assigned(_))
                 && self.is_changelog_of_ended_build(name)
             {
-                return Err(ApplyError::Request { reason: format!("the query of {name} was rebuilt or removed") });
+                return Err(ApplyError::request(format!("the query of {name} was rebuilt or removed")));
             }
         }
         self.check_attachments(&wanted.attachments)?;
@@ -122,7 +122,7 @@ impl Image {
                 Ok(leader_epochs.iter().map(|epoch| self.new_partition(vec![*broker], *epoch)).collect())
             }
             Placement::View { of } => {
-                let source = self.topic_by_id(*of).ok_or(ApplyError::UnknownTopicId { id: *of })?;
+                let source = self.existing_topic(*of)?;
                 self.check_not_a_view(source).map(|()| Vec::new())
             }
         }
@@ -173,20 +173,9 @@ impl Image {
     /// when one of them is unfenced.
     fn new_partition(&self, replicas: Vec<NodeId>, leader_epoch: LeaderEpoch) -> Partition {
         let live: Vec<_> = replicas.iter().copied().filter(|replica| self.is_live(*replica)).collect();
-        Partition {
-            leader: live.first().copied().unwrap_or(NO_LEADER),
-            leader_epoch,
-            isr: if live.is_empty() { replicas.clone() } else { live },
-            elr: Vec::new(),
-            last_known_elr: Default::default(),
-            outsiders: Vec::new(),
-            offline: Vec::new(),
-            replicas,
-            adding: Vec::new(),
-            removing: Vec::new(),
-            former: Vec::new(),
-            partition_epoch: 0,
-        }
+        let leader = live.first().copied().unwrap_or(NO_LEADER);
+        let isr = if live.is_empty() { replicas.clone() } else { live };
+        Partition::new(leader, leader_epoch, isr, replicas)
     }
 
     /// Checks a list of replicas that a person has chosen.
@@ -244,7 +233,7 @@ impl Image {
     }
 
     pub(crate) fn with_partitions(&self, wanted: &NewPartitions) -> Result<Topic, ApplyError> {
-        let topic = self.topic_by_id(wanted.topic).ok_or(ApplyError::UnknownTopicId { id: wanted.topic })?;
+        let topic = self.existing_topic(wanted.topic)?;
         self.check_not_a_view(topic)?;
         let existing = topic.partitions.len();
         let total = usize::try_from(wanted.total).unwrap_or(0);

@@ -295,6 +295,12 @@ pub enum ApplyError {
     },
 }
 
+impl ApplyError {
+    pub(crate) fn request(reason: impl Into<String>) -> Self {
+        Self::Request { reason: reason.into() }
+    }
+}
+
 /// Returns the second half of Kafka's message for [`ApplyError::NotEnoughBrokers`].
 fn too_few(factor: i16, brokers: usize) -> String {
     if brokers == 0 {

@@ -205,9 +205,7 @@ impl Image {
             }
         };
         let (count, topic) = (left.count() + 1, &first.topic.name);
-        Err(ApplyError::Request {
-            reason: format!("{count} partitions cannot move: {topic}/{} {cause}", first.at.partition),
-        })
+        Err(ApplyError::request(format!("{count} partitions cannot move: {topic}/{} {cause}", first.at.partition)))
     }
 
     /// Returns the command that must precede the moves, unless it is in force.
@@ -237,9 +235,6 @@ impl Image {
     /// Chooses the moves that the goal demands of one partition.
     fn place_for(&self, goal: &Goal, one: Placed<'_>, layout: &mut Layout<'_>) -> Result<(), ApplyError> {
         let target = one.partition.target();
-        let refuse = |reason: &str| {
-            Err(ApplyError::Request { reason: format!("{}/{} {reason}", one.topic.name, one.at.partition) })
-        };
         let has_brokers = match goal {
             Goal::Rebalance { .. } | Goal::Spread | Goal::Undrain(_) => {
                 let must_leave = |id: &NodeId| self.broker(*id).is_none_or(|it| it.drained && !one.is_pinned());
@@ -259,10 +254,10 @@ impl Image {
             Goal::Factor(_, factor) => layout.resize(one, *factor),
         };
         if has_brokers {
-            Ok(())
-        } else {
-            refuse("needs more running brokers that are not drained; start one, or choose a lower replication factor")
+            return Ok(());
         }
+        let reason = "needs more running brokers that are not drained; start one, or choose a lower replication factor";
+        Err(ApplyError::request(format!("{}/{} {reason}", one.topic.name, one.at.partition)))
     }
 
     fn move_command(&self, goal: &Goal, moves: Vec<Move>) -> Command {

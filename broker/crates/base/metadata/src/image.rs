@@ -5,8 +5,8 @@ use crate::group_configs::GroupConfigs;
 use crate::lineage::{ByRelation, Link};
 use crate::names::compare_loosely;
 use crate::security::Security;
-use crate::sorted::{Order, Sorted};
-use crate::{Broker, Connector, MetadataVersion, Plugin, Topic};
+use crate::sorted::{ByKey, Order, Sorted};
+use crate::{ApplyError, Broker, Connector, MetadataVersion, Plugin, Topic};
 use millrace_model::{NodeId, PartitionId, ProducerId, TopicId, TopicPartition};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -64,7 +64,7 @@ pub struct Image {
     pub(crate) lineage: Sorted<Arc<Link>, ByRelation>,
     pub(crate) losses: Arc<Vec<crate::Loss>>,
     pub(crate) bucket: Option<Arc<crate::ClusterBucket>>,
-    pub(crate) archives: Sorted<(TopicPartition, crate::Archive), crate::bucket::ByPartition>,
+    pub(crate) archives: Sorted<(TopicPartition, crate::Archive), ByKey>,
     pub(crate) restores: Arc<crate::restore::Restores>,
     pub(crate) subscriptions: GroupConfigs,
     /// The levels that an administrator has set.
@@ -115,6 +115,11 @@ impl Image {
     /// Returns the topic with this id.
     pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.by_id.get(&id)
+    }
+
+    /// Like [`Self::topic_by_id`], for a command that fails without the topic.
+    pub(crate) fn existing_topic(&self, id: TopicId) -> Result<&Arc<Topic>, ApplyError> {
+        self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })
     }
 
     /// Returns the topic that has the records and partitions of this one: the source of a view, or else the topic itself.
@@ -229,19 +234,17 @@ impl Image {
         }
     }
 
-    /// Records that a topic was deleted. Drops the oldest record if there are more than [`MAX_DELETED`].
-    pub(crate) fn remember_deleted(&mut self, id: TopicId) {
+    /// Deletes a topic, whatever uses it. Its id is kept until [`MAX_DELETED`] others were deleted.
+    pub(crate) fn discard_topic(&mut self, topic: &Topic) {
+        if let Some(stored) = self.by_id.remove(&topic.id) {
+            self.topics.remove(&stored.name);
+            self.partitions -= stored.partitions.len();
+        }
         let deleted = Arc::make_mut(&mut self.deleted);
-        deleted.push_back(id);
+        deleted.push_back(topic.id);
         if deleted.len() > MAX_DELETED {
             deleted.pop_front();
         }
-    }
-
-    pub(crate) fn take_topic(&mut self, id: TopicId) -> Option<Arc<Topic>> {
-        let topic = self.by_id.remove(&id)?;
-        self.topics.remove(&topic.name);
-        self.partitions -= topic.partitions.len();
-        Some(topic)
+        self.forget_archives(topic);
     }
 }

@@ -234,7 +234,7 @@ impl Image {
         let remaining = Vec::from_iter(self.topics().map(|topic| &**topic).filter(|topic| !gone.contains(&topic.id)));
         let refusals = internal.into_iter().filter_map(|(topic, kind)| {
             let reason = format!("it cannot be deleted{}", self.use_of(kind, &topic.name, &remaining)?);
-            Some((topic.id, ApplyError::Request { reason: kind.refusal(&topic.name, &reason) }))
+            Some((topic.id, ApplyError::request(kind.refusal(&topic.name, &reason))))
         });
         refusals.into_map()
     }

@@ -56,14 +56,13 @@ impl Topic {
 
 impl Image {
     pub(crate) fn expect(&self, precondition: Precondition) -> Result<Response, ApplyError> {
-        let find = |id| self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id });
         let checked = match precondition {
-            Precondition::Generation { topic, generation } => match find(topic)? {
+            Precondition::Generation { topic, generation } => match self.existing_topic(topic)? {
                 topic if topic.generation == generation => Ok(()),
                 topic => Err(format!("the plugins of {} have been changed by another request; try again", topic.name)),
             },
             Precondition::Links(topic) => {
-                let topic = find(topic)?;
+                let topic = self.existing_topic(topic)?;
                 let checked = topic.attachments.iter().try_for_each(|it| self.check_links(&topic.name, it));
                 checked.map_err(|reason| format!("topic {}: {reason}", topic.name))
             }
@@ -72,7 +71,7 @@ impl Image {
             }
             Precondition::StateMemory { .. } => Ok(()),
         };
-        checked.map(|()| Response::Done).map_err(|reason| ApplyError::Request { reason })
+        checked.map(|()| Response::Done).map_err(ApplyError::request)
     }
 
     /// Runs all checks of this module for an attachment to a topic.

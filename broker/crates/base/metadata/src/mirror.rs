@@ -68,14 +68,14 @@ impl Topic {
 impl Image {
     pub(crate) fn check_mirror_version(&self) -> Result<(), ApplyError> {
         match self.version < MetadataVersion::V8 {
-            true => Err(ApplyError::Request { reason: "a mirror needs metadata version 8".to_owned() }),
+            true => Err(ApplyError::request("a mirror needs metadata version 8")),
             false => Ok(()),
         }
     }
 
     pub(crate) fn set_mirror(&mut self, id: TopicId, source: &MirrorSource) -> Result<Response, ApplyError> {
         self.check_mirror_version()?;
-        let topic = self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?;
+        let topic = self.existing_topic(id)?;
         self.check_not_a_view(topic)?;
         topic.check_not_a_replica("it cannot be promoted; use a mirror to move a topic")?;
         self.put_topic(Arc::new(Topic { mirror_of: Some(source.clone()), ..Topic::clone(topic) }));

@@ -111,8 +111,7 @@ impl Image {
     }
 
     pub(crate) fn fence_brokers(&mut self, brokers: &[BrokerEpoch]) -> Response {
-        let running = |broker: &&BrokerEpoch| self.registered(**broker).is_ok_and(|known| !known.fenced);
-        let fenced: BTreeSet<NodeId> = brokers.iter().filter(running).map(|broker| broker.id).into_set();
+        let fenced: BTreeSet<NodeId> = brokers.iter().filter(|it| self.is_alive(**it)).map(|it| it.id).into_set();
         if !fenced.is_empty() {
             fenced.iter().for_each(|id| self.set_fenced(*id, true));
             self.update_partitions(|partition| partition.isr.iter().any(|id| fenced.contains(id)), None);
@@ -140,6 +139,11 @@ impl Image {
             epoch: broker.epoch,
             current: known.map(|known| known.epoch),
         })
+    }
+
+    /// Returns true if this is the last registration of the broker, and it is not fenced.
+    pub(crate) fn is_alive(&self, broker: BrokerEpoch) -> bool {
+        self.registered(broker).is_ok_and(|known| !known.fenced)
     }
 
     fn set_fenced(&mut self, id: NodeId, fenced: bool) {

@@ -173,19 +173,10 @@ impl Image {
         Ok(Response::Altered(results))
     }
 
+    /// Returns the partition with its new in-sync set. Makes the checks of Kafka's controller, in its order.
     fn altered(&self, drafts: &Drafts, broker: NodeId, change: &AlterPartition) -> Result<Partition, ApplyError> {
-        let (topic, partition) = drafts.partition(self, change.at)?;
-        self.check_alteration(broker, partition, change)?;
-        Ok(self.election_rules(topic).with_isr(partition, &change.isr))
-    }
-
-    /// Makes the checks of Kafka's controller, in its order.
-    fn check_alteration(
-        &self,
-        broker: NodeId,
-        partition: &Partition,
-        AlterPartition { leader_epoch, partition_epoch, isr, .. }: &AlterPartition,
-    ) -> Result<(), ApplyError> {
+        let AlterPartition { at, leader_epoch, partition_epoch, isr } = change;
+        let (topic, partition) = drafts.partition(self, *at)?;
         if *leader_epoch > partition.leader_epoch || *partition_epoch > partition.partition_epoch {
             return Err(ApplyError::UnknownEpoch);
         }
@@ -204,17 +195,15 @@ impl Image {
         if !is_subset || !isr.contains(&broker) {
             return Err(ApplyError::InSyncReplicas { isr: isr.clone(), replicas: partition.replicas.clone() });
         }
-        match isr.iter().find(|id| !self.is_online(partition, **id)) {
-            Some(replica) => Err(ApplyError::IneligibleReplica { replica: *replica }),
-            None => Ok(()),
+        if let Some(replica) = isr.iter().find(|id| !self.is_online(partition, **id)) {
+            return Err(ApplyError::IneligibleReplica { replica: *replica });
         }
+        Ok(self.election_rules(topic).with_isr(partition, isr))
     }
 
     /// Returns the partitions that could be led by their preferred leader, and are not.
     pub fn without_preferred_leader(&self) -> impl Iterator<Item = TopicPartition> {
-        self.topics().flat_map(move |topic| {
-            topic.numbered().filter(|(_, partition)| self.is_displaced(partition)).map(|(id, _)| topic.at(id))
-        })
+        self.placed().filter(|one| self.is_displaced(one.partition)).map(|one| one.at)
     }
 
     /// Returns true if the preferred replica could lead the partition, and another one does.
@@ -225,7 +214,7 @@ impl Image {
 
     /// Elects leaders. If `partitions` is `None`, the response omits the partitions that need no election.
     pub(crate) fn elect_leaders(&mut self, partitions: Option<&[TopicPartition]>, kind: ElectionKind) -> Response {
-        let all = || self.topics().flat_map(|topic| topic.numbered().map(|(id, _)| topic.at(id))).collect();
+        let all = || self.placed().map(|one| one.at).collect();
         let asked = partitions.map_or_else(all, <[_]>::to_vec);
         let mut drafts = Drafts::default();
         let mut results = Vec::new();

@@ -101,20 +101,9 @@ pub enum RestoreChange {
 impl Partition {
     /// Returns it with one complete replica, which leads as soon as its broker runs.
     fn restored(&self, broker: NodeId, skipped_epochs: i32) -> Self {
-        Self {
-            leader: NO_LEADER,
-            leader_epoch: LeaderEpoch::new(self.leader_epoch.get().saturating_add(skipped_epochs)),
-            isr: vec![broker],
-            elr: Vec::new(),
-            last_known_elr: BTreeMap::new(),
-            outsiders: Vec::new(),
-            offline: Vec::new(),
-            replicas: vec![broker],
-            adding: Vec::new(),
-            removing: Vec::new(),
-            former: Vec::new(),
-            partition_epoch: self.partition_epoch.saturating_add(skipped_epochs),
-        }
+        let leader_epoch = LeaderEpoch::new(self.leader_epoch.get().saturating_add(skipped_epochs));
+        let partition_epoch = self.partition_epoch.saturating_add(skipped_epochs);
+        Self { partition_epoch, ..Self::new(NO_LEADER, leader_epoch, vec![broker], vec![broker]) }
     }
 }
 
@@ -262,8 +251,7 @@ impl Image {
             RestoreChange::BeginCopy { topic, name, broker } => self.begin_copy(*topic, name, *broker)?,
             RestoreChange::EndCopy(topic) => {
                 if Arc::make_mut(&mut self.restores).copies.remove(topic).is_none() {
-                    let reason = "the restore of the topic was given up; run it again".to_owned();
-                    return Err(ApplyError::Request { reason });
+                    return Err(ApplyError::request("the restore of the topic was given up; run it again"));
                 }
             }
             RestoreChange::ForgetFactor(topic) => {

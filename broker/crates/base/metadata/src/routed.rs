@@ -81,9 +81,8 @@ impl Attachment {
 
 impl Image {
     pub(crate) fn add_outputs(&mut self, id: TopicId, step: &str, names: &[String]) -> Result<Response, ApplyError> {
-        let topic = self.topic_by_id(id).cloned().ok_or(ApplyError::UnknownTopicId { id })?;
-        let refused = |reason| ApplyError::Request { reason };
-        names.iter().try_for_each(|name| self.check_output(&topic.name, name)).map_err(refused)?;
+        let topic = Arc::clone(self.existing_topic(id)?);
+        names.iter().try_for_each(|name| self.check_output(&topic.name, name)).map_err(ApplyError::request)?;
         self.change_outputs(&topic, |attachment| {
             if attachment.is_step(step) {
                 attachment.add_routed_outputs(names);
@@ -93,7 +92,7 @@ impl Image {
         match self.topic_by_id(id).is_some_and(|topic| topic.attachments.iter().any(|it| it.is_step(step) && fits(it)))
         {
             true => Ok(Response::Done),
-            false => Err(refused(format!("the plugin {step} cannot have further outputs"))),
+            false => Err(ApplyError::request(format!("the plugin {step} cannot have further outputs"))),
         }
     }
 

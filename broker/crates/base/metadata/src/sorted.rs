@@ -25,6 +25,18 @@ pub trait Order<V> {
     fn key(value: &V) -> &Self::Key;
 }
 
+/// Sorts pairs by their first part.
+#[derive(Debug)]
+pub(crate) struct ByKey;
+
+impl<K: Ord, V> Order<(K, V)> for ByKey {
+    type Key = K;
+
+    fn key((key, _): &(K, V)) -> &K {
+        key
+    }
+}
+
 /// A persistent sorted map: clones share all parts that have not changed.
 pub struct Sorted<V, O> {
     chunks: Arc<Vec<Arc<Vec<V>>>>,

@@ -26,55 +26,55 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// An image as it is stored. It borrows from the image that is written.
+/// An image as it is stored. It shares its data with the image that is written.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Stored<'a> {
     version: MetadataVersion,
     index: u64,
-    cluster_id: Option<Cow<'a, str>>,
+    cluster_id: Option<Arc<str>>,
     #[serde(default)]
-    topics: Vec<Cow<'a, Topic>>,
+    topics: Vec<Arc<Topic>>,
     #[serde(default)]
-    brokers: Vec<Broker>,
+    brokers: Vec<Arc<Broker>>,
     #[serde(default)]
-    plugins: Vec<Plugin>,
+    plugins: Vec<Arc<Plugin>>,
     #[serde(default)]
-    config: Cow<'a, Configs>,
+    config: Arc<Configs>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    broker_configs: Cow<'a, BTreeMap<NodeId, Configs>>,
+    broker_configs: Arc<BTreeMap<NodeId, Configs>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     group_configs: BTreeMap<String, Cow<'a, Configs>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    queue_owners: Cow<'a, BTreeMap<String, crate::security::Owner>>,
+    queue_owners: Arc<BTreeMap<String, crate::security::Owner>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    lineage: Vec<Cow<'a, Link>>,
+    lineage: Vec<Arc<Link>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    losses: Vec<crate::Loss>,
+    losses: Arc<Vec<crate::Loss>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     bucket: Option<Arc<crate::ClusterBucket>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     archives: Vec<(millrace_model::TopicPartition, crate::Archive)>,
     #[serde(default, skip_serializing_if = "Restores::is_empty")]
-    restores: Restores,
+    restores: Arc<Restores>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     subscriptions: BTreeMap<String, Cow<'a, Configs>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    features: Cow<'a, BTreeMap<crate::Feature, i16>>,
+    features: Arc<BTreeMap<crate::Feature, i16>>,
     #[serde(default)]
     next_producer_id: i64,
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
-    deleted: Cow<'a, VecDeque<TopicId>>,
+    deleted: Arc<VecDeque<TopicId>>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    directories: Cow<'a, BTreeSet<Uuid>>,
+    directories: Arc<BTreeSet<Uuid>>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    guarded: Cow<'a, BTreeSet<String>>,
+    guarded: Arc<BTreeSet<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     spreading_since: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    connectors: Vec<Cow<'a, Connector>>,
+    connectors: Vec<Arc<Connector>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    retired: Cow<'a, BTreeMap<NodeId, Uuid>>,
+    retired: Arc<BTreeMap<NodeId, Uuid>>,
     #[serde(default, skip_serializing_if = "Security::is_empty")]
     security: Security,
     #[serde(default, skip_serializing_if = "Schemas::is_empty")]
@@ -88,30 +88,30 @@ impl Serialize for Image {
         Stored {
             version: self.version,
             index: self.index,
-            cluster_id: self.cluster_id().map(Cow::Borrowed),
-            topics: self.topics().map(|topic| Cow::Borrowed(&**topic)).collect(),
-            brokers: self.brokers().map(|broker| Broker::clone(broker)).collect(),
-            plugins: self.plugins().map(|plugin| Plugin::clone(plugin)).collect(),
-            config: Cow::Borrowed(&self.config),
-            broker_configs: Cow::Borrowed(&self.broker_configs),
+            cluster_id: self.cluster_id.clone(),
+            topics: self.topics().cloned().collect(),
+            brokers: self.brokers().cloned().collect(),
+            plugins: self.plugins().cloned().collect(),
+            config: Arc::clone(&self.config),
+            broker_configs: Arc::clone(&self.broker_configs),
             group_configs: self.group_configs().map(|(group, it)| (group.clone(), Cow::Borrowed(it))).collect(),
             subscriptions: self.subscriptions().map(|(name, it)| (name.clone(), Cow::Borrowed(it))).collect(),
-            queue_owners: Cow::Borrowed(&self.queue_owners),
-            lineage: self.lineage.iter().map(|link| Cow::Borrowed(&**link)).collect(),
-            losses: Vec::clone(&self.losses),
+            queue_owners: Arc::clone(&self.queue_owners),
+            lineage: self.lineage.iter().cloned().collect(),
+            losses: Arc::clone(&self.losses),
             bucket: self.bucket.clone(),
             archives: self.archives.iter().copied().collect(),
-            restores: Restores::clone(&self.restores),
-            features: Cow::Borrowed(&self.features),
+            restores: Arc::clone(&self.restores),
+            features: Arc::clone(&self.features),
             next_producer_id: self.next_producer_id,
-            deleted: Cow::Borrowed(&self.deleted),
-            directories: Cow::Borrowed(&self.directories),
-            guarded: Cow::Borrowed(&self.guarded),
-            retired: Cow::Borrowed(&self.retired),
+            deleted: Arc::clone(&self.deleted),
+            directories: Arc::clone(&self.directories),
+            guarded: Arc::clone(&self.guarded),
+            retired: Arc::clone(&self.retired),
             security: self.security.clone(),
             schemas: self.schemas.clone(),
             spreading_since: self.spreading_since,
-            connectors: self.connectors().map(|connector| Cow::Borrowed(&**connector)).collect(),
+            connectors: self.connectors().cloned().collect(),
         }
         .serialize(serializer)
     }
@@ -123,21 +123,21 @@ impl<'de> Deserialize<'de> for Image {
         let mut image = Self {
             index: read.index,
             version: read.version,
-            cluster_id: read.cluster_id.map(Arc::from),
-            brokers: Arc::new(read.brokers.into_iter().map(|broker| (broker.id(), Arc::new(broker))).collect()),
+            cluster_id: read.cluster_id,
+            brokers: Arc::new(read.brokers.into_iter().map(|broker| (broker.id(), broker)).collect()),
             plugins: Arc::new(read.plugins.into_iter().map(keyed).collect()),
-            config: Arc::new(read.config.into_owned()),
-            broker_configs: Arc::new(read.broker_configs.into_owned()),
-            queue_owners: Arc::new(read.queue_owners.into_owned()),
-            losses: Arc::new(read.losses),
+            config: read.config,
+            broker_configs: read.broker_configs,
+            queue_owners: read.queue_owners,
+            losses: read.losses,
             bucket: read.bucket,
-            restores: Arc::new(read.restores),
-            features: Arc::new(read.features.into_owned()),
+            restores: read.restores,
+            features: read.features,
             next_producer_id: read.next_producer_id,
-            deleted: Arc::new(read.deleted.into_owned()),
-            directories: Arc::new(read.directories.into_owned()),
-            guarded: Arc::new(read.guarded.into_owned()),
-            retired: Arc::new(read.retired.into_owned()),
+            deleted: read.deleted,
+            directories: read.directories,
+            guarded: read.guarded,
+            retired: read.retired,
             security: read.security,
             schemas: read.schemas,
             spreading_since: read.spreading_since,
@@ -147,8 +147,8 @@ impl<'de> Deserialize<'de> for Image {
             .into_iter()
             .for_each(|(group, configs)| image.group_configs.set(group, configs.into_owned()));
         read.subscriptions.into_iter().for_each(|(name, configs)| image.subscriptions.set(name, configs.into_owned()));
-        read.connectors.into_iter().for_each(|it| drop(image.connectors.insert(Arc::new(it.into_owned()))));
-        read.lineage.into_iter().for_each(|it| drop(image.lineage.insert(Arc::new(it.into_owned()))));
+        read.connectors.into_iter().for_each(|it| drop(image.connectors.insert(it)));
+        read.lineage.into_iter().for_each(|it| drop(image.lineage.insert(it)));
         for archive in read.archives {
             image.archives.insert(archive);
         }
@@ -160,12 +160,12 @@ impl<'de> Deserialize<'de> for Image {
                     topic.id.get()
                 )));
             }
-            image.put_topic(Arc::new(topic.into_owned()));
+            image.put_topic(topic);
         }
         Ok(image)
     }
 }
 
-fn keyed(plugin: Plugin) -> ((String, String), Arc<Plugin>) {
-    ((plugin.name.clone(), plugin.version.clone()), Arc::new(plugin))
+fn keyed(plugin: Arc<Plugin>) -> ((String, String), Arc<Plugin>) {
+    ((plugin.name.clone(), plugin.version.clone()), plugin)
 }

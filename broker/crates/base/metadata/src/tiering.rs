@@ -9,7 +9,7 @@
 
 use crate::{
     ApplyError, BACKUP_ENABLE, BucketAccess, DELETE_SCOPE, Image, InternalTopic, MetadataVersion, REMOTE_STORAGE,
-    Settings,
+    Settings, Topic,
 };
 
 /// Kafka's message for a topic that would be both tiered and compacted.
@@ -25,7 +25,7 @@ const WOULD_LOSE_HISTORY: &str = "It is invalid to disable remote storage withou
 /// The config that deletes the history of a topic which is not tiered.
 pub const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
-fn is_set(configs: &Settings, key: &str) -> bool {
+pub(crate) fn is_set(configs: &Settings, key: &str) -> bool {
     configs.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
@@ -57,10 +57,7 @@ impl Image {
         if let Some(internal) = InternalTopic::of(name) {
             return Some(internal.refusal(name, "it cannot be left out of the backup"));
         }
-        let has_history = self
-            .topic(name)
-            .filter(|topic| topic.replica_of().is_none())
-            .is_some_and(|topic| topic.numbered().any(|(partition, _)| self.archive(topic.at(partition)).has_history));
+        let has_history = self.topic(name).is_some_and(|topic| self.has_own_history(topic));
         (has_history || is_set(configs, REMOTE_STORAGE)).then(|| {
             format!(
                 "{name} cannot be left out of the backup, because it can have records that are only in the bucket. Set \
@@ -90,16 +87,21 @@ impl Image {
         if was_tiered && !is_set(configs, DELETE_ON_DISABLE) {
             return Some(WOULD_LOSE_HISTORY.to_owned());
         }
-        let topic = before.filter(|topic| topic.replica_of().is_none())?;
+        let topic = before?;
         if !self.is_compacted_with(configs) || self.is_compacted_with(&topic.config) {
             return None;
         }
-        topic.numbered().any(|(partition, _)| self.archive(topic.at(partition)).has_history).then(|| {
+        self.has_own_history(topic).then(|| {
             format!(
                 "{name} cannot be compacted, because it has records that are only in the bucket. Set {REMOTE_STORAGE}=false \
                  and {DELETE_ON_DISABLE}=true to delete them, and change cleanup.policy afterwards."
             )
         })
+    }
+
+    /// Returns true if records of the topic may be only in the bucket, and it is no read replica.
+    fn has_own_history(&self, topic: &Topic) -> bool {
+        topic.replica_of().is_none() && topic.numbered().any(|(id, _)| self.archive(topic.at(id)).has_history)
     }
 
     fn is_compacted_with(&self, configs: &Settings) -> bool {

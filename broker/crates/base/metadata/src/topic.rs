@@ -45,6 +45,31 @@ pub struct Partition {
     pub partition_epoch: i32,
 }
 
+impl Partition {
+    /// Returns a partition with the partition epoch 0 that is not being moved, and has no eligible or offline replicas.
+    pub(crate) const fn new(
+        leader: NodeId,
+        leader_epoch: LeaderEpoch,
+        isr: Vec<NodeId>,
+        replicas: Vec<NodeId>,
+    ) -> Self {
+        Self {
+            leader,
+            leader_epoch,
+            isr,
+            elr: Vec::new(),
+            last_known_elr: BTreeMap::new(),
+            outsiders: Vec::new(),
+            offline: Vec::new(),
+            replicas,
+            adding: Vec::new(),
+            removing: Vec::new(),
+            former: Vec::new(),
+            partition_epoch: 0,
+        }
+    }
+}
+
 /// A topic. It is immutable: a change replaces it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {

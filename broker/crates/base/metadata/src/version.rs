@@ -144,7 +144,7 @@ impl Image {
     /// Refuses a command that needs a later version than the cluster has.
     pub(crate) fn require(&self, needed: MetadataVersion) -> Result<(), ApplyError> {
         if self.version < needed {
-            return Err(ApplyError::Request { reason: format!("the command needs metadata version {needed}") });
+            return Err(ApplyError::request(format!("the command needs metadata version {needed}")));
         }
         Ok(())
     }

@@ -39,7 +39,7 @@ fn create(topics: Vec<NewTopic>) -> Command {
 }
 
 fn plugin(name: &str, version: &str, byte: u8) -> Plugin {
-    Plugin { name: name.into(), version: version.into(), hash: ContentHash::new([byte; 32]), size: 10 }
+    Plugin::new(name, version, ContentHash::new([byte; 32]), 10)
 }
 
 fn attachment(name: &str, version: &str, byte: u8) -> Attachment {

@@ -495,7 +495,7 @@ impl Records {
         new: [u32; WORDS],
         out: &mut Applied,
     ) -> Result<(), Fault> {
-        let [key_at, key_len, value_at, value_len, headers_at, headers_len, low, high] = new;
+        let [key_at, key_len, value_at, value_len, headers_at, headers_len, ..] = new;
         let field = |at, len, old: &'_ [u32; 2]| match len {
             AS_IT_WAS => Ok(self.old_field(*old)),
             _ => bytes(data, [at, len], i).map(|field| field.map(<[u8]>::to_vec)),
@@ -507,7 +507,7 @@ impl Records {
             AS_IT_WAS => self.part(layout.headers, layout.end).to_vec(),
             _ => counted_headers(bytes(data, [headers_at, headers_len], i)?, i)?,
         };
-        let time = match (u64::from(low) | u64::from(high) << 32).cast_signed() {
+        let time = match timestamp(&new) {
             i64::MIN => timestamp(words),
             time => time,
         };

@@ -55,7 +55,8 @@ impl Attachment {
     /// Starts and configures the first instance, which shows that the plugin works.
     pub(crate) fn new(
         runtime: Arc<Host>,
-        (plugin, granted): (Plugin, Option<Granted>),
+        plugin: Plugin,
+        granted: Option<Granted>,
         options: AttachmentOptions,
         cancel: &CancelToken,
     ) -> Result<Self, AttachError> {

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, Weak};
 const SHARE_TO_FREE: u64 = 3;
 
 /// The memory budget that all instances share, or the share of some of them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Budget {
     used: AtomicU64,
     limit: u64,
@@ -25,7 +25,7 @@ pub(crate) struct Budget {
 }
 
 /// The reservations that are not complete, oldest first.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct ReservationQueue {
     /// The id of each, and the bytes that it still lacks.
     waiting: VecDeque<(u64, u64)>,
@@ -58,9 +58,8 @@ pub(crate) trait Reclaim: Send + Sync {
 }
 
 impl Budget {
-    pub(crate) const fn new(limit: u64) -> Self {
-        let queue = Mutex::new(ReservationQueue { waiting: VecDeque::new(), next_id: 0, served: 0 });
-        Self { used: AtomicU64::new(0), limit, idle: Mutex::new(Vec::new()), whole: None, queue }
+    pub(crate) fn new(limit: u64) -> Self {
+        Self { limit, ..Self::default() }
     }
 
     /// Creates a share. It cannot use up the whole, so smaller shares can still begin and grow.

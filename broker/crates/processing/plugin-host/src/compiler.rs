@@ -117,7 +117,6 @@ fn restrict_this_process() -> io::Result<()> {
 
 /// Compiles a component in a child process, which writes the code to this file. Blocks until the child has ended.
 pub(crate) fn compile(component: &[u8], layout: Layout, code: &File, cancel: &CancelToken) -> Result<(), LoadError> {
-    let failed = |error: io::Error| LoadError::Compiler(error.to_string());
     let _permit = ChildPermit::take(cancel)?;
     let mut child = start(layout, code).map_err(failed)?;
     // A child that ends early does not read everything. Its exit status is the cause.
@@ -168,10 +167,8 @@ impl RunningChild {
     fn wait(&mut self, cancel: &CancelToken) -> Result<ExitStatus, LoadError> {
         let began = Instant::now();
         loop {
-            match self.0.try_wait() {
-                Ok(Some(status)) => return Ok(status),
-                Ok(None) => {}
-                Err(error) => return Err(LoadError::Compiler(error.to_string())),
+            if let Some(status) = self.0.try_wait().map_err(failed)? {
+                return Ok(status);
             }
             if cancel.is_cancelled() {
                 return Err(cancelled());
@@ -188,6 +185,10 @@ impl Drop for RunningChild {
         drop(self.0.kill());
         drop(self.0.wait());
     }
+}
+
+fn failed(error: io::Error) -> LoadError {
+    LoadError::Compiler(error.to_string())
 }
 
 fn cancelled() -> LoadError {

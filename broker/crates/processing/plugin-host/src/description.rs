@@ -96,7 +96,7 @@ impl Runtime {
             return Ok(None);
         }
         let mut state = State::named(&self.0, Arc::default(), Arc::default(), HELP_MEMORY, &self.0.budget);
-        state.time = self.0.start_time;
+        state.time = self.0.options.start_time;
         state.shared_log.mute();
         let (mut store, instance) = instantiate(&self.0, pre, state)?;
         let help = function::<State, (), (Help,)>(&instance, &mut store, HELP, "help")?;

@@ -2,18 +2,14 @@
 
 use crate::budget::Budget;
 use crate::cache::Cache;
-use crate::compiler::Compiler;
 use crate::connector::host::ConnectorHost;
 use crate::layout::Layout;
 use crate::logs::WaitingLines;
-use crate::precompiled::Precompiled;
-use crate::runtime::Interruption;
+use crate::runtime::RuntimeOptions;
 use crate::ticker::{RunningGuard, Ticker};
 use millrace_model::{Clock, Random, lock};
-use millrace_plugin_types::tls::Certificates;
 use std::fmt;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use wasmtime::Engine;
 
 pub(crate) struct Host {
@@ -22,27 +18,18 @@ pub(crate) struct Host {
     pub clock: Arc<dyn Clock>,
     pub random: Arc<dyn Random>,
     pub budget: Arc<Budget>,
-    pub interrupt: Interruption,
-    pub start_time: Duration,
-    pub shows_exceptions: bool,
-    /// The name and version of the host, which guests get with their config.
-    pub host: String,
-    pub component_bytes: usize,
+    pub options: RuntimeOptions,
     pub cache: Option<Cache>,
-    pub compiler: Compiler,
-    pub precompiled: Precompiled,
     pub logs: Arc<WaitingLines>,
     pub ticker: Option<Ticker>,
-    /// Maximum number of bytes of linear memory that all connectors may use together.
-    pub connector_memory: u64,
-    pub certificates: Option<Arc<dyn Certificates>>,
     /// `None` until a connector is loaded.
     pub connectors: Mutex<Option<Arc<ConnectorHost>>>,
 }
 
 impl fmt::Debug for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Host").field("budget", &self.budget).field("interrupt", &self.interrupt).finish_non_exhaustive()
+        let interrupt = self.options.interruption;
+        f.debug_struct("Host").field("budget", &self.budget).field("interrupt", &interrupt).finish_non_exhaustive()
     }
 }
 

@@ -23,10 +23,11 @@ use millrace_plugin_types::{AttachmentOptions, Fault};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use wasmtime::component::{
-    ComponentExportIndex, ComponentNamedList, ComponentType, Func, InstancePre, Lift, Lower, TypedFunc,
-};
+use wasmtime::component::{ComponentNamedList, ComponentType, Func, InstancePre, Lift, Lower, TypedFunc};
 use wasmtime::{PoolConcurrencyLimitError, Store, StoreContextMut, Trap, UpdateDeadline};
+
+/// The name and version of the host, which guests get with their config.
+const HOST: &str = concat!("millrace ", env!("CARGO_PKG_VERSION"));
 
 #[derive(Clone, Copy, ComponentType, Lower)]
 #[component(record)]
@@ -96,7 +97,7 @@ impl Instance {
             return Err(AttachError::Connector);
         };
         let mut state = State::new(runtime, options);
-        let interrupt = runtime.interrupt;
+        let interrupt = runtime.options.interruption;
         let exports = (*kind, &**lifecycle, &**interface);
         (state.cancel, state.shared_log) = (waiter.cancel.clone(), Arc::clone(shared_log));
         state.memory.reservation = waiter.reservation.take();
@@ -122,14 +123,9 @@ impl Instance {
     }
 
     /// Calls the plugin. After an error the caller must discard the instance.
-    pub(crate) fn call(
-        &mut self,
-        data: &[u8],
-        index: &[u32],
-        &CallOptions { stores, time, cancel, mode }: &CallOptions<'_>,
-    ) -> Result<Answer, Fault> {
+    pub(crate) fn call(&mut self, data: &[u8], index: &[u32], options: &CallOptions<'_>) -> Result<Answer, Fault> {
         self.is_used = true;
-        let is_waking = stores.state.as_ref().is_some_and(|keyed| {
+        let is_waking = options.stores.state.as_ref().is_some_and(|keyed| {
             let mut entries = keyed.lock();
             entries.undo_call();
             entries.event_time.is_waking
@@ -139,10 +135,9 @@ impl Instance {
         let argument =
             packed.as_ref().map_or(BatchArgument { data, index }, |(data, index)| BatchArgument { data, index });
         let function = (self.kind, self.func, self.interrupt);
-        let setting = (time, cancel.clone(), stores.clone(), mode);
         match &mut self.store {
-            AnyStore::Plain(store) => call(store, function, argument, setting),
-            AnyStore::Granted(store) => call(store, function, argument, setting),
+            AnyStore::Plain(store) => call(store, function, argument, options),
+            AnyStore::Granted(store) => call(store, function, argument, options),
         }
     }
 
@@ -210,7 +205,7 @@ pub(crate) fn instantiate<T: Mode>(
     state: T,
 ) -> Result<(Store<T>, wasmtime::component::Instance), AttachError> {
     let mut store = Store::new(pre.engine(), state);
-    let interrupt = runtime.interrupt;
+    let interrupt = runtime.options.interruption;
     store.limiter(|state| &mut state.as_mut().memory);
     if let Interruption::Epochs { .. } = interrupt {
         store.epoch_deadline_callback(|mut store: StoreContextMut<'_, T>| {
@@ -232,12 +227,11 @@ fn start<T: Mode>(
     options: &AttachmentOptions,
     client: Option<&CallerIdentity>,
 ) -> Result<(Store<T>, Func, bool), AttachError> {
-    let interrupt = runtime.interrupt;
+    let interrupt = runtime.options.interruption;
     let (mut store, instance) = instantiate(runtime, pre, state)?;
     let configure = function::<T, (Setup<'_>,), Configured>(&instance, &mut store, lifecycle, "configure")?;
     let name = kind.name();
-    let index = export(&instance, &mut store, interface, name)?;
-    let func = instance.get_func(&mut store, index).ok_or_else(|| missing(name))?;
+    let func = export(&instance, &mut store, interface, name)?;
     match kind {
         Kind::Filter => func.typed::<(BatchArgument<'_>,), (Selection,)>(&store).map(drop),
         Kind::Transform => func.typed::<(BatchArgument<'_>,), (Changes,)>(&store).map(drop),
@@ -249,18 +243,14 @@ fn start<T: Mode>(
     let topics = [("outputs", &options.outputs), ("inputs", &options.inputs), ("broadcast", &options.broadcast)];
     let topics = topics.map(|(name, topics)| (name, topics.join(",")));
     let zones = if matches!(kind, Kind::Aggregate) { zones_for_guest(&options.config) } else { Vec::new() };
-    let mut context = vec![
-        ("host", runtime.host.as_str()),
-        ("plugin", &options.name),
-        ("topic", &options.topic),
-        ("stage", options.stage),
-    ];
+    let mut context =
+        vec![("host", HOST), ("plugin", &options.name), ("topic", &options.topic), ("stage", options.stage)];
     context.extend(topics.iter().filter(|(_, list)| !list.is_empty()).map(|(name, list)| (*name, list.as_str())));
     let exports_caller = instance.get_export_index(&mut store, None, caller::INTERFACE).is_some();
     context.extend(exports_caller.then_some(("caller", "true")));
     let exports_description = instance.get_export_index(&mut store, None, description::INTERFACE).is_some();
     context.extend(exports_description.then_some(("describe", "true")));
-    context.extend(runtime.shows_exceptions.then_some(("exceptions", "true")));
+    context.extend(runtime.options.shows_exceptions.then_some(("exceptions", "true")));
     context.extend(zones.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     arm(&mut store, interrupt);
     let configured = T::call(configure, &mut store, (Setup { config: &options.config, context: &context },));
@@ -283,10 +273,13 @@ fn call<T: Mode>(
     store: &mut Store<T>,
     (kind, func, interrupt): (Kind, Func, Interruption),
     batch: BatchArgument<'_>,
-    setting: (Duration, CancelToken, Stores, RunMode),
+    options: &CallOptions<'_>,
 ) -> Result<Answer, Fault> {
     let state = store.data_mut().as_mut();
-    (state.time, state.cancel, state.stores, state.memory.mode) = setting;
+    state.time = options.time;
+    state.cancel = options.cancel.clone();
+    state.stores = options.stores.clone();
+    state.memory.mode = options.mode;
     state.call = Some(CallProgress::default());
     arm(store, interrupt);
     // SAFETY: `start` has checked that the function of this kind has exactly these types.
@@ -366,8 +359,7 @@ pub(crate) fn function<T, P: ComponentNamedList + Lower, R: ComponentNamedList +
     interface: &str,
     name: &'static str,
 ) -> Result<TypedFunc<P, R>, AttachError> {
-    let index = export(instance, store, interface, name)?;
-    let function = instance.get_func(&mut *store, index).ok_or_else(|| missing(name))?;
+    let function = export(instance, store, interface, name)?;
     function.typed(&*store).map_err(|error| signature(name, &error))
 }
 
@@ -376,13 +368,11 @@ fn export<T>(
     store: &mut Store<T>,
     interface: &str,
     name: &'static str,
-) -> Result<ComponentExportIndex, AttachError> {
-    let parent = instance.get_export_index(&mut *store, None, interface).ok_or_else(|| missing(name))?;
-    instance.get_export_index(store, Some(&parent), name).ok_or_else(|| missing(name))
-}
-
-fn missing(name: &'static str) -> AttachError {
-    AttachError::Signature { name, reason: "it is not exported".to_owned() }
+) -> Result<Func, AttachError> {
+    let missing = || AttachError::Signature { name, reason: "it is not exported".to_owned() };
+    let parent = instance.get_export_index(&mut *store, None, interface).ok_or_else(missing)?;
+    let index = instance.get_export_index(&mut *store, Some(&parent), name).ok_or_else(missing)?;
+    instance.get_func(store, index).ok_or_else(missing)
 }
 
 fn signature(name: &'static str, error: &wasmtime::Error) -> AttachError {

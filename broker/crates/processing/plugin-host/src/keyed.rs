@@ -18,7 +18,6 @@ use crate::windows::Addition;
 use millrace_model::lock;
 use millrace_plugin_types::Fault;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -58,14 +57,9 @@ pub type Entry = (Arc<[u8]>, StoredValue);
 pub type KeyChange = (Arc<[u8]>, Option<StoredValue>);
 
 /// An ordered map with a limit on its size. Clones share it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("KeyedStore")]
 pub struct KeyedStore(Arc<Mutex<Entries>>);
-
-impl fmt::Debug for KeyedStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KeyedStore").finish_non_exhaustive()
-    }
-}
 
 impl KeyedStore {
     /// Creates an empty store that guests can fill with `limit` bytes.

@@ -165,30 +165,26 @@ impl Plugin {
     /// Checks that a compiled component is a plugin.
     pub(crate) fn inspect(component: &Component, hash: ContentHash) -> Result<Self, LoadError> {
         let engine = component.engine();
-        let direction = Direction::of(component.component_type().exports(engine).map(|(name, _)| name));
-        let imports: Vec<String> =
-            component.component_type().imports(engine).map(|(name, _)| name.to_owned()).collect();
-        let exports =
-            |prefix: &str| component.component_type().exports(engine).any(|(name, _)| name.starts_with(prefix));
+        let ty = component.component_type();
+        let direction = Direction::of(ty.exports(engine).map(|(name, _)| name));
+        let imports: Vec<String> = ty.imports(engine).map(|(name, _)| name.to_owned()).collect();
+        let exports = |prefix: &str| ty.exports(engine).any(|(name, _)| name.starts_with(prefix));
         if direction.is_some() {
             let pre = linker::link(engine)?.instantiate_pre(component);
             let linked = Linked::Connector(pre.map_err(|error| LoadError::Link(format!("{error:#}")))?);
-            return Ok(Self(
-                Arc::new(Compiled {
-                    hash,
-                    direction,
-                    uses_table: false,
-                    describes_itself: exports("millrace:plugin/describe-connector@"),
-                    needs: [Need::None; 2],
-                    can_close_windows: false,
-                    imports,
-                    linked,
-                }),
-                Arc::default(),
-            ));
+            let compiled = Compiled {
+                hash,
+                direction,
+                uses_table: false,
+                describes_itself: exports("millrace:plugin/describe-connector@"),
+                needs: [Need::None; 2],
+                can_close_windows: false,
+                imports,
+                linked,
+            };
+            return Ok(Self(Arc::new(compiled), Arc::default()));
         }
         let linker = link(engine, component)?;
-        let ty = component.component_type();
         let mut kinds = Vec::new();
         let mut lifecycle = None;
         for (name, _) in ty.exports(engine) {
@@ -202,27 +198,23 @@ impl Plugin {
             }
             kinds.extend(Kind::ALL.iter().filter(|kind| kind.name() == interface).map(|kind| (*kind, name.to_owned())));
         }
-        let several = kinds.len() > 1;
-        let (kind, interface) = kinds.pop().filter(|_| !several).ok_or(if several {
-            LoadError::SeveralKinds
-        } else {
-            LoadError::NoKind
-        })?;
+        if kinds.len() > 1 {
+            return Err(LoadError::SeveralKinds);
+        }
+        let (kind, interface) = kinds.pop().ok_or(LoadError::NoKind)?;
         let lifecycle = lifecycle.ok_or(LoadError::NoLifecycle)?;
         let pre = linker.instantiate_pre(component).map_err(|error| LoadError::Link(format!("{error:#}")))?;
-        Ok(Self(
-            Arc::new(Compiled {
-                hash,
-                direction,
-                uses_table: imports.iter().any(|name| name.starts_with("millrace:plugin/table@")),
-                describes_itself: exports("millrace:plugin/describe@"),
-                needs: needs::of(&ty, engine),
-                can_close_windows: needs::can_close_windows(&ty, engine),
-                imports,
-                linked: Linked::OfRecords { kind, pre, lifecycle, interface },
-            }),
-            Arc::default(),
-        ))
+        let compiled = Compiled {
+            hash,
+            direction,
+            uses_table: imports.iter().any(|name| name.starts_with("millrace:plugin/table@")),
+            describes_itself: exports("millrace:plugin/describe@"),
+            needs: needs::of(&ty, engine),
+            can_close_windows: needs::can_close_windows(&ty, engine),
+            imports,
+            linked: Linked::OfRecords { kind, pre, lifecycle, interface },
+        };
+        Ok(Self(Arc::new(compiled), Arc::default()))
     }
 }
 

@@ -16,14 +16,9 @@ const LEVEL: i32 = 15;
 static OF_THIS_BINARY: OnceLock<Precompiled> = OnceLock::new();
 
 /// The compiled code of some components.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, derive_more::Debug)]
+#[debug("Precompiled({} bytes)", self.0.len())]
 pub struct Precompiled(&'static [u8]);
-
-impl std::fmt::Debug for Precompiled {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Precompiled({} bytes)", self.0.len())
-    }
-}
 
 impl Precompiled {
     /// Compiles components for all current processors of this architecture, and returns the bytes for [`Self::new`].

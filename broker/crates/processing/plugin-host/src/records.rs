@@ -76,7 +76,7 @@ impl Records {
     pub fn parse(&mut self, data: Bytes, count: i32, base_timestamp: i64) -> Result<(), RecordsError> {
         self.words.clear();
         self.layouts.clear();
-        if u32::try_from(data.len()).is_err() || data.len() >= (u32::MAX - 1) as usize {
+        if data.len() >= (u32::MAX - 1) as usize {
             return Err(RecordsError::Size(data.len()));
         }
         let bound = data.len() / LEAST;

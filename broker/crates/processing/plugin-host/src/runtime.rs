@@ -106,13 +106,11 @@ impl Runtime {
             return Err(RuntimeError::Memory { given: options.memory, least: LEAST_HOST_MEMORY });
         }
         let (engine, layout) = start_engine(&options)?;
-        let cache = match &options.cache {
-            None => None,
-            Some(dir) => {
-                let opened = Cache::open(dir, &engine, options.shared_cache);
-                Some(opened.map_err(|error| RuntimeError::Cache { dir: dir.clone(), error })?)
-            }
+        let open = |dir: &PathBuf| {
+            Cache::open(dir, &engine, options.shared_cache)
+                .map_err(|error| RuntimeError::Cache { dir: dir.clone(), error })
         };
+        let cache = options.cache.as_ref().map(open).transpose()?;
         let ticker = match options.interruption {
             Interruption::Epochs { tick } => {
                 // Waking the thread costs a system call, which should not be necessary for every batch.
@@ -127,18 +125,10 @@ impl Runtime {
             clock,
             random,
             budget: Arc::new(Budget::new(options.memory)),
-            interrupt: options.interruption,
-            start_time: options.start_time,
-            shows_exceptions: options.shows_exceptions,
-            host: concat!("millrace ", env!("CARGO_PKG_VERSION")).to_owned(),
-            component_bytes: options.component_bytes,
+            options,
             cache,
-            compiler: options.compiler,
-            precompiled: options.precompiled,
             logs: Arc::default(),
             ticker,
-            connector_memory: options.connector_memory,
-            certificates: options.certificates,
             connectors: Mutex::default(),
         })))
     }
@@ -166,19 +156,19 @@ impl Runtime {
     }
 
     fn load_code(&self, bytes: &[u8], cancel: &CancelToken) -> Result<Plugin, LoadError> {
-        let Host { engine, cache, component_bytes, .. } = &*self.0;
-        check_bytes(bytes, *component_bytes)?;
+        let Host { engine, cache, options, .. } = &*self.0;
+        check_bytes(bytes, options.component_bytes)?;
         let hash = ContentHash::of(bytes);
         let connectors = Interfaces::of(bytes).direction().map(|_| self.0.connectors());
         let connectors = connectors.transpose().map_err(LoadError::Compiler)?;
         let engine = connectors.as_ref().map_or(engine, |host| &host.engine);
-        let ready = |cache: &Cache| cache.get(engine, hash).or_else(|| self.0.precompiled.unpack(engine, cache, hash));
+        let ready = |cache: &Cache| cache.get(engine, hash).or_else(|| options.precompiled.unpack(engine, cache, hash));
         if let Some(component) = cache.as_ref().and_then(ready) {
             return Plugin::inspect(&component, hash);
         }
         check_nesting(bytes)?;
         will_take_long();
-        if let (Compiler::ChildProcesses, Some(cache)) = (self.0.compiler, cache) {
+        if let (Compiler::ChildProcesses, Some(cache)) = (options.compiler, cache) {
             return compile_in_child((engine, self.0.layout), cache, bytes, hash, cancel);
         }
         let component = compiler::compile_in_process(engine, bytes)?;
@@ -220,7 +210,7 @@ impl Runtime {
         options: AttachmentOptions,
         cancel: &CancelToken,
     ) -> Result<Attachment, AttachError> {
-        Attachment::new(Arc::clone(&self.0), (plugin.clone(), None), options, cancel)
+        Attachment::new(Arc::clone(&self.0), plugin.clone(), None, options, cancel)
     }
 
     /// Like [`Self::attach`], with grants. The calls of the attachment may wait, so no task may make them.
@@ -242,7 +232,7 @@ impl Runtime {
         if plugin.calls_services() {
             granted.services = Some(Services::new(&mut options.config).map_err(AttachError::Configure)?);
         }
-        Attachment::new(Arc::clone(&self.0), (plugin.clone(), Some(granted)), options, cancel)
+        Attachment::new(Arc::clone(&self.0), plugin.clone(), Some(granted), options, cancel)
     }
 
     /// Starts an instance of a connector. It opens the granted directories on the caller's thread.

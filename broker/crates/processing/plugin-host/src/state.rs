@@ -158,7 +158,7 @@ impl State {
         let topic = Arc::clone(&options.topic);
         let state = Self::named(host, plugin, topic, options.limits.memory, &host.budget);
         Self {
-            time: options.limits.time.max(host.start_time),
+            time: options.limits.time.max(host.options.start_time),
             secrets: options.secrets.clone(),
             clock: options.clock.then(|| Arc::clone(&host.clock)),
             random: options.random.then(|| Arc::clone(&host.random)),
@@ -197,11 +197,11 @@ impl State {
             can_close_windows: false,
             windows: None,
             has_timers: false,
-            shows_exceptions: host.shows_exceptions,
+            shows_exceptions: host.options.shows_exceptions,
             logs: Arc::clone(&host.logs),
             shared_log: Arc::default(),
             written: Default::default(),
-            time: host.start_time,
+            time: host.options.start_time,
             cancel: CancelToken::default(),
             timer: None,
             seen_tick: None,
@@ -300,9 +300,8 @@ impl State {
                 errors.push_str("; ");
             }
             errors.push_str(line.trim());
-            let start = errors.len().saturating_sub(ERRORS);
-            let start = (start..errors.len()).find(|start| errors.is_char_boundary(*start));
-            errors.drain(..start.unwrap_or(0));
+            let start = errors.ceil_char_boundary(errors.len().saturating_sub(ERRORS));
+            errors.drain(..start);
         }
         self.log(if output == Output::Stderr { Level::Warn } else { Level::Info }, line);
     }

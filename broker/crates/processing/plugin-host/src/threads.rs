@@ -398,24 +398,15 @@ impl Worker {
 
 impl Queue {
     fn push(&mut self, id: u64, job: Job) {
-        match self.lane(id) {
-            Some(lane) => lane.waiting.push_back(job),
-            None => self.lanes.push(LaneQueue {
-                id,
-                waiting: VecDeque::from([job]),
-                running: 0,
-                demoted: 0,
-                used: self.now,
-            }),
-        }
-        // A lane gets no credit for the time in which it had no jobs.
         let now = self.now;
-        if let Some(lane) = self.lane(id)
-            && lane.waiting.len() == 1
-            && lane.running + lane.demoted == 0
-        {
+        let Some(lane) = self.lane(id) else {
+            return self.lanes.push(LaneQueue { id, waiting: [job].into(), running: 0, demoted: 0, used: now });
+        };
+        // A lane gets no credit for the time in which it had no jobs.
+        if lane.waiting.is_empty() && lane.running + lane.demoted == 0 {
             lane.used = lane.used.max(now);
         }
+        lane.waiting.push_back(job);
     }
 
     /// Returns true if there is an idle thread. The caller must notify it.

@@ -3,6 +3,7 @@
 
 use super::CONNECTOR_SUBJECT;
 use super::pipeline::Pipeline;
+use itertools::Itertools as _;
 use millrace_metadata::Attachment;
 use millrace_problems::{Code, Problems, Slot};
 use std::sync::Arc;
@@ -59,7 +60,7 @@ impl AbsentFields {
 }
 
 fn named(fields: &[&str]) -> String {
-    let first = Vec::from_iter(fields.iter().take(NAMED).map(|field| format!("{field:.200}"))).join(", ");
+    let first = fields.iter().take(NAMED).map(|field| format!("{field:.200}")).join(", ");
     match fields.len() {
         1 => format!("the field {first}"),
         ..=NAMED => format!("the fields {first}"),

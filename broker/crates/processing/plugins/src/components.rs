@@ -18,7 +18,6 @@ use millrace_plugin_types::MAX_COMPONENT;
 use millrace_problems::{Problems, Repaired};
 use millrace_storage::io::{Disk, Open};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -73,6 +72,8 @@ pub trait ComponentBackup: Send + Sync {
 type Compiled = Shared<BoxFuture<'static, Result<Plugin, ComponentError>>>;
 
 /// The components of this node.
+#[derive(derive_more::Debug)]
+#[debug("Components({dir:?})")]
 pub struct Components {
     dir: PathBuf,
     builtins: &'static [Builtin],
@@ -93,12 +94,6 @@ pub struct Components {
     problems: Problems,
 }
 
-impl fmt::Debug for Components {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Components").field("dir", &self.dir).finish_non_exhaustive()
-    }
-}
-
 impl Components {
     pub(super) fn open(
         options: &Options,
@@ -107,24 +102,19 @@ impl Components {
         threads: Arc<dyn GuestThreads>,
         clock: Arc<dyn Clock>,
     ) -> io::Result<Arc<Self>> {
-        let dir = options.dir.clone();
-        let cluster = options.cluster.clone();
-        disk.create_dir_all(&dir)?;
-        let fetching = tokio::sync::Mutex::default();
-        let compiled = Mutex::default();
-        let last_used = Mutex::default();
+        disk.create_dir_all(&options.dir)?;
         Ok(Arc::new(Self {
-            dir,
+            dir: options.dir.clone(),
             builtins: options.builtins,
             disk,
             runtime,
             threads,
             clock,
-            cluster,
+            cluster: options.cluster.clone(),
             backup: OnceLock::new(),
-            fetching,
-            compiled,
-            last_used,
+            fetching: tokio::sync::Mutex::default(),
+            compiled: Mutex::default(),
+            last_used: Mutex::default(),
             damaged: Mutex::default(),
             problems: options.problems.clone(),
         }))

@@ -76,6 +76,20 @@ impl Plugins {
         self.connect(hash, ConnectorOptions { plugin, subject, limits: LIMITS, grants: Grants::default(), secrets })
     }
 
+    /// Returns the Java classes that a plugin declares. Only a connector can have any.
+    ///
+    /// # Errors
+    /// Fails if the plugin cannot be loaded, or if the call fails.
+    pub fn java_classes<'a>(&'a self, plugin: &'a PluginReference) -> BoxFuture<'a, Result<Vec<String>, Failure>> {
+        Box::pin(async move {
+            let compiled = self.0.components.plugin(plugin.hash).await.map_err(Failure::retriable)?;
+            if compiled.direction().is_none() || !compiled.describes_itself() {
+                return Ok(Vec::new());
+            }
+            self.connect_without_grants(plugin, plugin.hash, Vec::new()).await?.java_classes().await
+        })
+    }
+
     /// Does [`describe_connector`] for any connector. One that says nothing leaves the config as it is.
     ///
     /// # Errors

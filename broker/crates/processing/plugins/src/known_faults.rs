@@ -91,7 +91,7 @@ impl KnownFaults {
                 match earlier.remove(&index) {
                     Some(reason) => drop(open.insert(index, reason)),
                     None if old.get(&index) == new.get(&index) => {}
-                    None => drop(self.all.insert((index, Some(position)), KnownFault { reason, pass: self.pass })),
+                    None => self.set(index, position, reason),
                 }
             }
         }

@@ -91,7 +91,6 @@ use millrace_schema::Catalogs;
 use millrace_storage::io::Disk;
 use refusals::RecentRefusals;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -136,6 +135,8 @@ pub struct Options {
 #[derive(Clone, Debug)]
 pub struct Plugins(Arc<PluginsInner>);
 
+#[derive(derive_more::Debug)]
+#[debug("Plugins({components:?})")]
 struct PluginsInner {
     components: Arc<Components>,
     runtime: Runtime,
@@ -151,12 +152,6 @@ struct PluginsInner {
     /// A permit for each shadow that may run.
     shadows: Semaphore,
     inline_budget: InlineBudget,
-}
-
-impl fmt::Debug for PluginsInner {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Plugins").field("components", &self.components).finish_non_exhaustive()
-    }
 }
 
 impl Plugins {
@@ -203,18 +198,15 @@ impl Plugins {
     pub fn register_builtins(&self, image: &Image) -> Vec<Command> {
         let mut commands = Vec::new();
         for builtin in self.builtins() {
-            let name = builtin.name.to_owned();
-            let version = builtin.version.to_owned();
-            match image.plugin(&name, &version) {
+            let Builtin { name, version, hash, component } = *builtin;
+            match image.plugin(name, version) {
                 Some(known) if self.0.components.has(known.hash) || attached(image).any(|hash| hash == known.hash) => {
                     continue;
                 }
-                Some(_) => commands.push(Command::RemovePlugin { name: name.clone(), version: version.clone() }),
+                Some(_) => commands.push(Command::RemovePlugin { name: name.to_owned(), version: version.to_owned() }),
                 None => {}
             }
-            let hash = builtin.hash;
-            let size = builtin.component.len() as u64;
-            commands.push(Command::RegisterPlugin(Registration { name, version, hash, size }));
+            commands.push(Command::RegisterPlugin(Registration::new(name, version, hash, component.len() as u64)));
         }
         commands
     }

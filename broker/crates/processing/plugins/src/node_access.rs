@@ -7,7 +7,6 @@ use millrace_cluster::{ClusterHandle, Late};
 use millrace_dead_letters::ProduceStageWriter;
 use millrace_schema::Catalogs;
 use millrace_topic_io::TopicIo;
-use std::fmt;
 use std::sync::{Arc, Weak};
 
 /// The other parts of the node.
@@ -27,6 +26,8 @@ pub struct NodeAccess {
 }
 
 /// Reads the tables of plugins, and writes their dead letters.
+#[derive(derive_more::Debug)]
+#[debug("TopicAccess")]
 pub struct TopicAccess {
     pub(crate) io: Arc<TopicIo>,
     pub(crate) dead_letters: ProduceStageWriter,
@@ -38,11 +39,5 @@ impl TopicAccess {
     pub fn new(io: Arc<TopicIo>, table_files: Arc<dyn TableFiles>) -> Self {
         let dead_letters = ProduceStageWriter::new(Arc::clone(&io));
         Self { io, dead_letters, table_files }
-    }
-}
-
-impl fmt::Debug for TopicAccess {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TopicAccess").finish_non_exhaustive()
     }
 }

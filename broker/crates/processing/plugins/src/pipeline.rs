@@ -12,7 +12,7 @@ mod routed;
 mod typed;
 
 use super::known_faults::{KnownFaults, Snapshot};
-use super::refusals::{KEPT, origin_in_query, stored_origin};
+use super::refusals::{KEPT, origin_in_query, refusal_of, stored_origin};
 use super::run::{AttachmentRun, Breaker, CallSize, RunResult};
 use super::tally::Tally;
 use super::typed::{Describer, Hiding, PlannedStep, Session, Turn, Typing, TypingProblems, YieldPoint};
@@ -24,13 +24,13 @@ use millrace_model::batch::HEADER_LEN;
 use millrace_model::builder::Section;
 use millrace_model::codec::{CodecError, Compression};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{Batch, LogLimiter, Offset, lock, record, rewrite};
+use millrace_model::{Batch, LogLimiter, lock, record, rewrite};
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::inline::{self, Attempt, InlinePolicy, RunMode};
 use millrace_plugin_host::{
     Applied, Attachment as Attached, CallerIdentity, CancelToken, RecordOrigins, Records, Route, Stores,
 };
-use millrace_plugin_types::{Effect, PluginTotals, RefusalInfo};
+use millrace_plugin_types::{Effect, PluginTotals};
 use routed::Routing;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -175,7 +175,7 @@ impl AttachmentState {
     }
 
     /// Keeps the reasons for operators, and logs the first one if none was logged in the last second. `count` is the number of all refused records.
-    pub(super) fn report(
+    fn report(
         &self,
         plugins: &PluginsInner,
         (context, origins): (&StageContext, Option<&RecordOrigins>),
@@ -190,17 +190,12 @@ impl AttachmentState {
             true => origin_in_query(image.as_ref()?.topic(&context.topic)?.query()?, &self.plugin, origins?, index),
             false => stored_origin(image.as_ref()?, &context.topic, origins?, index),
         };
-        let refusal = |record: &RecordRejection| RefusalInfo {
-            time_ms: context.now.get(),
-            plugin: self.plugin.clone(),
-            partition: context.partition.get(),
-            record: Some(record.index),
-            offset: context.offsets.of(record.index).map(Offset::get),
-            reason: match origin_of(record.index) {
-                Some(origin) => format!("it comes from {origin}: {}", record.reason),
-                None => record.reason.clone(),
-            },
-            effect,
+        let refusal = |record: &RecordRejection| {
+            let mut refusal = refusal_of(context, &self.plugin, record, effect);
+            if let Some(origin) = origin_of(record.index) {
+                refusal.reason = format!("it comes from {origin}: {}", record.reason);
+            }
+            refusal
         };
         plugins.refusals.keep(&context.topic, self.step.as_deref(), refused.iter().take(KEPT).map(refusal).collect());
 
@@ -357,6 +352,17 @@ fn replace(records: &mut Records, results: Applied, base: i64) -> Result<Changed
     Ok(Changed { bytes, count, latest })
 }
 
+/// Returns all records, which already differ from those of their batch.
+fn as_changed(records: &mut Records, base: i64) -> Result<Changed, StageOutcome> {
+    let mut all = Applied::with_capacity(records.data().len());
+    records.keep(0..records.len(), &mut all);
+    replace(records, all, base)
+}
+
+fn count_of(records: &Records) -> i32 {
+    i32::try_from(records.len()).unwrap_or(i32::MAX)
+}
+
 impl Pipeline {
     /// Compiles, starts and configures the plugins of attachments, each of which has its state.
     pub(super) async fn start(
@@ -433,10 +439,6 @@ impl Pipeline {
 
     fn has_state(&self) -> bool {
         self.attachments.iter().any(|(_, state)| state.has_state)
-    }
-
-    fn is_at_follow(&self) -> bool {
-        self.stage == Stage::Follow
     }
 
     /// Runs a batch through the plugins. The caller must be a guest thread.
@@ -524,6 +526,20 @@ struct Passed {
 }
 
 impl BatchRun<'_> {
+    /// Does [`AttachmentState::report`], unless this is a shadow.
+    pub(super) fn report_refused(
+        &self,
+        state: &AttachmentState,
+        refused: &[RecordRejection],
+        count: u64,
+        effect: Effect,
+    ) {
+        if !self.pipeline.is_shadow {
+            let origins = self.stores.origins.as_deref();
+            state.report(&self.pipeline.plugins, (self.context, origins), refused, count, effect);
+        }
+    }
+
     fn transform(
         &self,
         batch: &Batch,
@@ -547,12 +563,7 @@ impl BatchRun<'_> {
         if is_produced && (0..records.len()).any(|i| records.offset_delta(i) != i32::try_from(i).ok()) {
             return Err(malformed("its records are not numbered from 0"));
         }
-        let mut part = None;
-        if count != header.records_count {
-            let mut kept = Applied::with_capacity(records.data().len());
-            records.keep(0..records.len(), &mut kept);
-            part = Some(replace(records, kept, self.base)?);
-        }
+        let part = if count == header.records_count { None } else { Some(as_changed(records, self.base)?) };
         let Passed { mut processed, mut changed, deferred, snapshots } = self.process(types, records)?;
         drop(snapshots);
         if types.typing.ends_types() {
@@ -603,7 +614,7 @@ impl BatchRun<'_> {
 
     /// Runs records through all plugins, and replaces them by the results.
     fn pass(&self, records: &mut Records, faults: &KnownFaults) -> Result<Passed, StageOutcome> {
-        let snapshot = |records: &Records| (records.data().clone(), i32::try_from(records.len()).unwrap_or(i32::MAX));
+        let snapshot = |records: &Records| (records.data().clone(), count_of(records));
         let mut processed = Processed::default();
         let mut changed = None;
         let mut deferred = None;

@@ -2,7 +2,8 @@
 //! operators, because many producers show only an error code.
 
 use millrace_metadata::{Image, Query};
-use millrace_model::lock;
+use millrace_model::{Offset, lock};
+use millrace_partition::{RecordRejection, StageContext};
 use millrace_plugin_host::RecordOrigins;
 use millrace_plugin_types::{Effect, RefusalInfo};
 use std::collections::{BTreeMap, VecDeque};
@@ -63,6 +64,24 @@ impl RecentRefusals {
             let step = steps.iter().find(|step| it.step.as_deref() == Some(**step))?;
             Some((*step, it.info.clone()))
         })
+    }
+}
+
+/// Returns what operators are shown of a record that a plugin, or the host in its place, has refused.
+pub(super) fn refusal_of(
+    context: &StageContext,
+    plugin: &str,
+    record: &RecordRejection,
+    effect: Effect,
+) -> RefusalInfo {
+    RefusalInfo {
+        time_ms: context.now.get(),
+        plugin: plugin.to_owned(),
+        partition: context.partition.get(),
+        record: Some(record.index),
+        offset: context.offsets.of(record.index).map(Offset::get),
+        reason: record.reason.clone(),
+        effect,
     }
 }
 

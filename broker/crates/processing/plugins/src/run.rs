@@ -13,17 +13,15 @@
 //! its own. So a run takes at most a few times the limit for each record, as if they came one by one.
 
 use super::known_faults::KnownFaults;
-use super::pipeline::{AttachmentState, BatchRun, Diagnosis, Pipeline};
+use super::pipeline::{AttachmentState, BatchRun, Diagnosis};
 use super::refusals::KEPT;
 use super::tally::Tally;
 use super::typed::with_hint;
 use millrace_metadata::{Stage, is_merged};
 use millrace_metrics::RecordBalance;
-use millrace_partition::{RecordRejection, StageContext, StageOutcome};
+use millrace_partition::{RecordRejection, StageOutcome};
 use millrace_plugin_host::inline::RunMode;
-use millrace_plugin_host::{
-    Answer, Applied, Attachment as Attached, CancelToken, Kind, LateRecord, OnRejection, Records, Stores,
-};
+use millrace_plugin_host::{Answer, Applied, Attachment as Attached, Kind, LateRecord, OnRejection, Records, Stores};
 use millrace_plugin_types::{Effect, Fault};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -130,19 +128,13 @@ pub(super) struct RunResult {
 
 /// The run of one attachment over one batch.
 pub(super) struct AttachmentRun<'a> {
-    pipeline: &'a Pipeline,
+    batch: &'a BatchRun<'a>,
     attached: &'a Attached,
     state: &'a AttachmentState,
-    context: &'a StageContext,
-    stores: &'a Stores,
-    cancel: &'a CancelToken,
-    mode: RunMode,
     records: &'a Records,
     /// The position of the attachment in the pipeline.
     position: usize,
     faults: &'a KnownFaults,
-    /// True if the topic does not say what its values are.
-    is_undeclared: bool,
     out: Applied,
     /// The first records that the plugin refused or failed on, with reasons.
     refusals: Vec<RecordRejection>,
@@ -170,7 +162,7 @@ pub(super) struct AttachmentRun<'a> {
 
 impl<'a> AttachmentRun<'a> {
     pub(super) fn new(
-        &BatchRun { pipeline, context, stores, cancel, mode, is_undeclared, .. }: &BatchRun<'a>,
+        batch: &'a BatchRun<'a>,
         (position, attached, state): (usize, &'a Attached, &'a AttachmentState),
         records: &'a Records,
         faults: &'a KnownFaults,
@@ -178,19 +170,14 @@ impl<'a> AttachmentRun<'a> {
         let mut out = Applied::with_capacity(records.data().len());
         out.may_add = attached.options().stage != Stage::Fetch.name();
         out.outputs = attached.options().outputs.len();
-        out.mode = mode;
+        out.mode = batch.mode;
         Self {
-            pipeline,
+            batch,
             attached,
             state,
-            context,
-            stores,
-            cancel,
-            mode,
             records,
             position,
             faults,
-            is_undeclared,
             out,
             refusals: Vec::new(),
             reason_bytes: 0,
@@ -269,7 +256,7 @@ impl<'a> AttachmentRun<'a> {
 
     /// Returns false if the run has stopped, or if it stops now because its calls have taken this long.
     fn continues(&mut self, until_ns: u64) -> bool {
-        if self.stop.is_none() && self.cancel.is_cancelled() {
+        if self.stop.is_none() && self.batch.cancel.is_cancelled() {
             self.stop = Some(Stop::Unavailable(Fault::Cancelled.to_string()));
         }
         if self.stop.is_none() && self.state.defers_when_slow && self.guest_ns >= until_ns && self.can_defer() {
@@ -296,7 +283,7 @@ impl<'a> AttachmentRun<'a> {
             self.diagnose(range.clone(), outcome.is_ok());
         }
         let Err(error) = outcome else { return };
-        if self.mode == RunMode::Inline {
+        if self.batch.mode == RunMode::Inline {
             // The batch falls back to a guest thread, where the records at fault are found.
             self.stop = Some(Stop::Unavailable(String::new()));
             return;
@@ -370,24 +357,25 @@ impl<'a> AttachmentRun<'a> {
     fn wait(&mut self, reason: String, needs_operator: bool) {
         if needs_operator {
             let index = self.records.offset_delta(self.handled).unwrap_or_default();
-            self.report(&[RecordRejection { index, reason: reason.clone() }], 1, Effect::Halted);
+            let record = RecordRejection { index, reason: reason.clone() };
+            self.batch.report_refused(self.state, &[record], 1, Effect::Halted);
         }
         self.stop = Some(Stop::Unavailable(reason));
     }
 
     fn call(&mut self, range: Range<usize>) -> Result<(), CallError> {
-        let clock = &*self.pipeline.plugins.clock;
+        let clock = &*self.batch.pipeline.plugins.clock;
         let limit = self.attached.options().limits.time;
         let began = clock.monotonic_ns();
-        let answer = match self.mode {
+        let answer = match self.batch.mode {
             RunMode::Inline => self.attached.call_inline(self.records, range.clone()),
             RunMode::GuestThread => {
                 let table = self.state.table.as_ref().and_then(|table| table.loaded());
-                let stores = table.map(|table| Stores { table: Some(table), ..self.stores.clone() });
+                let stores = table.map(|table| Stores { table: Some(table), ..self.batch.stores.clone() });
                 self.attached.call_with(
-                    stores.as_ref().unwrap_or(self.stores),
+                    stores.as_ref().unwrap_or(self.batch.stores),
                     limit,
-                    self.cancel,
+                    self.batch.cancel,
                     self.records,
                     range.clone(),
                 )
@@ -416,7 +404,7 @@ impl<'a> AttachmentRun<'a> {
     /// Returns true if the last call, which had this many records, must be repeated because of its timers. Calls without records fire those of
     /// the first record of a run: there can be any number of these calls, and a failure in one is not blamed on a record.
     fn waits_for_timers(&self, records: usize) -> bool {
-        let Some(state) = self.stores.state.as_ref().filter(|state| state.has_unfinished_timers()) else {
+        let Some(state) = self.batch.stores.state.as_ref().filter(|state| state.has_unfinished_timers()) else {
             return false;
         };
         let waits = records > 1 || self.state.can_defer && (self.handled > 0 || state.await_timers());
@@ -439,7 +427,7 @@ impl<'a> AttachmentRun<'a> {
             Err(fault) => return Err(CallError::Fault(fault)),
         }
         let mut late = Vec::new();
-        if let Some(state) = &self.stores.state {
+        if let Some(state) = &self.batch.stores.state {
             late = state.take_late(range.len(), answer);
             state.accept();
         }
@@ -484,19 +472,12 @@ impl<'a> AttachmentRun<'a> {
         if needs_all || self.stop.is_some() || is_new && self.refusals.len() < KEPT {
             // An earlier plugin may have made several records of one.
             if self.refusals.last().is_none_or(|last| last.index != index) {
-                let needs_hint = self.is_undeclared && !self.state.reads_frames && !self.state.is_for_author;
+                let needs_hint = self.batch.is_undeclared && !self.state.reads_frames && !self.state.is_for_author;
                 let hinted = needs_hint.then(|| with_hint(self.records.record(position), reason)).flatten();
                 let reason = if self.reason_bytes < REASON_BYTES { hinted.as_deref().unwrap_or(reason) } else { "" };
                 self.reason_bytes += reason.len();
                 self.refusals.push(RecordRejection { index, reason: reason.to_owned() });
             }
-        }
-    }
-
-    fn report(&self, refused: &[RecordRejection], count: u64, effect: Effect) {
-        if !self.pipeline.is_shadow {
-            let origins = self.stores.origins.as_deref();
-            self.state.report(&self.pipeline.plugins, (self.context, origins), refused, count, effect);
         }
     }
 

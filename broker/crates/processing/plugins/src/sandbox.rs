@@ -269,12 +269,8 @@ impl Sandbox {
         stores: &Stores,
         cancel: &CancelToken,
     ) -> Result<(StepOutput, TracedRecords), StepError> {
-        self.run_with(
-            input,
-            &mut BatchTypes { typing: Arc::clone(&self.typing), session: None, problems: None },
-            stores,
-            cancel,
-        )
+        let mut types = BatchTypes { typing: Arc::clone(&self.typing), session: None, problems: None };
+        self.run_with(input, &mut types, stores, cancel)
     }
 
     fn run_with(

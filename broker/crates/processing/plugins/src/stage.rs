@@ -507,7 +507,7 @@ impl BatchStage for TopicStage {
         // The right can name a topic or a secret, of which a producer may know nothing.
         if self.objection().is_some() {
             let reason = "a plugin has stopped, because its owner lacks a right; `millrace status` names it";
-            return ready(unavailable(reason.to_owned())).boxed();
+            return ready(unavailable(reason)).boxed();
         }
         self.metrics.batches.inc();
         let stage = self.weak.clone();

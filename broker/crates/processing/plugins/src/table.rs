@@ -16,7 +16,7 @@ use millrace_client::{FetchOptions, FetchPosition, OffsetSpec, PartitionRef};
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas, TopicSettings};
 use millrace_metadata::{LookupTable, Topic};
 use millrace_model::record::{RecordView, Records};
-use millrace_model::{Batch, Offset, PartitionId, lock};
+use millrace_model::{Batch, Offset, PartitionId, lock, millis};
 use millrace_plugin_host::{KeyedStore, Values};
 use millrace_plugin_types::{Effect, Fault};
 use millrace_schema::{Lookups, Part, ReadError};
@@ -251,7 +251,7 @@ impl Table {
             }
         }
         if copy.version != version {
-            let kept = i64::try_from(settings(io, topic)?.delete_retention.as_millis()).unwrap_or(i64::MAX);
+            let kept = millis(settings(io, topic)?.delete_retention);
             let entries = copy.entries.clone();
             let read_before = io.clock.now().get().saturating_sub(kept);
             io.compute(move || entries.forget_old(read_before)).await?;
@@ -390,7 +390,7 @@ impl Update<'_> {
                 copy.in_doubt.insert(partition);
             }
             if has_history {
-                let lag = i64::try_from(settings(io, topic)?.min_compaction_lag.as_millis()).unwrap_or(i64::MAX);
+                let lag = millis(settings(io, topic)?.min_compaction_lag);
                 copy.entries.note_compacted(io.clock.now().get().saturating_sub(lag));
                 copy.version = self.source.next_version();
             }

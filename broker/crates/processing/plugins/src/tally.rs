@@ -34,8 +34,8 @@ impl Tally {
         metrics.changed.inc_by(self.changed);
         metrics.returned_bytes.inc_by(self.returned_bytes);
         metrics.dropped.inc_by(self.dropped);
-        for (first, count, effect) in self.reports.iter().filter(|_| !run.pipeline.is_shadow) {
-            state.report(&run.pipeline.plugins, (run.context, run.stores.origins.as_deref()), first, *count, *effect);
+        for (first, count, effect) in &self.reports {
+            run.report_refused(state, first, *count, *effect);
         }
     }
 }

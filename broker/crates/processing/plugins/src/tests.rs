@@ -366,11 +366,8 @@ fn first_party_plugins_of_another_build_are_replaced_if_they_left_no_file() {
     let plugins = &room().plugins;
     let (version, stored, gone) =
         (builtins()[0].version, dynamic(FaultPolicy::Drop).plugin.hash, ContentHash::of(b"gone"));
-    let earlier = [("flatten", version, gone), ("flatten", "0.9.0", gone), ("sample", version, stored)].map(
-        |(name, version, hash)| {
-            Command::RegisterPlugin(Registration { name: name.to_owned(), version: version.to_owned(), hash, size: 1 })
-        },
-    );
+    let earlier = [("flatten", version, gone), ("flatten", "0.9.0", gone), ("sample", version, stored)]
+        .map(|(name, version, hash)| Command::RegisterPlugin(Registration::new(name, version, hash, 1)));
     let (image, _) = Image::default().apply(1, &Command::All(earlier.into()));
     let (image, _) = image.apply(2, &Command::All(plugins.register_builtins(&image)));
     assert!(plugins.components().has(image.plugin("flatten", version).unwrap().hash));

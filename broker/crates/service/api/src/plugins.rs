@@ -53,6 +53,9 @@ pub struct PluginInfo {
     /// True if this version is part of Millrace, and so cannot be deleted.
     #[serde(default)]
     pub built_in: bool,
+    /// The classes of Java connectors that a config can name in place of a pushed plugin.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub java_classes: Vec<String>,
 }
 
 impl PluginInfo {
@@ -69,6 +72,7 @@ impl PluginInfo {
             size: plugin.size,
             topics: image.topics().filter(|topic| runs(topic)).map(|topic| topic.name.clone()).collect(),
             built_in: false,
+            java_classes: plugin.java_classes.clone(),
         }
     }
 }

@@ -7,7 +7,8 @@ use std::fmt;
 use std::net::IpAddr;
 
 /// The client that has written the records of a transaction.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, derive_more::Display)]
+#[display("{id:?} at {host}")]
 pub struct TransactionClient {
     /// Its client id.
     pub id: String,
@@ -15,12 +16,6 @@ pub struct TransactionClient {
     pub principal: String,
     /// The address from which it connects.
     pub host: IpAddr,
-}
-
-impl fmt::Display for TransactionClient {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} at {}", self.id, self.host)
-    }
 }
 
 /// A partition of a transaction.

@@ -17,14 +17,11 @@ impl PluginService {
         topic: &str,
         query: LogsQuery,
     ) -> Result<LogsAnswer, ControlError> {
-        self.guard.authorize_records(caller, topic, RecordHolder::Reports(topic))?;
-        self.guard.authorizer().audit_read_of(
-            &self.metadata.image(),
-            caller,
-            ("logs", &self.metadata.topic(topic)?.name),
-            RecordHolder::Reports(topic),
-        );
-        read_log(required(&self.io)?, &self.metadata.topic(topic)?.name, query).await
+        let place = RecordHolder::Reports(topic);
+        self.guard.authorize_records(caller, topic, place)?;
+        let topic = self.metadata.topic(topic)?;
+        self.guard.authorizer().audit_read_of(&self.metadata.image(), caller, ("logs", &topic.name), place);
+        read_log(required(&self.io)?, &topic.name, query).await
     }
 
     /// Returns the last records that the plugins of a topic refused, or on which they failed, on all brokers with
@@ -35,13 +32,8 @@ impl PluginService {
     pub async fn refusals(&self, caller: &Caller, topic: &str) -> Result<RefusalsAnswer, ControlError> {
         let place = RecordHolder::Reports(topic);
         self.guard.authorize_records(caller, topic, place)?;
-        self.guard.authorizer().audit_read_of(
-            &self.metadata.image(),
-            caller,
-            ("refusals", &self.metadata.topic(topic)?.name),
-            place,
-        );
         let topic = self.metadata.topic(topic)?;
+        self.guard.authorizer().audit_read_of(&self.metadata.image(), caller, ("refusals", &topic.name), place);
         let mut answer = self.store.refusals(&topic.name).await;
         // The offset of a step is not one of this topic. Its reason names the record of the source.
         let is_step = |name: &str| topic.query().is_some_and(|query| query.task_of(name).is_some());

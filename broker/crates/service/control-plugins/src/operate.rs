@@ -6,7 +6,7 @@ use super::pipelines::resume_feeds;
 use millrace_access::{Caller, Operation, RecordHolder, rights};
 use millrace_api::ShadowRequest;
 use millrace_cluster::ProposeError;
-use millrace_control::rollout::{confirm, in_force, share};
+use millrace_control::rollout::{confirm, share};
 use millrace_control::{BEFORE_START, ControlError};
 use millrace_control_plan::impact::Counter;
 use millrace_control_plan::{FileGuard, Plan, Rollback};
@@ -58,7 +58,7 @@ impl PluginService {
         image.apply(image.index() + 1, &command).1.map_err(ProposeError::Refused)?;
         self.metadata.propose(command).await?;
         let change = changed();
-        confirm(&*self.metadata, &*self.store, &topic).await?;
+        confirm(&*self.metadata, &*self.store, vec![topic.id]).await?;
         tracing::info!(parent: &change, topic = topic.name, name, ?action, "command for a plugin at the follow stage");
         Ok(())
     }
@@ -72,13 +72,11 @@ impl PluginService {
         to: StartAt,
     ) -> Result<(), ControlError> {
         let mut steps = topic.chain_of(name).into_iter().filter_map(|step| step.follow.as_ref());
-        match steps.find(|it| it.from != StartAt::Beginning && to != StartAt::Now) {
-            Some(_) => self.guard.require(
-                caller,
-                &rights::to_read(&self.metadata.image(), RecordHolder::Topic(&topic.name), BEFORE_START),
-            ),
-            None => Ok(()),
+        if to == StartAt::Now || steps.all(|it| it.from == StartAt::Beginning) {
+            return Ok(());
         }
+        let needed = rights::to_read(&self.metadata.image(), RecordHolder::Topic(&topic.name), BEFORE_START);
+        self.guard.require(caller, &needed)
     }
 
     /// Gives a topic and its internal topics the plugins that they had before the last change. A second rollback undoes
@@ -109,9 +107,7 @@ impl PluginService {
         self.metadata.propose(plan.command(&image, self.state_limits)).await?;
         drop(one);
         let change = self.guard.changed(caller, "rollback", name);
-        if let Some((_, error)) = in_force(&*self.metadata, &*self.store, affected(&rollback, &image)).await.pop() {
-            return Err(ControlError::Unconfirmed(error));
-        }
+        confirm(&*self.metadata, &*self.store, affected(&rollback, &image)).await?;
         tracing::info!(parent: &change, topic = name, "plugins rolled back");
         Ok(plan)
     }
@@ -130,13 +126,8 @@ impl PluginService {
         };
         let mut rollback = found.map_err(|reason| ControlError::Rollback { topic: name.to_owned(), reason })?;
         for Topic { name, previous_attachments, .. } in &mut rollback.topics {
-            let name = name.as_str();
-            FileGuard(&self.guard).authorize_attachments(
-                caller,
-                image,
-                (name, rights::input(image, name)),
-                previous_attachments,
-            )?;
+            let topics = (name.as_str(), rights::input(image, name));
+            FileGuard(&self.guard).authorize_attachments(caller, image, topics, previous_attachments)?;
         }
         Ok(rollback)
     }

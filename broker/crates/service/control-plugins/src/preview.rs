@@ -2,9 +2,10 @@
 
 use crate::PluginService;
 use millrace_access::{Caller, Operation, Resource};
-use millrace_api::{PlanAnswer, PreviewRequest};
+use millrace_api::{ErrorKind, PlanAnswer, PreviewRequest};
 use millrace_cluster::ProposeError;
 use millrace_connect::Connectors;
+use millrace_control::requests::refusal;
 use millrace_control::stats::ClusterStats;
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, required};
 use millrace_control_plan::impact::{self, Counter, Deletions};
@@ -75,10 +76,7 @@ impl PreviewService {
                 // A topic that does not exist does not keep the command from deleting the others.
                 let topics: Vec<_> = names.iter().filter_map(|name| Some(image.topic(name)?.id)).collect();
                 if let Some((_, used)) = image.internal_topics_in_use(&topics).pop_first() {
-                    return Err(millrace_control::requests::refusal(
-                        millrace_api::ErrorKind::Conflict,
-                        used.to_string(),
-                    ));
+                    return Err(refusal(ErrorKind::Conflict, used.to_string()));
                 }
                 let mut warnings = Vec::from_iter(names.iter().filter_map(|name| Some(topic(name).err()?.to_string())));
                 if image.owned_incarnation().is_some() && !topics.is_empty() {

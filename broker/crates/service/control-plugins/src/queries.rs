@@ -2,7 +2,7 @@
 
 use super::PluginService;
 use millrace_access::{Caller, Operation, Right};
-use millrace_control::rollout::in_force;
+use millrace_control::rollout::confirm;
 use millrace_control::{BEFORE_START, ControlError};
 use millrace_metadata::{Command, FollowAction, QueryChange, StartAt, Topic};
 use std::collections::BTreeSet;
@@ -30,7 +30,6 @@ impl PluginService {
     pub(super) async fn confirm_query(&self, name: &str) -> Result<(), ControlError> {
         let (image, topic) = (self.metadata.image(), self.metadata.topic(name)?);
         let inputs = BTreeSet::from_iter(image.query_steps(&topic).iter().map(|(input, ..)| input.id));
-        let failed = in_force(&*self.metadata, &*self.store, Vec::from_iter(inputs)).await.pop();
-        failed.map_or(Ok(()), |(_, error)| Err(ControlError::Unconfirmed(error)))
+        confirm(&*self.metadata, &*self.store, inputs.into_iter().collect()).await
     }
 }

@@ -2,14 +2,15 @@
 
 use super::PluginService;
 use bytes::Bytes;
-use millrace_access::{Caller, Denied, Operation, Resource};
-use millrace_api::{Page, PageQuery, PluginHelp, PluginInfo};
+use millrace_access::{Caller, Denied, Operation, Resource, Right};
+use millrace_api::{ErrorKind, Page, PageQuery, PluginHelp, PluginInfo};
 use millrace_config::builtin::{BUILTIN_SUFFIX, OPTIONAL, first_party};
 use millrace_config::component::newest;
+use millrace_connector_config::is_free_class;
 use millrace_control::rollout::share;
 use millrace_control::{ControlError, required};
 use millrace_files::topic::{check_plugin_name, check_plugin_version};
-use millrace_metadata::{Command, ContentHash, Image, Plugin, Stage};
+use millrace_metadata::{Command, ContentHash, Image, Plugin, PluginReference, Stage};
 use millrace_plugins::Kind;
 use std::collections::BTreeSet;
 
@@ -87,9 +88,10 @@ impl PluginService {
         // Compiling can take minutes. Other changes do not wait for it. Even a component that is here may not compile: nodes fetch uploads before
         // that is known.
         self.store.store(hash, component).await?;
+        let mut plugin = Plugin::new(name, version, hash, size);
+        plugin.java_classes = self.java_classes(caller, &plugin.reference()).await?;
         share(&*self.store, [hash].into()).await?;
         let one = self.change_lock.lock().await;
-        let plugin = Plugin { name: name.to_owned(), version: version.to_owned(), hash, size };
         self.metadata.propose(Command::RegisterPlugin(plugin.clone())).await?;
         drop(one);
         let change = self.guard.changed(caller, "push-plugin", &format!("{name}@{version}"));
@@ -97,6 +99,23 @@ impl PluginService {
         self.store.metadata_propagated().await;
         tracing::info!(parent: &change, plugin = %name, %version, %hash, "plugin registered");
         Ok(self.guard.visible_plugin(caller, &self.metadata.image(), &plugin))
+    }
+
+    /// Returns the Java classes for which a plugin will stand. It gets the passwords of all configs that name them, whoever
+    /// writes these, so only an administrator may push it.
+    async fn java_classes(&self, caller: &Caller, plugin: &PluginReference) -> Result<Vec<String>, ControlError> {
+        let Some(plugins) = &self.plugins else { return Ok(Vec::new()) };
+        let mut classes = plugins.java_classes(plugin).await.map_err(|failure| {
+            let kind = if failure.retriable { ErrorKind::Unavailable } else { ErrorKind::InvalidComponent };
+            ControlError::Other { kind, reason: format!("{plugin}: {failure}") }
+        })?;
+        classes.retain(|class| is_free_class(class));
+        if !classes.is_empty() {
+            let right =
+                Right::new(Operation::Alter, Resource::CLUSTER).needed_for("a plugin that stands for a Java class");
+            self.guard.require(caller, &[right])?;
+        }
+        Ok(classes)
     }
 
     /// Removes a plugin from the store.

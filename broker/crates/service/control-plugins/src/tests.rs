@@ -55,7 +55,7 @@ async fn names_of_first_party_plugins_are_reserved() {
     let answer: ErrorAnswer = serde_json::from_str(&body).unwrap();
     assert_eq!((status, answer.kind), (409, ErrorKind::Conflict));
     let (name, version, size) = (own.name.to_owned(), own.version.to_owned(), own.component.len() as u64);
-    let registration = Plugin { name, version, hash: own.hash, size };
+    let registration = Plugin::new(&name, &version, own.hash, size);
     port.metadata.propose(Command::RegisterPlugin(registration)).await.unwrap();
     let path = format!("/v1/plugins/{}/{}", own.name, own.version);
     assert_eq!(port.ask("DELETE", &path, &[], Vec::new()).await.0, 409);

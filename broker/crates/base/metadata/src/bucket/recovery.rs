@@ -13,7 +13,6 @@ use crate::{
 };
 use millrace_model::{LeaderEpoch, NodeId, TopicPartition};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Why a leader must look for records in the packs.
@@ -157,20 +156,9 @@ impl Image {
             let Some(leader) = replicas.first().copied().filter(|id| self.is_live(*id)) else {
                 return refused("the new leader does not run");
             };
-            let next = Partition {
-                leader,
-                leader_epoch: LeaderEpoch::new(leader_epoch.get().saturating_add(1)),
-                isr: vec![leader],
-                elr: Vec::new(),
-                last_known_elr: BTreeMap::new(),
-                outsiders: Vec::new(),
-                offline: Vec::new(),
-                replicas: replicas.clone(),
-                adding: Vec::new(),
-                removing: Vec::new(),
-                former: Vec::new(),
-                partition_epoch: old.partition_epoch.saturating_add(1),
-            };
+            let next_epoch = LeaderEpoch::new(leader_epoch.get().saturating_add(1));
+            let mut next = Partition::new(leader, next_epoch, vec![leader], replicas.clone());
+            next.partition_epoch = old.partition_epoch.saturating_add(1);
             drafts.replace(self, *at, next);
             revived.push(*at);
         }

@@ -11,10 +11,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use uuid::Uuid;
 
-const fn refused(reason: String) -> ApplyError {
-    ApplyError::Request { reason }
-}
-
 impl Query {
     /// Returns true if its steps have unique names, and each task writes to a later one or reads an earlier table.
     fn is_well_formed(&self) -> bool {
@@ -40,9 +36,10 @@ impl Query {
 
 impl Image {
     pub(crate) fn change_query(&mut self, id: TopicId, change: &QueryChange) -> Result<Response, ApplyError> {
-        let before = Arc::clone(self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?);
+        let before = Arc::clone(self.existing_topic(id)?);
         let mut topic = Topic::clone(&before);
-        let present = || before.build.clone().ok_or_else(|| refused(format!("{} has no query", before.name)));
+        let present =
+            || before.build.clone().ok_or_else(|| ApplyError::request(format!("{} has no query", before.name)));
         topic.build = match change {
             QueryChange::Set(query) => Some(self.build_for(&before, query)?),
             QueryChange::Remove => None,
@@ -52,7 +49,7 @@ impl Image {
                 Some(self.begin_build(&before, present()?.query, *start)?)
             }
             QueryChange::Control(FollowAction::Continue(_)) => {
-                return Err(refused("a query cannot continue with the state of an earlier build".to_owned()));
+                return Err(ApplyError::request("a query cannot continue with the state of an earlier build"));
             }
             QueryChange::Cleared { build, partition } => {
                 if let Some(present) = topic.build.as_mut().filter(|it| it.number == *build) {
@@ -77,7 +74,7 @@ impl Image {
     /// Returns the build of a topic that gets this query.
     fn build_for(&mut self, topic: &Topic, query: &Arc<Query>) -> Result<QueryBuild, ApplyError> {
         self.check_not_a_view(topic)?;
-        self.check_query(topic, query).map_err(refused)?;
+        self.check_query(topic, query).map_err(ApplyError::request)?;
         query.attachments().try_for_each(|step| self.check_registered(&step.plugin))?;
         match topic.build.as_ref().filter(|build| query.continues(&build.query)) {
             Some(build) => Ok(QueryBuild { query: Arc::clone(query), ..build.clone() }),
@@ -126,7 +123,9 @@ impl Image {
         let is_stream = |name: &&str| self.topic(name).is_some_and(|it| it.has_policy("compact") != Some(true));
         if matches!(start, StartAt::Offset(_)) && query.sources().into_iter().filter(is_stream).count() > 1 {
             let advice = "begin at a time, at beginning or at now";
-            return Err(refused(format!("the query reads several topics, and an offset is a place in one; {advice}")));
+            return Err(ApplyError::request(format!(
+                "the query reads several topics, and an offset is a place in one; {advice}"
+            )));
         }
         let (number, paused) = (self.index, topic.build.as_ref().is_some_and(|build| build.paused));
         let mut build =
@@ -139,7 +138,7 @@ impl Image {
         let longest = QueryBuild { number: u64::MAX, ..build.clone() }.own_topics(&topic.name);
         let longest = longest.iter().filter(|name| !name.starts_with(INBOXES)).map(String::len).max().unwrap_or(0);
         if longest > MAX_TOPIC_NAME {
-            return Err(refused(format!(
+            return Err(ApplyError::request(format!(
                 "the names of the query's internal topics contain that of its topic; shorten it by {} characters",
                 longest - MAX_TOPIC_NAME
             )));
@@ -190,7 +189,7 @@ impl Image {
                 "{name} cannot be deleted, because it is {role} of the query of {of}; first remove the query from the \
                  file of {of} and apply it, or delete {of}, too"
             );
-            Some((self.topic(name)?, refused(reason)))
+            Some((self.topic(name)?, ApplyError::request(reason)))
         };
         own.chain(sources).chain(letters).filter_map(refusal).collect()
     }
@@ -206,7 +205,7 @@ impl Topic {
                 None => "set `partitions` in its [query] instead, which rebuilds it",
                 Some(_) => "first apply its file with repartition = true in [query], which rebuilds it",
             };
-            return Err(refused(format!(
+            return Err(ApplyError::request(format!(
                 "the query of {} keeps state for the keys in each partition of {}, so a key that moves to a new \
                  partition would count as two; {advice}",
                 mark.topic, self.name
@@ -214,7 +213,7 @@ impl Topic {
         }
         match self.query().filter(|query| query.is_updating) {
             None => Ok(()),
-            Some(_) => Err(refused(format!(
+            Some(_) => Err(ApplyError::request(format!(
                 "the query of {} updates its rows, and their old values would stay in their present partitions; first \
                  apply its file without the query, and then with the query and the new number of partitions",
                 self.name

@@ -58,8 +58,7 @@ impl Image {
 
     /// Returns true if a topic takes no records, because it waits for the last restore point before its deletion.
     pub fn is_closed(&self, topic: TopicId) -> bool {
-        let broker = self.restores.deletions.closed.get(&topic);
-        broker.is_some_and(|broker| self.registered(*broker).is_ok() && self.is_live(broker.id))
+        self.restores.deletions.closed.get(&topic).is_some_and(|broker| self.is_alive(*broker))
     }
 
     /// Returns true if a restore point is known to have been made between the closing and the deletion of a topic.

@@ -26,7 +26,8 @@ pub use references::Basis;
 pub use refusal::SchemaRefusal;
 pub use settings::{Compatibility, Mode, ScopeSettings, SubjectConfig};
 
-use crate::{Image, Order, Sorted};
+use crate::Image;
+use crate::sorted::{ByKey, Sorted};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -66,18 +67,6 @@ struct Context {
     last_id: i32,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     deleted: bool,
-}
-
-/// Sorts pairs by their first part.
-#[derive(Debug)]
-struct ByKey;
-
-impl<K: Ord, V> Order<(K, V)> for ByKey {
-    type Key = K;
-
-    fn key((key, _): &(K, V)) -> &K {
-        key
-    }
 }
 
 type Map<K, V> = Sorted<(K, V), ByKey>;

@@ -25,7 +25,7 @@ impl Cluster {
         let mut cluster = Self::new(3, &[&[1]], BTreeMap::new());
         let PluginReference { name, version, hash } = spec(None).plugin;
         cluster.run(Command::Upgrade(MetadataVersion::V6));
-        cluster.run(Command::RegisterPlugin(Plugin { name, version, hash, size: 1 }));
+        cluster.run(Command::RegisterPlugin(Plugin::new(&name, &version, hash, 1)));
         cluster
     }
 

@@ -26,18 +26,14 @@ const LONGEST_CALL: Duration = Duration::from_secs(60);
 const CHECK: Duration = Duration::from_millis(50);
 
 /// A plugin that is linked with WASI, and what its instances may reach.
+#[derive(derive_more::Debug)]
+#[debug("Granted")]
 pub(crate) struct Granted {
     pub host: Arc<ConnectorHost>,
     pub pre: InstancePre<ConnectorState>,
     grants: Grants,
     /// `None` unless the plugin imports `wit/http.wit`.
     pub services: Option<Arc<Services>>,
-}
-
-impl fmt::Debug for Granted {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Granted")
-    }
 }
 
 impl Granted {

@@ -47,8 +47,9 @@ impl ConnectorHost {
     /// Starts the engine and the threads.
     pub(crate) fn start(host: &Host) -> Result<Self, String> {
         // Instances live long, so a pool would save nothing and only limit their number.
-        let engine = Engine::new(&config(host.interrupt, host.layout)).map_err(|error| format!("{error:#}"))?;
-        let (execution, runtime) = match host.interrupt {
+        let engine =
+            Engine::new(&config(host.options.interruption, host.layout)).map_err(|error| format!("{error:#}"))?;
+        let (execution, runtime) = match host.options.interruption {
             Interruption::Epochs { .. } => {
                 // Each call wakes other threads anyway, and idle ticks would fill the pauses between the polls of sources.
                 let ticker = Ticker::start(&engine, [TICK; 2], 0).map_err(|error| error.to_string())?;
@@ -66,12 +67,12 @@ impl ConnectorHost {
         };
         Ok(Self {
             engine,
-            budget: Arc::new(Budget::new(host.connector_memory)),
+            budget: Arc::new(Budget::new(host.options.connector_memory)),
             shares: Mutex::default(),
             execution,
             threads,
             sleepers: Arc::default(),
-            certificates: host.certificates.clone(),
+            certificates: host.options.certificates.clone(),
             runtime,
         })
     }

@@ -16,7 +16,6 @@ use futures::future::BoxFuture;
 use millrace_plugin_types::{ConnectorLimits, Fault, Field, FieldProblem, Grants};
 use rustix::time::ClockId;
 use std::any::Any;
-use std::fmt;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -34,6 +33,8 @@ const SINK: &str = "millrace:plugin/sink@0.1.0";
 const MAX_FIELDS: usize = 1000;
 /// Maximum number of settings in a translation.
 const MAX_SETTINGS: usize = 5000;
+/// Maximum number of Java classes that a connector stands for.
+const MAX_CLASSES: usize = 20;
 /// Maximum number of bytes of a reason that are kept.
 const REASON: usize = 2048;
 
@@ -59,6 +60,8 @@ pub struct ConnectorOptions {
 }
 
 /// An instance of a source or a sink. Its methods are the functions of `wit/`. After a failure, or after a call was dropped, all calls fail.
+#[derive(derive_more::Debug)]
+#[debug("ConnectorInstance({limits:?})")]
 pub struct ConnectorInstance {
     host: Arc<ConnectorHost>,
     limits: ConnectorLimits,
@@ -69,12 +72,6 @@ pub struct ConnectorInstance {
 struct Guest {
     store: Store<ConnectorState>,
     instance: Option<Instance>,
-}
-
-impl fmt::Debug for ConnectorInstance {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ConnectorInstance").field("limits", &self.limits).finish_non_exhaustive()
-    }
 }
 
 impl Guest {
@@ -246,6 +243,23 @@ impl ConnectorInstance {
         }))
     }
 
+    /// Returns the Java classes that it stands for, under the same condition.
+    pub fn java_classes(&mut self) -> BoxFuture<'_, Result<Vec<String>, Failure>> {
+        Box::pin(self.run(|guest| {
+            Box::pin(async {
+                let (classes,): (Vec<String>,) = guest.call(DESCRIBE, "java-classes", ()).await?;
+                let is_class =
+                    |it: &String| it.len() <= 255 && it.chars().all(|it| it.is_alphanumeric() || "._$".contains(it));
+                if classes.len() > MAX_CLASSES || !classes.iter().all(is_class) {
+                    return Ok(Err(Failure::fatal(format!(
+                        "it must declare at most {MAX_CLASSES} valid Java classes"
+                    ))));
+                }
+                Ok(Ok(classes))
+            })
+        }))
+    }
+
     /// Returns its description for a config, under the same condition.
     pub fn describe(&mut self, config: Settings) -> BoxFuture<'_, Result<Description, Failure>> {
         Box::pin(
@@ -255,43 +269,35 @@ impl ConnectorInstance {
 
     /// Returns the problems of a config.
     pub fn validate(&mut self, config: Settings) -> BoxFuture<'_, Result<Vec<FieldProblem>, Failure>> {
-        Box::pin(async move {
-            self.run(|guest| {
-                Box::pin(async {
-                    let (problems,): (Vec<wit::Problem>,) = guest.call(CONNECTOR, "validate", (config,)).await?;
-                    let shown = |it: &wit::Problem| FieldProblem {
-                        field: guest.shown(&it.field),
-                        reason: guest.shown(&it.reason),
-                    };
-                    Ok(Ok(problems.iter().take(100).map(shown).collect()))
-                })
+        Box::pin(self.run(|guest| {
+            Box::pin(async {
+                let (problems,): (Vec<wit::Problem>,) = guest.call(CONNECTOR, "validate", (config,)).await?;
+                let shown =
+                    |it: &wit::Problem| FieldProblem { field: guest.shown(&it.field), reason: guest.shown(&it.reason) };
+                Ok(Ok(problems.iter().take(100).map(shown).collect()))
             })
-            .await
-        })
+        }))
     }
 
     /// Returns the further settings of each task.
     pub fn split(&mut self, config: Settings, most: u32) -> BoxFuture<'_, Result<Vec<Settings>, Failure>> {
-        Box::pin(async move {
-            self.run(move |guest| {
-                Box::pin(async move {
-                    let (tasks,): (Result<Vec<Settings>, Failure>,) =
-                        guest.call(CONNECTOR, "split", (config, most)).await?;
-                    let has_secret =
-                        |(_, text): &(String, String)| guest.store.data().base.without_secrets(text.clone()) != *text;
-                    match tasks.iter().flatten().flatten().any(has_secret) {
-                        true => Ok(Err(Failure::fatal("the settings of a task contain a secret, and would be shown"))),
-                        false => Ok(tasks),
-                    }
-                })
+        Box::pin(self.run(move |guest| {
+            Box::pin(async move {
+                let (tasks,): (Result<Vec<Settings>, Failure>,) =
+                    guest.call(CONNECTOR, "split", (config, most)).await?;
+                let has_secret =
+                    |(_, text): &(String, String)| guest.store.data().base.without_secrets(text.clone()) != *text;
+                match tasks.iter().flatten().flatten().any(has_secret) {
+                    true => Ok(Err(Failure::fatal("the settings of a task contain a secret, and would be shown"))),
+                    false => Ok(tasks),
+                }
             })
-            .await
-        })
+        }))
     }
 
     /// Opens the task of a source.
     pub fn open_source(&mut self, task: TaskSetup, saved: Vec<SourceOffset>) -> BoxFuture<'_, Result<(), Failure>> {
-        Box::pin(async move { self.ask(SOURCE, "open", (task, saved)).await })
+        Box::pin(self.ask(SOURCE, "open", (task, saved)))
     }
 
     /// Returns the next records of a source. They are checked.
@@ -332,7 +338,7 @@ impl ConnectorInstance {
 
     /// Tells a source that its records are stored.
     pub fn commit(&mut self) -> BoxFuture<'_, Result<(), Failure>> {
-        Box::pin(async move { self.ask(SOURCE, "commit", ()).await })
+        Box::pin(self.ask(SOURCE, "commit", ()))
     }
 
     /// Ends the task of a source.
@@ -351,7 +357,7 @@ impl ConnectorInstance {
         task: TaskSetup,
         assigned: Vec<Position>,
     ) -> BoxFuture<'_, Result<Vec<Position>, Failure>> {
-        Box::pin(async move { self.ask(SINK, "open", (task, assigned)).await })
+        Box::pin(self.ask(SINK, "open", (task, assigned)))
     }
 
     /// Passes records of a partition to a sink. Returns those that it has not confirmed, in ascending order.
@@ -361,26 +367,23 @@ impl ConnectorInstance {
         offsets: Vec<i64>,
         records: Records,
     ) -> BoxFuture<'_, Result<Vec<Unconfirmed>, Failure>> {
-        Box::pin(async move {
-            self.run(move |guest| {
-                Box::pin(async move {
-                    let batch = BatchArgument { data: &records.data, index: records.words.as_flattened() };
-                    let (mut answer,): (Result<Vec<Unconfirmed>, Failure>,) =
-                        guest.call(SINK, "put", (&*topic, partition, &offsets[..], batch)).await?;
-                    if let Ok(unconfirmed) = &mut answer {
-                        check_indexes(unconfirmed.iter().map(|it| it.index), records.len()).map_err(Fault::Answer)?;
-                        unconfirmed.iter_mut().for_each(|it| it.reason = guest.shown(&it.reason));
-                    }
-                    Ok(answer)
-                })
+        Box::pin(self.run(move |guest| {
+            Box::pin(async move {
+                let batch = BatchArgument { data: &records.data, index: records.words.as_flattened() };
+                let (mut answer,): (Result<Vec<Unconfirmed>, Failure>,) =
+                    guest.call(SINK, "put", (&*topic, partition, &offsets[..], batch)).await?;
+                if let Ok(unconfirmed) = &mut answer {
+                    check_indexes(unconfirmed.iter().map(|it| it.index), records.len()).map_err(Fault::Answer)?;
+                    unconfirmed.iter_mut().for_each(|it| it.reason = guest.shown(&it.reason));
+                }
+                Ok(answer)
             })
-            .await
-        })
+        }))
     }
 
     /// Makes the records of a sink durable. Returns the first offsets that it still buffers.
     pub fn flush(&mut self, force: bool) -> BoxFuture<'_, Result<Vec<Position>, Failure>> {
-        Box::pin(async move { self.ask(SINK, "flush", (force,)).await })
+        Box::pin(self.ask(SINK, "flush", (force,)))
     }
 
     /// Ends the task of a sink.

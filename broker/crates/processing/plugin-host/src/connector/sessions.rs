@@ -211,11 +211,6 @@ where
 
 /// Defines the interface.
 pub(super) fn define(instance: &mut LinkerInstance<'_, ConnectorState>) -> Result<()> {
-    define_config(instance)?;
-    define_session(instance)
-}
-
-fn define_config(instance: &mut LinkerInstance<'_, ConnectorState>) -> Result<()> {
     instance.resource("config", ResourceType::host::<Arc<Config>>(), |mut store, index| {
         let config = store.data_mut().tls.table.delete(ConfigHandle::new_own(index))?;
         store.data_mut().release_config(config);
@@ -243,10 +238,8 @@ fn define_config(instance: &mut LinkerInstance<'_, ConnectorState>) -> Result<()
         host.client.tls = Some(Arc::clone(client).into());
         host.tls.https = Some(config);
         Ok(())
-    })
-}
+    })?;
 
-fn define_session(instance: &mut LinkerInstance<'_, ConnectorState>) -> Result<()> {
     instance.resource("session", ResourceType::host::<Session>(), |mut store, index| {
         let host = store.data_mut();
         let Session { config, .. } = host.tls.table.delete(SessionHandle::new_own(index))?;

@@ -7,7 +7,7 @@ use super::http::Client;
 use super::services::Requests;
 use super::sessions::Sessions;
 use crate::state::{Output, State};
-use millrace_model::{Clock, Random, lock};
+use millrace_model::{Clock, Random, duration_of, lock};
 use millrace_plugin_types::Grants;
 use std::collections::BTreeMap;
 use std::io;
@@ -138,7 +138,7 @@ impl HostWallClock for NodeClock {
     }
 
     fn now(&self) -> Duration {
-        Duration::from_millis(u64::try_from(self.0.now().get()).unwrap_or(0))
+        duration_of(self.0.now().get())
     }
 }
 

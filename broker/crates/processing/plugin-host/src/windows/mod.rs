@@ -48,24 +48,12 @@ struct Window {
     value: Vec<u8>,
 }
 
-#[derive(Debug, PartialEq)]
+#[derive(Debug, PartialEq, derive_more::From)]
 enum WindowError {
     /// The guest gets this reason, with which it rejects the record.
     Rejected(String),
     /// The call of the guest ends.
     Fault(Fault),
-}
-
-impl From<Fault> for WindowError {
-    fn from(fault: Fault) -> Self {
-        Self::Fault(fault)
-    }
-}
-
-impl From<String> for WindowError {
-    fn from(reason: String) -> Self {
-        Self::Rejected(reason)
-    }
 }
 
 /// Defines the functions of the interface.

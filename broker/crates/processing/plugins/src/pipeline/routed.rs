@@ -1,12 +1,13 @@
 //! The part of a pipeline that gives each result the output which its header names.
 
-use super::{BatchRun, Changed, Processed, replace, unencodable};
+use super::{BatchRun, Changed, Processed, as_changed, count_of, unencodable};
+use crate::typed::fields_to_encode;
 use millrace_metadata::{Attachment, OUTPUT_HEADER, RoutedOutputs};
 use millrace_model::builder::Section;
 use millrace_model::record::encode::{HeaderSource, RecordParts};
 use millrace_model::record::{self, RecordView};
 use millrace_partition::{RecordRejection, StageOutcome};
-use millrace_plugin_host::{Applied, Records, Route, RoutePartition};
+use millrace_plugin_host::{Records, Route, RoutePartition};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The outputs of an attachment whose results may name them.
@@ -40,7 +41,7 @@ impl BatchRun<'_> {
         records: &mut Records,
         processed: &mut Processed,
     ) -> Result<Changed, StageOutcome> {
-        let results = record::Records::new(records.data(), i32::try_from(records.len()).unwrap_or(i32::MAX));
+        let results = record::Records::new(records.data(), count_of(records));
         let mut chosen = Vec::new();
         let mut held = BTreeSet::new();
         for record in results {
@@ -80,18 +81,10 @@ impl BatchRun<'_> {
                 output,
                 partition: RoutePartition::ByKey,
             }));
-            let parts = RecordParts {
-                offset_delta: record.offset_delta(),
-                timestamp_delta: record.timestamp_delta(),
-                key: record.key(),
-                value: record.value(),
-                headers: HeaderSource::Pairs(&headers),
-            };
+            let parts = RecordParts { headers: HeaderSource::Pairs(&headers), ..fields_to_encode(&record) };
             routed.push(&parts).map_err(unencodable)?;
         }
         records.parse(routed.records().to_vec().into(), routed.count(), self.base).map_err(unencodable)?;
-        let mut all = Applied::with_capacity(records.data().len());
-        records.keep(0..records.len(), &mut all);
-        replace(records, all, self.base)
+        as_changed(records, self.base)
     }
 }

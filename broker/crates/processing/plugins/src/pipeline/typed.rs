@@ -1,15 +1,16 @@
 //! The part of a pipeline that typed records need: validation, and the passes between decoding and encoding.
 
-use super::{BatchRun, Changed, Passed, malformed, replace, unencodable};
+use super::{BatchRun, Changed, Passed, as_changed, count_of, malformed, replace, unencodable};
 use crate::known_faults::KnownFaults;
-use crate::refusals::KEPT;
+use crate::refusals::{KEPT, refusal_of};
 use crate::typed::{Decoded, Encoded, Session, Turn, TypedError, Typing, may_have_types, without_types};
 use bytes::Bytes;
+use millrace_metadata::Stage;
 use millrace_model::batch::HEADER_LEN;
-use millrace_model::{Offset, record};
+use millrace_model::record;
 use millrace_partition::{RecordRejection, StageOutcome};
 use millrace_plugin_host::{Applied, Records};
-use millrace_plugin_types::{Effect, RefusalInfo};
+use millrace_plugin_types::Effect;
 use millrace_schema::Part;
 
 /// The passes over a batch beyond two for each plugin. Only plugins that use random numbers or the clock need any.
@@ -44,15 +45,7 @@ impl BatchRun<'_> {
     /// Keeps the reasons for records that the host has refused, if no plugin is there to do that.
     fn report(&self, by: &str, refused: &[RecordRejection], effect: Effect) {
         let context = self.context;
-        let refusal = |record: &RecordRejection| RefusalInfo {
-            time_ms: context.now.get(),
-            plugin: by.to_owned(),
-            partition: context.partition.get(),
-            record: Some(record.index),
-            offset: context.offsets.of(record.index).map(Offset::get),
-            reason: record.reason.clone(),
-            effect,
-        };
+        let refusal = |record: &RecordRejection| refusal_of(context, by, record, effect);
         if !self.pipeline.is_shadow && !refused.is_empty() {
             self.pipeline.plugins.refusals.keep(&context.topic, None, refused.iter().take(KEPT).map(refusal).collect());
         }
@@ -65,8 +58,9 @@ impl BatchRun<'_> {
         let mut decoded = session.decode(&stored, count_of(records), limit)?;
         let seen = decoded.without_unseen()?;
         if let Some(section) = &seen {
-            let again = session.decode(section, decoded.count, usize::MAX)?;
-            decoded = again.ending_at(decoded.deferred);
+            let deferred = decoded.deferred;
+            decoded = session.decode(section, decoded.count, usize::MAX)?;
+            decoded.deferred = decoded.deferred.or(deferred);
         }
         if self.pipeline.retracts && !decoded.keeps(session.typing(), &[Part::Key]) {
             let reason = "`retract` needs outputs whose keys have the format and the schemas of its topic's keys";
@@ -127,9 +121,7 @@ impl BatchRun<'_> {
         }
         let results = without_types(records.data(), count_of(records))?;
         records.parse(results.into(), count_of(records), self.base).map_err(unencodable)?;
-        let mut all = Applied::with_capacity(records.data().len());
-        records.keep(0..records.len(), &mut all);
-        replace(records, all, self.base).map(Some)
+        as_changed(records, self.base).map(Some)
     }
 
     /// Returns the records that are at fault before any call, and the offset delta of the first one that has to wait.
@@ -179,7 +171,7 @@ impl BatchRun<'_> {
         let unfit = std::mem::take(&mut encoded.unfit).into_iter();
         passed.processed.unfit.extend(unfit.map(|it| RecordRejection { index: it.index, reason: it.reason }));
         // Only the follow stage has outputs that can refuse what no plugin has changed.
-        if let Some(first) = passed.processed.unfit.first().filter(|_| !self.pipeline.is_at_follow()) {
+        if let Some(first) = passed.processed.unfit.first().filter(|_| self.pipeline.stage != Stage::Follow) {
             return Err(unencodable(&first.reason));
         }
         if self.pipeline.is_shadow {
@@ -197,8 +189,4 @@ impl BatchRun<'_> {
             Some(Changed { bytes, count, latest: latest.map_or(i64::MIN, |it| self.base.wrapping_add(it)) });
         Ok(passed)
     }
-}
-
-fn count_of(records: &Records) -> i32 {
-    i32::try_from(records.len()).unwrap_or(i32::MAX)
 }

@@ -1,7 +1,8 @@
-//! The built-in connectors of earlier releases, which do not describe themselves.
+//! What the broker knows about built-in connectors without asking them: their classes, and the versions of earlier releases.
 
 use super::*;
-use millrace_connector_config::Resolved;
+use millrace_config::builtin::JAVA_CONNECTORS;
+use millrace_connector_config::{Resolved, is_free_class};
 
 /// Stores postgres-sink with another name for its description, so that the host finds none.
 fn store_without_description() -> ContentHash {
@@ -40,5 +41,16 @@ fn the_connector_of_an_earlier_release_gets_its_config_as_it_did() {
     for (name, reads_json) in [("object-sink", true), ("of-a-user", false)] {
         let (ignored, config) = described(name, "1.0.4");
         assert_eq!((ignored.len(), table(&config), config.traits.reads_json), (0, None, reads_json), "{name}");
+    }
+}
+
+#[test]
+fn the_list_of_built_in_connectors_has_the_classes_that_they_declare() {
+    for (listed, name) in JAVA_CONNECTORS {
+        let builtin = builtins().iter().find(|it| it.name == name).unwrap();
+        let plugin = PluginReference { name: name.to_owned(), version: builtin.version.to_owned(), hash: builtin.hash };
+        let declared = room().tokio.block_on(room().plugins.java_classes(&plugin)).unwrap();
+        assert!(declared.iter().any(|class| class.contains(listed)), "{name} does not declare {listed}");
+        assert!(!declared.iter().any(|class| is_free_class(class)), "the list lacks one of {declared:?}");
     }
 }

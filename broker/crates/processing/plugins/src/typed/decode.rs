@@ -2,7 +2,7 @@
 
 use super::encode::Encoder;
 use super::yield_point::between_records;
-use super::{Hiding, Session, TypedError, Typing, part_of};
+use super::{Hiding, Session, TypedError, Typing, fields_to_encode, part_of};
 use bytes::Bytes;
 use json_scan::tags;
 use millrace_metadata::Stage;
@@ -196,20 +196,9 @@ impl Decoded<'_> {
                 continue;
             };
             let value = [if datum.is_in_header { &[] } else { datum.writer.frame() }, payload].concat();
-            let offset_delta = stored.offset_delta();
-            let timestamp_delta = stored.timestamp_delta();
-            let key = stored.key();
-            let value = Some(&value[..]);
-            let headers = stored.headers().into();
-            encode::record(&mut section, &RecordParts { offset_delta, timestamp_delta, key, value, headers })?;
+            encode::record(&mut section, &RecordParts { value: Some(&value), ..fields_to_encode(stored) })?;
         }
         Ok(Some(section))
-    }
-
-    /// Returns the same records as a part of a batch that continues at this offset delta.
-    #[must_use]
-    pub(crate) fn ending_at(self, deferred: Option<i32>) -> Self {
-        Self { deferred: self.deferred.or(deferred), ..self }
     }
 }
 

@@ -7,7 +7,7 @@
 
 use super::decode::{Decoded, Origin};
 use super::yield_point::between_records;
-use super::{Session, TypedError, Typing};
+use super::{Session, TypedError, Typing, fields_to_encode};
 use bytes::Bytes;
 use json_scan::types::{Field, HEADER, Type, Types};
 use json_scan::{Kind, tags};
@@ -230,12 +230,7 @@ fn narrow(fields: &mut Vec<Field>, found: Vec<Field>) {
 fn append(record: &RecordView<'_>, header: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), RecordError> {
     let others = record.headers().iter().filter(|it| it.key != HEADER.as_bytes()).map(|it| (it.key, it.value));
     let pairs: Vec<_> = others.chain(header.map(|header| (HEADER.as_bytes(), Some(header)))).collect();
-    let offset_delta = record.offset_delta();
-    let timestamp_delta = record.timestamp_delta();
-    let key = record.key();
-    let value = record.value();
-    let headers = HeaderSource::Pairs(&pairs);
-    encode::record(out, &RecordParts { offset_delta, timestamp_delta, key, value, headers })
+    encode::record(out, &RecordParts { headers: HeaderSource::Pairs(&pairs), ..fields_to_encode(record) })
 }
 
 impl Origin<'_> {

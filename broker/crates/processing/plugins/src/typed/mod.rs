@@ -36,6 +36,7 @@ pub(crate) use yield_point::YieldPoint;
 use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
 use millrace_metadata::{Attachment, FaultPolicy, Image, Property, REPARTITION_PREFIX, Stage, Traits};
 use millrace_model::SharedSort as _;
+use millrace_model::record::encode::RecordParts;
 use millrace_model::record::{RecordError, RecordView};
 use millrace_schema::{Catalog, CatalogError, Catalogs, Lookups, Part, ReadError, Relatives, Subject, Writer};
 use std::collections::BTreeMap;
@@ -253,16 +254,13 @@ impl Typing {
             false => rows,
         };
         let traits = PipelineTraits { is_aggregate: true, tags: Vec::new(), ..PipelineTraits::of(attachments) };
-        let later = LaterSteps::default();
-        let origin = source.clone();
-        let targets = vec![target];
         Some(Arc::new(Self {
             stage: Stage::Follow,
+            origin: source.clone(),
             source,
-            origin,
-            targets,
+            targets: vec![target],
             traits,
-            later,
+            later: LaterSteps::default(),
             tagged: Default::default(),
         }))
     }
@@ -435,6 +433,17 @@ pub enum TypedError {
     /// The records are malformed, or one is too large.
     #[error(transparent)]
     Records(#[from] RecordError),
+}
+
+/// Returns the fields of a record, so that it can be encoded again with some of them replaced.
+pub(crate) fn fields_to_encode<'a>(record: &RecordView<'a>) -> RecordParts<'a> {
+    RecordParts {
+        offset_delta: record.offset_delta(),
+        timestamp_delta: record.timestamp_delta(),
+        key: record.key(),
+        value: record.value(),
+        headers: record.headers().into(),
+    }
 }
 
 /// Returns the key or the value of a record, and the frame in its headers.

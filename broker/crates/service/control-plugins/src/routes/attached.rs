@@ -9,17 +9,14 @@ use millrace_api::{
     PlanAnswer, RefusalsAnswer, Scope, ShadowRequest, StateAnswer, StateQuery, UsageAnswer,
 };
 use millrace_http::Rule::{Each, Topic};
-use millrace_http::{
-    Answer, Call, Content, Method, Route, applied, counted, json, select_by, to, to_service, within_limit,
-};
+use millrace_http::{Answer, Call, Content, Route, applied, counted, json, select_by, to, to_service, within_limit};
 use millrace_plugin_types::ShadowReport;
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
 pub(super) fn routes(service: &Arc<PluginService>) -> Vec<Route> {
     vec![
-        Route::new(
-            Method::GET,
+        Route::get(
             "/v1/attachments",
             to_service(Each, service, attachments),
             "Lists the attached plugins with their states",
@@ -27,50 +24,44 @@ pub(super) fn routes(service: &Arc<PluginService>) -> Vec<Route> {
         .query::<PageQuery>()
         .query::<AttachmentFilter>()
         .returns(Content::json::<AttachmentsAnswer>()),
-        Route::new(Method::GET, "/v1/usage", to(Each, usage), "Lists what the attached plugins have done")
+        Route::get("/v1/usage", to(Each, usage), "Lists what the attached plugins have done")
             .query::<PageQuery>()
             .returns(Content::json::<UsageAnswer>()),
-        Route::new(
-            Method::GET,
+        Route::get(
             "/v1/topics/{name}/refusals",
             to_service(Topic(Read), service, refusals),
             "Lists the last records that plugins refused",
         )
         .returns(Content::json::<RefusalsAnswer>()),
-        Route::new(
-            Method::GET,
+        Route::get(
             "/v1/topics/{name}/logs",
             to_service(Topic(Read), service, plugin_logs),
             "Returns what the plugins of a topic have logged",
         )
         .query::<LogsQuery>()
         .returns(Content::json::<LogsAnswer>()),
-        Route::new(
-            Method::GET,
+        Route::get(
             "/v1/topics/{name}/plugins/{plugin}/state",
             to_service(Topic(Read), service, state),
             "Reads the state of an aggregate",
         )
         .query::<StateQuery>()
         .returns(Content::json::<StateAnswer>()),
-        Route::new(
-            Method::POST,
+        Route::post(
             "/v1/topics/{name}/plugins/{plugin}",
             to_service(Topic(Alter), service, control_follower),
             "Pauses, resumes or resets a plugin",
         )
         .takes(Content::json::<FollowerAction>())
         .returns(Content::json::<FollowerAnswer>()),
-        Route::new(
-            Method::POST,
+        Route::post(
             "/v1/topics/{name}/rollback",
             to_service(Topic(AlterConfigs), service, roll_back),
             "Attaches the previous plugins",
         )
         .takes(Content::json::<Map<String, Value>>())
         .returns(Content::json::<PlanAnswer>()),
-        Route::new(
-            Method::POST,
+        Route::post(
             "/v1/topics/{name}/shadow",
             to_service(Topic(AlterConfigs), service, shadow),
             "Compares new plugins with those in force",

@@ -6,7 +6,7 @@ use millrace_access::Operation::{Delete, Write};
 use millrace_api::{ErrorKind, PageQuery, PluginHelp, PluginInfo};
 use millrace_http::Rule::{Each, Plugin, Upload};
 use millrace_http::{
-    Answer, ApiError, Call, Content, IntoResponse, Method, Route, StatusCode, json, paged, to_service, within_limit,
+    Answer, ApiError, Call, Content, IntoResponse, Route, StatusCode, json, paged, to_service, within_limit,
 };
 use millrace_metadata::ContentHash;
 use millrace_plugin_types::MAX_COMPONENT;
@@ -16,46 +16,24 @@ pub(super) fn routes(service: &Arc<PluginService>) -> Vec<Route> {
     const COMPONENT: Content = Content::of("application/octet-stream");
     let (of_version, of_hash) = ("/v1/plugins/{name}/{version}", "/v1/components/{hash}");
     vec![
-        Route::new(
-            Method::GET,
-            "/v1/plugins",
-            to_service(Each, service, plugins),
-            "Lists the plugins of the plugin store",
-        )
-        .query::<PageQuery>()
-        .returns(Content::json::<Vec<PluginInfo>>()),
-        Route::new(Method::GET, "/v1/plugin-help", to_service(Each, service, names), "Lists the names of the plugins")
+        Route::get("/v1/plugins", to_service(Each, service, plugins), "Lists the plugins of the plugin store")
+            .query::<PageQuery>()
+            .returns(Content::json::<Vec<PluginInfo>>()),
+        Route::get("/v1/plugin-help", to_service(Each, service, names), "Lists the names of the plugins")
             .returns(Content::json::<Vec<String>>()),
-        Route::new(
-            Method::GET,
-            "/v1/plugin-help/{name}",
-            to_service(Each, service, help),
-            "Explains the config of a plugin",
-        )
-        .returns(Content::json::<PluginHelp>()),
-        Route::new(
-            Method::PUT,
-            of_version,
-            to_service(Plugin(Write), service, push).limit(MAX_COMPONENT),
-            "Adds a plugin",
-        )
-        .takes(COMPONENT)
-        .returns(Content::json::<PluginInfo>()),
-        Route::new(
-            Method::DELETE,
+        Route::get("/v1/plugin-help/{name}", to_service(Each, service, help), "Explains the config of a plugin")
+            .returns(Content::json::<PluginHelp>()),
+        Route::put(of_version, to_service(Plugin(Write), service, push).limit(MAX_COMPONENT), "Adds a plugin")
+            .takes(COMPONENT)
+            .returns(Content::json::<PluginInfo>()),
+        Route::delete(
             of_version,
             to_service(Plugin(Delete), service, delete_plugin),
             "Deletes a plugin that no topic uses",
         ),
-        Route::new(
-            Method::PUT,
-            of_hash,
-            to_service(Upload, service, store_component).limit(MAX_COMPONENT),
-            "Uploads a component",
-        )
-        .takes(COMPONENT),
-        Route::new(Method::GET, of_hash, to_service(Each, service, component), "Downloads a component")
-            .returns(COMPONENT),
+        Route::put(of_hash, to_service(Upload, service, store_component).limit(MAX_COMPONENT), "Uploads a component")
+            .takes(COMPONENT),
+        Route::get(of_hash, to_service(Each, service, component), "Downloads a component").returns(COMPONENT),
     ]
 }
 

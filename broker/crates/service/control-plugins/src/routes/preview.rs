@@ -3,21 +3,16 @@
 use crate::PreviewService;
 use millrace_api::{PlanAnswer, PreviewRequest};
 use millrace_http::Rule::Each;
-use millrace_http::{Answer, Call, Content, Method, Route, json, to_service};
+use millrace_http::{Answer, Call, Content, Route, json, to_service};
 use std::sync::Arc;
 
 impl PreviewService {
     /// Returns the routes of this service.
     pub fn routes(self: &Arc<Self>) -> Vec<Route> {
         vec![
-            Route::new(
-                Method::POST,
-                "/v1/preview",
-                to_service(Each, self, preview),
-                "Counts what a command would repeat or skip",
-            )
-            .takes(Content::json::<PreviewRequest>())
-            .returns(Content::json::<PlanAnswer>()),
+            Route::post("/v1/preview", to_service(Each, self, preview), "Counts what a command would repeat or skip")
+                .takes(Content::json::<PreviewRequest>())
+                .returns(Content::json::<PlanAnswer>()),
         ]
     }
 }
