@@ -97,7 +97,7 @@ fn a_paused_sink_is_overdue_only_if_its_table_can_have_deleted_rows() {
     project.run("millrace topic create orders -p 1; millrace topic create empty -p 1").unwrap();
     post(http, 1);
     for (name, topic, key, end) in
-        [("unborn", "empty", "id", 0), ("keyless", "orders", "", 1), ("keyed", "orders", "id", 1)]
+        [("unborn", "empty", "id", 0), ("keyless", "orders", "", 1), ("Keyed", "orders", "id", 1)]
     {
         let config = json!({
             "connector.class": "iceberg", "topics": topic, "warehouse": lake, "grants.write": lake, "table": name,
@@ -107,7 +107,7 @@ fn a_paused_sink_is_overdue_only_if_its_table_can_have_deleted_rows() {
         until(|| position(http, name), |saved| *saved == end);
         pause(http, name);
     }
-    let problems = problems_with(http, "connector keyed");
+    let problems = problems_with(http, "connector Keyed");
     expect_texts(&problems, &["longer than erase.within"]);
     assert!(!problems.contains("unborn") && !problems.contains("keyless"), "{problems}");
 }

@@ -60,7 +60,7 @@ pub(super) fn attach_lines(connector: &str, settings: &Settings, table: &TableNa
 }
 
 fn properties(connector: &str, settings: &Settings, node: &NodeCatalog) -> Properties {
-    let get = |key: &str| settings.get(key).map(|text| text.trim()).filter(|text| !text.is_empty());
+    let get = |key: &str| millrace_config::client::get(settings, key);
     let mut all = Properties::default();
     all.set("type", Some("rest"));
     all.set("uri", get(CATALOG).or(Some(&node.uri)));
@@ -79,7 +79,7 @@ fn properties(connector: &str, settings: &Settings, node: &NodeCatalog) -> Prope
         }
     }
     all.set("s3.endpoint", get("s3.endpoint"));
-    all.set("s3.path-style-access", get("s3.endpoint").and(Some("true")));
+    all.set("s3.path-style-access", get("s3.endpoint").and(get("s3.path-style-access").or(Some("true"))));
     // Without a region, pyiceberg would ask Amazon about a bucket that is elsewhere.
     all.set("client.region", get("s3.region").or(get("s3.endpoint").and(Some("us-east-1"))));
     all.set("s3.access-key-id", get("s3.access-key-id").and(Some("<access-key-id>")));
@@ -100,12 +100,13 @@ fn options(all: &[(&str, Option<&str>)]) -> String {
 fn duckdb(properties: &Properties, table: &TableName) -> String {
     let (key, token) = (properties.get("s3.access-key-id"), properties.get("token"));
     let (scheme, host) = properties.get("s3.endpoint").and_then(|url| url.split_once("://")).unzip();
+    let has_path_style = properties.get("s3.path-style-access").is_some_and(|flag| flag.eq_ignore_ascii_case("true"));
     let of_store = options(&[
         ("KEY_ID", key),
         ("SECRET", properties.get("s3.secret-access-key")),
         ("REGION", properties.get("client.region")),
         ("ENDPOINT", host.map(|host| host.trim_end_matches('/'))),
-        ("URL_STYLE", host.and(Some("path"))),
+        ("URL_STYLE", has_path_style.then_some("path")),
         ("USE_SSL", (scheme == Some("http")).then_some("false")),
     ]);
     let (id, secret) = properties.get("credential").and_then(|both| both.split_once(':')).unzip();

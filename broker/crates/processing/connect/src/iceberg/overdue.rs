@@ -9,7 +9,7 @@ use millrace_config::units::show_age;
 use millrace_iceberg_catalog::LoadedTable;
 use millrace_iceberg_records::Mode;
 use millrace_metadata::{Connector, RunState};
-use millrace_model::{Timestamp, lock};
+use millrace_model::{Timestamp, lock, millis};
 use millrace_problems::{Code, Probe, Slot};
 use millrace_topic_io::TopicIo;
 use std::sync::{Arc, Mutex};
@@ -35,7 +35,7 @@ struct OverdueErasure {
 
 /// Returns the probe for a connector, unless it erases nothing.
 pub(super) fn probe(Worker { io, lake, connector, latest, .. }: &Worker) -> Option<Arc<dyn Probe>> {
-    let settings = IcebergSettings::read(&connector.spec.settings, lake.column_parser()).0;
+    let settings = IcebergSettings::of(connector, lake);
     let erasing = settings.variants().filter(|it| it.layout.maintains && it.records.mode != Mode::Append);
     let slack = erasing.map(|it| it.layout.erase_within.saturating_sub(it.layout.snapshot_retention)).min()?;
     Some(Arc::new(OverdueErasure {
@@ -44,7 +44,7 @@ pub(super) fn probe(Worker { io, lake, connector, latest, .. }: &Worker) -> Opti
         lake: Arc::clone(lake),
         search: Mutex::default(),
         last_running: Mutex::new(io.clock.now()),
-        spare_ms: i64::try_from(slack.as_millis() / 4).ok()?,
+        spare_ms: millis(slack) / 4,
         problem: io.cluster.problems().slot(Code::MaintenanceFailed, format!("connector {}", connector.name)),
     }))
 }
@@ -82,12 +82,12 @@ impl Probe for OverdueErasure {
 fn await_deleted_rows(io: Arc<TopicIo>, lake: Arc<Lake>, sink: Arc<Connector>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let owner = Owner::new(&io, &sink.spec);
-        let settings = IcebergSettings::read(&sink.spec.settings, lake.column_parser()).0;
+        let settings = IcebergSettings::of(&sink, &lake);
         while owner.check_config().is_ok() {
             let Ok(open) = lake.catalog_of(&sink).await else { return };
             let tables = settings.tables(&io.cluster.image(), &sink, &owner);
             for table in tables {
-                let Ok(loaded) = open.catalog.load(&table.name).await else { return };
+                let Ok(loaded) = table.load(&open).await else { return };
                 if loaded.as_ref().is_some_and(can_have_deleted_rows) {
                     return;
                 }
