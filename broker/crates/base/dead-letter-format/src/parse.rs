@@ -58,53 +58,46 @@ impl DeadLetter {
         let text = |name: &str| str::from_utf8(added.iter().find(|(key, _)| key == name.as_bytes())?.1.as_ref()?).ok();
         let written = record.timestamp;
         record.timestamp = text(TIMESTAMP_HEADER).and_then(|time| time.parse().ok()).map_or(written, Timestamp::new);
-        let (is_whole, layout) = (text(OMITTED_HEADER).is_none(), text(LAYOUT_HEADER).map(str::to_owned));
+        let layout = text(LAYOUT_HEADER).map(str::to_owned);
         let reasons = [reason, CONNECTOR_HEADERS[5], QUEUE_HEADERS[5]];
         let reason = reasons.into_iter().find_map(text).unwrap_or_default().to_owned();
         let plugin = text(plugin).unwrap_or_default().to_owned();
-        if let [Some(topic), Some(partition), Some(offset), Some(group), ..] = QUEUE_HEADERS.map(text) {
-            let ((partition, offset), topic_id) =
-                (partition_and_offset(partition, offset)?, text(TOPIC_ID_HEADER).map(str::to_owned));
-            let (is_whole, sender) =
-                (is_whole && topic_id.is_some(), Sender::Queue { group: group.to_owned(), topic_id });
-            return Some(Self {
-                record,
-                is_whole,
-                written,
-                topic: topic.to_owned(),
-                partition,
-                offset,
-                sender,
-                plugin,
-                reason,
-                layout,
-            });
-        }
-        // The time of a share group's record has passed or is invalid, so only other records get theirs back.
-        restore_delivery_time(&mut record.headers, Vec::from);
-        let Some(topic) = text(first) else {
-            let [topic, partition, offset, connector, ..] = CONNECTOR_HEADERS.map(text);
-            let (topic, connector) = (topic?.to_owned(), connector?.to_owned());
-            let ((partition, offset), sender) = match partition.zip(offset) {
-                Some((partition, offset)) => (partition_and_offset(partition, offset)?, Sender::Sink(connector)),
-                None => (
-                    partition_and_offset("0", "-1")?,
-                    Sender::Source { connector, is_unread: text(STAGE_HEADER)? == "TASK_POLL" },
-                ),
-            };
-            let is_whole = text(TRUNCATED_HEADER).is_none();
-            return Some(Self { record, is_whole, written, topic, partition, offset, sender, plugin, reason, layout });
-        };
-        let (partition, offset) = partition_and_offset(text(partition)?, text(offset)?)?;
-        let sender = if offset < Offset::ZERO {
-            Sender::Produce(text(BATCH_HEADER).and_then(BatchMark::parse))
-        } else {
-            Sender::Follow {
-                mark: text(ATTACHMENT_HEADER).and_then(AttachmentMark::parse),
-                plugin: plugin.split('@').next().unwrap_or_default().to_owned(),
-                component: text(component).unwrap_or_default().to_owned(),
+        let mut is_whole = text(OMITTED_HEADER).is_none();
+        let (topic, (partition, offset), sender) = match (QUEUE_HEADERS.map(text), text(first)) {
+            ([Some(topic), Some(partition), Some(offset), Some(group), ..], _) => {
+                let topic_id = text(TOPIC_ID_HEADER).map(str::to_owned);
+                is_whole &= topic_id.is_some();
+                (topic, partition_and_offset(partition, offset)?, Sender::Queue { group: group.to_owned(), topic_id })
+            }
+            (_, Some(topic)) => {
+                let (partition, offset) = partition_and_offset(text(partition)?, text(offset)?)?;
+                let sender = if offset < Offset::ZERO {
+                    Sender::Produce(text(BATCH_HEADER).and_then(BatchMark::parse))
+                } else {
+                    Sender::Follow {
+                        mark: text(ATTACHMENT_HEADER).and_then(AttachmentMark::parse),
+                        plugin: plugin.split('@').next().unwrap_or_default().to_owned(),
+                        component: text(component).unwrap_or_default().to_owned(),
+                    }
+                };
+                (topic, (partition, offset), sender)
+            }
+            (_, None) => {
+                let [topic, partition, offset, connector, ..] = CONNECTOR_HEADERS.map(text);
+                let connector = connector?.to_owned();
+                is_whole = text(TRUNCATED_HEADER).is_none();
+                if let Some((partition, offset)) = partition.zip(offset) {
+                    (topic?, partition_and_offset(partition, offset)?, Sender::Sink(connector))
+                } else {
+                    let is_unread = text(STAGE_HEADER)? == "TASK_POLL";
+                    (topic?, (PartitionId::new(0), Offset::new(-1)), Sender::Source { connector, is_unread })
+                }
             }
         };
+        // The time of a share group's record has passed or is invalid, so only other records get theirs back.
+        if !matches!(sender, Sender::Queue { .. }) {
+            restore_delivery_time(&mut record.headers, Vec::from);
+        }
         let topic = topic.to_owned();
         Some(Self { record, is_whole, written, topic, partition, offset, sender, plugin, reason, layout })
     }

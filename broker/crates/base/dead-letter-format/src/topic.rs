@@ -2,6 +2,7 @@
 
 use millrace_config::kafka_keys::{BrokerKeys, KeyError, TopicSettings};
 use millrace_metadata::Topic;
+use millrace_model::millis;
 use std::collections::BTreeMap;
 
 const UNCLEAN_ELECTIONS: &str = "unclean.leader.election.enable";
@@ -37,7 +38,7 @@ fn is_true(value: &str) -> bool {
 /// Returns the configs in which a source is stronger than its dead-letter topic.
 fn stronger(own: &TopicSettings, source: &TopicSettings) -> impl Iterator<Item = (&'static str, String)> + use<> {
     let (deletes, source_ms) = (own.delete || own.compact, source.deleted_after_ms());
-    let own_ms = own.retention.map(|it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX));
+    let own_ms = own.retention.map(millis);
     let source_bytes = source.retention_bytes.filter(|_| source.delete);
     let configs = [
         // Compaction would refuse dead letters without a key, and keep only one for each key.

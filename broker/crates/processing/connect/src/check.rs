@@ -1,6 +1,6 @@
 //! Checks the config of a connector before it is stored. The plugin runs for that, but without grants.
 
-use crate::class::{Described, problem};
+use crate::class::Described;
 use crate::classes;
 use crate::connectors::{Connectors, resolve};
 use crate::error::ConnectError;
@@ -9,6 +9,7 @@ use crate::transforms::attachment;
 use crate::wasm::kind;
 use futures::future::BoxFuture;
 use millrace_access::{Caller, rights};
+use millrace_config::client::problem;
 use millrace_config::units::show_bytes;
 use millrace_connector_config::{
     CLASS, ConnectorSettings, Resolved, SCHEMA_PLUGIN, Translation, check_connector_name, common_fields, find_plugin,
@@ -128,12 +129,9 @@ impl Connectors {
             // Another node has other directories and secrets. It reports their problems when it starts a task.
             let is_here = common.node.is_none_or(|node| node == self.io.cluster.node_id());
             let has_grants = of_node.iter().all(|it| it.field != "grants.network");
-            problems.extend(
-                self.schemas
-                    .missing_grants(image, &common, &grants.network)
-                    .into_iter()
-                    .filter(|_| has_grants && is_here),
-            );
+            if has_grants && is_here {
+                problems.extend(self.schemas.missing_grant(image, &common, &grants.network));
+            }
             problems.extend(of_node.into_iter().filter(|_| is_here));
             problems.extend(of_plugin);
             if problems.is_empty() {

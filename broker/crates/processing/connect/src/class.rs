@@ -8,8 +8,7 @@ use millrace_client::GroupOffset;
 use millrace_connector_config::Resolved;
 use millrace_metadata::{Connector, ConnectorKind, Image, PluginReference, Settings};
 use millrace_plugin_host::connector::Failure;
-use millrace_plugin_types::Field;
-use millrace_plugin_types::FieldProblem;
+use millrace_plugin_types::{Field, FieldProblem};
 use millrace_problems::Probe;
 use std::sync::Arc;
 
@@ -22,10 +21,6 @@ pub struct Described {
     pub kind: ConnectorKind,
     /// The settings that it defines.
     pub fields: Vec<Field>,
-}
-
-pub(crate) fn problem(field: &str, reason: impl ToString) -> FieldProblem {
-    FieldProblem { field: field.to_owned(), reason: reason.to_string() }
 }
 
 /// A config with the references to its secrets, and with their values.
@@ -69,7 +64,9 @@ pub(crate) trait ConnectorClass: Sync {
     }
 
     /// Returns true if a source may write only to the topics that `topic` or `topic.prefix` names.
-    fn needs_topic(&self) -> bool;
+    fn needs_topic(&self) -> bool {
+        true
+    }
 
     /// Returns the settings of each task that the connector wants. By default, there are `tasks.max` tasks without any.
     fn divide<'a>(&self, worker: &'a Worker) -> BoxFuture<'a, Result<Vec<Settings>, Failure>> {
@@ -77,5 +74,5 @@ pub(crate) trait ConnectorClass: Sync {
     }
 
     /// Runs a task until it must stop, or must be opened again.
-    fn run_task<'a>(&self, worker: &'a mut Worker, index: u32) -> BoxFuture<'a, Result<(), Failure>>;
+    fn run_task<'a>(&self, worker: &'a mut Worker) -> BoxFuture<'a, Result<(), Failure>>;
 }

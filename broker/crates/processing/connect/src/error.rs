@@ -1,5 +1,6 @@
 //! The errors of requests about connectors, and those of their tasks.
 
+use itertools::Itertools as _;
 use millrace_access::Denied;
 use millrace_client::ClientError;
 use millrace_model::Offset;
@@ -21,7 +22,7 @@ pub enum ConnectError {
     #[error(transparent)]
     Forbidden(#[from] Denied),
     /// Settings are refused.
-    #[error("{}", .0.iter().map(|it| format!("{}: {}", it.field, it.reason)).collect::<Vec<_>>().join("; "))]
+    #[error("{}", .0.iter().map(|it| format!("{}: {}", it.field, it.reason)).join("; "))]
     Config(Vec<FieldProblem>),
     /// Offsets can be changed only while the connector is stopped.
     #[error("the connector {0} must be stopped before its offsets can be changed")]

@@ -226,7 +226,7 @@ impl Feed {
             connector: worker.connector.name.clone(),
             topics: settings.topics.clone(),
             group: worker.connector.group(),
-            share: (worker.id.task.unwrap_or(0), u32::try_from(worker.connector.tasks.len()).unwrap_or(u32::MAX)),
+            share: worker.share(),
             table_of,
             most: settings.rate.map_or(usize::MAX, |rate| rate.div_ceil(10) as usize),
             queued_fetch_bytes: i32::MAX,

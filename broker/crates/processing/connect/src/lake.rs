@@ -39,7 +39,8 @@ pub struct LakeOptions {
 }
 
 /// The catalog of a connector.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("OpenCatalog")]
 pub(crate) struct OpenCatalog {
     pub catalog: Arc<dyn Catalog>,
     secrets: Arc<[String]>,
@@ -49,12 +50,6 @@ impl OpenCatalog {
     /// Returns an error without the secrets of the connector.
     pub fn shown(&self, error: &dyn std::fmt::Display) -> String {
         without(&self.secrets, &error.to_string())
-    }
-}
-
-impl std::fmt::Debug for OpenCatalog {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("OpenCatalog")
     }
 }
 

@@ -75,7 +75,7 @@ impl Worker {
             let outcome = match self.id.task {
                 None => Box::pin(self.divide(class)).await.map(|()| true),
                 // A task returns without a failure if it must stop, or if it must be opened again.
-                Some(task) => class.run_task(self, task).await.map(|()| false),
+                Some(_) => class.run_task(self).await.map(|()| false),
             };
             if let Some(denied) = self.owner.take_refusal() {
                 self.await_rights(&denied, &image).await;

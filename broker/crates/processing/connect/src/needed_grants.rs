@@ -6,8 +6,9 @@
 mod access;
 mod guessed;
 
-use crate::class::problem;
 use access::{Access, address_of};
+use itertools::Itertools as _;
+use millrace_config::client::problem;
 use millrace_connector_config::{CLASS, for_plugin};
 use millrace_metadata::{ConnectorKind, Settings};
 use millrace_model::IntoOrdered as _;
@@ -82,7 +83,7 @@ pub(crate) fn absent_grants(needs: &[Need], stored: &Settings) -> Vec<FieldProbl
     let mut problems = Vec::new();
     for (key, needed) in [("grants.network", servers), ("grants.read", directories)] {
         if !needed.is_empty() && stored.get(key).is_none_or(|granted| granted.trim().is_empty()) {
-            let value = needed.into_iter().collect::<Vec<_>>().join(",").escape_debug().to_string();
+            let value = needed.into_iter().join(",").escape_debug().to_string();
             let reason =
                 format!("missing: a connector reaches only what it is granted; add \"{key}\": \"{value:.300}\"");
             problems.push(problem(key, reason));

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use millrace_model::Batch;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::{NewRecord, Records};
+use millrace_schema::Part;
 
 /// Records, each with its position among those that were polled or fetched. These positions never decrease.
 #[derive(Clone, Debug, Default)]
@@ -80,6 +81,14 @@ pub(crate) struct Refused {
     /// Who refused it, by the names of Kafka Connect's stages.
     pub stage: &'static str,
     pub reason: String,
+}
+
+impl Refused {
+    /// Returns the refusal of a record whose key or value cannot be converted.
+    pub fn by_converter(source: usize, part: Part, reason: &str) -> Self {
+        let reason = format!("its {} cannot be converted: {reason}", part.name());
+        Self { source, stage: part.of("KEY_CONVERTER", "VALUE_CONVERTER"), reason }
+    }
 }
 
 /// What the transforms have done with records, besides their results.

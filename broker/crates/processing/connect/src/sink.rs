@@ -219,8 +219,6 @@ impl<'a> SinkTask<'a> {
             rows = rows.select(|at| rows.sources.get(at).is_some_and(|source| *source < halt))?;
         }
         let first = (rows.sources.first().copied().unwrap_or_default(), began);
-        let skipped = BTreeSet::new();
-        let waited = None;
         let delivery = Delivery {
             topic,
             known_as,
@@ -233,10 +231,10 @@ impl<'a> SinkTask<'a> {
             schemas,
             refused,
             results,
-            skipped,
+            skipped: BTreeSet::new(),
             passed: 0,
             first,
-            waited,
+            waited: None,
             due: began,
         };
         self.deliver(at, delivery).await?;

@@ -49,11 +49,7 @@ impl Connectors {
         let new = || Workers { connector: watch::Sender::new(Arc::clone(connector)), running: BTreeMap::new() };
         let Workers { connector: sender, running: mut earlier } = before.unwrap_or_else(new);
         sender.send_replace(Arc::clone(connector));
-        let start = |id| {
-            let mut set = JoinSet::new();
-            set.spawn(Box::new(Worker::new(self, id, sender.subscribe())).run());
-            set
-        };
+        let start = |id| JoinSet::from_iter([Box::new(Worker::new(self, id, sender.subscribe())).run()]);
         let running = current.chain(ending).map(|id| (id, earlier.remove(&id).unwrap_or_else(|| start(id)))).into_map();
         (!running.is_empty()).then_some(Workers { connector: sender, running })
     }

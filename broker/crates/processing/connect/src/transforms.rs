@@ -16,6 +16,7 @@ use millrace_model::builder::BatchBuilder;
 use millrace_model::record::{NewRecord, Records};
 use millrace_partition::StageContext;
 use millrace_plugins::{Plugins, Stores, TopicStage, connector_subject};
+use millrace_schema::Part;
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -323,16 +324,13 @@ impl Transforms {
             let mut sources = Vec::new();
             let mut refused = Vec::new();
             for (source, record) in rows.iter() {
-                let mut refuse = |stage, part, reason| {
-                    refused.push(Refused { source, stage, reason: format!("its {part} cannot be converted: {reason}") })
-                };
                 match (convert(of_key, kind, record.key), convert(of_value, kind, record.value)) {
                     (Ok(key), Ok(value)) => {
                         NewRecord { key: key.as_deref(), value: value.as_deref(), ..record }.append_to(&mut batch)?;
                         sources.push(source);
                     }
-                    (Err(reason), _) => refuse("KEY_CONVERTER", "key", reason),
-                    (_, Err(reason)) => refuse("VALUE_CONVERTER", "value", reason),
+                    (Err(reason), _) => refused.push(Refused::by_converter(source, Part::Key, &reason)),
+                    (_, Err(reason)) => refused.push(Refused::by_converter(source, Part::Value, &reason)),
                 }
             }
             Ok::<_, TaskError>((Rows::built(batch, sources)?, refused))

@@ -1,7 +1,7 @@
 //! Connectors that are WebAssembly components of the worlds `source` and `sink`.
 
 use crate::attempt::{ALIASES, Attempt};
-use crate::class::{ConnectorClass, Described, StoredAndResolved, problem};
+use crate::class::{ConnectorClass, Described, StoredAndResolved};
 use crate::connectors::Connectors;
 use crate::error::ConnectError;
 use crate::transforms::Transforms;
@@ -9,12 +9,13 @@ use crate::typed::{self, Converters, Registries};
 use crate::worker::Worker;
 use crate::{source, wasm_sink};
 use futures::future::BoxFuture;
+use millrace_config::client::problem;
 use millrace_connector_config::{CLASS, ConnectorSettings, Resolved, check_types, for_plugin};
 use millrace_metadata::{Connector, ConnectorKind, PluginReference, Settings};
 use millrace_plugin_host::Direction;
 use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Failure, TaskSetup};
 use millrace_plugin_types::FieldProblem;
-use millrace_plugins::{Plugins, connector_subject};
+use millrace_plugins::connector_subject;
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -39,7 +40,15 @@ impl ConnectorClass for WasmConnector {
         config: Option<StoredAndResolved<'a>>,
     ) -> BoxFuture<'a, Result<(Described, Vec<FieldProblem>), ConnectError>> {
         Box::pin(async move {
-            let (described, mut instance) = start_without_grants(&node.plugins, plugin, secrets).await?;
+            let refused = |reason: &dyn Display| ConnectError::Request(format!("{plugin}: {reason}"));
+            let compiled = node.plugins.components().plugin(plugin.hash).await.map_err(|error| refused(&error))?;
+            let direction =
+                compiled.direction().ok_or_else(|| refused(&"this plugin is neither a source nor a sink"))?;
+            // This instance is only asked about settings.
+            let started = node.plugins.connect_without_grants(&plugin, plugin.hash, secrets).await;
+            let mut instance = started.map_err(|error| refused(&error))?;
+            let fields = instance.fields().await.map_err(|error| refused(&error))?;
+            let described = Described { plugin, kind: kind(direction), fields };
             let Some((_, resolved)) = config else { return Ok((described, Vec::new())) };
             let mut problems = check_types(&described.fields, resolved);
             if problems.is_empty() {
@@ -48,10 +57,6 @@ impl ConnectorClass for WasmConnector {
             }
             Ok((described, problems))
         })
-    }
-
-    fn needs_topic(&self) -> bool {
-        true
     }
 
     fn divide<'a>(&self, worker: &'a Worker) -> BoxFuture<'a, Result<Vec<Settings>, Failure>> {
@@ -70,14 +75,14 @@ impl ConnectorClass for WasmConnector {
         })
     }
 
-    fn run_task<'a>(&self, worker: &'a mut Worker, index: u32) -> BoxFuture<'a, Result<(), Failure>> {
+    fn run_task<'a>(&self, worker: &'a mut Worker) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             // What only runs at the start is boxed, so that an idle task does not keep the memory of its future.
             let Started { instance, mut config, settings, converters, takes_aliases } =
                 Box::pin(start_with_grants(worker)).await?;
             let Connector { name, spec, tasks, .. } = &*worker.connector;
+            let (index, count) = worker.share();
             config.extend(tasks.get(index as usize).into_iter().flat_map(|task| task.settings.clone()));
-            let count = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
             let setup = TaskSetup { connector: name.clone(), index, count, config };
             let transforms = Transforms::new(&worker.io, &worker.plugins, name, spec, &settings, converters);
             let attempt = Attempt { instance, setup, settings, transforms, takes_aliases };
@@ -87,21 +92,6 @@ impl ConnectorClass for WasmConnector {
             }
         })
     }
-}
-
-/// Starts an instance that is only asked about settings.
-async fn start_without_grants(
-    plugins: &Plugins,
-    plugin: PluginReference,
-    secrets: Vec<String>,
-) -> Result<(Described, ConnectorInstance), ConnectError> {
-    let refused = |reason: &dyn Display| ConnectError::Request(format!("{plugin}: {reason}"));
-    let compiled = plugins.components().plugin(plugin.hash).await.map_err(|error| refused(&error))?;
-    let kind = compiled.direction().map(kind).ok_or_else(|| refused(&"this plugin is neither a source nor a sink"))?;
-    let mut instance =
-        plugins.connect_without_grants(&plugin, plugin.hash, secrets).await.map_err(|error| refused(&error))?;
-    let fields = instance.fields().await.map_err(|error| refused(&error))?;
-    Ok((Described { plugin, kind, fields }, instance))
 }
 
 /// An instance with the grants and secrets of its config.

@@ -7,6 +7,7 @@ use crate::owner::{self, Owner};
 use crate::retry::retried;
 use crate::typed::SchemaAccess;
 use futures::FutureExt as _;
+use itertools::Itertools as _;
 use millrace_access::Denied;
 use millrace_client::Producer;
 use millrace_cluster::ProposeError;
@@ -137,6 +138,11 @@ impl Worker {
     /// Returns the entry in the list of problems that lasts as long as the run.
     pub fn into_problem(self: Box<Self>) -> Slot {
         self.ignored
+    }
+
+    /// Returns the number of its task, and that of all tasks.
+    pub fn share(&self) -> (u32, u32) {
+        (self.id.task.unwrap_or(0), u32::try_from(self.connector.tasks.len()).unwrap_or(u32::MAX))
     }
 
     /// Returns true if the run must end.
@@ -280,7 +286,7 @@ impl Worker {
         let spec = &self.connector.spec;
         let mut resolved = resolve(&self.io, &self.plugins, &spec.settings).await?;
         let description = self.plugins.describe_connector(&spec.plugin, &mut resolved).await?;
-        let ignored = description.ignored.into_iter().collect::<Vec<_>>().join(", ");
+        let ignored = description.ignored.into_iter().join(", ");
         if !ignored.is_empty() && self.id.task.is_none() {
             self.ignored.report(
                 format!(

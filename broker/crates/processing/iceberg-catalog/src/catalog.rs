@@ -8,7 +8,7 @@ use crate::warehouse::Warehouse;
 use crate::{CatalogError, CatalogSettings, CommitError, Files, Reach, Seams};
 use futures::future::BoxFuture;
 use millrace_bucket::Store;
-use millrace_iceberg_format::{PartitionSpec, Requirement, Schema, TableMetadata, Update};
+use millrace_iceberg_format::{Commit, PartitionSpec, Schema, TableMetadata};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ pub(crate) const LARGEST_METADATA: usize = 64 << 20;
 const LONGEST_NAME: usize = 255;
 
 /// The name of a table with its namespace.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{}.{}", self.namespace.join("."), self.name)]
 pub struct TableName {
     namespace: Vec<String>,
     name: String,
@@ -59,12 +60,6 @@ impl TableName {
     }
 }
 
-impl fmt::Display for TableName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.namespace.join("."), self.name)
-    }
-}
-
 /// One version of a table. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct LoadedTable {
@@ -100,12 +95,7 @@ pub trait Catalog: Send + Sync + fmt::Debug {
 
     /// Applies updates to the current version of a table if it meets the requirements, and returns the new version. `table`
     /// is any version of it.
-    fn commit<'a>(
-        &'a self,
-        table: &'a LoadedTable,
-        requirements: Vec<Requirement>,
-        updates: Vec<Update>,
-    ) -> BoxFuture<'a, Result<LoadedTable, CommitError>>;
+    fn commit<'a>(&'a self, table: &'a LoadedTable, commit: Commit) -> BoxFuture<'a, Result<LoadedTable, CommitError>>;
 }
 
 /// Opens a catalog. It reads certificates, so it blocks, but it sends no request and creates no file.

@@ -14,7 +14,6 @@ use millrace_bucket::{Condition, Operation, Store, StoreError};
 use millrace_model::lock;
 use millrace_storage::io::Disk;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -23,17 +22,9 @@ use tokio::time::Instant;
 /// The time after which a renewal that has failed is repeated.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(30);
 
-/// A file in a listing.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ListedFile {
-    /// Its URI, which begins with that of the folder as the caller has spelled it.
-    pub uri: String,
-    /// Its size in bytes.
-    pub size: u64,
-}
-
 /// The files of a table. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Files({})", self.0.location)]
 pub struct Files(Arc<TableFiles>);
 
 struct TableFiles {
@@ -146,8 +137,8 @@ impl Files {
         })
     }
 
-    /// Lists at most 1,000 files at any depth below a folder, in the order of their URIs. The list begins after a URI that
-    /// begins with `folder`, and is empty only at the end.
+    /// Lists the URIs of at most 1,000 files at any depth below a folder, in their order. Each begins with `folder` as the
+    /// caller has spelled it. The list begins after such a URI, and is empty only at the end.
     ///
     /// # Errors
     /// Fails if the store does.
@@ -155,7 +146,7 @@ impl Files {
         &'a self,
         folder: &'a str,
         after: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Vec<ListedFile>, CatalogError>> {
+    ) -> BoxFuture<'a, Result<Vec<String>, CatalogError>> {
         Box::pin(async move {
             let folder = format!("{}/", folder.trim_end_matches('/'));
             let after = after.and_then(|uri| uri.strip_prefix(&folder));
@@ -164,7 +155,7 @@ impl Files {
                 let (after, folder) = (after.map(|rest| format!("{prefix}{rest}")), folder.clone());
                 Box::pin(async move {
                     let page = store.list(key, after.as_deref()).await?.into_iter();
-                    Ok(page.map(|it| ListedFile { uri: it.key.replacen(&prefix, &folder, 1), size: it.size }).collect())
+                    Ok(page.map(|it| it.key.replacen(&prefix, &folder, 1)).collect())
                 })
             })
             .await
@@ -276,11 +267,5 @@ impl Files {
             *lock(&self.0.lease) = Arc::new(lease);
         }
         Ok(())
-    }
-}
-
-impl fmt::Debug for Files {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Files({})", self.0.location)
     }
 }

@@ -28,6 +28,6 @@ mod warehouse;
 pub use catalog::{Catalog, LoadedTable, NewTable, TableName, open, warehouse_in};
 pub use error::{CatalogError, CommitError};
 pub use fields::fields;
-pub use files::{Files, ListedFile};
+pub use files::Files;
 pub use reach::{Reach, Seams};
 pub use settings::{CatalogSettings, needed_grants};

@@ -4,7 +4,7 @@ use crate::location::Location;
 use crate::settings::WORKLOAD;
 use millrace_config::HostPort;
 use millrace_config::bucket::{CloudOptions, Credentials, Provider};
-use millrace_config::client::HttpUrl;
+use millrace_config::client::{HttpUrl, get};
 use millrace_config::kafka_keys::TlsSettings;
 use millrace_metadata::security::Hidden;
 use std::collections::BTreeMap;
@@ -14,10 +14,6 @@ pub(crate) type Properties = BTreeMap<String, String>;
 
 /// Sets of properties, of which a later one overrides an earlier one.
 pub(crate) struct Layers<'a>(pub Vec<&'a Properties>);
-
-pub(crate) fn get<'a>(properties: &'a Properties, key: &str) -> Option<&'a str> {
-    properties.get(key).map(|text| text.trim()).filter(|text| !text.is_empty())
-}
 
 fn secret(properties: &Properties, key: &str) -> Option<Hidden> {
     get(properties, key).map(|text| Hidden(text.into()))

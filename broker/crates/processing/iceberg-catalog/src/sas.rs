@@ -6,6 +6,7 @@
 use crate::rest::encoded;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use itertools::Itertools as _;
 use millrace_bucket::{Condition, Listed, Network, Object, Store, StoreError, Version};
 use millrace_config::bucket::{CloudOptions, Credentials};
 use millrace_http_client::Request;
@@ -57,7 +58,7 @@ impl Store for WithSignature {
     }
 
     fn delete<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), StoreError>> {
-        let path = Vec::from_iter(format!("{}{key}", self.prefix).split('/').map(encoded)).join("/");
+        let path = format!("{}{key}", self.prefix).split('/').map(encoded).join("/");
         // Some catalogs do not encode the base64 in a signature.
         let query = String::from_utf8_lossy(&self.signature.0).trim_start_matches('?').replace('+', "%2B");
         let request = Request::delete(format!("{}/{path}?{query}", self.container)).body(Bytes::new());

@@ -2,10 +2,10 @@
 
 use crate::fields::{FIELDS, kind_of};
 use crate::location::Location;
-use crate::properties::{Layers, Properties, access_key, get};
+use crate::properties::{Layers, Properties, access_key};
 use crate::rest::parse_header;
 use millrace_config::bucket::{Credentials, Provider, virtual_host};
-use millrace_config::client::HttpUrl;
+use millrace_config::client::{HttpUrl, get, problem};
 use millrace_config::kafka_keys::{Proxy, TlsSettings};
 use millrace_config::suggest::did_you_mean;
 use millrace_metadata::Settings;
@@ -48,7 +48,8 @@ const NEEDS: [(&str, &str); 16] = [
 ];
 
 /// Where tables are, and how to log in there.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("CatalogSettings({})", self)]
 pub struct CatalogSettings {
     pub(crate) kind: Kind,
     pub(crate) properties: Properties,
@@ -74,10 +75,6 @@ pub(crate) struct RestSettings {
     pub wants_credentials: bool,
     /// The texts that no error may repeat.
     pub secrets: Vec<String>,
-}
-
-fn problem(key: &str, reason: impl Into<String>) -> FieldProblem {
-    FieldProblem { field: key.to_owned(), reason: reason.into() }
 }
 
 fn is_on(settings: &Settings, key: &str) -> bool {
@@ -224,12 +221,6 @@ impl fmt::Display for CatalogSettings {
             Kind::Warehouse(root) => write!(f, "{root}"),
             Kind::Rest(rest) => write!(f, "{}", rest.uri),
         }
-    }
-}
-
-impl fmt::Debug for CatalogSettings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "CatalogSettings({self})")
     }
 }
 

@@ -17,8 +17,7 @@ use crate::{Catalog, CatalogError, CommitError, Files, LoadedTable, NewTable, Ta
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_bucket::{Bucket, Condition, NoCounts, Operation, ProbeError, StoreError, Version, probe};
-use millrace_iceberg_format::{Commit, FormatError, Requirement, TableMetadata, Update};
-use std::fmt;
+use millrace_iceberg_format::{Commit, FormatError, TableMetadata};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -27,6 +26,8 @@ const SUFFIX: &str = ".metadata.json";
 /// The most times that a read follows the hint, while commits delete the files that it has named.
 const ATTEMPTS: usize = 5;
 
+#[derive(derive_more::Debug)]
+#[debug("Warehouse({root})")]
 pub(crate) struct Warehouse {
     context: Arc<Context>,
     root: Location,
@@ -89,13 +90,7 @@ impl Catalog for Warehouse {
         })
     }
 
-    fn commit<'a>(
-        &'a self,
-        table: &'a LoadedTable,
-        requirements: Vec<Requirement>,
-        updates: Vec<Update>,
-    ) -> BoxFuture<'a, Result<LoadedTable, CommitError>> {
-        let commit = Commit { requirements, updates };
+    fn commit<'a>(&'a self, table: &'a LoadedTable, commit: Commit) -> BoxFuture<'a, Result<LoadedTable, CommitError>> {
         Box::pin(async move { self.folder(&table.name, Some(&table.files))?.commit(table, commit).await })
     }
 }
@@ -172,7 +167,7 @@ impl Folder<'_> {
         self.files.create_directory().await?;
         // An interrupted creation leaves only files with the number 0.
         let (present, first) = (self.files.list(&self.uri(""), None).await?, self.uri("00000-"));
-        if present.iter().any(|file| file.uri.ends_with(SUFFIX) && !file.uri.starts_with(&first)) {
+        if present.iter().any(|uri| uri.ends_with(SUFFIX) && !uri.starts_with(&first)) {
             return Err(CommitError::Failed(CatalogError::Refused(format!(
                 "{location} has the metadata of a table, but no {HINT}; set catalog.uri if the table belongs to a REST \
                  catalog, or else remove that folder, or choose another table"
@@ -253,11 +248,5 @@ impl Folder<'_> {
             needs_probe.store(false, Ordering::Relaxed);
         }
         Ok(())
-    }
-}
-
-impl fmt::Debug for Warehouse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Warehouse({})", self.root)
     }
 }

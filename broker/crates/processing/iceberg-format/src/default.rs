@@ -5,8 +5,8 @@
 //! string, bytes are hexadecimal unless they are text, and a nested value is an array.
 
 use crate::{Cell, Field, FieldId, Rows, Schema, Type};
+use itertools::Itertools as _;
 use serde_json::Value;
-use std::fmt::Write as _;
 
 /// What separates the notes in the description of a column. Query engines show that as a comment of one line.
 pub const NOTE_SEPARATOR: &str = " | ";
@@ -89,11 +89,7 @@ fn json_of(rows: &Rows, cell: Cell, of: &Type) -> Value {
         (Cell::Float(value), _) => value.to_string().into(),
         (Cell::Bytes(span), Type::String) => String::from_utf8_lossy(rows.bytes(span)).into(),
         (Cell::Bytes(span), Type::Decimal { .. }) => rows.decimal(span).map(|unscaled| unscaled.to_string()).into(),
-        (Cell::Bytes(span), _) => {
-            let mut text = String::new();
-            rows.bytes(span).iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
-            text.into()
-        }
+        (Cell::Bytes(span), _) => format!("{:02x}", rows.bytes(span).iter().format("")).into(),
         (Cell::Nested(span), _) => {
             let parts = rows.cells(span).iter().zip(of.fields().iter().cycle());
             parts.map(|(part, field)| json_of(rows, *part, &field.of)).collect()

@@ -16,15 +16,9 @@ pub(crate) const STATISTICS: [&str; 2] = ["statistics", "partition-statistics"];
 const MAX_EXPANDED_BYTES: usize = 64 << 20;
 
 /// The id of a snapshot. Writers choose a positive one at random.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display)]
 #[serde(transparent)]
 pub struct SnapshotId(pub i64);
-
-impl fmt::Display for SnapshotId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
 
 /// The state of a table after one commit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

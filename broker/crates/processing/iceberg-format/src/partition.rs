@@ -125,8 +125,6 @@ impl PartitionSpec {
     }
 
     pub(crate) fn after(earlier: &[Self], mut last: FieldId, terms: &[PartitionTerm], schema: &Schema) -> Result<Self> {
-        let is_time =
-            |it: &Transform| matches!(it, Transform::Year | Transform::Month | Transform::Day | Transform::Hour);
         let mut known = Vec::from_iter(earlier.iter().rev().flat_map(|it| it.fields.iter().cloned()));
         let mut fields = Vec::<PartitionField>::new();
         for term in terms {
@@ -137,7 +135,7 @@ impl PartitionSpec {
                 return Err(term.refused("Java's readers fail on partitions of a fixed type; use bucket(N, COLUMN)"));
             }
             let mut others = fields.iter().filter(|it| it.source_id == source_id).map(|it| &it.transform);
-            if others.any(|other| *other == transform || is_time(other) && is_time(&transform)) {
+            if others.any(|other| *other == transform || other.is_of_time() && transform.is_of_time()) {
                 return Err(term.refused("another partition field makes it redundant; keep only the finer one"));
             }
             let same = known.iter().find(|it| it.source_id == source_id && it.transform == transform);
@@ -160,7 +158,7 @@ impl PartitionSpec {
 
     /// Returns its fields as users write them.
     pub fn terms(&self, schema: &Schema) -> Vec<PartitionTerm> {
-        Vec::from_iter(self.fields.iter().map(|field| field.term(schema)))
+        self.fields.iter().map(|field| field.term(schema)).collect()
     }
 }
 

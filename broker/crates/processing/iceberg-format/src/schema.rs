@@ -3,22 +3,15 @@
 use crate::error::{FormatError, Result};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::fmt;
 
 /// The id of a field. It is unique in a table, and never used again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display)]
 #[serde(transparent)]
 pub struct FieldId(pub i32);
 
 impl FieldId {
     /// The id of a new field until [`Schema::assign_ids`] replaces it.
     pub const UNASSIGNED: Self = Self(-1);
-}
-
-impl fmt::Display for FieldId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
 }
 
 /// A type, with the [`Cell`](crate::Cell) that holds its values. `FromStr` parses the names of the primitive types.

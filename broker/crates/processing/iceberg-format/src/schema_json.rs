@@ -1,6 +1,7 @@
 //! The names of types, and the JSON of schemas (appendix C of the specification).
 
 use crate::{Field, FieldId, FormatError, Schema, Type};
+use itertools::Itertools as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::{Value, json};
 use std::fmt;
@@ -31,8 +32,8 @@ impl fmt::Display for Type {
                 write!(f, "map<{}, {}>", key.of, value.of)
             }
             Self::Struct(fields) => {
-                let fields = Vec::from_iter(fields.iter().map(|it| format!("{}: {}", it.name, it.of)));
-                write!(f, "struct<{}>", fields.join(", "))
+                let fields = fields.iter().map(|it| format!("{}: {}", it.name, it.of)).join(", ");
+                write!(f, "struct<{fields}>")
             }
             _ => f.write_str(NAMES.iter().find(|it| it.1 == *self).map_or("", |it| it.0)),
         }
@@ -51,7 +52,7 @@ impl std::str::FromStr for Type {
         };
         let Some(of) = NAMES.iter().find(|it| it.0 == name).map(|it| it.1.clone()).or_else(fixed).or_else(decimal)
         else {
-            let names = Vec::from_iter(NAMES.iter().map(|it| it.0)).join(", ");
+            let names = NAMES.iter().map(|it| it.0).join(", ");
             return Err(FormatError::Invalid(format!(
                 "`{text}` is not a type; use {names}, decimal(P, S) or fixed[N]"
             )));

@@ -82,8 +82,6 @@ pub enum Update {
     RemoveSnapshots { snapshot_ids: Vec<SnapshotId> },
     /// Sets properties.
     SetProperties { updates: BTreeMap<String, String> },
-    /// Removes properties.
-    RemoveProperties { removals: Vec<String> },
 }
 
 /// An atomic change of a table. Its JSON is the body of the REST request.
@@ -220,7 +218,6 @@ impl TableMetadata {
             Update::SetSnapshotRef { ref_name, reference } => self.set_ref(ref_name, reference, added),
             Update::RemoveSnapshots { snapshot_ids } => self.remove_snapshots(&snapshot_ids.iter().copied().collect()),
             Update::SetProperties { updates } => self.properties.extend(updates.clone()),
-            Update::RemoveProperties { removals } => self.properties.retain(|name, _| !removals.contains(name)),
         }
         Ok(())
     }

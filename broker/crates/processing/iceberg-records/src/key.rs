@@ -7,6 +7,7 @@ use crate::read::{self, Reader};
 use crate::shape::Shape;
 use crate::source::Body;
 use crate::{Mode, Options, RecordColumn, RecordError, names};
+use itertools::Itertools as _;
 use json_scan::{Json, Kind};
 use millrace_iceberg_format::{Cell, Field, Rows, Schema, Span, Type};
 use millrace_model::IntoOrdered as _;
@@ -161,7 +162,7 @@ impl KeyPlan {
     }
 
     fn mismatch(&self, is_event: bool) -> RecordError {
-        let names = Vec::from_iter(self.fields.iter().map(|it| it.1.as_str())).join(", ");
+        let names = self.fields.iter().map(|it| it.1.as_str()).join(", ");
         let reason = format!("the key of the record does not consist of the table's key ({names})");
         match is_event {
             true => RecordError::Incompatible(format!(

@@ -329,8 +329,7 @@ fn read_row(
 #[cold]
 fn has_all_values(mapping: &Mapping, record: &OpenedRecord<'_>, reader: &mut Reader<'_>, kept: &[usize]) -> bool {
     let event = &record.event;
-    let [source, ..] = event.origin;
-    let connector = source.and_then(|it| place::text(place::field_of(it, "connector")?));
+    let connector = event.source_field("connector").and_then(place::text);
     if record.has_header(LITERAL) || connector.is_some_and(|name| json_scan::unavailable::logs_whole_rows(&name)) {
         return true;
     }

@@ -10,7 +10,7 @@
 use crate::event::Event;
 use crate::mapping::{OpenedRecord, TableSchema};
 use crate::names::{self, Original};
-use crate::place::{field_of, integer, text};
+use crate::place::{integer, text};
 use crate::shape::{Member, Shape};
 use crate::source::Body;
 use crate::{Content, Options, RecordColumn, RemovedFields, evolve, removals};
@@ -37,13 +37,11 @@ pub(crate) enum Migration {
 
 /// Returns the place of an event in the log of its database. Without one, its time serves.
 pub(crate) fn position_of(record: &OpenedRecord<'_>) -> i64 {
-    let [source, ..] = record.event.origin;
-    source.and_then(|it| integer(field_of(it, "lsn")?)).unwrap_or_else(|| removals::time_of(record))
+    record.event.source_field("lsn").and_then(integer).unwrap_or_else(|| removals::time_of(record))
 }
 
 fn source_text(record: &OpenedRecord<'_>, name: &str) -> String {
-    let [source, ..] = record.event.origin;
-    source.and_then(|it| text(field_of(it, name)?)).unwrap_or_default()
+    record.event.source_field(name).and_then(text).unwrap_or_default()
 }
 
 /// Returns the name of the table that a change event with a schema of its own comes from.
@@ -63,8 +61,7 @@ fn source_says(record: &OpenedRecord<'_>, what: &[u8]) -> bool {
 }
 
 fn is_of_postgres_cdc(event: &Event<'_>) -> bool {
-    let [source, ..] = event.origin;
-    source.and_then(|it| text(field_of(it, "version")?)).is_some_and(|version| version == "millrace")
+    event.source_field("version").and_then(text).is_some_and(|version| version == "millrace")
 }
 
 /// Returns the columns of an event of postgres-cdc in JSON Schema. Its schema still has those that were dropped.
@@ -107,9 +104,8 @@ impl Shard {
     }
 
     fn parts<'a>(record: &OpenedRecord<'a>) -> [Option<&'a [u8]>; 3] {
-        let [source, ..] = record.event.origin;
         ["db", "schema", "table"].map(|name| {
-            let (Body::Avro(_, _, bytes) | Body::Json(bytes) | Body::Plain(bytes)) = field_of(source?, name)?;
+            let (Body::Avro(_, _, bytes) | Body::Json(bytes) | Body::Plain(bytes)) = record.event.source_field(name)?;
             Some(bytes)
         })
     }

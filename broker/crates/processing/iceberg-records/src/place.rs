@@ -30,8 +30,8 @@ impl Place {
     }
 
     pub(crate) fn of_event(event: &Event<'_>, record: &Record<'_>) -> Self {
-        let [source, millis, micros] = event.origin;
-        let position = source.and_then(|it| field_of(it, "lsn")).and_then(integer).or_else(|| integer(micros?));
+        let [_, millis, micros] = event.origin;
+        let position = event.source_field("lsn").and_then(integer).or_else(|| integer(micros?));
         Self {
             time_ms: millis.and_then(integer).unwrap_or(0),
             position: position.unwrap_or(0),
@@ -42,7 +42,15 @@ impl Place {
     }
 }
 
-pub(crate) fn field_of<'a>(source: Body<'a>, name: &str) -> Option<Body<'a>> {
+impl<'a> Event<'a> {
+    /// Returns a field of its `source`.
+    pub fn source_field(&self, name: &str) -> Option<Body<'a>> {
+        let [source, ..] = self.origin;
+        field_of(source?, name)
+    }
+}
+
+fn field_of<'a>(source: Body<'a>, name: &str) -> Option<Body<'a>> {
     match source {
         Body::Avro(model, id, bytes) => {
             let (Shape::Record(record), mut input) = (&model[id].shape, Input(bytes)) else { return None };

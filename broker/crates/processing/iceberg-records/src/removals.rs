@@ -5,7 +5,7 @@
 use crate::Content;
 use crate::mapping::OpenedRecord;
 use crate::names::{self, Version};
-use crate::place::{field_of, integer};
+use crate::place::integer;
 use crate::shape::{Member, Shape};
 use millrace_iceberg_format::{Field, Type};
 use millrace_model::IntoOrdered as _;
@@ -15,8 +15,7 @@ use std::collections::BTreeMap;
 
 /// Returns the time that orders schemas without ids. That of an event's transaction stays if the event is repeated.
 pub(crate) fn time_of(OpenedRecord { record, event, .. }: &OpenedRecord<'_>) -> i64 {
-    let [source, ..] = event.origin;
-    source.and_then(|it| integer(field_of(it, "ts_ms")?)).unwrap_or(record.timestamp.get())
+    event.source_field("ts_ms").and_then(integer).unwrap_or(record.timestamp.get())
 }
 
 /// Notes the version of a record in the columns that it has. Fails if it lacks one that an earlier version has had.

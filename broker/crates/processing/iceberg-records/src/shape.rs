@@ -1,5 +1,6 @@
 //! The types of records in Iceberg's terms, from a schema of any format or from declared columns.
 
+use itertools::Itertools as _;
 use millrace_iceberg_format::{Schema as TableSchema, Type};
 use millrace_model::IntoOrdered as _;
 use millrace_schema::connect::{self, ConnectSchema, Count, Evidence, Kind, Notation};
@@ -96,8 +97,8 @@ impl<'a> Origin<'a> {
     fn layers(self) -> impl Iterator<Item = Self> {
         let inner = |outer: &Self| {
             let Common::Union(branches) = outer.common() else { return None };
-            let mut others = branches.iter().map(|&id| Self { id, ..*outer }).filter(|it| *it.common() != Common::Null);
-            others.next().filter(|_| others.next().is_none())
+            let others = branches.iter().map(|&id| Self { id, ..*outer }).filter(|it| *it.common() != Common::Null);
+            others.exactly_one().ok()
         };
         std::iter::successors(Some(self), inner).take(DEPTH)
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub(crate) const MOST_SCHEMAS: usize = 128;
 
 /// What is known about the keys or the values of one schema.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Source {
     /// A number that no other schema in this cache has had.
     pub serial: u64,
@@ -163,15 +163,8 @@ impl Sources {
 impl Source {
     fn new(schema: &ConnectSchema, origin: Option<Origin<'_>>) -> Self {
         let shape = Shape::of(schema, origin, 0);
-        Self {
-            serial: 0,
-            is_envelope: event::is_envelope(&shape),
-            event_columns: event::hash_of_columns(&shape),
-            shape,
-            inline_name: None,
-            is_direct: false,
-            converters: Vec::new(),
-        }
+        let is_envelope = event::is_envelope(&shape);
+        Self { is_envelope, event_columns: event::hash_of_columns(&shape), shape, ..Self::default() }
     }
 
     fn registered(part: Part, origin: Origin<'_>) -> Self {

@@ -6,7 +6,7 @@
 
 use crate::event::{Action, Event};
 use crate::mapping::OpenedRecord;
-use crate::place::{field_of, integer};
+use crate::place::integer;
 use crate::plan::{FieldPlan, Plan, StructPlan};
 use crate::shape::Form;
 use crate::source::Body;
@@ -16,13 +16,12 @@ use millrace_schema::avro::Input;
 
 /// Returns the LSN of an event, if it is one of Debezium for PostgreSQL.
 pub(crate) fn lsn_of_debezium(event: &Event<'_>) -> Option<i64> {
-    let [source, ..] = event.origin;
-    let version = match field_of(source?, "version")? {
+    let version = match event.source_field("version")? {
         Body::Avro(_, _, bytes) => Input(bytes).prefixed().ok()?,
         Body::Json(json) | Body::Plain(json) => json.strip_prefix(b"\"")?,
     };
     version.first().filter(|it| it.is_ascii_digit())?;
-    integer(field_of(source?, "lsn")?)
+    integer(event.source_field("lsn")?)
 }
 
 /// Returns the LSN that the deletion and the creation for a changed key share. The keys in their headers would not

@@ -182,8 +182,7 @@ impl Writer {
         Box::pin(async move {
             let (mut backoff, mut may_shrink) = (Backoff::new(), true);
             while let Some(attempt) = &self.attempt {
-                let Commit { requirements, updates } = attempt.request.clone();
-                let error = match self.catalog.commit(&self.table, requirements, updates).await {
+                let error = match self.catalog.commit(&self.table, attempt.request.clone()).await {
                     Ok(table) => {
                         self.observe(table).await?;
                         TableError::Invalid("the catalog has confirmed a commit, but has not applied it".to_owned())

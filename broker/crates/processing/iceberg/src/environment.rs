@@ -3,7 +3,7 @@
 use crate::TableError;
 use crate::error::Result;
 use futures::future::BoxFuture;
-use millrace_model::{Clock, Offload, Random, Timestamp};
+use millrace_model::{Clock, Offload, Random, Timestamp, duration_of};
 use millrace_storage::io::Disk;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -116,8 +116,7 @@ pub(crate) struct Moment {
 impl Moment {
     /// Returns the time since `earlier` on the faster clock, so that a clock that is set back delays nothing.
     pub fn since(self, earlier: Self) -> Duration {
-        let ms = self.wall.since(earlier.wall).max(self.monotonic.since(earlier.monotonic));
-        Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+        duration_of(self.wall.since(earlier.wall).max(self.monotonic.since(earlier.monotonic)))
     }
 }
 

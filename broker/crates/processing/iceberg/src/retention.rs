@@ -5,6 +5,7 @@ use crate::contents::LiveFile;
 use crate::positions::FileId;
 use crate::writer::Writer;
 use millrace_iceberg_format::{Literal, PartitionField, PartitionTerm};
+use millrace_model::millis;
 
 impl Writer {
     /// Returns the files of the periods that have ended [`expire_after`](crate::TableOptions::expire_after) ago.
@@ -12,7 +13,7 @@ impl Writer {
         let Some(age) = self.options.expire_after else { return Vec::new() };
         // A clock that has jumped ahead must not delete rows.
         let now = self.storage.environment.clock.earliest();
-        let limit = now.get().saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+        let limit = now.get().saturating_sub(millis(age));
         let column = self.time_column();
         let has_expired = |file: &&LiveFile| match self.period_of(file, column.as_deref()) {
             Some((field, Literal::Integer(period))) => Some(*period) < field.transform.period_of(limit),

@@ -1,6 +1,7 @@
 //! Writes TOML in the layout of the manual's examples.
 
 use super::{ExportedFile, IsRegistered, Owners, safe, short};
+use itertools::Itertools as _;
 use millrace_metadata::PluginReference;
 use millrace_metadata::security::Owner;
 use millrace_secrets::withheld::{PLACEHOLDER, has_placeholder};
@@ -108,10 +109,10 @@ fn name(key: &str) -> String {
 fn inline(value: &Value) -> String {
     match value {
         Value::String(text) => quoted(text),
-        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(inline)).join(", ")),
+        Value::Array(items) => format!("[{}]", items.iter().map(inline).join(", ")),
         Value::Object(fields) if !fields.is_empty() => {
-            let fields = fields.iter().map(|(key, value)| format!("{} = {}", name(key), inline(value)));
-            format!("{{ {} }}", Vec::from_iter(fields).join(", "))
+            let fields = fields.iter().map(|(key, value)| format!("{} = {}", name(key), inline(value))).join(", ");
+            format!("{{ {fields} }}")
         }
         other => other.to_string(),
     }

@@ -1,7 +1,7 @@
 //! What any node does with the tables of a sink for an operator: it lists them, loads them, and sets their offsets.
 
 use super::settings::{IcebergSettings, IcebergTable};
-use super::table::{own_progress, set_offset};
+use super::table::{deadline_of, own_progress, set_offset};
 use crate::connectors::Connectors;
 use crate::error::ConnectError;
 use crate::lake::OpenCatalog;
@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use millrace_client::{GroupOffset, OffsetSpec};
 use millrace_iceberg::{Doubt, Progress, Table, TableError};
 use millrace_iceberg_catalog::{LoadedTable, TableName};
-use millrace_iceberg_records::with_notes_of;
+use millrace_iceberg_records::{Mode, with_notes_of};
 use millrace_metadata::{Connector, INBOXES, Image, inbox_name};
 use millrace_model::{Offset, PartitionId, TopicId};
 use millrace_plugin_host::connector::Failure;
@@ -30,22 +30,17 @@ pub fn iceberg_topics(table: &LoadedTable) -> Result<Vec<(TopicId, String)>, Con
 impl Connectors {
     /// Returns the tables of an Iceberg sink, sorted by name. Other connectors have none.
     pub fn iceberg_tables(&self, image: &Image, connector: &Connector) -> Vec<IcebergTable> {
-        let spec = &connector.spec;
-        if !spec.plugin.is_iceberg() {
+        if !connector.spec.plugin.is_iceberg() {
             return Vec::new();
         }
-        let settings = IcebergSettings::read(&spec.settings, self.lake.column_parser()).0;
-        settings.tables(image, connector, &Owner::new(&self.io, spec))
+        IcebergSettings::of(connector, &self.lake).tables(image, connector, &Owner::new(&self.io, &connector.spec))
     }
 
     /// Returns the time after which no file of a sink's table has a deleted row, unless the sink erases nothing.
     pub fn iceberg_erasure(&self, connector: &Connector, table: &IcebergTable) -> Option<std::time::Duration> {
-        let settings = Arc::new(IcebergSettings::read(&connector.spec.settings, self.lake.column_parser()).0);
-        let settings = settings.of_table(&table.name);
-        let layout =
-            settings.layout_within(super::table::deadline_of(&self.io, table.topics.iter().map(String::as_str)));
-        (layout.maintains && settings.records.mode != millrace_iceberg_records::Mode::Append)
-            .then_some(layout.erase_within)
+        let settings = Arc::new(IcebergSettings::of(connector, &self.lake)).of_table(&table.name);
+        let layout = settings.layout_within(deadline_of(&self.io, table.topics.iter().map(String::as_str)));
+        (layout.maintains && settings.records.mode != Mode::Append).then_some(layout.erase_within)
     }
 
     /// Returns the current version of a table of an Iceberg sink, or `None` if it does not exist.
@@ -91,7 +86,7 @@ pub(super) async fn alter_offsets(
     offsets: &[GroupOffset],
 ) -> Result<(), ConnectError> {
     let image = node.io.cluster.image();
-    let settings = Arc::new(IcebergSettings::read(&sink.spec.settings, node.lake.column_parser()).0);
+    let settings = Arc::new(IcebergSettings::of(sink, &node.lake));
     let open = node.catalog_of(sink).await?;
     let all = node.iceberg_tables(&image, sink);
     for listed @ IcebergTable { name, topics, .. } in &all {

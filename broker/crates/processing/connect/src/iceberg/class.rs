@@ -4,7 +4,7 @@ use super::settings::{IcebergSettings, fields};
 use super::table::TaskContext;
 use super::task::Tables;
 use super::{admin, overdue};
-use crate::class::{ConnectorClass, Described, StoredAndResolved, problem};
+use crate::class::{ConnectorClass, Described, StoredAndResolved};
 use crate::connectors::Connectors;
 use crate::error::ConnectError;
 use crate::feed::Feed;
@@ -14,6 +14,7 @@ use crate::typed::{Converters, Registries};
 use crate::worker::Worker;
 use futures::future::BoxFuture;
 use millrace_client::GroupOffset;
+use millrace_config::client::problem;
 use millrace_connector_config::{Action, Resolved, check_types};
 use millrace_iceberg_catalog::CatalogSettings;
 use millrace_metadata::{Connector, ConnectorKind, Image, PluginReference, Settings};
@@ -64,11 +65,7 @@ impl ConnectorClass for Iceberg {
         overdue::probe(worker)
     }
 
-    fn needs_topic(&self) -> bool {
-        false
-    }
-
-    fn run_task<'a>(&self, worker: &'a mut Worker, _index: u32) -> BoxFuture<'a, Result<(), Failure>> {
+    fn run_task<'a>(&self, worker: &'a mut Worker) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async { Box::pin(prepare(worker)).await?.run().await })
     }
 }

@@ -132,9 +132,6 @@ pub(super) struct Queue {
 
 impl Queue {
     pub fn new(at: TopicPartition, next: Offset, log_ends: (Offset, Offset)) -> Self {
-        let chunks = VecDeque::new();
-        let changes = VecDeque::new();
-        let overtaken = Vec::new();
         Self {
             at,
             next,
@@ -143,11 +140,11 @@ impl Queue {
             is_dry: false,
             is_inside: false,
             log_ends,
-            chunks,
+            chunks: VecDeque::new(),
             bytes: 0,
-            changes,
+            changes: VecDeque::new(),
             last_added: None,
-            overtaken,
+            overtaken: Vec::new(),
         }
     }
 

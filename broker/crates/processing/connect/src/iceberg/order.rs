@@ -172,8 +172,8 @@ impl OpenTable {
             self.transactions.last_end = self.offsets_in(feed);
         }
         let is_enough = move |merge: &Merge| seeks_end && !merge.is_in_transaction(is_marked);
-        let (mut merge, round);
-        merge = std::mem::take(&mut self.merge);
+        let mut merge = std::mem::take(&mut self.merge);
+        let round;
         (round, self.merge) = self.context.io.compute(move || (merge.next_round(&is_enough), merge)).await?;
         for queue in &self.merge.queues {
             let is_full = queue.is_full(self.merge.room);

@@ -1,10 +1,11 @@
 //! The settings of an Iceberg sink, apart from those of its catalog, and the tables that they name.
 
-use crate::class::problem;
+use crate::lake::Lake;
 use crate::owner::Owner;
 use crate::topics::task_of_table;
+use millrace_config::client::{get, problem};
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
-use millrace_config::suggest::nearest;
+use millrace_config::suggest::{did_you_mean, nearest};
 use millrace_config::units;
 use millrace_connector_config::{ConnectorSettings, Converter, Topics, check_types};
 use millrace_iceberg::{TableOptions, ignored_property};
@@ -113,8 +114,7 @@ struct SettingsReader<'a> {
 impl<'a> SettingsReader<'a> {
     /// Returns a setting or its default.
     fn text(&self, key: &str) -> &'a str {
-        let given = self.stored.get(key).map(|text| text.trim()).filter(|text| !text.is_empty());
-        given.or_else(|| FIELDS.iter().find(|field| field.0 == key)?.2).unwrap_or_default()
+        get(self.stored, key).or_else(|| FIELDS.iter().find(|field| field.0 == key)?.2).unwrap_or_default()
     }
 
     fn flag(&self, key: &str) -> bool {
@@ -214,6 +214,11 @@ impl<'a> SettingsReader<'a> {
 }
 
 impl IcebergSettings {
+    /// Reads the config of a sink, without its problems.
+    pub fn of(sink: &Connector, lake: &Lake) -> Self {
+        Self::read(&sink.spec.settings, lake.column_parser()).0
+    }
+
     /// Reads a config as it is stored. Also returns its problems.
     pub fn read(stored: &Settings, column_parser: ColumnParser) -> (Self, Vec<FieldProblem>) {
         let (mut read, mut problems) = Self::read_one(stored, column_parser);
@@ -241,14 +246,13 @@ impl IcebergSettings {
         let (table, own) = key.split_once('.').ok_or("expected tables.NAME.KEY, such as tables.orders.key.columns")?;
         let keys = FIELDS.iter().map(|field| field.0).filter(|key| !SHARED.contains(key));
         if !own.starts_with(PROPERTIES) && !keys.clone().any(|key| key == own) {
-            let hint = nearest(own, keys).map(|near| format!("; did you mean {near}?")).unwrap_or_default();
+            let hint = did_you_mean(own, keys);
             return Err(format!("{own} is no setting that a single table can have{hint}"));
         }
         if let Topics::Named(topics) = &self.common.topics {
             let tables: Vec<_> = topics.iter().map(|topic| self.short_name_of(topic)).collect();
             if !tables.iter().any(|it| it == table) {
-                let near = nearest(table, tables.iter().map(String::as_str));
-                let hint = near.map(|near| format!("; did you mean {near}?")).unwrap_or_default();
+                let hint = did_you_mean(table, tables.iter().map(String::as_str));
                 return Err(format!("none of the topics has the table {table}{hint}"));
             }
         }

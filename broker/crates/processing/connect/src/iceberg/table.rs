@@ -16,7 +16,7 @@ use millrace_iceberg_catalog::TableName;
 use millrace_iceberg_records::{Mapper, with_notes_of};
 use millrace_metadata::{Connector, Image};
 use millrace_metrics::{IcebergMetrics, Metrics, SnapshotSample};
-use millrace_model::{Clock, IntoOrdered as _, LeaderEpoch, Offset, Timestamp, TopicPartition};
+use millrace_model::{Clock, IntoOrdered as _, LeaderEpoch, Offset, Timestamp, TopicPartition, duration_of};
 use millrace_plugin_host::connector::Failure;
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
@@ -90,7 +90,7 @@ impl Stopwatch {
     }
 
     fn elapsed(self, clock: &dyn Clock) -> Duration {
-        self.0.elapsed().max(Duration::from_millis(u64::try_from(clock.now().since(self.1)).unwrap_or(0)))
+        self.0.elapsed().max(duration_of(clock.now().since(self.1)))
     }
 }
 

@@ -10,6 +10,7 @@ use crate::rows::Rows;
 use crate::target::{Exclusions, Flushed, Offer, Receipt, SinkTarget};
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
+use itertools::Itertools as _;
 use millrace_client::OffsetSpec;
 use millrace_iceberg_catalog::TableName;
 use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
@@ -93,7 +94,7 @@ impl Tables {
     }
 
     fn errors(&self) -> String {
-        let mut shown = self.stopped.iter().take(MAX_SHOWN).map(String::as_str).collect::<Vec<_>>().join(". ");
+        let mut shown = self.stopped.iter().take(MAX_SHOWN).join(". ");
         if let more @ 1.. = self.stopped.len().saturating_sub(MAX_SHOWN) {
             shown += &format!(". {more} more tables have stopped");
         }

@@ -18,7 +18,7 @@ use crate::rows::Rows;
 use millrace_client::{OffsetSpec, PartitionRef};
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_iceberg::{CaughtUp, Doubt};
-use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
+use millrace_model::{IntoOrdered as _, Offset, TopicPartition, millis};
 use millrace_plugin_host::connector::Failure;
 use millrace_topic_io::{TopicError, TopicIo};
 use std::ops::Range;
@@ -46,7 +46,7 @@ impl OpenTable {
             let keys = io.broker_keys(&image);
             let settings = |id| TopicSettings::of(image.source(image.topic_by_id(id)?), &keys).ok();
             let compacted = ids.into_iter().filter_map(settings).filter(|it| it.compact);
-            let shortest = compacted.filter_map(|it| i64::try_from(it.delete_retention.as_millis()).ok()).min();
+            let shortest = compacted.map(|it| millis(it.delete_retention)).min();
             let before = std::mem::replace(&mut watch.retention_ms, shortest.unwrap_or(i64::MAX));
             watch.sampled = watch.sampled.filter(|_| before == watch.retention_ms);
             // A longer retention does not help a tombstone whose end compaction has already set.

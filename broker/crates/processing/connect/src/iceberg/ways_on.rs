@@ -1,6 +1,7 @@
 //! The errors of a table, each with the commands that let its connector continue.
 
 use crate::lake::OpenCatalog;
+use itertools::Itertools as _;
 use millrace_iceberg::{Progress, TableError};
 use millrace_iceberg_catalog::TableName;
 use millrace_model::{IntoOrdered as _, Offset, PartitionId, TopicPartition};
@@ -31,10 +32,10 @@ impl WaysOn {
             true => self.connector.clone(),
             false => format!("'{}'", self.connector.replace('\'', r"'\''")),
         };
-        let options = offsets.iter().map(|((topic, partition), offset)| {
+        let mut options = offsets.iter().map(|((topic, partition), offset)| {
             format!("--set {topic}/{partition}={}", offset.map_or_else(|| "null".to_owned(), |it| it.to_string()))
         });
-        let options = Vec::from_iter(options).join(" ");
+        let options = options.join(" ");
         format!("stop the connector, run `millrace connector offsets {name} {options}`, and resume it")
     }
 

@@ -58,12 +58,12 @@ impl ConnectorClass for Mirror {
         false
     }
 
-    fn run_task<'a>(&self, worker: &'a mut Worker, index: u32) -> BoxFuture<'a, Result<(), Failure>> {
-        Box::pin(run(worker, index))
+    fn run_task<'a>(&self, worker: &'a mut Worker) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(run(worker))
     }
 }
 
-async fn run(worker: &mut Worker, index: u32) -> Result<(), Failure> {
+async fn run(worker: &mut Worker) -> Result<(), Failure> {
     let (config, common) = worker.config().await?;
     let (settings, problems) = MirrorSettings::read(&worker.connector.spec.settings, &common);
     if let Some(problem) = problems.first() {
@@ -71,7 +71,8 @@ async fn run(worker: &mut Worker, index: u32) -> Result<(), Failure> {
     }
     let io = Arc::clone(&worker.io);
     let memory = usize::try_from(common.limits.memory).unwrap_or(usize::MAX);
-    let registries = match settings.schemas.is_some() && index == 0 {
+    let share = worker.share();
+    let registries = match settings.schemas.is_some() && share.0 == 0 {
         true => Some(schemas::open(&io, &worker.connector.spec.settings, &config).await?),
         false => None,
     };
@@ -80,7 +81,6 @@ async fn run(worker: &mut Worker, index: u32) -> Result<(), Failure> {
     let (source, target) = if settings.is_inbound { (other, here) } else { (here, other) };
     let producer = worker.claim().await?;
     let saved = SavedOffsets::read(&io, &worker.connector.name).await?;
-    let share = (index, u32::try_from(worker.connector.tasks.len()).unwrap_or(u32::MAX));
     let task = Arc::new(MirrorTask {
         io,
         connector: worker.connector.name.clone(),

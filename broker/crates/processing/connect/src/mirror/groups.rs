@@ -4,10 +4,9 @@ use super::error::MirrorError;
 use super::pair::Topics;
 use super::progress::{PartitionName, Progress};
 use super::task::{MirrorTask, Subject, pause};
-use millrace_client::{Client, ClientError, CoordinatorKind, Destination, GroupOffset, PendingOffsets, check};
+use millrace_client::{Client, ClientError, CoordinatorKind, Destination, GroupOffset, PendingOffsets};
 use millrace_model::{IntoOrdered as _, LeaderEpoch, PartitionId, lock};
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::ListGroupsRequest;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -36,10 +35,8 @@ pub(super) async fn run(task: &MirrorTask) {
 
 /// Copies the groups of one coordinator. An error of one group does not hold up the others.
 async fn copy_from(task: &MirrorTask, topics: &Topics, broker: Destination) -> Result<(), MirrorError> {
-    let listed = task.source.ask(broker, &ListGroupsRequest::default()).await?;
-    check("ListGroups", listed.error_code)?;
-    let of_consumers =
-        listed.groups.iter().filter(|it| ["", "consumer", "streams"].contains(&it.protocol_type.as_str()));
+    let listed = task.source.list_groups(broker).await?;
+    let of_consumers = listed.iter().filter(|it| ["", "consumer", "streams"].contains(&it.protocol_type.as_str()));
     let groups: Vec<_> = of_consumers
         .map(|it| it.group_id.as_str())
         .filter(|it| task.settings.copies_group(it) && task.sees_group(it))

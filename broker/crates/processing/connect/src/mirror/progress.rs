@@ -7,7 +7,6 @@ use millrace_model::{Offset, PartitionId, TopicId};
 use millrace_plugin_host::connector::Failure;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -15,7 +14,8 @@ use tokio::time::Instant;
 const MAX_RUNS: usize = 32;
 
 /// A partition of the source.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{topic}-{partition}")]
 pub(super) struct PartitionName {
     pub topic: Arc<str>,
     pub partition: PartitionId,
@@ -25,12 +25,6 @@ impl PartitionName {
     /// Returns it as the source partition of a connector.
     pub fn json(&self) -> String {
         serde_json::json!({"partition": self.partition.get(), "topic": &*self.topic}).to_string()
-    }
-}
-
-impl fmt::Display for PartitionName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.topic, self.partition)
     }
 }
 

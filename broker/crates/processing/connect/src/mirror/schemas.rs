@@ -81,9 +81,8 @@ async fn import(
     }));
     let mut answer = registry.import(&task.owner.caller, ImportRequest { steps, dry_run: false }).await?;
     answer.skipped.extend(skipped);
-    [&mut answer.conflicts, &mut answer.skipped]
-        .into_iter()
-        .for_each(|notes| notes.retain(|it| !is_promoted(&it.scope)));
+    answer.conflicts.retain(|it| !is_promoted(&it.scope));
+    answer.skipped.retain(|it| !is_promoted(&it.scope));
     Ok(answer)
 }
 

@@ -64,12 +64,9 @@ pub(super) async fn compare(
     loop {
         let open = anchors.iter().zip(&mut verdicts).filter(|(_, verdict)| verdict.is_none());
         let open = open.filter_map(|((partition, anchor), verdict)| {
-            let position = FetchPosition {
-                partition: partition.clone(),
-                offset: Offset::new((*anchor)?.offset),
-                last_epoch: None,
-            };
-            Some((position, ((*anchor)?, verdict)))
+            let anchor = (*anchor)?;
+            let offset = Offset::new(anchor.offset);
+            Some((FetchPosition { partition: partition.clone(), offset, last_epoch: None }, (anchor, verdict)))
         });
         let (positions, open): (Vec<_>, Vec<_>) = open.take(AT_ONCE).unzip();
         if positions.is_empty() {

@@ -2,6 +2,7 @@
 
 use super::registries::{Registries, Target};
 use crate::record_schema::RecordSchema;
+use itertools::Itertools as _;
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas, is_schema_key};
 use millrace_connector_config::{ConnectorSettings, RegistryConverter, SubjectStrategy, Typing};
 use millrace_metadata::ConnectorKind;
@@ -93,7 +94,7 @@ impl Converters {
     /// Returns the value of [`SETTING`].
     pub fn setting(&self) -> String {
         let typed = Part::BOTH.into_iter().filter(|part| self.typing(*part).converter().is_some());
-        Vec::from_iter(typed.map(Part::name)).join(",")
+        typed.map(Part::name).join(",")
     }
 
     /// Returns true if the keys or the values of a topic are converted.

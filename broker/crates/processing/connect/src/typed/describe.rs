@@ -107,11 +107,9 @@ impl Converters {
     ) -> Result<(Rows, Vec<Schemas>), TaskError> {
         let mut found = vec![Schemas::default(); results.sources.len()];
         let mut note = |item: Item<'_>, schema| {
-            found
-                .get_mut(item.row)
-                .into_iter()
-                .zip([schema])
-                .for_each(|([key, value], it)| *item.part.of(key, value) = it);
+            if let Some([key, value]) = found.get_mut(item.row) {
+                *item.part.of(key, value) = schema;
+            }
         };
         let (rows, kept) = if self.settings.typed.transforms_keep_schemas {
             map(&results, effects, usize::MAX, |item, out| match self.unwrap(item, schemas, out) {

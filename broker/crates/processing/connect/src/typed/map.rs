@@ -74,12 +74,7 @@ pub(super) fn map(
                 Mapped::Written => *slot = Some(out.as_slice()),
                 Mapped::Null => *slot = None,
                 Mapped::Refused(reason) => {
-                    let reason = format!("its {} cannot be converted: {reason}", part.name());
-                    effects.refused.push(Refused {
-                        source,
-                        stage: part.of("KEY_CONVERTER", "VALUE_CONVERTER"),
-                        reason,
-                    });
+                    effects.refused.push(Refused::by_converter(source, part, &reason));
                     continue 'rows;
                 }
                 Mapped::Later => {

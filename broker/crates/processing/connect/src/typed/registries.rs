@@ -4,7 +4,7 @@ use crate::dial::GrantedDial;
 use crate::error::TaskError;
 use millrace_access::Caller;
 use millrace_config::HostPort;
-use millrace_config::client::HttpUrl;
+use millrace_config::client::{HttpUrl, problem};
 use millrace_config::kafka_keys::SubjectName;
 use millrace_config::registries::RegistrySettings;
 use millrace_connector_config::{ConnectorSettings, Resolved};
@@ -42,24 +42,21 @@ impl SchemaAccess {
         registry.urls.iter().any(is_own)
     }
 
-    /// Returns a problem for each outside registry of a config that it is not granted.
-    pub(crate) fn missing_grants(
+    /// Returns a problem for the first outside registry of a config that it is not granted.
+    pub(crate) fn missing_grant(
         &self,
         image: &Image,
         settings: &ConnectorSettings,
         granted: &[Address],
-    ) -> Vec<FieldProblem> {
+    ) -> Option<FieldProblem> {
         let registries = settings.typed.parts.iter().filter_map(|part| part.converter()?.registry.as_ref());
-        let urls = registries.filter(|registry| !self.is_own(image, registry)).flat_map(|registry| &registry.urls);
-        let mut missing = urls.filter(|url| !url.address.to_string().parse().is_ok_and(|it| granted.contains(&it)));
-        let problem = |url: &HttpUrl| FieldProblem {
-            field: "grants.network".to_owned(),
-            reason: format!(
-                "the schema registry is missing: add {}, or remove schema.registry.url to use the registry of this cluster",
-                url.address
-            ),
-        };
-        Vec::from_iter(missing.next().map(problem))
+        let mut urls = registries.filter(|registry| !self.is_own(image, registry)).flat_map(|registry| &registry.urls);
+        let missing = urls.find(|url| !url.address.to_string().parse().is_ok_and(|it| granted.contains(&it)))?;
+        let reason = format!(
+            "the schema registry is missing: add {}, or remove schema.registry.url to use the registry of this cluster",
+            missing.address
+        );
+        Some(problem("grants.network", reason))
     }
 }
 

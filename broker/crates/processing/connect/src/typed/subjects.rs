@@ -4,6 +4,7 @@ use super::converters::{Converters, address};
 use super::registries::Target;
 use crate::error::TaskError;
 use crate::record_schema::RecordSchema;
+use itertools::Itertools as _;
 use millrace_config::kafka_keys::SubjectName;
 use millrace_connector_config::{RegistryConverter, SchemaChoice, SchemaFormat};
 use millrace_model::IntoOrdered as _;
@@ -129,9 +130,9 @@ impl Converters {
         }
         // A change event has each column twice.
         let all = changes.iter().map(String::as_str).into_set();
-        let changes =
-            all.iter().filter(|it| !it.contains(" before.") || !all.contains(&*it.replace(" before.", " after.")));
-        let changes = Vec::from_iter(changes.copied()).join(", ");
+        let is_repeated =
+            |change: &str| change.contains(" before.") && all.contains(&*change.replace(" before.", " after."));
+        let changes = all.iter().filter(|it| !is_repeated(it)).join(", ");
         self.registries.fail(format!(
             "the new schema is incompatible with the subject {subject}: {changes:.1000}. If its consumers are ready for that, set \
              the compatibility of the subject to NONE, restart the connector, and set it back; otherwise leave the field out, or \

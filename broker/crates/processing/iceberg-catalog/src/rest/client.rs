@@ -6,7 +6,7 @@
 use super::oauth::{OAuth, Token};
 use crate::catalog::LARGEST_METADATA;
 use crate::location::Location;
-use crate::properties::{Properties, access_key, get, plain_options};
+use crate::properties::{Properties, access_key, plain_options};
 use crate::reach::Context;
 use crate::settings::RestSettings;
 use crate::{CatalogError, CommitError};
@@ -14,14 +14,13 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_bucket::{Network, RequestError, Signer};
 use millrace_config::bucket::CloudOptions;
-use millrace_config::client::HttpUrl;
+use millrace_config::client::{HttpUrl, get};
 use millrace_http_client::header::{self, HeaderMap, HeaderName, HeaderValue};
 use millrace_http_client::{Request, StatusCode};
 use millrace_model::IntoOrdered as _;
 use millrace_secrets::without;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -42,6 +41,8 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 /// A prefix can have several names, and some catalogs send it encoded.
 const IN_PREFIX: &AsciiSet = &ENCODED.remove(b'/').remove(b'%').remove(b':');
 
+#[derive(derive_more::Display)]
+#[display("the catalog at {}", self.settings.uri)]
 pub(super) struct Client {
     context: Arc<Context>,
     network: Network,
@@ -334,11 +335,5 @@ impl Client {
             404 if answer.text("/error/type") == Some(NOT_FOUND) => CatalogError::Unavailable(text),
             _ => CatalogError::Refused(text),
         }
-    }
-}
-
-impl fmt::Display for Client {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the catalog at {}", self.settings.uri)
     }
 }

@@ -7,29 +7,31 @@ mod oauth;
 pub(crate) use client::{encoded, parse_header};
 
 use crate::files::{Lease, locate};
-use crate::properties::{Properties, get};
+use crate::properties::Properties;
 use crate::reach::Context;
 use crate::settings::RestSettings;
 use crate::{Catalog, CatalogError, CommitError, Files, LoadedTable, NewTable, TableName};
 use client::{Answer, Client, Server};
 use futures::future::BoxFuture;
+use itertools::Itertools as _;
+use millrace_config::client::get;
 use millrace_http_client::StatusCode;
-use millrace_iceberg_format::{Field, FieldId, Requirement, TableMetadata, Update};
+use millrace_iceberg_format::{Commit, Field, FieldId, TableMetadata};
 use millrace_model::IntoOrdered as _;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 /// The catalog. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Rest({client})")]
 pub(crate) struct Rest {
     context: Arc<Context>,
     client: Arc<Client>,
 }
 
 fn namespace_path(server: &Server, levels: &[String]) -> String {
-    format!("namespaces/{}", Vec::from_iter(levels.iter().map(|level| encoded(level))).join(&server.separator))
+    format!("namespaces/{}", levels.iter().map(|level| encoded(level)).join(&server.separator))
 }
 
 fn table_path(server: &Server, name: &TableName) -> String {
@@ -177,16 +179,12 @@ impl Catalog for Rest {
         })
     }
 
-    fn commit<'a>(
-        &'a self,
-        table: &'a LoadedTable,
-        requirements: Vec<Requirement>,
-        updates: Vec<Update>,
-    ) -> BoxFuture<'a, Result<LoadedTable, CommitError>> {
+    fn commit<'a>(&'a self, table: &'a LoadedTable, commit: Commit) -> BoxFuture<'a, Result<LoadedTable, CommitError>> {
         Box::pin(async move {
             let (LoadedTable { name, files, .. }, server) = (table, self.client.server().await?);
             let identifier = json!({"namespace": name.namespace(), "name": name.name()});
-            let body = json!({"identifier": identifier, "requirements": requirements, "updates": updates});
+            let body =
+                json!({"identifier": identifier, "requirements": commit.requirements, "updates": commit.updates});
             let answer = self.client.post(server, &table_path(server, name), &body, files.token().await).await?;
             if answer.status.is_success() {
                 return self.table(name, answer, Some(files)).await.map_err(CommitError::Unknown);
@@ -199,11 +197,5 @@ impl Catalog for Rest {
                 _ => CommitError::Failed(error),
             })
         })
-    }
-}
-
-impl fmt::Debug for Rest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Rest({})", self.client)
     }
 }

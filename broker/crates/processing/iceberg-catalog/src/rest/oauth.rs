@@ -3,9 +3,10 @@
 //! Unlike Kafka's clients, Iceberg's send the id and the secret in the form, and some catalogs take them only there.
 
 use super::client::{Answer, encoded};
-use crate::properties::{Properties, get};
+use crate::properties::Properties;
 use bytes::Bytes;
-use millrace_config::client::HttpUrl;
+use itertools::Itertools as _;
+use millrace_config::client::{HttpUrl, get};
 use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -42,11 +43,10 @@ impl OAuth {
             ("audience", get(properties, "audience")),
             ("resource", get(properties, "resource")),
         ];
-        let form =
-            Vec::from_iter(fields.into_iter().filter_map(|(name, text)| Some(format!("{name}={}", encoded(text?)))));
+        let form = fields.into_iter().filter_map(|(name, text)| Some(format!("{name}={}", encoded(text?)))).join("&");
         let url =
             get(properties, "oauth2-server-uri").map_or_else(|| format!("{catalog}/v1/oauth/tokens"), str::to_owned);
-        Some(Self { url: url.parse().ok()?, form: form.join("&").into(), token: Mutex::default() })
+        Some(Self { url: url.parse().ok()?, form: form.into(), token: Mutex::default() })
     }
 
     /// Returns the URL with its query.

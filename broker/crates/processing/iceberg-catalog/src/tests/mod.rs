@@ -81,7 +81,7 @@ async fn append(catalog: &dyn Catalog, table: &LoadedTable, id: i64) -> Result<L
         &table.metadata,
         Snapshot { snapshot_id: SnapshotId(id), sequence_number, ..Snapshot::default() },
     );
-    catalog.commit(table, commit.requirements, commit.updates).await
+    catalog.commit(table, commit).await
 }
 
 #[track_caller]

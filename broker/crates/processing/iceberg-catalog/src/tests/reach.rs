@@ -108,8 +108,8 @@ async fn files_in_a_directory_have_literal_names_and_stay_within_the_grants() {
     let (files, odd) = (&table.files, format!("{data}/k=a%2Fb +é#?/1"));
     files.put(&format!("file://{odd}"), vec!["ab".into(), "c".into()]).await.unwrap();
     let listed = files.list(&format!("file:{data}"), None).await.unwrap();
-    assert_eq!((listed.len(), &listed[0].uri), (1, &format!("file:{odd}")));
-    assert_eq!(files.list(&data, Some(&odd)).await.unwrap(), []);
+    assert_eq!((listed.len(), &listed[0]), (1, &format!("file:{odd}")));
+    assert_eq!(files.list(&data, Some(&odd)).await.unwrap(), [""; 0]);
     assert_eq!(files.read(&odd, 1..3).await.unwrap(), "bc");
     fails(files.read(&odd, 1..4).await, "ends before byte 4");
     fails(files.get(&odd, 2).await, "more than 2 bytes");

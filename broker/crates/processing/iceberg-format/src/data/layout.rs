@@ -46,9 +46,7 @@ impl Storage {
             Self::Fixed(length) => length,
             Self::Variable => 4 + u32::from_le_bytes(*plain.first_chunk()?) as usize,
         };
-        let (value, rest) = plain.split_at_checked(length)?;
-        *plain = rest;
-        Some(value)
+        plain.split_off(..length)
     }
 }
 

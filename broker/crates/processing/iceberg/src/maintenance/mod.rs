@@ -23,7 +23,7 @@ use crate::snapshot::Edit;
 use crate::writer::Writer;
 use crate::{TableError, Warning};
 use expiry::Expiry;
-use millrace_iceberg_format::{Commit, Snapshot, SnapshotId};
+use millrace_iceberg_format::{Snapshot, SnapshotId};
 use millrace_model::{IntoOrdered as _, Timestamp};
 use plan::Plan;
 use rewrite::{Rewriter, Rewritten};
@@ -213,9 +213,9 @@ impl Writer {
         if !snapshot_ids.is_empty() {
             self.maintenance.first_seen.retain(|id, _| !snapshot_ids.contains(id));
             self.maintenance.swept_at = None;
-            let Commit { requirements, updates } = expiry::request(&self.table.metadata, &snapshot_ids);
+            let request = expiry::request(&self.table.metadata, &snapshot_ids);
             self.loaded_at = None;
-            let table = self.catalog.commit(&self.table, requirements, updates).await.map_err(commit_error)?;
+            let table = self.catalog.commit(&self.table, request).await.map_err(commit_error)?;
             self.observe(table).await?;
         }
         Ok(snapshot_ids.len())

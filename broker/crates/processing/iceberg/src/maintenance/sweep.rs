@@ -155,10 +155,10 @@ impl Sweep {
         loop {
             let page = patiently(&|| storage.files.list(&storage.location, after.as_deref())).await?;
             let Some(last) = page.last() else { return Ok(listing) };
-            after = Some(last.uri.clone());
+            after = Some(last.clone());
             let mut garbage = Vec::new();
             for (path, uri) in
-                page.into_iter().map(|it| (self.path_of(&it.uri), it.uri)).filter(|it| !needed.contains(&it.0))
+                page.into_iter().map(|uri| (self.path_of(&uri), uri)).filter(|it| !needed.contains(&it.0))
             {
                 let is_metadata = path.strip_prefix("metadata/").is_some_and(|name| !name.contains('/'));
                 match Author::of(&path) {

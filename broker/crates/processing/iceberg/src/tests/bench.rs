@@ -7,7 +7,7 @@ use millrace_bucket::sim::SimStore;
 use millrace_iceberg_catalog::{
     Catalog, CatalogError, CommitError, LoadedTable, NewTable, Seams, TableName, warehouse_in,
 };
-use millrace_iceberg_format::{Requirement, Update};
+use millrace_iceberg_format::{Commit, Update};
 use millrace_model::{Clock, Offload, Random, Timestamp, lock};
 use millrace_storage::io::sim::SimDisk;
 use std::collections::BTreeMap;
@@ -140,21 +140,16 @@ impl Catalog for Bench {
         self.warehouse.create(name, table)
     }
 
-    fn commit<'a>(
-        &'a self,
-        table: &'a LoadedTable,
-        requirements: Vec<Requirement>,
-        updates: Vec<Update>,
-    ) -> BoxFuture<'a, Result<LoadedTable, CommitError>> {
+    fn commit<'a>(&'a self, table: &'a LoadedTable, commit: Commit) -> BoxFuture<'a, Result<LoadedTable, CommitError>> {
         if let Some((_, error)) = lock(&self.refusal).clone().filter(|it| table.metadata.snapshots.len() >= it.0)
-            && updates.iter().any(|it| matches!(it, Update::AddSnapshot { .. }))
+            && commit.updates.iter().any(|it| matches!(it, Update::AddSnapshot { .. }))
         {
             return Box::pin(async { Err(error.into()) });
         }
         let (warehouse, table) = (self.warehouse.clone(), table.clone());
         let after = async move |delay| {
             sleep(delay).await;
-            warehouse.commit(&table, requirements, updates).await
+            warehouse.commit(&table, commit).await
         };
         let Some(mishap) = lock(&self.mishap).take() else { return Box::pin(after(Duration::ZERO)) };
         self.count(&format!("{mishap:?}"), 1);
