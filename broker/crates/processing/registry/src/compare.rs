@@ -2,6 +2,7 @@
 
 use crate::contract::property;
 use crate::{Parser, RegistryError};
+use itertools::Itertools as _;
 use millrace_metadata::schemas::{Compatibility, Definition, Schemas, SubjectConfig, Version};
 use millrace_model::IntoOrdered as _;
 use millrace_schema::{Incompatibility, Schema, Type};
@@ -37,7 +38,7 @@ impl fmt::Display for Conflict {
         write!(f, "the subject {:?}, whose level is {}: ", self.subject, self.level.name())?;
         let backward = self.backward.iter().map(|it| format!("with the new schema as the reader: {}", it.description));
         let forward = self.forward.iter().map(|it| format!("with the old schema as the reader: {}", it.description));
-        f.write_str(&Vec::from_iter(self.reserved.iter().cloned().chain(backward).chain(forward).take(10)).join("; "))
+        f.write_str(&self.reserved.iter().cloned().chain(backward).chain(forward).take(10).join("; "))
     }
 }
 

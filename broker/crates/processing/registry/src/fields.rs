@@ -3,6 +3,7 @@
 use crate::handle::Lane;
 use crate::{Registry, RegistryError};
 use futures::future::BoxFuture;
+use itertools::Itertools as _;
 use millrace_access::Caller;
 use millrace_metadata::Image;
 use millrace_metadata::schemas::StoredSchema;
@@ -64,7 +65,7 @@ pub fn field_changes(old: Option<&Schema>, new: &Schema) -> Vec<FieldChange> {
 /// Returns the types that a whole value can have, by their names.
 fn roots(schema: &Schema) -> BTreeMap<&str, TypeId> {
     let count = if schema.format() == Format::Protobuf { i32::MAX } else { 1 };
-    let all = (0..count).map_while(|index| if count == 1 { schema.root(&[]).ok() } else { schema.root(&[index]).ok() });
+    let all = (0..count).map_while(|index| schema.root(&[index]).ok());
     all.map(|root| (schema.record_name(root).unwrap_or_default(), root)).into_map()
 }
 
@@ -74,7 +75,7 @@ fn describe(types: &Types, id: TypeId, depth: usize) -> String {
         Type::Record { name, .. } if !name.is_empty() => name.clone(),
         Type::Array(item) => format!("array of {}", inner(item)),
         Type::Map(value) => format!("map of {}", inner(value)),
-        Type::Union(all) => Vec::from_iter(all.iter().take(DESCRIBED.1).map(inner)).join(" or "),
+        Type::Union(all) => all.iter().take(DESCRIBED.1).map(inner).join(" or "),
         Type::Enum(symbols) if symbols.len() > DESCRIBED.1 => format!("enum of {} symbols", symbols.len()),
         Type::Enum(symbols) => format!("enum({})", symbols.join(", ")),
         Type::Integer { bits, is_signed: false } => format!("uint{bits}"),

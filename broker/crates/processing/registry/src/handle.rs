@@ -168,9 +168,7 @@ impl Registry {
         request: Registration,
         deleted: Deleted,
     ) -> BoxFuture<'a, Result<Version, RegistryError>> {
-        Box::pin(async move {
-            self.run_current(Lane::Checks, caller, move |reader| reader.look_up(&request, deleted).cloned()).await
-        })
+        Box::pin(self.run_current(Lane::Checks, caller, move |reader| reader.look_up(&request, deleted).cloned()))
     }
 
     /// Compares the schema of a request with one version of its subject (−1 is the latest), or else with those that its level demands.
@@ -183,9 +181,7 @@ impl Registry {
         request: Registration,
         version: Option<i32>,
     ) -> BoxFuture<'a, Result<Option<Conflict>, RegistryError>> {
-        Box::pin(
-            async move { self.run_current(Lane::Checks, caller, move |reader| reader.check(&request, version)).await },
-        )
+        Box::pin(self.run_current(Lane::Checks, caller, move |reader| reader.check(&request, version)))
     }
 }
 

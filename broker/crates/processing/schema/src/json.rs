@@ -4,6 +4,7 @@ use crate::ValueError;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_PAD_INDIFFERENT, URL_SAFE_PAD_INDIFFERENT};
 use json_scan::{Json, Kind, Scanner};
+use num_bigint::{BigInt, Sign};
 use std::borrow::Cow;
 
 /// Appends a string with its quotes. `text` is UTF-8.
@@ -95,6 +96,20 @@ pub(crate) fn write_float(number: impl zmij::Float + Into<f64> + Copy, out: &mut
     }
 }
 
+/// Returns a decimal without an exponent. `unscaled` is in big-endian two's complement. The caller must limit both arguments.
+pub(crate) fn decimal_text(unscaled: &[u8], scale: i32) -> String {
+    let number = BigInt::from_signed_bytes_be(unscaled);
+    let places = scale.unsigned_abs() as usize;
+    let mut text = number.magnitude().to_string();
+    if scale > 0 {
+        text.insert_str(0, &"0".repeat((places + 1).saturating_sub(text.len())));
+        text.insert(text.len() - places, '.');
+    } else if number.sign() != Sign::NoSign {
+        text.push_str(&"0".repeat(places));
+    }
+    if number.sign() == Sign::Minus { format!("-{text}") } else { text }
+}
+
 /// Appends bytes as a string in Base64.
 pub fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
@@ -108,15 +123,28 @@ pub fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
 /// Returns the error for JSON of another kind than `expected`, which is a name with its article.
 #[cold]
 pub fn mismatch(expected: &str, found: Kind) -> ValueError {
-    let found = match found {
+    ValueError::new(format!("expected {expected}, found {}", name_of(found)))
+}
+
+const fn name_of(kind: Kind) -> &'static str {
+    match kind {
         Kind::Object => "an object",
         Kind::Array => "an array",
         Kind::String => "a string",
         Kind::Number => "a number",
         Kind::True | Kind::False => "a boolean",
         Kind::Null => "null",
-    };
-    ValueError::new(format!("expected {expected}, found {found}"))
+    }
+}
+
+/// Enters the next value, which must be an object or an array of this kind.
+#[inline]
+pub(crate) fn enter<'s, 'j>(scanner: &'s mut Scanner<'j>, kind: Kind) -> Result<&'s mut Scanner<'j>, ValueError> {
+    match scanner.kind()? {
+        found if found == kind => scanner.enter()?,
+        found => return Err(mismatch(name_of(kind), found)),
+    }
+    Ok(scanner)
 }
 
 /// Like [`Json::content_bytes`], but faster for the short strings of most records.

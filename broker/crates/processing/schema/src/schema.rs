@@ -5,7 +5,6 @@ use crate::json_schema::JsonSchema;
 use crate::protobuf::ProtobufSchema;
 use crate::{SchemaError, Type, TypeId, Types, ValueError, limits};
 use json_scan::types::Field as Described;
-use std::fmt;
 
 /// The language of a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -125,18 +124,14 @@ pub(crate) trait Codec {
 }
 
 /// A valid schema, with all that it refers to.
+#[derive(derive_more::Debug)]
+#[debug("Schema({:?})", self.format())]
 pub struct Schema(pub(crate) Parsed);
 
 pub(crate) enum Parsed {
     Avro(Box<AvroSchema>),
     Protobuf(Box<ProtobufSchema>),
     Json(Box<JsonSchema>),
-}
-
-impl fmt::Debug for Schema {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Schema").field(&self.format()).finish()
-    }
 }
 
 impl Schema {

@@ -46,9 +46,9 @@ impl Types {
     }
 
     /// Returns these types and all that contain one of them.
-    pub(crate) fn containing(&self, mut open: Vec<TypeId>) -> BTreeSet<TypeId> {
+    pub(crate) fn containing(&self, starts: Vec<TypeId>) -> BTreeSet<TypeId> {
         let mut parents = BTreeMap::<TypeId, Vec<TypeId>>::new();
-        for (id, outer) in self.iter().enumerate().filter(|_| !open.is_empty()) {
+        for (id, outer) in self.iter().enumerate().filter(|_| !starts.is_empty()) {
             let inner = match outer {
                 Type::Array(inner) | Type::Map(inner) => vec![*inner],
                 Type::Union(branches) => branches.clone(),
@@ -57,14 +57,19 @@ impl Types {
             };
             inner.into_iter().for_each(|inner| parents.entry(inner).or_default().push(TypeId(id)));
         }
-        let mut found = BTreeSet::new();
-        while let Some(id) = open.pop() {
-            if found.insert(id) {
-                open.extend(parents.remove(&id).unwrap_or_default());
-            }
-        }
-        found
+        with_ancestors(starts, parents)
     }
+}
+
+/// Returns some nodes of a graph and all that lead to them. The graph can have circles and long chains.
+pub(crate) fn with_ancestors<T: Copy + Ord>(mut open: Vec<T>, mut parents: BTreeMap<T, Vec<T>>) -> BTreeSet<T> {
+    let mut found = BTreeSet::new();
+    while let Some(node) = open.pop() {
+        if found.insert(node) {
+            open.extend(parents.remove(&node).unwrap_or_default());
+        }
+    }
+    found
 }
 
 /// The unit of a time.

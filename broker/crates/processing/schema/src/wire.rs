@@ -11,7 +11,6 @@
 
 use crate::avro::{write_length, write_long};
 use crate::{ValueError, limits};
-use std::fmt;
 use uuid::Uuid;
 
 /// The key or the value of a record.
@@ -50,21 +49,12 @@ impl Part {
 }
 
 /// How a record names a schema.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub enum SchemaId {
     /// By its id, which is unique within a context.
     Number(i32),
     /// By its GUID.
     Guid(Uuid),
-}
-
-impl fmt::Display for SchemaId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Number(id) => id.fmt(f),
-            Self::Guid(guid) => guid.fmt(f),
-        }
-    }
 }
 
 /// Returns the id with which a frame begins, and the bytes after it.

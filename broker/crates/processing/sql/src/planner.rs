@@ -105,7 +105,7 @@ impl<'a> Planner<'a> {
 
 /// Converts a duration to at most [`MAX_DURATION`] milliseconds.
 pub(crate) fn milliseconds(duration: Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX).min(MAX_DURATION)
+    millrace_model::millis(duration).min(MAX_DURATION)
 }
 
 /// Writes milliseconds in the largest unit that divides them, as topic files have durations.

@@ -2,6 +2,7 @@
 
 use super::{Network, OutsideCatalog, Rest};
 use futures::future::BoxFuture;
+use itertools::Itertools as _;
 use millrace_config::registries::{BUILT_IN, Registries, RegistrySettings};
 use millrace_model::{IntoOrdered as _, Offload, join_all};
 use millrace_peer::TcpDial;
@@ -42,7 +43,7 @@ impl OutsideRegistries {
     pub fn choose(&self, name: Option<&str>) -> Result<Option<&OutsideCatalog>, CatalogError> {
         let Some(name) = name.or(self.default.as_deref()).filter(|name| *name != BUILT_IN) else { return Ok(None) };
         self.named.get(name).map(|(_, catalog)| Some(catalog)).ok_or_else(|| {
-            let known = Vec::from_iter(self.named.keys().map(String::as_str).chain([BUILT_IN])).join(", ");
+            let known = self.named.keys().map(String::as_str).chain([BUILT_IN]).join(", ");
             CatalogError::Unavailable(format!(
                 "the node file has no [[schema-registry]] with the name {name:.100?}; add it on every node, or set \
                  millrace.schema.registry to one of: {known}"

@@ -4,6 +4,7 @@ use super::rest::{Reply, Transport};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use itertools::Itertools as _;
 use millrace_config::client::{Account, HttpUrl};
 use millrace_config::registries::{RegistryLogin, RegistrySettings};
 use millrace_http_client::{Connection, Request, full, read_body};
@@ -12,7 +13,6 @@ use millrace_peer::Dial;
 use millrace_schema::{CatalogError, Fetch};
 use millrace_secrets::without;
 use std::error::Error;
-use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -28,7 +28,9 @@ const KEPT: (usize, Duration) = (8, Duration::from_secs(10));
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// Sends requests to the addresses of a registry, first to the one that has answered last. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug, derive_more::Display)]
+#[debug("Network({})", self)]
+#[display("{}", self.0.settings.urls.iter().join(","))]
 pub struct Network(Arc<Shared>);
 
 struct Shared {
@@ -151,17 +153,5 @@ impl Transport for Network {
     fn send(&self, method: &'static str, path: String, body: Vec<u8>) -> Fetch<Reply> {
         let shared = Arc::clone(&self.0);
         Box::pin(async move { shared.send(method, &path, body.into()).await })
-    }
-}
-
-impl fmt::Display for Network {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&Vec::from_iter(self.0.settings.urls.iter().map(ToString::to_string)).join(","))
-    }
-}
-
-impl fmt::Debug for Network {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Network({self})")
     }
 }

@@ -88,14 +88,9 @@ struct ErrorBody {
 }
 
 /// A client of one registry. Cheap to clone.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Display)]
+#[display("the registry at {}", self.0)]
 pub struct Rest(Arc<dyn Transport>);
-
-impl fmt::Display for Rest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the registry at {}", self.0)
-    }
-}
 
 impl Rest {
     /// Creates the client.

@@ -2,9 +2,9 @@
 //!
 //! Such an *absent* field takes no bytes. So the schema still reads and writes the payloads of the earlier version.
 
+use super::AvroSchema;
 use super::binary::Input;
 use super::model::{Field, Model, Node, Shape};
-use super::{AvroSchema, ambiguous};
 use crate::{TypeId, ValueError};
 use std::collections::BTreeMap;
 
@@ -21,8 +21,7 @@ impl AvroSchema {
     pub fn with_absent(&self, added: &[AddedField<'_>]) -> Option<Self> {
         let mut model = self.model.clone();
         let count = added.iter().filter_map(|field| model.add_absent(field)).count();
-        let types = (count > 0).then(|| model.types())?;
-        Some(Self { ambiguous: ambiguous(&model, &types), types, model })
+        (count > 0).then(|| Self::new(model))
     }
 }
 

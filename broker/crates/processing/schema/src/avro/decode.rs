@@ -2,9 +2,8 @@
 
 use super::binary::{Blocks, Input, not_utf8};
 use super::decimal::Stored;
-use super::logical::Logical;
 use super::model::{Model, Node, Record, Shape};
-use crate::{FieldEnd, TypeId, ValueError, json, limits};
+use crate::{FieldEnd, Type, TypeId, ValueError, json, limits};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
@@ -64,15 +63,15 @@ pub fn append_json(model: &Model, id: TypeId, input: &mut Input<'_>, json: &mut 
 
 /// Reads the content of bytes or of a fixed.
 pub(super) fn binary<const WRITES: bool>(node: &Node, bytes: &[u8], json: &mut Vec<u8>) -> Result<(), ValueError> {
-    let decimal = match node.logical {
-        Some(Logical::Decimal { scale, .. }) => Some(Stored::new(bytes, scale.into())?),
-        Some(Logical::BigDecimal) => Some(Stored::big(bytes)?),
+    let decimal = match node.logical.as_deref() {
+        Some(&Type::Decimal { scale: Some(scale), .. }) => Some(Stored::new(bytes, scale.into())?),
+        Some(Type::Decimal { scale: None, .. }) => Some(Stored::big(bytes)?),
         _ => None,
     };
     match decimal {
         _ if !WRITES => {}
         Some(decimal) => decimal.write_json(json),
-        None if let (Some(Logical::Uuid), Ok(uuid)) = (node.logical, bytes.try_into()) => {
+        None if let (true, Ok(uuid)) = (node.is_uuid(), bytes.try_into()) => {
             json::write_text(Uuid::from_bytes(uuid).hyphenated().encode_lower(&mut [0; 36]).as_bytes(), json);
         }
         None => json::write_bytes(bytes, json),

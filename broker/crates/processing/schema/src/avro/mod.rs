@@ -58,8 +58,12 @@ impl AvroSchema {
             )));
         }
         prepare(&mut model)?;
+        Ok(Self::new(model))
+    }
+
+    fn new(model: Model) -> Self {
         let types = model.types();
-        Ok(Self { ambiguous: ambiguous(&model, &types), types, model })
+        Self { ambiguous: ambiguous(&model, &types), types, model }
     }
 
     /// Returns the same schema with other names for some fields.
@@ -70,8 +74,7 @@ impl AvroSchema {
                 record.rename(*at, name);
             }
         }
-        let types = model.types();
-        Self { ambiguous: ambiguous(&model, &types), types, model }
+        Self::new(model)
     }
 
     /// Returns the JSON of the default of a record's field.

@@ -1,6 +1,5 @@
 //! A parsed schema: a list of types that name each other by position. It has what reading and writing values needs at hand.
 
-use super::logical::Logical;
 use super::tree::{Members, Tree, member};
 use crate::{Type, TypeId, Types};
 use json_scan::Kind;
@@ -30,7 +29,8 @@ impl std::ops::Index<TypeId> for Model {
 pub struct Node {
     /// What decides its bytes.
     pub shape: Shape,
-    pub(super) logical: Option<Logical>,
+    /// A `decimal` has a precision and a scale, and a `big-decimal` has neither.
+    pub(super) logical: Option<Box<Type>>,
     /// A record, an enum and a fixed have one.
     pub(super) title: Option<Box<Title>>,
     /// The attributes that Avro does not reserve, in their order.
@@ -200,12 +200,16 @@ impl Node {
         self.title.as_ref().map_or(self.shape.keyword(), |title| &title.name.0)
     }
 
-    pub(super) const fn is_decimal(&self) -> bool {
-        matches!(self.logical, Some(Logical::Decimal { .. } | Logical::BigDecimal))
+    pub(super) fn is_decimal(&self) -> bool {
+        matches!(self.logical.as_deref(), Some(Type::Decimal { .. }))
+    }
+
+    pub(super) fn is_uuid(&self) -> bool {
+        matches!(self.logical.as_deref(), Some(Type::Uuid))
     }
 
     /// Returns the kinds of JSON that can be its values.
-    pub const fn kinds(&self) -> &'static [Kind] {
+    pub fn kinds(&self) -> &'static [Kind] {
         match self.shape {
             Shape::Null => &[Kind::Null],
             Shape::Boolean => &[Kind::True, Kind::False],
@@ -221,7 +225,7 @@ impl Node {
 
     fn common_type(&self, model: &Model) -> Type {
         match &self.shape {
-            _ if let Some(logical) = self.logical => logical.common_type(),
+            _ if let Some(logical) = self.logical.as_deref() => logical.clone(),
             Shape::Null => Type::Null,
             Shape::Boolean => Type::Boolean,
             Shape::Int => Type::Integer { bits: 32, is_signed: true },

@@ -2,7 +2,7 @@
 //!
 //! A name can be used before its definition. It then gets its position at once, and the definition fills that later.
 
-use super::logical::Logical;
+use super::logical;
 use super::model::{Enum, Field, Model, Name, Node, PRIMITIVES, Positions, Record, Shape, Title, Union};
 use super::tree::{self, Members, Tree};
 use crate::{Reference, SchemaError, TypeId, limits};
@@ -145,14 +145,12 @@ impl Parser {
 
     fn field(&mut self, tree: &Tree, name: &str, is_first: bool, space: Option<&str>) -> Result<Field, SchemaError> {
         let of = self.any(required(tree, "type", "a type", Some)?, space)?;
-        let order = match tree.get("order").map(|order| order.text().map(str::to_ascii_lowercase)) {
-            None => None,
-            Some(order) => match order.as_deref() {
-                Some("ascending") => None,
-                Some("descending") => Some("descending"),
-                Some("ignore") => Some("ignore"),
-                _ => return Err(invalid!("\"order\" must be ascending, descending or ignore")),
-            },
+        let order = tree.get("order").map(|order| order.text().unwrap_or_default().to_ascii_lowercase());
+        let order = match order.as_deref() {
+            None | Some("ascending") => None,
+            Some("descending") => Some("descending"),
+            Some("ignore") => Some("ignore"),
+            Some(_) => return Err(invalid!("\"order\" must be ascending, descending or ignore")),
         };
         let default = match (tree.get("default"), &self.model[of].shape) {
             (Some(Tree::Text(text)), Shape::Float | Shape::Double) => {
@@ -196,7 +194,7 @@ fn primitive(name: &str) -> Option<TypeId> {
 fn node(shape: Shape, title: Option<Title>, tree: &Tree) -> Node {
     let mut properties = properties(tree, &OF_TYPES);
     properties.retain(|(name, _)| name != "default" || !matches!(shape, Shape::Enum(_)));
-    Node { logical: Logical::of(&shape, &properties), shape, title: title.map(Box::new), properties }
+    Node { logical: logical::of(&shape, &properties).map(Box::new), shape, title: title.map(Box::new), properties }
 }
 
 fn symbols(tree: &Tree) -> Result<Shape, SchemaError> {

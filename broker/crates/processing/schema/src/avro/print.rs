@@ -3,11 +3,10 @@
 //! A named type is defined where it is first used. The outermost types of references are only named.
 
 use super::defaults::Comparison;
-use super::logical::Logical;
 use super::model::{Field, Model, Name, Node, Shape, Title};
 use super::tree::{self, Members, Tree};
 use crate::jackson::java_order;
-use crate::{TypeId, limits};
+use crate::{Type, TypeId, limits};
 use millrace_model::SharedSort as _;
 use std::collections::BTreeSet;
 
@@ -71,7 +70,7 @@ impl Printer<'_> {
             _ => (None, None),
         };
         let attributes = [("type", Some(node.shape.keyword().into())), ("items", items), ("values", values)];
-        Some(Tree::Object(members(attributes, self.properties(&node.properties, node.logical))))
+        Some(Tree::Object(members(attributes, self.properties(&node.properties, node.logical.as_deref()))))
     }
 
     fn named(&mut self, node: &Node, title: &Title, outer: Option<&str>, depth: usize) -> Option<Tree> {
@@ -94,7 +93,7 @@ impl Printer<'_> {
             content,
             ("default", default.map(Tree::from)),
         ];
-        let mut members = members(attributes, self.properties(&node.properties, node.logical));
+        let mut members = members(attributes, self.properties(&node.properties, node.logical.as_deref()));
         let mut aliases: Vec<_> = title.aliases.iter().map(|alias| (title.spell(alias), alias)).collect();
         if self.is_normalized {
             aliases.shared_sort_by(|(one, _), (other, _)| java_order(one, other));
@@ -127,14 +126,14 @@ impl Printer<'_> {
         Some(Tree::Object(members(attributes, self.properties(&field.properties, None))))
     }
 
-    fn properties(&self, properties: &Members, logical: Option<Logical>) -> Members {
+    fn properties(&self, properties: &Members, logical: Option<&Type>) -> Members {
         if !self.is_normalized {
             return properties.clone();
         }
         let leading: &[&str] = match logical {
             None => &[],
-            Some(Logical::Decimal { scale: 0, .. }) => &["logicalType", "precision"],
-            Some(Logical::Decimal { .. }) => &["logicalType", "precision", "scale"],
+            Some(Type::Decimal { scale: Some(0), .. }) => &["logicalType", "precision"],
+            Some(Type::Decimal { scale: Some(_), .. }) => &["logicalType", "precision", "scale"],
             Some(_) => &["logicalType"],
         };
         let mut sorted = tree::sorted(properties);

@@ -3,6 +3,7 @@
 use super::{ConnectSchema, Kind, Notation, adjusted, squashed};
 use super::{DATE, NULL_OF, NUMBER, ORIGINAL_NAME, PRECISION, SCALE, TIME, TIMESTAMP, VARIABLE_DECIMAL};
 use crate::{Format, SchemaError};
+use itertools::Itertools as _;
 use millrace_model::IntoOrdered as _;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,7 +53,7 @@ impl ConnectSchema {
             (Format::Avro, "") => "io.confluent.connect.avro.ConnectDefault".to_owned(),
             (_, "") => "ConnectDefault1".to_owned(),
             (Format::Json, name) => name.to_owned(),
-            (_, name) => Vec::from_iter(name.split('.').map(adjusted)).join("."),
+            (_, name) => name.split('.').map(adjusted).join("."),
         }
     }
 

@@ -63,18 +63,14 @@ impl ConnectSchema {
         };
         let mut fields = Vec::from_iter(all.iter().map(evolve));
         if format != Format::Json {
-            let labels = labels(&all, format).into_iter();
-            fields
-                .iter_mut()
-                .zip(labels)
-                .for_each(|(field, label)| field.label = Some(label).filter(|it| *it != field.field));
+            for (field, label) in fields.iter_mut().zip(labels(&all, format)) {
+                field.label = Some(label).filter(|it| *it != field.field);
+            }
         }
         if format == Format::Protobuf {
-            let numbers = numbers(&all, latest).into_iter().map(|number| number.to_string());
-            fields
-                .iter_mut()
-                .zip(numbers)
-                .for_each(|(field, number)| drop(field.parameters.insert(NUMBER.into(), number)));
+            for (field, number) in fields.iter_mut().zip(numbers(&all, latest)) {
+                field.parameters.insert(NUMBER.into(), number.to_string());
+            }
         }
         fields
     }

@@ -38,14 +38,7 @@ pub fn scaled(value: Json<'_>, scale: Option<i32>) -> Result<String, ValueError>
     let scale = scale.filter(|scale| scale.unsigned_abs() as usize <= MOST_DIGITS && bytes.len() <= MOST_DIGITS / 2);
     let scale = scale
         .ok_or_else(|| ValueError::new(format!("a decimal needs a scale, and has {MOST_DIGITS} digits at most")))?;
-    let (number, places) = (BigInt::from_signed_bytes_be(&bytes).to_string(), scale.unsigned_abs() as usize);
-    if scale <= 0 {
-        return Ok(if number == "0" { number } else { number + &"0".repeat(places) });
-    }
-    let (sign, digits) = number.split_at(usize::from(number.starts_with('-')));
-    let digits = "0".repeat((places + 1).saturating_sub(digits.len())) + digits;
-    let (whole, fraction) = digits.split_at(digits.len() - places);
-    Ok(format!("{sign}{whole}.{fraction}"))
+    Ok(json::decimal_text(&bytes, scale))
 }
 
 fn out_of_range() -> ValueError {

@@ -5,6 +5,7 @@ use crate::protobuf::wire::{self, WireType};
 use crate::{Format, Schema, limits};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use itertools::Itertools as _;
 use millrace_model::IntoOrdered as _;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -104,7 +105,7 @@ impl Notes {
 
     /// Reads a `DescriptorProto`.
     fn add_message(&mut self, message: &[u8], scope: &str) {
-        let name = Vec::from_iter([scope, &string(message, 1)].into_iter().filter(|it| !it.is_empty())).join(".");
+        let name = [scope, &string(message, 1)].into_iter().filter(|it| !it.is_empty()).join(".");
         parts(message, 3).for_each(|nested| self.add_message(nested, &name));
         self.records.insert(name, parts(message, 2).map(|field| (string(field, 1), field_note(field))).into_map());
     }

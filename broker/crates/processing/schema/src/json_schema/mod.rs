@@ -88,7 +88,7 @@ impl Codec for JsonSchema {
     }
 
     fn validate(&self, _: TypeId, payload: &[u8]) -> Result<(), ValueError> {
-        walk::validate(&self.graph, &payload::read(payload)?, payload.len())
+        walk::validate(&self.graph, Graph::ROOT, &payload::read(payload)?, payload.len())
     }
 
     fn decode(&self, _: TypeId, payload: &[u8], json: &mut Vec<u8>) -> Result<(), ValueError> {

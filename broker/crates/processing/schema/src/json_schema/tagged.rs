@@ -3,13 +3,14 @@
 //! Invariant: a subschema counts unless the value is known not to take it.
 
 use super::graph::{Combinator, Graph, Kind, Node, NodeId};
-use super::types::{Reach, alternatives, declared, edges, elements, properties, unnamed_fields};
+use super::payload;
+use super::types::{Reach, alternatives, declared, dynamic_targets, edges, elements, properties, unnamed_fields};
 use super::walk::Walk;
-use super::{JsonSchema, payload};
 use crate::schema::Parsed;
 use crate::tagged::cursor::{Paths, TagCursor, Walked};
 use crate::tagged::marks::{MOST_NAMES, MOST_STEPS};
 use crate::tagged::pattern::matches;
+use crate::types::with_ancestors;
 use crate::{Registered, ValueError};
 use millrace_model::IntoOrdered as _;
 use serde_json::Value;
@@ -50,12 +51,7 @@ impl Tagged {
                 .into_iter()
                 .for_each(|inner| parents.entry(inner).or_default().push(id));
         }
-        let (mut open, mut leading) = (Vec::from_iter(tags.keys().copied()), BTreeSet::new());
-        while let Some(id) = open.pop() {
-            if leading.insert(id) {
-                open.extend(parents.remove(&id).unwrap_or_default());
-            }
-        }
+        let leading = with_ancestors(tags.keys().copied().collect(), parents);
         (leading.contains(&Graph::ROOT) || !patterns.is_empty()).then(|| Self {
             version: Arc::clone(version),
             tags,
@@ -203,9 +199,7 @@ fn may_match(pattern: &str, path: &[String], or_below: bool) -> bool {
 }
 
 fn graph_of(version: &Registered) -> Option<&Graph> {
-    let Parsed::Json(schema) = &version.schema.0 else { return None };
-    let JsonSchema { graph, .. } = &**schema;
-    Some(graph)
+    if let Parsed::Json(schema) = &version.schema.0 { Some(&schema.graph) } else { None }
 }
 
 /// The walk of one version through one value.
@@ -248,12 +242,7 @@ impl<'a> Search<'a> {
     /// an open branch takes any field.
     fn taken(&mut self, node: &Node, value: &Value, spare: &mut Vec<(&'a str, NodeId)>) -> Vec<NodeId> {
         let mut taken = edges(self.graph, node, Reach::Certain);
-        if let Some((target, anchor)) = &node.dynamic {
-            taken.push(*target);
-            taken.extend(
-                anchor.iter().filter_map(|name| self.graph.dynamic_anchors.get(name)).flat_map(BTreeMap::values),
-            );
-        }
+        taken.extend(dynamic_targets(self.graph, node));
         for combinator in [Combinator::Any, Combinator::One] {
             let branches = Vec::from_iter(node.branches(combinator).iter().map(|(id, _)| *id));
             if branches.iter().any(|id| self.tagged.leading.contains(id)) {

@@ -59,12 +59,15 @@ pub(super) fn edges(graph: &Graph, node: &Node, reach: Reach) -> Vec<NodeId> {
 
 pub(super) fn alternatives(graph: &Graph, node: &Node) -> Vec<NodeId> {
     let branches = node.branches(Combinator::Any).iter().chain(node.branches(Combinator::One));
-    let mut found = Vec::from_iter(branches.map(|(id, _)| *id));
-    if let Some((target, anchor)) = &node.dynamic {
-        found.push(*target);
-        found.extend(anchor.iter().filter_map(|name| graph.dynamic_anchors.get(name)).flat_map(BTreeMap::values));
-    }
-    found
+    branches.map(|(id, _)| *id).chain(dynamic_targets(graph, node)).collect()
+}
+
+/// Returns the target of a dynamic reference, and all subschemas that can replace it.
+pub(super) fn dynamic_targets<'a>(graph: &'a Graph, node: &'a Node) -> impl Iterator<Item = NodeId> {
+    node.dynamic.iter().flat_map(move |(target, anchor)| {
+        let anchored = anchor.as_ref().and_then(|name| graph.dynamic_anchors.get(name));
+        [target].into_iter().chain(anchored.into_iter().flat_map(BTreeMap::values)).copied()
+    })
 }
 
 fn conditions(node: &Node) -> impl Iterator<Item = NodeId> {

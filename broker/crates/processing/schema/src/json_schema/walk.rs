@@ -20,13 +20,8 @@ const MOST_STEPS: usize = 20_000_000;
 /// How many subschemas can be applied in each other. It bounds the stack.
 const DEPTH: usize = 500;
 
-/// Checks the value of a payload that has so many bytes.
-pub(super) fn validate(graph: &Graph, value: &Value, bytes: usize) -> Result<(), ValueError> {
-    validate_at(graph, Graph::ROOT, value, bytes)
-}
-
-/// Like [`validate`] for one subschema.
-pub(super) fn validate_at(graph: &Graph, id: NodeId, value: &Value, bytes: usize) -> Result<(), ValueError> {
+/// Checks the value of a payload that has so many bytes against a subschema.
+pub(super) fn validate(graph: &Graph, id: NodeId, value: &Value, bytes: usize) -> Result<(), ValueError> {
     match Walk::new(graph, bytes).apply(id, value, false) {
         Ok(_) => Ok(()),
         Err(Failure::Mismatch(Violation { error, .. }) | Failure::Undecided(error)) => Err(error),

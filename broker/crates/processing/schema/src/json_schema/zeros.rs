@@ -133,7 +133,7 @@ impl Search<'_> {
     fn fits(&mut self, nodes: &[NodeId], value: &Value) -> bool {
         let bytes = value.to_string().len();
         self.guesses = self.guesses.saturating_sub(nodes.len() + bytes / 64);
-        self.guesses > 0 && nodes.iter().all(|id| walk::validate_at(self.graph, *id, value, bytes).is_ok())
+        self.guesses > 0 && nodes.iter().all(|id| walk::validate(self.graph, *id, value, bytes).is_ok())
     }
 
     /// Returns a zero for each kind of JSON that a subschema takes, or else null if it takes that. One that its siblings take, too, is preferred.

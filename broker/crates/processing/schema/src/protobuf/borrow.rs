@@ -1,23 +1,20 @@
 //! Adds to a plan the fields and messages that only another version has.
 
 use super::plan::{Field, Form, Kind, Message, Plan, Shape, Visibility};
-use crate::TypeId;
-use crate::tagged::identity::Pairs;
+use crate::tagged::identity::{Pairs, each_pair};
 use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 
 /// Adds to each message the fields of its partners whose numbers it lacks, and to the plan the messages without partners.
 pub fn borrow(plan: &mut Plan, other: &Plan, pairs: &Pairs, visibility: Visibility) {
-    let partners = pairs.iter().flat_map(|(own, theirs)| theirs.iter().map(|it| (Kind::Message(it.0), own.0)));
+    let partners = each_pair(pairs).map(|(own, theirs)| (Kind::Message(theirs), own));
     let mut import = Import { known: partners.into_map(), open: Vec::new(), plan, other };
-    for (TypeId(own), theirs) in
-        pairs.iter().flat_map(|(own, all)| all.iter().map(move |it| (own, other.message(it.0))))
-    {
-        for field in &theirs.fields {
-            let message = import.plan.message(*own);
+    for (own, theirs) in each_pair(pairs) {
+        for field in &other.message(theirs).fields {
+            let message = import.plan.message(own);
             if message.form == Form::Object && message.numbered(field.number).is_none() {
                 let field = Field { kind: import.kind(field.kind), visibility, ..field.clone() };
-                import.plan.messages.get_mut(*own).into_iter().for_each(|message| message.add(field.clone()));
+                import.plan.messages.get_mut(own).into_iter().for_each(|message| message.add(field.clone()));
             }
         }
     }

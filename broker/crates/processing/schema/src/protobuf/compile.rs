@@ -6,6 +6,7 @@ use super::plan::{Enum, Field, Form, Kind, Message, Plan, Shape, TextForm, Visib
 use super::sources::Sources;
 use super::tree::{self, FieldType, Label};
 use crate::SchemaError;
+use itertools::Itertools as _;
 use millrace_model::{IntoOrdered as _, SharedSort as _};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -312,9 +313,7 @@ fn well_known(plan: &Plan, message: &Message) -> Option<Form> {
         (Shape::Implicit, _) => type_name(field).to_owned(),
         (Shape::Repeated(_), _) => format!("{}*", type_name(field)),
         (Shape::Optional, Some(0)) => format!("{}|", type_name(field)),
-        (Shape::Map, _) => {
-            plan.message_of(field).iter().flat_map(|it| &it.fields).map(type_name).collect::<Vec<_>>().join(":")
-        }
+        (Shape::Map, _) => plan.message_of(field).iter().flat_map(|it| &it.fields).map(type_name).join(":"),
         _ => "?".to_owned(),
     });
     (signature.collect::<Vec<_>>().join(" ") == expected).then_some(form)

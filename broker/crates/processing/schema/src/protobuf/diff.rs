@@ -6,8 +6,10 @@
 use super::plan::{Field, Kind, Message, Plan, Shape};
 use super::tree::Label;
 use crate::Incompatibility;
+use crate::types::with_ancestors;
+use itertools::Itertools as _;
 use millrace_model::IntoOrdered as _;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The positions of a message in the writer's and in the reader's plan. The two files are `None`.
 type Pair = Option<(usize, usize)>;
@@ -27,13 +29,8 @@ pub fn incompatibilities(reader: &Plan, writer: &Plan) -> Vec<Incompatibility> {
         comparison.message(writer.message(old), reader.message(new));
     }
     let Comparison { users, found, .. } = comparison;
-    let mut open: Vec<_> = found.iter().filter(|it| it.condition.is_none()).map(|it| it.place).collect();
-    let mut broken = BTreeSet::new();
-    while let Some(pair) = open.pop() {
-        if broken.insert(pair) {
-            open.extend(users.get(&pair).into_iter().flatten());
-        }
-    }
+    let faulty = found.iter().filter(|it| it.condition.is_none()).map(|it| it.place).collect();
+    let broken = with_ancestors(faulty, users);
     found.into_iter().filter(|it| it.condition.is_none() || broken.contains(&it.condition)).map(|it| it.what).collect()
 }
 
@@ -65,8 +62,8 @@ struct Subject<'a> {
 }
 
 fn location(message: &Message, steps: &[&str]) -> String {
-    let steps = message.local_name().split('.').chain(steps.iter().copied()).filter(|step| !step.is_empty());
-    format!("#/{}", steps.collect::<Vec<_>>().join("/"))
+    let mut steps = message.local_name().split('.').chain(steps.iter().copied()).filter(|step| !step.is_empty());
+    format!("#/{}", steps.join("/"))
 }
 
 fn oneof<'a>(message: &'a Message, field: &Field) -> Option<&'a str> {
@@ -158,7 +155,7 @@ impl Comparison<'_> {
             if single + members.iter().filter_map(|(_, before)| *before).into_set().len() > 1 {
                 let kind = if single > 1 { "MULTIPLE_FIELDS_MOVED_TO_ONEOF" } else { "FIELD_MOVED_TO_EXISTING_ONEOF" };
                 let oneof = new.oneofs.get(oneof).map_or("", String::as_str);
-                let fields = members.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
+                let fields = members.iter().map(|(name, _)| *name).join(", ");
                 let description = format!(
                     "the fields {fields:.500} are in the oneof {}.{oneof} of the reader's schema, but the writer can set several of them",
                     new.local_name()
@@ -224,8 +221,8 @@ pub const fn encoding(kind: Kind) -> Kind {
 fn declaration(plan: &Plan, field: &Field) -> String {
     let name = match field.kind {
         Kind::Message(entry) if field.shape == Shape::Map => {
-            let parts: Vec<_> = plan.message(entry).fields.iter().map(|part| declaration(plan, part)).collect();
-            return format!("map<{}>", parts.join(", "));
+            let parts = plan.message(entry).fields.iter().map(|part| declaration(plan, part)).join(", ");
+            return format!("map<{parts}>");
         }
         Kind::Message(id) => &plan.message(id).name,
         Kind::Group(id) => &format!("group {}", plan.message(id).name),

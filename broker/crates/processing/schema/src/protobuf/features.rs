@@ -6,6 +6,7 @@
 
 use super::tree::{Setting, Syntax, Value};
 use crate::SchemaError;
+use itertools::Itertools as _;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Features {
@@ -56,7 +57,7 @@ impl Features {
             let Some((_, values)) = KNOWN.iter().find(|(known, _)| *known == feature) else { continue };
             let Some((value, _)) = values.iter().find(|(name, number)| [*name, *number].contains(&value.as_str()))
             else {
-                let values = Vec::from_iter(values.iter().map(|(name, _)| *name)).join(", ");
+                let values = values.iter().map(|(name, _)| *name).join(", ");
                 let owner = if name.is_empty() { "the file" } else { name };
                 return Err(SchemaError(format!("features.{feature} of {owner} must be one of {values}")));
             };

@@ -88,14 +88,9 @@ impl Message {
 
     /// Returns the types of key and value, if this message spells out the entry of a map, as a descriptor does.
     pub fn entry_types(&self) -> Option<(&str, &str)> {
-        let type_of = |name: &str, number: i32| match &self
-            .fields
-            .iter()
-            .find(|field| field.name == name && field.number == number)?
-            .of
-        {
-            FieldType::Named(name) => Some(name.as_str()),
-            _ => None,
+        let type_of = |name: &str, number: i32| {
+            let field = self.fields.iter().find(|field| field.name == name && field.number == number)?;
+            if let FieldType::Named(name) = &field.of { Some(name.as_str()) } else { None }
         };
         flag(&self.options, "map_entry").filter(|is_entry| *is_entry)?;
         type_of("key", 1).zip(type_of("value", 2))

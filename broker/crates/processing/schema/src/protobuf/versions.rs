@@ -5,13 +5,14 @@ use super::borrow::borrow;
 use super::diff::encoding;
 use super::plan::{Field, Form, Kind, Plan, Shape, Visibility};
 use super::{ProtobufSchema, value};
-use crate::tagged::identity::Pairs;
+use crate::tagged::identity::{Pairs, each_pair};
 use crate::{TypeId, ValueError};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::OnceLock;
 
 /// Two versions of a message, of which each can read the bytes of the other.
+#[derive(derive_more::Debug)]
+#[debug("Versions({roots:?})")]
 pub(crate) struct Versions {
     roots: (TypeId, TypeId),
     /// The messages at the same places of both.
@@ -20,12 +21,6 @@ pub(crate) struct Versions {
     removed: BTreeMap<(usize, u32), bool>,
     /// The writer's plan with the further fields and names of the reader's, for a result that uses those.
     merged: OnceLock<Plan>,
-}
-
-impl fmt::Debug for Versions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Versions").field("roots", &self.roots).finish_non_exhaustive()
-    }
 }
 
 impl Versions {
@@ -40,20 +35,15 @@ impl Versions {
             if !pairs.entry(TypeId(old)).or_default().insert(TypeId(new)) {
                 continue;
             }
-            let lacked = writer
-                .plan
-                .message(old)
-                .fields
-                .iter()
-                .filter(|it| reader.plan.message(new).numbered(it.number).is_none());
-            removed.extend(
-                lacked
-                    .filter(|it| it.visibility == Visibility::Always)
-                    .map(|it| ((old, it.number), !it.tags.is_empty())),
-            );
-            for (old, new) in same_fields((&writer.plan, old), (&reader.plan, new)) {
-                match (old.kind, new.kind) {
-                    _ if (old.shape == Shape::Map) != (new.shape == Shape::Map) => return None,
+            for field in &writer.plan.message(old).fields {
+                let Some((_, same)) = reader.plan.message(new).numbered(field.number) else {
+                    if field.visibility == Visibility::Always {
+                        removed.insert((old, field.number), !field.tags.is_empty());
+                    }
+                    continue;
+                };
+                match (field.kind, same.kind) {
+                    _ if (field.shape == Shape::Map) != (same.shape == Shape::Map) => return None,
                     (Kind::Message(old), Kind::Message(new)) | (Kind::Group(old), Kind::Group(new)) => {
                         open.push((old, new))
                     }
@@ -68,7 +58,7 @@ impl Versions {
     /// Returns the fields whose names have other numbers in the reader's version.
     pub fn renumbered(&self, writer: &ProtobufSchema, reader: &ProtobufSchema) -> Vec<String> {
         let mut found = Vec::new();
-        for (old, new) in self.pairs.iter().flat_map(|(old, all)| all.iter().map(move |new| (old.0, new.0))) {
+        for (old, new) in each_pair(&self.pairs) {
             let (old, new) = (writer.plan.message(old), reader.plan.message(new));
             let is_moved =
                 |field: &&Field| new.fields.iter().any(|it| it.name == field.name && it.number != field.number);
@@ -120,11 +110,9 @@ impl Versions {
     fn merge(&self, writer: &Plan, reader: &Plan) -> Plan {
         let mut plan = writer.clone();
         borrow(&mut plan, reader, &self.pairs, Visibility::Never);
-        for (own, theirs) in
-            self.pairs.iter().flat_map(|(own, all)| all.iter().map(move |it| (own, reader.message(it.0))))
-        {
-            let Some(message) = plan.messages.get_mut(own.0).filter(|it| it.form == Form::Object) else { continue };
-            for field in &theirs.fields {
+        for (own, theirs) in each_pair(&self.pairs) {
+            let Some(message) = plan.messages.get_mut(own).filter(|it| it.form == Form::Object) else { continue };
+            for field in &reader.message(theirs).fields {
                 if let Some((at, _)) = message.numbered(field.number) {
                     message.by_name.entry(field.name.as_bytes().into()).or_insert(at);
                 }
@@ -132,16 +120,4 @@ impl Versions {
         }
         plan
     }
-}
-
-/// Returns the fields of two messages that have the same numbers.
-fn same_fields<'a>(
-    (writer, old): (&'a Plan, usize),
-    (reader, new): (&'a Plan, usize),
-) -> impl Iterator<Item = (&'a Field, &'a Field)> {
-    writer
-        .message(old)
-        .fields
-        .iter()
-        .filter_map(move |field| Some((field, reader.message(new).numbered(field.number)?.1)))
 }

@@ -5,26 +5,21 @@
 use super::borrow::borrow;
 use super::plan::{Field, Form, Kind, Message, Plan, Visibility};
 use super::{ANY, ProtobufSchema, types, value};
-use crate::tagged::identity::{FieldOutline, Outline, RecordOutline};
+use crate::tagged::identity::{FieldOutline, Outline, RecordOutline, each_pair};
 use crate::tagged::marks::FieldTags;
 use crate::tagged::present::NewNames;
 use crate::{Type, TypeId, Types, Unseen};
 use millrace_model::IntoOrdered as _;
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 
 /// The plan of a schema with the fields and messages of its other versions.
+#[derive(derive_more::Debug)]
+#[debug("Widened")]
 pub(crate) struct Widened {
     schema: ProtobufSchema,
     plan: Plan,
     hidden: value::Hidden,
-}
-
-impl fmt::Debug for Widened {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Widened").finish_non_exhaustive()
-    }
 }
 
 impl Widened {
@@ -40,8 +35,8 @@ impl Widened {
     pub fn borrow(&mut self, version: &ProtobufSchema, outline: &Outline) {
         let pairs = self.outline().pairs(outline);
         // A message can have had another name. An `Any` of that time has it.
-        for (own, theirs) in pairs.iter().flat_map(|(own, all)| all.iter().map(move |it| (own, it))) {
-            self.plan.library.messages.entry(version.whole().message(theirs.0).name.clone()).or_insert(own.0);
+        for (own, theirs) in each_pair(&pairs) {
+            self.plan.library.messages.entry(version.whole().message(theirs).name.clone()).or_insert(own);
         }
         borrow(&mut self.plan, version.whole(), &pairs, Visibility::IfSet);
     }

@@ -47,6 +47,11 @@ pub(crate) struct FieldOutline {
 /// For each record of a version, the same ones of another.
 pub(crate) type Pairs = BTreeMap<TypeId, BTreeSet<TypeId>>;
 
+/// Returns the positions of the two records of each pair.
+pub(crate) fn each_pair(pairs: &Pairs) -> impl Iterator<Item = (usize, usize)> {
+    pairs.iter().flat_map(|(own, all)| all.iter().map(move |theirs| (own.0, theirs.0)))
+}
+
 /// A record, the position of a field in it, and the position of a tag in a selection.
 pub(super) type Mark = (TypeId, usize, usize);
 
@@ -161,14 +166,11 @@ pub(super) fn spread(outlines: &[Outline], own: usize, mut marks: Vec<BTreeSet<M
                 }
                 let pairs = source.pairs(target);
                 for (record, at, tag) in fresh {
-                    let field = source.records.get(record).and_then(|record| record.fields.get(*at));
-                    let records = field
-                        .into_iter()
-                        .flat_map(|field| pairs.get(record).into_iter().flatten().map(move |it| (*it, field)));
-                    let same = Vec::from_iter(
-                        records
-                            .flat_map(|(id, field)| target.fields_like(id, field).map(move |(at, _)| (id, at, *tag))),
-                    );
+                    let Some(field) = source.records.get(record).and_then(|it| it.fields.get(*at)) else { continue };
+                    let mut same = Vec::new();
+                    for id in pairs.get(record).into_iter().flatten() {
+                        same.extend(target.fields_like(*id, field).map(|(at, _)| (*id, at, *tag)));
+                    }
                     // If a later version has split a field in two, a tag of one half does not return to it on the other.
                     if is_declared || !same.iter().any(|mark| has.contains(mark)) {
                         gained.extend(same.into_iter().filter(|mark| has.insert(*mark)));

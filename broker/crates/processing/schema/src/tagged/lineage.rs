@@ -35,20 +35,17 @@ impl TaggedFields {
         };
         let (mut reached, mut is_tagged) = (vec![self.root], false);
         for name in path {
-            (reached, is_tagged) = step(marks, schema.schema.types(), reached, name);
+            (reached, is_tagged) = step(marks, schema.schema.types(), &reached, name);
         }
         is_tagged || or_below && reached.iter().any(|id| marks.leads_to_tag(*id))
     }
 }
 
 /// Returns the types of the field `name` in values of these types, and whether it has a tag in one of them.
-fn step(marks: &Marks, types: &Types, mut open: Vec<TypeId>, name: &str) -> (Vec<TypeId>, bool) {
-    let (mut seen, mut reached, mut is_tagged) = (BTreeSet::new(), Vec::new(), false);
-    while let Some(id) = open.pop() {
+fn step(marks: &Marks, types: &Types, of: &[TypeId], name: &str) -> (Vec<TypeId>, bool) {
+    let (mut reached, mut is_tagged) = (Vec::new(), false);
+    for id in types.branch_ids(of, true) {
         match types.get(id) {
-            _ if !seen.insert(id) => {}
-            Type::Union(branches) => open.extend(branches),
-            Type::Array(element) => open.push(*element),
             Type::Map(value) => reached.push(*value),
             // A reader that hides nothing gets the content of an `Any` as bytes.
             Type::Record { name: record, .. } if record == ANY => {

@@ -29,11 +29,8 @@ pub(super) fn field_tags(versions: &[&Registered], outlines: &[Outline], own: us
             for (position, field) in record.fields.iter().enumerate() {
                 // The name of an extension has brackets and a package.
                 let name = || {
-                    format!(
-                        "{}.{}",
-                        record.name,
-                        field.name.trim_end_matches(']').rsplit(['.', '[']).next().unwrap_or_default()
-                    )
+                    let simple = field.name.trim_end_matches(']').rsplit(['.', '[']).next().unwrap_or_default();
+                    format!("{}.{simple}", record.name)
                 };
                 let has = |tag| {
                     field.tags.contains(tag)
@@ -166,13 +163,9 @@ impl<'a> Listing<'a> {
     /// Returns the fields, by their names, of the records that a value of these types can be or can have as elements of arrays. The flag is false if
     /// it can also be a map or an `Any`, whose names depend on the value.
     fn fields(&self, of: &[TypeId]) -> (FieldsByName<'a>, bool) {
-        let (mut open, mut seen, mut found, mut are_all) =
-            (of.to_vec(), BTreeSet::new(), BTreeMap::<_, Vec<_>>::new(), true);
-        while let Some(id) = open.pop() {
+        let (mut found, mut are_all) = (FieldsByName::new(), true);
+        for id in self.types.branch_ids(of, true) {
             match self.types.get(id) {
-                _ if !seen.insert(id) => {}
-                Type::Union(branches) => open.extend(branches),
-                Type::Array(element) => open.push(*element),
                 Type::Record { name, fields, .. } if name != ANY => {
                     fields.iter().for_each(|field| found.entry(field.name.as_str()).or_default().push((id, field)));
                 }

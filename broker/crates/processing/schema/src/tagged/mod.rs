@@ -24,7 +24,7 @@ use cursor::{Paths, TagCursor};
 use identity::Outline;
 use json_scan::Json;
 use marks::Marks;
-use millrace_model::{IntoOrdered as _, SharedSort as _};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -160,10 +160,8 @@ impl TaggedFields {
 
     /// Returns the paths of the schema's tagged fields that are in no map and not deep in a recursive type.
     pub fn common_paths(&self) -> Vec<Vec<String>> {
-        let mut paths = Vec::from_iter(self.listed.values().flatten().cloned());
-        paths.shared_sort();
-        paths.dedup();
-        paths
+        let paths = self.listed.values().flatten().into_set();
+        paths.into_iter().cloned().collect()
     }
 
     /// Returns the writer with which a value must be converted, if its own would leave selected fields out of the JSON: extensions, fields of other

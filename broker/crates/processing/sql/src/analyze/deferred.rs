@@ -62,7 +62,7 @@ impl Deferred {
             }
             DeferredKind::Plugin(..) | DeferredKind::Unnest | DeferredKind::ProcessingTime => to_string(name),
         };
-        columns.fingerprint(&details.unwrap_or_default(), self.inputs.iter().map(|input| &input.expr))
+        columns.fingerprint(&details.unwrap_or_default(), self.exprs())
     }
 
     fn exprs(&self) -> impl Iterator<Item = &Expr> {

@@ -70,10 +70,9 @@ fn tuple_items(expr: &ast::Expr) -> &[ast::Expr] {
     }
 }
 
-/// Returns the place for an error in an expression.
+/// Returns the place for an error in an expression. It starts at the first name or literal.
 fn span_of(expr: &ast::Expr) -> Span {
-    let start = bind::location(expr);
-    Span::new(start, start)
+    ast::Spanned::span(expr)
 }
 
 /// Returns the place for an error in a query, which is its first `SELECT`.

@@ -47,7 +47,7 @@ pub(crate) fn is_aggregate(name: &str) -> bool {
 /// Binds a call in the scope of the aggregated rows. The caller must handle its `OVER`, and pass its result to
 /// [`super::without_sort_value`].
 pub(crate) fn aggregate(call: &ast::Function, scope: &mut dyn Scope) -> Result<BoundAggregate, SqlError> {
-    Binder::new(scope, &[]).aggregate(call).map_err(|error| error.at(call.name.span().start))
+    Binder::new(scope, &[]).aggregate(call).map_err(|error| error.at(&call.name))
 }
 
 impl Binder<'_> {

@@ -30,7 +30,6 @@ use sqlparser::ast;
 use std::collections::{BTreeMap, BTreeSet};
 pub(crate) use type_name::{data_type, parse_type};
 use walk::Binder;
-pub(crate) use walk::location;
 
 /// The tags of a value, as in [`crate::Column::tags`].
 pub(crate) type Tags = BTreeMap<Vec<String>, BTreeSet<String>>;

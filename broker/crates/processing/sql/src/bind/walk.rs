@@ -4,7 +4,6 @@ use super::{Builder, Scope, Typed};
 use crate::SqlError;
 use sql_expr::{Expr, Operation, Type};
 use sqlparser::ast::{self, BinaryOperator, Expr as Ast, Spanned, UnaryOperator};
-use sqlparser::tokenizer::{Location, Span};
 
 /// Binds the parts of one expression.
 pub(super) struct Binder<'a> {
@@ -14,6 +13,7 @@ pub(super) struct Binder<'a> {
 }
 
 /// An error that may still lack its place. Finding a place walks the expression, so it is done only on failure.
+#[derive(derive_more::From)]
 pub(super) enum BindError {
     Placed(SqlError),
     /// An error of the expression that is being bound, which gets the place of that.
@@ -25,29 +25,13 @@ impl BindError {
         Self::Unplaced(format!("{feature} is not supported"))
     }
 
-    pub fn at(self, place: Location) -> SqlError {
+    /// Gives it the place of `syntax`, unless it has one.
+    pub fn at(self, syntax: &dyn Spanned) -> SqlError {
         match self {
             Self::Placed(error) => error,
-            Self::Unplaced(message) => SqlError::at(Span::new(place, place), message),
+            Self::Unplaced(message) => SqlError::at(syntax.span(), message),
         }
     }
-}
-
-impl From<SqlError> for BindError {
-    fn from(error: SqlError) -> Self {
-        Self::Placed(error)
-    }
-}
-
-impl From<String> for BindError {
-    fn from(message: String) -> Self {
-        Self::Unplaced(message)
-    }
-}
-
-/// Returns the place of the first name or literal of an expression.
-pub(crate) fn location(expr: &Ast) -> Location {
-    expr.span().start
 }
 
 impl<'a> Binder<'a> {
@@ -67,10 +51,7 @@ impl<'a> Binder<'a> {
         let outer_guards = self.guard.len();
         let bound = self.dispatch(expr);
         self.guard.truncate(outer_guards);
-        bound.map_err(|error| match error {
-            BindError::Placed(error) => error,
-            unplaced => unplaced.at(location(expr)),
-        })
+        bound.map_err(|error| error.at(expr))
     }
 
     pub fn bind_as(&mut self, expr: &Ast, ty: &Type) -> Result<Typed, SqlError> {

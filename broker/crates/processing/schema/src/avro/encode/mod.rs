@@ -14,7 +14,8 @@ pub(super) use splice::splice;
 use super::binary::{Blocks, Input, Prefix, write_prefixed};
 use super::decode::{self, deeper, too_large, too_many_empty};
 use super::model::{Field, Model, Node, Record, Shape};
-use crate::{TypeId, ValueError, json, limits};
+use crate::json::enter;
+use crate::{TypeId, ValueError, limits};
 use json_scan::{Json, Kind, Name, Scanner};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -130,9 +131,9 @@ impl<'a> Encoder<'a> {
         let node = &model[id];
         match &node.shape {
             Shape::Union(union) => self.union(id, union, scanner, depth),
-            Shape::Record(record) => self.record(record, enter(scanner, Kind::Object, "an object")?, deeper(depth)?),
-            Shape::Map(values) => self.map(*values, enter(scanner, Kind::Object, "an object")?, deeper(depth)?),
-            Shape::Array(items) => self.array(*items, enter(scanner, Kind::Array, "an array")?, deeper(depth)?),
+            Shape::Record(record) => self.record(record, enter(scanner, Kind::Object)?, deeper(depth)?),
+            Shape::Map(values) => self.map(*values, enter(scanner, Kind::Object)?, deeper(depth)?),
+            Shape::Array(items) => self.array(*items, enter(scanner, Kind::Array)?, deeper(depth)?),
             _ => {
                 // This is `Scanner::value`, without a further call for each field.
                 let (kind, from) = (scanner.kind()?, scanner.offset());
@@ -307,15 +308,6 @@ fn is_same(one: &[u8], other: &[u8]) -> bool {
         8..=16 => one.first_chunk::<8>() == other.first_chunk() && one.last_chunk::<8>() == other.last_chunk(),
         _ => one == other,
     }
-}
-
-#[inline]
-fn enter<'s, 'j>(scanner: &'s mut Scanner<'j>, kind: Kind, expected: &str) -> Result<&'s mut Scanner<'j>, ValueError> {
-    match scanner.kind()? {
-        found if found == kind => scanner.enter()?,
-        found => return Err(json::mismatch(expected, found)),
-    }
-    Ok(scanner)
 }
 
 #[cold]

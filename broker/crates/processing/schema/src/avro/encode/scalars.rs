@@ -4,9 +4,8 @@ use super::Encoder;
 use crate::avro::binary::{Input, Prefix, write_long, write_prefixed};
 use crate::avro::decimal::Written;
 use crate::avro::decode;
-use crate::avro::logical::Logical;
 use crate::avro::model::{Node, Shape};
-use crate::{ValueError, json};
+use crate::{Type, ValueError, json};
 use json_scan::{Json, Kind};
 use uuid::Uuid;
 
@@ -88,17 +87,17 @@ impl Encoder<'_> {
             return Ok(());
         }
         let no_decimal = || ValueError::new("expected a decimal such as \"12.30\", found another value");
-        match node.logical {
-            Some(Logical::Decimal { precision, scale }) => {
+        match node.logical.as_deref() {
+            Some(&Type::Decimal { precision: Some(precision), scale: Some(scale) }) => {
                 let size = if let Shape::Fixed(size) = node.shape { Some(size) } else { None };
                 self.allow(size.unwrap_or_default())?;
                 let text = json::content(value);
                 Written::parse(&text).ok_or_else(no_decimal)?.write(precision, scale.into(), size, self.out)
             }
-            Some(Logical::BigDecimal) => {
+            Some(Type::Decimal { .. }) => {
                 Written::parse(&json::content(value)).ok_or_else(no_decimal)?.write_big(self.out)
             }
-            Some(Logical::Uuid) => uuid(&json::content(value)).map(|uuid| self.out.extend_from_slice(uuid.as_bytes())),
+            Some(Type::Uuid) => uuid(&json::content(value)).map(|uuid| self.out.extend_from_slice(uuid.as_bytes())),
             _ => json::append_bytes(value, self.out),
         }
     }
@@ -121,7 +120,7 @@ fn uuid(text: &[u8]) -> Result<Uuid, ValueError> {
 pub(super) fn expected(node: &Node) -> &'static str {
     match node.shape {
         _ if node.is_decimal() => "a decimal",
-        _ if node.logical == Some(Logical::Uuid) => "a UUID",
+        _ if node.is_uuid() => "a UUID",
         Shape::Null => "null",
         Shape::Boolean => "a boolean",
         Shape::Int => "an int",
@@ -151,7 +150,7 @@ fn is_exact(node: &Node, value: Json<'_>) -> bool {
                 && (matches!(node.shape, Shape::Double) || is_float())
         }
         _ if node.is_decimal() => value.kind == Kind::String,
-        Shape::Bytes | Shape::Fixed(_) if node.logical != Some(Logical::Uuid) => {
+        Shape::Bytes | Shape::Fixed(_) if !node.is_uuid() => {
             let content = json::content(value);
             content.len().is_multiple_of(4) && !content.contains(&b'-') && !content.contains(&b'_')
         }

@@ -9,6 +9,7 @@ use super::scalars::expected;
 use crate::avro::binary::{Input, write_length};
 use crate::avro::model::{Shape, Union};
 use crate::{TypeId, ValueError, json};
+use itertools::Itertools as _;
 use json_scan::{Kind, Scanner};
 
 /// The fuel for a trial besides the bytes of its JSON, and for keeping its outcome.
@@ -64,7 +65,7 @@ impl<'a> Encoder<'a> {
     ) -> Result<(), ValueError> {
         let model = self.model;
         let unnamed = || {
-            let names = Vec::from_iter(union.branches.iter().take(10).map(|id| model[*id].name())).join(", ");
+            let names = union.branches.iter().take(10).map(|id| model[*id].name()).join(", ");
             ValueError::new(format!("expected an object with the name of one branch of the union: {names:.300}"))
         };
         if scanner.kind()? != Kind::Object {

@@ -10,6 +10,7 @@ mod unions;
 
 use super::graph::Graph;
 use crate::Incompatibility;
+use itertools::Itertools as _;
 use shape::{Shape, Side};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -183,7 +184,7 @@ impl<'g> Comparison<'g> {
         let words = path.iter().flat_map(|Segment(keyword, name)| {
             Some(*keyword).filter(|keyword| !keyword.is_empty()).into_iter().chain(name.as_deref())
         });
-        let location = format!("#/{:.1000}", Vec::from_iter(words.map(|word| format!("{word:.200}"))).join("/"));
+        let location = format!("#/{:.1000}", words.map(|word| format!("{word:.200}")).join("/"));
         let mut description = sentence(path, text);
         let mut path = path.to_vec();
         if let Some(text) = cause.and_then(|cause| self.explain(cause, &mut path)) {

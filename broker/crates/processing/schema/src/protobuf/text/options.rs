@@ -12,16 +12,7 @@ pub fn statement(cursor: &mut Cursor<'_>) -> Parsed<Setting> {
 
 /// Reads the options in brackets, if there are any.
 pub fn in_brackets(cursor: &mut Cursor<'_>) -> Parsed<Vec<Setting>> {
-    let mut options = Vec::new();
-    if cursor.take('[') {
-        while !cursor.take(']') {
-            options.push(setting(cursor)?);
-            if cursor.peek() != Some(']') && !cursor.take(',') {
-                return Err(cursor.expected("`,` or `]`"));
-            }
-        }
-    }
-    Ok(options)
+    if cursor.take('[') { list(cursor, setting) } else { Ok(Vec::new()) }
 }
 
 fn setting(cursor: &mut Cursor<'_>) -> Parsed<Setting> {
@@ -54,7 +45,7 @@ fn value(cursor: &mut Cursor<'_>) -> Parsed<Value> {
     } else if cursor.take('<') {
         cursor.in_value(|cursor| map(cursor, '>'))
     } else if cursor.take('[') {
-        cursor.nested(1, list)
+        cursor.nested(1, |cursor| list(cursor, value)).map(Value::List)
     } else if cursor.is_at_string() {
         cursor.string().map(Value::Text)
     } else {
@@ -62,15 +53,16 @@ fn value(cursor: &mut Cursor<'_>) -> Parsed<Value> {
     }
 }
 
-fn list(cursor: &mut Cursor<'_>) -> Parsed<Value> {
+/// Reads elements with commas between them, and the closing bracket.
+fn list<T>(cursor: &mut Cursor<'_>, element: fn(&mut Cursor<'_>) -> Parsed<T>) -> Parsed<Vec<T>> {
     let mut elements = Vec::new();
     while !cursor.take(']') {
-        elements.push(value(cursor)?);
+        elements.push(element(cursor)?);
         if cursor.peek() != Some(']') && !cursor.take(',') {
             return Err(cursor.expected("`,` or `]`"));
         }
     }
-    Ok(Value::List(elements))
+    Ok(elements)
 }
 
 /// Reads up to the closing bracket: the name of an extension, or the URL of the type in an `Any`.

@@ -8,18 +8,13 @@ use crate::protobuf::tree::{
 
 /// Fails if the text has more bytes than the limit. Indentation can make it much longer than its source.
 pub fn print_within(file: &File, limit: usize) -> Result<String, SchemaError> {
-    let text = printed(file, limit);
-    if text.len() > limit {
+    let is_edition = file.syntax.is_some_and(Syntax::is_edition);
+    let mut printer = Printer { out: String::new(), level: 0, limit, is_edition };
+    printer.file(file);
+    if printer.out.len() > limit {
         return Err(SchemaError(format!("the canonical text of the schema has more than {limit} bytes")));
     }
-    Ok(text)
-}
-
-fn printed(file: &File, limit: usize) -> String {
-    let mut printer =
-        Printer { out: String::new(), level: 0, limit, is_edition: file.syntax.is_some_and(Syntax::is_edition) };
-    printer.file(file);
-    printer.out
+    Ok(printer.out)
 }
 
 struct Printer {

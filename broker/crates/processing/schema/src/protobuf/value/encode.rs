@@ -94,16 +94,9 @@ impl Encoder<'_> {
         message.fields.get(at).map_or(Ok(()), |field| self.scalar(field, value, true))
     }
 
-    fn enter(&mut self, kind: JsonKind, expected: &str) -> Encoded {
-        match self.json.kind()? {
-            found if found == kind => Ok(self.json.enter()?),
-            found => Err(json::mismatch(expected, found)),
-        }
-    }
-
     /// Writes the fields of an object, and then the unknown ones of the original. In an `Any`, it also `has_type`.
     fn object(&mut self, message: &Message, old: &Fields<'_>, has_type: bool) -> Encoded {
-        self.enter(JsonKind::Object, "an object")?;
+        json::enter(&mut self.json, JsonKind::Object)?;
         let (from, mut written, mut guess) = (self.out.len(), Vec::with_capacity(message.fields.len().min(32)), 0);
         let mut extensions = named::Extensions::new();
         while let Some(name) = self.json.next_field()? {
@@ -123,7 +116,7 @@ impl Encoder<'_> {
                 && null.field.oneof.is_none_or(|it| oneofs.insert(it, null.field).is_none())
             {
                 let from = self.out.len();
-                write_null(null.field, &content, self.out);
+                Item::whole(&content).write(null.field, self.out);
                 (null.bytes, has_late_nulls) = (Some(from..self.out.len()), true);
             }
         }
@@ -292,7 +285,7 @@ impl Encoder<'_> {
     }
 
     fn array(&mut self, mut element: impl FnMut(&mut Self, usize) -> Encoded) -> Encoded {
-        self.enter(JsonKind::Array, "an array")?;
+        json::enter(&mut self.json, JsonKind::Array)?;
         let mut at = 0;
         while self.json.next_element()? {
             element(self, at).map_err(|error| error.in_element(at))?;
@@ -339,7 +332,7 @@ impl Encoder<'_> {
         let (old, mut at) = (decode::entries(self.plan, entry, original, budget)?, 0);
         // The scanner refuses a name that is there twice, but a number has several spellings.
         let mut numbers = BTreeSet::new();
-        self.enter(JsonKind::Object, "an object")?;
+        json::enter(&mut self.json, JsonKind::Object)?;
         while let Some(name) = self.json.next_field()? {
             let content = wire::begin_length(field.number, self.out);
             let key = scalar::read_key(self.plan, key_field.kind, &name.plain, self.out);
@@ -356,20 +349,6 @@ impl Encoder<'_> {
             at += 1;
         }
         Ok(())
-    }
-}
-
-/// Appends a field with what [`Encoder::null_value`] has returned for it.
-fn write_null(field: &Field, content: &[u8], out: &mut Vec<u8>) {
-    match field.kind {
-        Kind::Message(_) => wire::write_bytes(field.number, content, out),
-        kind => {
-            wire::write_tag(field.number, WireType::of(kind), out);
-            out.extend_from_slice(content);
-            if let Kind::Group(_) = kind {
-                wire::write_tag(field.number, WireType::EndGroup, out);
-            }
-        }
     }
 }
 

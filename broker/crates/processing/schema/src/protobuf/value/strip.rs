@@ -43,16 +43,12 @@ pub fn without_fields(
     is_removed: &dyn Fn(usize, u32) -> bool,
 ) -> Result<Vec<u8>, ValueError> {
     let mut stripper = Stripper { plan, tags: &FieldTags::new(), is_removed, out: Vec::with_capacity(payload.len()) };
-    stripper.message(
-        root,
-        &[Item::whole(payload)],
-        Budget::FULL,
-        &Visibility { is_hidden: false, paths: Vec::new() },
-    )?;
+    stripper.message(root, &[Item::whole(payload)], Budget::FULL, &Visibility::default())?;
     Ok(stripper.out)
 }
 
 /// What is hidden at a place of a value.
+#[derive(Default)]
 struct Visibility<'a> {
     /// True if unseen parts are removed here and below.
     is_hidden: bool,

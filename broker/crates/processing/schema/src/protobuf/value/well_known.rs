@@ -7,7 +7,7 @@ use crate::protobuf::plan::{Kind, TextForm, camel_case};
 use crate::{ValueError, json};
 use chrono::{Datelike, NaiveDate};
 use json_scan::{Json, Kind as JsonKind};
-use num_bigint::{BigInt, Sign};
+use num_bigint::BigInt;
 use std::ops::RangeInclusive;
 
 /// The seconds of the years 1 to 9999.
@@ -177,23 +177,13 @@ fn read_field_mask(text: &str, out: &mut Vec<u8>) -> Option<()> {
 }
 
 fn decimal(fields: &Fields<'_>) -> Option<String> {
-    let (bytes, scale) = (fields.scalar(0), integer(Kind::Int32, fields.scalar(2)));
-    let places =
-        usize::try_from(scale.unsigned_abs()).ok().filter(|places| *places <= DIGITS && bytes.len() <= DIGITS)?;
-    let unscaled = BigInt::from_signed_bytes_be(bytes);
-    let mut text = unscaled.magnitude().to_string();
-    if scale > 0 {
-        text.insert_str(0, &"0".repeat((places + 1).saturating_sub(text.len())));
-    } else if unscaled.sign() != Sign::NoSign {
-        text.push_str(&"0".repeat(places));
-    }
-    if text.len() > DIGITS {
+    let (bytes, scale) = (fields.scalar(0), integer(Kind::Int32, fields.scalar(2)) as i32);
+    if scale.unsigned_abs() as usize > DIGITS || bytes.len() > DIGITS {
         return None;
     }
-    if scale > 0 {
-        text.insert(text.len() - places, '.');
-    }
-    Some(if unscaled.sign() == Sign::Minus { format!("-{text}") } else { text })
+    let text = json::decimal_text(bytes, scale);
+    let digits = text.trim_start_matches('-').len() - usize::from(scale > 0);
+    (digits <= DIGITS).then_some(text)
 }
 
 /// Readers round a decimal to its precision, so that is at least the number of its digits.

@@ -2,7 +2,7 @@
 //!
 //! Source: "ProtoJSON Format" in Protobuf's programming guides.
 
-use super::{Encoded, Encoder, unknown, write_null};
+use super::{Encoded, Encoder, unknown};
 use crate::protobuf::plan::{Field, Form, Message, Plan};
 use crate::protobuf::value::fields::{Budget, Fields, Item};
 use crate::protobuf::value::wire;
@@ -71,7 +71,7 @@ impl Encoder<'_> {
 
     /// Writes the message of an `Any` whose JSON is not an object with its fields, and so stands under `value`.
     fn wrapped(&mut self, message: &Message, budget: Budget) -> Encoded {
-        self.enter(JsonKind::Object, "an object")?;
+        json::enter(&mut self.json, JsonKind::Object)?;
         let mut outcome = Err(ValueError::new(format!("an Any with a {} needs it", message.name)).in_field("value"));
         while let Some(name) = self.json.next_field()? {
             match &*name.plain {
@@ -106,7 +106,7 @@ impl Encoder<'_> {
         if value.kind != JsonKind::Null {
             encoder.field(field, &[], budget).map_err(locate)?;
         } else if let Some(content) = encoder.null_value(field, || &[], budget)? {
-            write_null(field, &content, &mut bytes);
+            Item::whole(&content).write(field, &mut bytes);
         }
         if message.numbered(field.number).is_some() || extensions.insert(field.number, bytes).is_some() {
             return Err(locate(ValueError::new("another field or extension has its number")));
@@ -119,10 +119,10 @@ fn message_at<'a>(plan: &'a Plan, url: Json<'_>) -> Result<&'a Message, ValueErr
     if url.kind != JsonKind::String {
         return Err(json::mismatch("the URL of a type", url.kind));
     }
-    let id = plan.library.messages.get(url.content().rsplit('/').next().unwrap_or_default());
+    let id = plan.packed(url.content().as_bytes());
     let reason =
         "neither the schema nor its references have this message; add a reference, or write type_url and value";
-    id.map(|id| plan.message(*id)).ok_or_else(|| ValueError::new(reason))
+    id.map(|id| plan.message(id)).ok_or_else(|| ValueError::new(reason))
 }
 
 fn extension<'a>(plan: &'a Plan, message: &Message, full_name: &str) -> Option<&'a Field> {
