@@ -132,5 +132,5 @@ fn check_version(image: &Image) -> Result<(), String> {
 }
 
 fn refusal(kind: ErrorKind, reason: impl ToString) -> ControlError {
-    ControlError::Access { kind, reason: reason.to_string() }
+    ControlError::Other { kind, reason: reason.to_string() }
 }

@@ -8,7 +8,7 @@ use millrace_api::{
     CredentialsRequest, ErrorKind, PageQuery, PlanAnswer, QuotaInfo, RightsQuery, UserInfo,
 };
 use millrace_http::Rule::{Cluster, Each, Identified};
-use millrace_http::{Answer, ApiError, Call, Content, Method, Route, applied, json, paged, select_by, to, to_service};
+use millrace_http::{Answer, ApiError, Call, Content, Route, applied, json, paged, select_by, to, to_service};
 use millrace_metadata::security::Acl;
 use std::sync::Arc;
 
@@ -19,62 +19,39 @@ impl AccessService {
     /// Returns the routes of this service.
     pub fn routes(self: &Arc<Self>) -> Vec<Route> {
         vec![
-            Route::new(
-                Method::GET,
-                "/v1/users",
-                to_service(Cluster(Describe), self, users),
-                "Lists the users with their roles",
-            )
-            .query::<PageQuery>()
-            .returns(Content::json::<Vec<UserInfo>>()),
-            Route::new(Method::GET, "/v1/acls", to_service(Cluster(Describe), self, acls), "Lists the ACLs")
+            Route::get("/v1/users", to_service(Cluster(Describe), self, users), "Lists the users with their roles")
+                .query::<PageQuery>()
+                .returns(Content::json::<Vec<UserInfo>>()),
+            Route::get("/v1/acls", to_service(Cluster(Describe), self, acls), "Lists the ACLs")
                 .query::<PageQuery>()
                 .returns(Content::json::<Vec<Acl>>()),
-            Route::new(
-                Method::POST,
+            Route::post(
                 "/v1/acls/check",
                 to_service(Cluster(Describe), self, check),
                 "Explains a decision of the ACLs",
             )
             .takes(Content::json::<CheckRequest>())
             .returns(Content::json::<CheckAnswer>()),
-            Route::new(
-                Method::GET,
-                "/v1/quotas",
-                to_service(Cluster(DescribeConfigs), self, quotas),
-                "Lists the quotas",
-            )
-            .query::<PageQuery>()
-            .returns(Content::json::<Vec<QuotaInfo>>()),
-            Route::new(Method::POST, "/v1/access", to_service(Each, self, change), "Changes a user, ACLs or quotas")
+            Route::get("/v1/quotas", to_service(Cluster(DescribeConfigs), self, quotas), "Lists the quotas")
+                .query::<PageQuery>()
+                .returns(Content::json::<Vec<QuotaInfo>>()),
+            Route::post("/v1/access", to_service(Each, self, change), "Changes a user, ACLs or quotas")
                 .takes(Content::json::<AccessRequest>())
                 .returns(Content::json::<PlanAnswer>()),
-            Route::new(
-                Method::POST,
-                "/v1/credentials",
-                to(Cluster(Alter), credentials),
-                "Turns a password into credentials",
-            )
-            .takes(Content::json::<CredentialsRequest>())
-            .returns(Content::json::<CredentialsAnswer>()),
-            Route::new(
-                Method::GET,
+            Route::post("/v1/credentials", to(Cluster(Alter), credentials), "Turns a password into credentials")
+                .takes(Content::json::<CredentialsRequest>())
+                .returns(Content::json::<CredentialsAnswer>()),
+            Route::get(
                 "/v1/connections",
                 to_service(Cluster(Describe), self, connections),
                 "Lists connections and sessions",
             )
             .query::<ConnectionFilter>()
             .returns(Content::json::<ConnectionsAnswer>()),
-            Route::new(
-                Method::POST,
-                "/v1/connections/end",
-                to_service(Cluster(Alter), self, end),
-                "Ends connections and sessions",
-            )
-            .takes(Content::json::<ConnectionFilter>())
-            .returns(Content::json::<ConnectionsAnswer>()),
-            Route::new(
-                Method::GET,
+            Route::post("/v1/connections/end", to_service(Cluster(Alter), self, end), "Ends connections and sessions")
+                .takes(Content::json::<ConnectionFilter>())
+                .returns(Content::json::<ConnectionsAnswer>()),
+            Route::get(
                 "/v1/rights",
                 to_service(Identified, self, rights),
                 "Lists what the caller may do with a resource",

@@ -23,6 +23,7 @@ use millrace_control::{ClusterMetadata, ControlOptions, Guard, NodeHandles};
 use millrace_model::NodeId;
 use millrace_topic_io::TopicIo;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 /// Describes the cluster and its nodes, moves replicas, and passes Kafka requests on to the brokers.
 #[derive(Debug)]
@@ -34,7 +35,8 @@ pub struct ClusterService {
     stats: Option<Arc<ClusterStats>>,
     overview: Cache<Overview>,
     flow: Cache<flow::Graph>,
-    unread: relay::ResponseMemory,
+    /// The memory that relayed responses may still take.
+    unread: Arc<Semaphore>,
 }
 
 impl ClusterService {
@@ -53,7 +55,7 @@ impl ClusterService {
             stats,
             overview: Cache::default(),
             flow: Cache::default(),
-            unread: relay::ResponseMemory::default(),
+            unread: Arc::new(Semaphore::new(relay::UNREAD)),
         }
     }
 }

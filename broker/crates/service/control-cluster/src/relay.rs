@@ -8,22 +8,12 @@ use millrace_client::RELAYED;
 use millrace_control::{ControlError, required};
 use millrace_model::NodeId;
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 
 /// The most bytes of all responses that their clients have not read yet.
-const UNREAD: usize = 256 << 20;
+pub(crate) const UNREAD: usize = 256 << 20;
 /// Responses up to this size are not counted, so the outcome of a change is never withheld.
 const SMALL: usize = 256 << 10;
-
-/// The memory that responses may still take.
-#[derive(Debug)]
-pub(crate) struct ResponseMemory(Arc<Semaphore>);
-
-impl Default for ResponseMemory {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(UNREAD)))
-    }
-}
 
 /// The response of a broker, without its size field. It counts as unread until it is dropped.
 #[derive(Debug)]
@@ -64,7 +54,7 @@ impl ClusterService {
         let parts = required(&self.io)?.client.acting_for(caller).relay(broker.map(NodeId::new), request).await?;
         let size: usize = parts.iter().map(Bytes::len).sum();
         let counted = if size <= SMALL { 0 } else { u32::try_from(size).unwrap_or(u32::MAX) };
-        let _memory = Arc::clone(&self.unread.0).try_acquire_many_owned(counted).map_err(|_| {
+        let _memory = Arc::clone(&self.unread).try_acquire_many_owned(counted).map_err(|_| {
             ControlError::unavailable(format!(
                 "the response has {size} bytes, and all unread responses together may have {UNREAD}; try again later"
             ))

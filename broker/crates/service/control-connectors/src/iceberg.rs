@@ -9,6 +9,7 @@
 use futures::future::BoxFuture;
 use millrace_access::{Caller, Denied, Operation, RecordHolder, Right, rights};
 use millrace_api::ErrorKind;
+use millrace_config::client::get;
 use millrace_connect::{Connectors, IcebergTable, LoadedTable, TableName, iceberg_topics};
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, required};
 use millrace_metadata::{Connector, Image, Relation};
@@ -134,7 +135,7 @@ impl CatalogService {
         if found.iter().any(|other| other.metadata.table_uuid != table.metadata.table_uuid) {
             let reason =
                 format!("several connectors write a table {}; use the name of one as the warehouse", table.name);
-            return Err(ControlError::Admin { kind: ErrorKind::InvalidRequest, reason });
+            return Err(ControlError::Other { kind: ErrorKind::InvalidRequest, reason });
         }
         let has_counts = iceberg_topics(&table)?
             .into_iter()
@@ -157,7 +158,7 @@ impl CatalogService {
         let Some(runtime) = &self.connectors else { return known };
         for connector in image.connectors() {
             let connector: &Connector = connector;
-            let has_catalog = connector.spec.settings.get("catalog.uri").is_some_and(|uri| !uri.trim().is_empty());
+            let has_catalog = get(&connector.spec.settings, "catalog.uri").is_some();
             if !has_catalog && only.is_none_or(|name| name == connector.name) {
                 known.extend(runtime.iceberg_tables(image, connector).into_iter().map(|table| (connector, table)));
             }
@@ -185,7 +186,7 @@ impl CatalogService {
                     "this node cannot load the table {}; a user with READ on its connector is told the cause",
                     table.name
                 );
-                return Err(ControlError::Admin { kind: ErrorKind::Unavailable, reason });
+                return Err(ControlError::Other { kind: ErrorKind::Unavailable, reason });
             }
             let Some(loaded) = loaded? else { return Ok(None) };
             let mut former = Vec::from_iter(iceberg_topics(&loaded)?.into_iter().map(|(_, name)| name));

@@ -132,11 +132,8 @@ impl ConnectorService {
         self.guard.admit(caller)?;
         let image = self.metadata.image();
         let expanded = |it: &Arc<Connector>| {
-            let (may, mut info) = (
-                |operation| self.guard.may(caller, operation, Resource::connector(&it.name)),
-                info(it, it.tasks.len()),
-            );
-            if !may(Operation::DescribeConfigs) {
+            let mut info = info(it, it.tasks.len());
+            if !self.guard.may(caller, Operation::DescribeConfigs, Resource::connector(&it.name)) {
                 info.config.retain(|key, _| key == CLASS || key == "name");
             }
             ExpandedConnector { info, status: self.status_of(caller, it) }
@@ -240,8 +237,7 @@ impl ConnectorService {
         name: &str,
         Restart { with_tasks, only_failed }: Restart,
     ) -> Result<ConnectorStatus, ControlError> {
-        self.guard.authorize(caller, Operation::Alter, Resource::connector(name))?;
-        let connector = self.connector(name)?;
+        let connector = self.read_connector(caller, Operation::Alter, name)?;
         let runs = connector.runs().filter(|(_, run)| !only_failed || run.state == RunState::Failed);
         let chosen: Vec<_> = runs.map(|(id, _)| id.task).filter(|task| with_tasks || task.is_none()).collect();
         self.command_connector(caller, name, ConnectorChange::Restart(chosen.clone())).await?;
@@ -254,8 +250,8 @@ impl ConnectorService {
 
     /// Restarts one task of a connector.
     pub async fn restart_task(&self, caller: &Caller, name: &str, task: i64) -> Result<(), ControlError> {
-        self.guard.authorize(caller, Operation::Alter, Resource::connector(name))?;
-        let found = self.connector(name)?.runs().filter_map(|(id, _)| id.task).find(|it| i64::from(*it) == task);
+        let connector = self.read_connector(caller, Operation::Alter, name)?;
+        let found = connector.runs().filter_map(|(id, _)| id.task).find(|it| i64::from(*it) == task);
         let found = found.ok_or_else(|| ControlError::UnknownTask { connector: name.to_owned(), task })?;
         self.command_connector(caller, name, ConnectorChange::Restart(vec![Some(found)])).await
     }
@@ -276,8 +272,7 @@ impl ConnectorService {
         name: &str,
         wanted: Option<Vec<ConnectorOffset>>,
     ) -> Result<(), ControlError> {
-        self.guard.authorize(caller, Operation::Alter, Resource::connector(name))?;
-        let connector = self.connector(name)?;
+        let connector = self.read_connector(caller, Operation::Alter, name)?;
         // The owner of such a sink has not given it the older records.
         if ConnectorSettings::read(connector.spec.kind, &connector.spec.settings).0.begins_at_end {
             self.guard.require(

@@ -4,11 +4,10 @@ use super::{FileService, iceberg_warnings};
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ApplyRequest, Difference};
 use millrace_config::Problems;
-use millrace_config::builtin::Builtin;
 use millrace_config::suggest::did_you_mean;
-use millrace_connect::{Checked, ConnectError, Connectors, MissingGrant, only_waits_for_right};
+use millrace_connect::{Checked, ConnectError, MissingGrant, only_waits_for_right};
 use millrace_connector_config::{CLASS, common_fields, find_plugin, restore_secrets, shown};
-use millrace_control::{ControlError, Guard, WITHHELD};
+use millrace_control::{ControlError, WITHHELD};
 use millrace_control_plan::{Desired, Differences, FileGuard, Plan, takes_durations, with_durations};
 use millrace_files::connector::{ConnectorFile, parse_connectors};
 use millrace_files::durations::with_forms;
@@ -33,18 +32,98 @@ impl FileService {
         files.extend(self.connectors_of_tables(caller, request, (topics, &files), image, plan)?);
         let has_connectors = !files.is_empty() || image.connectors().next().is_some();
         for file in files {
-            match plan_file((&self.guard, self.connectors.as_ref()), caller, &file, request, image, self.builtins, plan)
-                .await
-            {
+            match self.plan_connector(caller, &file, request, image, plan).await {
                 Err(ControlError::TopicFiles(found)) => problems.extend(found.into_vec()),
                 planned => planned?,
             }
         }
         if let Some(runtime) = self.connectors.as_ref().filter(|_| has_connectors && !plan.commands.is_empty()) {
-            let (after, _) = image.apply(image.index() + 1, &Command::All(plan.commands.clone()));
+            let after = plan.applied_to(image);
             plan.warnings.extend(iceberg_warnings::warnings(runtime, image, &after));
         }
         Ok(Problems::check(problems)?)
+    }
+
+    async fn plan_connector(
+        &self,
+        caller: &Caller,
+        file: &ConnectorFile,
+        request: &ApplyRequest,
+        image: &Image,
+        plan: &mut Plan,
+    ) -> Result<(), ControlError> {
+        let name = &file.name.value;
+        let mut commands = Vec::new();
+        self.guard.authorize_config(caller, image, name, Operation::DescribeConfigs)?;
+        let Some(connectors) = &self.connectors else {
+            return Err(Problems::from(file.name.place.problem("this node runs no connectors")).into());
+        };
+        let mut settings: Settings =
+            file.settings.iter().map(|(key, text)| (key.clone(), text.value.clone())).into_map();
+        settings.insert("name".to_owned(), name.clone());
+        for (key, component) in &file.components {
+            let (plugin, register) = match native(&component.value, image) {
+                Some(plugin) => (plugin, None),
+                None => millrace_control_plan::component(component, image, &request.components, self.builtins)
+                    .map_err(Problems::from)?,
+            };
+            settings.insert(key.clone(), plugin.to_string());
+            if let Some(new) = register {
+                self.guard.authorize(caller, Operation::Write, Resource::plugin(&new.name))?;
+                commands.push(Command::RegisterPlugin(new));
+            }
+        }
+        let mut settings = with_durations(image, self.builtins, settings);
+        let before = image.connector(name).map(|connector| &*connector.spec);
+        let withheld = restore_secrets(&mut settings, before);
+        Problems::check(withheld.iter().map(|it| file.problem(&it.field, &it.reason)).collect())?;
+        // A config that is in force was checked when it was stored.
+        let same = before.filter(|before| before.settings == settings);
+        let named = file.owner.as_ref().filter(|named| same.is_none_or(|same| !named.describes(same.owner.as_ref())));
+        let owner = named.map(|named| FileGuard(&self.guard).named_owner(caller, image, named)).transpose()?;
+        if same.is_some_and(|same| owner.as_ref().is_none_or(|owner| *owner == same.owner)) {
+            return Ok(());
+        }
+        // The columns of a table depend on its topics as the plan leaves them.
+        let is_table =
+            settings.get(CLASS).is_some_and(|class| find_plugin(image, class).is_ok_and(|it| it.is_iceberg()));
+        let planned = is_table.then(|| plan.applied_to(image));
+        let base: &Image = planned.as_ref().unwrap_or(image);
+        let (registered, _) = base.apply(base.index(), &Command::All(commands.clone()));
+        self.guard.authorize_config(caller, image, name, Operation::AlterConfigs)?;
+        let checked = connectors.check(caller, &registered, settings).await.map_err(|error| match error {
+            ConnectError::Forbidden(denied) => ControlError::Forbidden(denied),
+            error => Problems::from(file.problem(CLASS, &error.to_string())).into(),
+        })?;
+        let Checked { mut spec, fields, problems, unknown, missing_grants } = checked;
+        spec.owner = owner.unwrap_or(spec.owner);
+        let mut known: Vec<_> = fields.into_iter().chain(common_fields(spec.kind)).map(|field| field.name).collect();
+        if spec.iceberg_of().is_some() {
+            known.extend(["on-fault", "dead-letter-topic", "owner"].map(str::to_owned));
+        }
+        let unknown = unknown.iter().map(|key| {
+            file.problem(key, &format!("unknown key{}", did_you_mean(key, known.iter().map(String::as_str))))
+        });
+        let located = |MissingGrant { setting, problem, .. }: &MissingGrant| {
+            let has_grant = file.settings.contains_key(&problem.field);
+            file.problem(if has_grant { &problem.field } else { setting }, &problem.reason)
+        };
+        let ungranted = missing_grants.iter().filter(|it| it.is_certain).map(located);
+        plan.warnings.extend(missing_grants.iter().filter(|it| !it.is_certain).map(|it| located(it).to_string()));
+        let problems = problems.iter().map(|it| match spec.settings.get(&it.field) {
+            Some(value) if takes_durations(image, self.builtins, &spec.settings) => {
+                file.problem(&it.field, &with_forms(&it.reason, &it.field, value))
+            }
+            _ => file.problem(&it.field, &it.reason),
+        });
+        Problems::check(problems.chain(unknown).chain(ungranted).collect())?;
+        let differences = differences(name, before, &spec);
+        commands.push(Command::Connector { name: name.clone(), change: ConnectorChange::Put(Box::new(spec)) });
+        let (_, tried) = image.apply(image.index(), &Command::All(commands.clone()));
+        tried.map_err(|error| Problems::from(file.name.place.problem(error.to_string())))?;
+        plan.differences.extend(differences);
+        plan.commands.extend(commands);
+        Ok(())
     }
 
     /// Waits until the connectors of these files have started. Returns a warning for each that waits for a right of the owner that its
@@ -71,85 +150,6 @@ impl FileService {
         Problems::check(failed.into_iter().map(|(_, problem)| problem).collect())?;
         Ok(waiting.iter().map(|(_, problem)| problem.to_string()).collect())
     }
-}
-
-async fn plan_file(
-    (guard, connectors): (&Guard, Option<&Connectors>),
-    caller: &Caller,
-    file: &ConnectorFile,
-    request: &ApplyRequest,
-    image: &Image,
-    builtins: &[Builtin],
-    plan: &mut Plan,
-) -> Result<(), ControlError> {
-    let name = &file.name.value;
-    let mut commands = Vec::new();
-    guard.authorize_config(caller, image, name, Operation::DescribeConfigs)?;
-    let Some(connectors) = connectors else {
-        return Err(Problems::from(file.name.place.problem("this node runs no connectors")).into());
-    };
-    let mut settings: Settings = file.settings.iter().map(|(key, text)| (key.clone(), text.value.clone())).into_map();
-    settings.insert("name".to_owned(), name.clone());
-    for (key, component) in &file.components {
-        let (plugin, register) = match native(&component.value, image) {
-            Some(plugin) => (plugin, None),
-            None => millrace_control_plan::component(component, image, &request.components, builtins)
-                .map_err(Problems::from)?,
-        };
-        settings.insert(key.clone(), plugin.to_string());
-        register.iter().try_for_each(|it| guard.authorize(caller, Operation::Write, Resource::plugin(&it.name)))?;
-        commands.extend(register.map(Command::RegisterPlugin));
-    }
-    let mut settings = with_durations(image, builtins, settings);
-    let before = image.connector(name).map(|connector| &*connector.spec);
-    let withheld = restore_secrets(&mut settings, before);
-    Problems::check(withheld.iter().map(|it| file.problem(&it.field, &it.reason)).collect())?;
-    // A config that is in force was checked when it was stored.
-    let same = before.filter(|before| before.settings == settings);
-    let named = file.owner.as_ref().filter(|named| same.is_none_or(|same| !named.describes(same.owner.as_ref())));
-    let owner = named.map(|named| FileGuard(guard).named_owner(caller, image, named)).transpose()?;
-    if same.is_some_and(|same| owner.as_ref().is_none_or(|owner| *owner == same.owner)) {
-        return Ok(());
-    }
-    // The columns of a table depend on its topics as the plan leaves them.
-    let is_table = settings.get(CLASS).is_some_and(|class| find_plugin(image, class).is_ok_and(|it| it.is_iceberg()));
-    let planned = is_table.then(|| image.apply(image.index() + 1, &Command::All(plan.commands.clone())).0);
-    let base: &Image = planned.as_ref().unwrap_or(image);
-    let (registered, _) = base.apply(base.index(), &Command::All(commands.clone()));
-    guard.authorize_config(caller, image, name, Operation::AlterConfigs)?;
-    let checked = connectors.check(caller, &registered, settings).await.map_err(|error| match error {
-        ConnectError::Forbidden(denied) => ControlError::Forbidden(denied),
-        error => Problems::from(file.problem(CLASS, &error.to_string())).into(),
-    })?;
-    let Checked { mut spec, fields, problems, unknown, missing_grants } = checked;
-    spec.owner = owner.unwrap_or(spec.owner);
-    let mut known: Vec<_> = fields.into_iter().chain(common_fields(spec.kind)).map(|field| field.name).collect();
-    if spec.iceberg_of().is_some() {
-        known.extend(["on-fault", "dead-letter-topic", "owner"].map(str::to_owned));
-    }
-    let unknown = unknown
-        .iter()
-        .map(|key| file.problem(key, &format!("unknown key{}", did_you_mean(key, known.iter().map(String::as_str)))));
-    let located = |MissingGrant { setting, problem, .. }: &MissingGrant| {
-        let has_grant = file.settings.contains_key(&problem.field);
-        file.problem(if has_grant { &problem.field } else { setting }, &problem.reason)
-    };
-    let ungranted = missing_grants.iter().filter(|it| it.is_certain).map(located);
-    plan.warnings.extend(missing_grants.iter().filter(|it| !it.is_certain).map(|it| located(it).to_string()));
-    let problems = problems.iter().map(|it| match spec.settings.get(&it.field) {
-        Some(value) if takes_durations(image, builtins, &spec.settings) => {
-            file.problem(&it.field, &with_forms(&it.reason, &it.field, value))
-        }
-        _ => file.problem(&it.field, &it.reason),
-    });
-    Problems::check(problems.chain(unknown).chain(ungranted).collect())?;
-    let differences = differences(name, before, &spec);
-    commands.push(Command::Connector { name: name.clone(), change: ConnectorChange::Put(Box::new(spec)) });
-    let (_, tried) = image.apply(image.index(), &Command::All(commands.clone()));
-    tried.map_err(|error| Problems::from(file.name.place.problem(error.to_string())))?;
-    plan.differences.extend(differences);
-    plan.commands.extend(commands);
-    Ok(())
 }
 
 /// Returns the connector that a file names, if it is part of the broker.

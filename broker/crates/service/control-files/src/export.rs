@@ -2,6 +2,7 @@
 
 use super::FileService;
 use super::iceberg::stated_settings;
+use itertools::Itertools as _;
 use millrace_access::{Authorizer, Caller, Operation, Resource, rights};
 use millrace_api::{ErrorKind, Export, ExportNote, SchemaText, Upload};
 use millrace_config::builtin::{Builtin, first_party};
@@ -122,14 +123,13 @@ impl<'a> Exporter<'a> {
 
     /// Adds a note about these things, unless there are none.
     fn note(&mut self, text: &str, names: &[impl AsRef<str>]) {
-        let mut first =
-            Vec::from_iter(names.iter().take(MAX_NAMED).map(|it| format!("{:.250}", it.as_ref()))).join(", ");
+        let mut first = names.iter().take(MAX_NAMED).map(|it| format!("{:.250}", it.as_ref())).join(", ");
         if names.len() > MAX_NAMED {
             first += &format!(" and {} more", names.len() - MAX_NAMED);
         }
-        self.export
-            .notes
-            .extend((!names.is_empty()).then(|| ExportNote { file: None, text: format!("{text}: {first}") }));
+        if !names.is_empty() {
+            self.export.notes.push(ExportNote { file: None, text: format!("{text}: {first}") });
+        }
     }
 
     fn add_topic(&mut self, topic: &Topic, is_registered: impl Fn(&PluginReference) -> bool) {
@@ -142,13 +142,8 @@ impl<'a> Exporter<'a> {
         }
         match connector_of(self.image, &topic.name) {
             Some(it) if self.may(Operation::DescribeConfigs, Resource::connector(&it.name)) => {
-                add_iceberg_table(
-                    &mut file,
-                    it,
-                    &stated_settings(&it.spec, topic, self.image),
-                    &is_registered,
-                    self.owners,
-                );
+                let settings = stated_settings(&it.spec, topic, self.image);
+                add_iceberg_table(&mut file, it, &settings, &is_registered, self.owners);
                 self.tables.insert(&it.name);
             }
             Some(_) => {

@@ -5,6 +5,7 @@
 //! connector.
 
 use super::FileService;
+use itertools::Itertools as _;
 use millrace_access::{Caller, Operation, Resource, Right};
 use millrace_api::ApplyRequest;
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
@@ -71,8 +72,7 @@ impl FileService {
         let mut planned = None;
         for (topic, table) in topics.iter().filter_map(|it| Some((&it.file.name.value, it.file.iceberg.as_ref()?))) {
             self.guard.authorize_config(caller, image, &table.name.value, Operation::DescribeConfigs)?;
-            let planned =
-                planned.get_or_insert_with(|| image.apply(image.index() + 1, &Command::All(plan.commands.clone())).0);
+            let planned = planned.get_or_insert_with(|| plan.applied_to(image));
             let columns = planned.topic(topic).and_then(|topic| columns_of_query(topic, planned));
             match check_name(topic, table, files, image).and_then(|()| completed(table, columns, request)) {
                 Ok(file) => all.push(file),
@@ -177,24 +177,24 @@ pub(super) fn columns_of_query(topic: &Topic, image: &Image) -> Option<Columns> 
 
 /// Refuses the columns of a query that would become strings. A table could not change their types later.
 fn check_types(columns: &[(String, Type)]) -> Result<(), String> {
-    let vague = columns.iter().filter_map(|(name, of)| match of {
+    let mut vague = columns.iter().filter_map(|(name, of)| match of {
         Type::Unknown | Type::Any => Some(format!("{name} has no known type")),
         Type::Numeric(None) => Some(format!("{name} can have any number of digits")),
         _ => None,
     });
-    match Vec::from_iter(vague).join(", and ") {
-        reasons if reasons.is_empty() => Ok(()),
-        reasons => Err(format!(
-            "each column of a table needs a fixed type, but {reasons}; add a cast to the query, such as ::TEXT, ::BIGINT, \
-             ::DOUBLE PRECISION or ::NUMERIC(18, 2)"
-        )),
+    let reasons = vague.join(", and ");
+    if reasons.is_empty() {
+        return Ok(());
     }
+    Err(format!(
+        "each column of a table needs a fixed type, but {reasons}; add a cast to the query, such as ::TEXT, ::BIGINT, \
+             ::DOUBLE PRECISION or ::NUMERIC(18, 2)"
+    ))
 }
 
 /// Writes columns as the setting `columns` takes them.
 fn declaration(columns: &[(String, Type)]) -> String {
-    let declared = columns.iter().map(|(name, of)| format!("\"{}\" {}", name.replace('"', "\"\""), type_name(of)));
-    Vec::from_iter(declared).join(", ")
+    columns.iter().map(|(name, of)| format!("\"{}\" {}", name.replace('"', "\"\""), type_name(of))).join(", ")
 }
 
 fn type_name(of: &Type) -> String {

@@ -1,6 +1,7 @@
 //! Plans the queues of topic files: the configs of their share groups, and their dead-letter topics.
 
 use super::FileService;
+use itertools::Itertools as _;
 use millrace_access::queues::of_dead_letters;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::ApplyRequest;
@@ -49,7 +50,7 @@ impl FileService {
             return Ok(());
         }
         let keys = self.queues.as_ref().map_or_else(BrokerKeys::default, |it| it.broker_keys(before));
-        let image = before.apply(before.index() + 1, &Command::All(plan.commands.clone())).0;
+        let image = plan.applied_to(before);
         let mut planner = Planner { guard: &self.guard, random: &*self.random, caller, keys, before, image, plan };
         let mut seen = BTreeMap::new();
         for Desired { file, .. } in desired {
@@ -82,11 +83,8 @@ impl FileService {
             for group in file.queues.iter().map(|queue| &queue.group.value) {
                 let all_run = async {
                     for (index, _) in image.source(topic).numbered() {
-                        while queues
-                            .counts(&StateKey { group: group.as_str().into(), at: topic.at(index) })
-                            .await
-                            .is_err()
-                        {
+                        let key = StateKey { group: group.as_str().into(), at: topic.at(index) };
+                        while queues.counts(&key).await.is_err() {
                             tokio::time::sleep(Duration::from_millis(20)).await;
                         }
                     }
@@ -126,10 +124,7 @@ impl Planner<'_> {
         mut set: Changes,
         topics: &BTreeSet<String>,
     ) -> Result<Vec<String>, ControlError> {
-        set.insert(
-            DECLARED_TOPICS.to_owned(),
-            Some(Vec::from_iter(topics.iter().cloned()).join(",")).filter(|it| !it.is_empty()),
-        );
+        set.insert(DECLARED_TOPICS.to_owned(), Some(topics.iter().join(",")).filter(|it| !it.is_empty()));
         let present = self.image.group_config(group).cloned().unwrap_or_default();
         let mut differences = Differences::of(topic);
         set.retain(|name, value| present.get(name) != value.as_ref());
@@ -200,12 +195,8 @@ impl Planner<'_> {
             return Ok(());
         }
         self.guard.authorizer().require_creation(self.before, self.caller, &dead_letters.topic)?;
-        let new = dead_letters::new_topic(
-            &dead_letters.topic,
-            &self.sources_of(&dead_letters.topic, desired),
-            &self.keys,
-            self.random,
-        );
+        let sources = self.sources_of(&dead_letters.topic, desired);
+        let new = dead_letters::new_topic(&dead_letters.topic, &sources, &self.keys, self.random);
         let new = new.map_err(|error| problem(DEAD_LETTER_TOPIC, error.to_string()))?;
         let mut differences = Differences::of(&dead_letters.topic);
         differences.push("partitions", None, Some(1.into()));
@@ -274,7 +265,7 @@ impl Planner<'_> {
 /// Returns a warning if a dead-letter topic that exists already could lose dead letters before their records are lost.
 fn weakness(topic: &Topic, source: &Topic, keys: &BrokerKeys) -> Option<String> {
     let missing = missing_configs(&topic.config, &[source], keys).ok().filter(|it| !it.is_empty())?;
-    let configs = Vec::from_iter(missing.iter().map(|(key, value)| format!("{key}={value}"))).join(", ");
+    let configs = missing.iter().map(|(key, value)| format!("{key}={value}")).join(", ");
     Some(format!(
         "the dead-letter topic {} does not keep dead letters as long or as safely as {} keeps records; give it the \
          configs {configs}",

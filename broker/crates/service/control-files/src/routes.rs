@@ -5,40 +5,33 @@ use futures::FutureExt;
 use millrace_access::Operation::DescribeConfigs;
 use millrace_api::{ApplyRequest, Export, PlanAnswer, TopicCopies};
 use millrace_http::Rule::{Each, Topic};
-use millrace_http::{Answer, Call, Content, Method, Route, applied, json, to_service, within_limit};
+use millrace_http::{Answer, Call, Content, Route, applied, json, to_service, within_limit};
 use std::sync::Arc;
 
 impl FileService {
     /// Returns the routes of this service.
     pub fn routes(self: &Arc<Self>) -> Vec<Route> {
         vec![
-            Route::new(Method::POST, "/v1/plan", to_service(Each, self, plan), "Compares files with the cluster")
+            Route::post("/v1/plan", to_service(Each, self, plan), "Compares files with the cluster")
                 .takes(Content::json::<ApplyRequest>())
                 .returns(Content::json::<PlanAnswer>()),
-            Route::new(Method::POST, "/v1/apply", to_service(Each, self, apply), "Applies all files, or none")
+            Route::post("/v1/apply", to_service(Each, self, apply), "Applies all files, or none")
                 .takes(Content::json::<ApplyRequest>())
                 .returns(Content::json::<PlanAnswer>()),
-            Route::new(
-                Method::GET,
+            Route::get(
                 "/v1/topics/{name}/file",
                 to_service(Topic(DescribeConfigs), self, file),
                 "Writes a topic's file",
             )
             .returns(Content::json::<Export>()),
-            Route::new(
-                Method::GET,
+            Route::get(
                 "/v1/topics/{name}/copies",
                 to_service(Topic(DescribeConfigs), self, copies),
                 "Lists where a topic's data is, and until when",
             )
             .returns(Content::json::<TopicCopies>()),
-            Route::new(
-                Method::GET,
-                "/v1/export",
-                to_service(Each, self, export),
-                "Writes the files that describe the cluster",
-            )
-            .returns(Content::json::<Export>()),
+            Route::get("/v1/export", to_service(Each, self, export), "Writes the files that describe the cluster")
+                .returns(Content::json::<Export>()),
         ]
     }
 }

@@ -85,8 +85,7 @@ impl FileService {
             };
             match planner.add(schema, latest.get(&schema.subject.value).copied(), &sent.text).await {
                 Ok(()) => {}
-                Err(RegistryError::Forbidden(denied)) => return Err(denied.into()),
-                Err(RegistryError::Unavailable(reason)) => return Err(ControlError::Unavailable(reason)),
+                Err(error @ (RegistryError::Forbidden(_) | RegistryError::Unavailable(_))) => return Err(error.into()),
                 Err(RegistryError::Incompatible(conflict)) => problems.extend(incompatible(schema, &conflict)),
                 Err(error) => problems.push(schema.path.place.problem(format!("{path}: {error}"))),
             }

@@ -4,6 +4,7 @@ use super::FileService;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_access::{Caller, Operation, Resource};
+use millrace_api::Difference;
 use millrace_api::bundle::Bundle;
 use millrace_cluster::ProposeError;
 use millrace_config::Problems;
@@ -40,13 +41,10 @@ impl AtStart {
             }
             Self::Compared(plan) if plan.is_empty() => tracing::info!(%dir, "the files have not changed"),
             Self::Compared(plan) => {
-                for one in &plan.differences {
-                    let value = |value: &'_ Option<serde_json::Value>| value.as_ref().map(ToString::to_string);
-                    let before = value(&one.before);
-                    let after = value(&one.after);
-                    let topic = &one.topic;
-                    let what = &one.what;
-                    let action = one.action.name();
+                for Difference { topic, action, what, before, after } in &plan.differences {
+                    let before = before.as_ref().map(ToString::to_string);
+                    let after = after.as_ref().map(ToString::to_string);
+                    let action = action.name();
                     tracing::warn!(topic, what, action, before, after, "file differs from the broker");
                 }
                 tracing::warn!(%dir, "the topics keep their configs and plugins; run millrace apply to change them");

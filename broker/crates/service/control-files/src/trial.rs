@@ -9,7 +9,7 @@ use millrace_control::ControlError;
 use millrace_control::requests::invalid;
 use millrace_control_plan::{Desired, FileGuard, FilePlanner, Plan, settle_grants};
 use millrace_files::topic::parse_all;
-use millrace_metadata::{Command, Image};
+use millrace_metadata::Image;
 
 impl FilePlanner for FileService {
     fn desired_topics<'a>(
@@ -47,7 +47,7 @@ impl FilePlanner for FileService {
                 };
                 topic.attachments.iter().try_for_each(|attachment| self.guard.require(caller, &of(attachment)))?;
             }
-            Ok((desired, with_schemas.apply(with_schemas.index() + 1, &Command::All(plan.commands)).0))
+            Ok((desired, plan.applied_to(&with_schemas)))
         })
     }
 }

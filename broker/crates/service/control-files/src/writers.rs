@@ -8,7 +8,7 @@ use millrace_config::Problems;
 use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_control_plan::{Desired, Plan};
 use millrace_files::connector::parse_connectors;
-use millrace_metadata::{Command, Connector, ConnectorKind, Image};
+use millrace_metadata::{Connector, ConnectorKind, Image};
 use std::collections::BTreeSet;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +30,7 @@ impl FileService {
         if desired.iter().all(|it| it.query.is_none()) && before.topics().all(|it| it.query().is_none()) {
             return Ok(());
         }
-        let after = before.apply(before.index() + 1, &Command::All(plan.commands.clone())).0;
+        let after = plan.applied_to(before);
         let known = writers_of_results(before);
         let planned = writers_of_results(&after);
         let connectors = parse_connectors(&request.files)?;

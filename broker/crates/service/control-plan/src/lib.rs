@@ -126,7 +126,7 @@ impl Plan {
         }
         if problems.is_empty() {
             problems = plan.set_queries(desired, image, &mut tried);
-            problems.extend(links::check(desired, &tried));
+            problems.extend(desired.iter().flat_map(|topic| links::check(topic, &tried)));
             problems.extend(desired.iter().filter_map(|topic| {
                 let reason = links::check_unused(&topic.file.name.value, &topic.attachments, image).err()?;
                 Some(topic.file.name.place.problem(reason))
@@ -147,6 +147,11 @@ impl Plan {
             plan.new_followers.extend(new.map(|follow| (Arc::clone(topic), follow)));
         }
         Ok(plan)
+    }
+
+    /// Returns the metadata after its commands. It is unchanged if they are refused.
+    pub fn applied_to(&self, image: &Image) -> Image {
+        image.apply(image.index() + 1, &Command::All(self.commands.clone())).0
     }
 
     /// Returns true if there are no differences.
@@ -369,7 +374,7 @@ fn without_files(desired: &[Desired], image: &Image) -> Vec<String> {
         let is_left_behind = is_named(file) || image.topic(file).is_none();
         names.insert(if is_left_behind { topic.name.clone() } else { file.to_owned() });
     }
-    Vec::from_iter(names)
+    names.into_iter().collect()
 }
 
 /// Returns the command that makes a mirror topic an ordinary topic.

@@ -2,19 +2,14 @@
 
 use super::{Desired, successors};
 use millrace_config::Problem;
-use millrace_files::follow::FollowOptions;
 use millrace_files::topic::PluginUse;
 use millrace_metadata::{
     Attachment, Follow, Image, MAX_TOPIC_NAME, MetadataVersion, REPARTITION_PREFIX, topic_of_file,
 };
 use std::collections::BTreeSet;
 
-/// Checks the outputs of the desired topics in the image that will have them.
-pub(super) fn check(desired: &[Desired], image: &Image) -> Vec<Problem> {
-    desired.iter().flat_map(|topic| check_topic(topic, image)).collect()
-}
-
-fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
+/// Checks the outputs of a desired topic in the image that will have it.
+pub(super) fn check(topic: &Desired, image: &Image) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut names = BTreeSet::new();
     for (plugin, attachment) in topic.file.plugins.iter().zip(&topic.attachments) {
@@ -34,7 +29,12 @@ fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
             let reason = format!("two plugins at the follow stage are called {}; give one a name = \"…\"", follow.name);
             problems.push(component.place.problem(reason));
         }
-        problems.extend(check_state(&topic.file.name.value, options, follow).err());
+        if let Some(state) = &options.state
+            && follow.changelog(name).len() > MAX_TOPIC_NAME
+        {
+            let reason = format!("the name of its topic, __state.TOPIC.NAME, would exceed {MAX_TOPIC_NAME} characters");
+            problems.push(state.place.problem(reason));
+        }
         if let (Some(keep), Err(reason)) = (&options.keep, image.check_deletion(name, follow)) {
             problems.push(keep.place.problem(reason));
         }
@@ -44,17 +44,6 @@ fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
         problems.extend(refused.map(|reason| options.outputs.place.problem(reason)));
     }
     problems
-}
-
-/// Checks the state of a plugin.
-fn check_state(topic: &str, options: &FollowOptions, follow: &Follow) -> Result<(), Problem> {
-    if let Some(state) = &options.state
-        && follow.changelog(topic).len() > MAX_TOPIC_NAME
-    {
-        let reason = format!("the name of its topic, __state.TOPIC.NAME, would exceed {MAX_TOPIC_NAME} characters");
-        return Err(state.place.problem(reason));
-    }
-    Ok(())
 }
 
 /// Returns the internal topic to which a plugin writes, if it has one.

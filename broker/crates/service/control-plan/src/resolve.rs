@@ -1,6 +1,7 @@
 //! Turns the plugins that topic files name into attachments, each with a stored component or an uploaded one.
 
 use super::queries::{DesiredQuery, QueryReport};
+use itertools::Itertools as _;
 use millrace_api::Upload;
 use millrace_config::builtin::{BUILTIN_SUFFIX, Builtin, first_party};
 use millrace_config::component::{newest, numbers};
@@ -116,7 +117,7 @@ fn registered<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<
     let start = explicit.or(wanted).and_then(numbers).unwrap_or_default();
     let fitting = all.iter().copied().filter(|it| of_builtin(it).is_some_and(|own| own.starts_with(&start)));
     fitting.max_by_key(|it| of_builtin(it)).map(|it| &**it).ok_or_else(|| {
-        let versions = Vec::from_iter(all.iter().map(|it| it.version.as_str())).join(", ");
+        let versions = all.iter().map(|it| it.version.as_str()).join(", ");
         format!("the plugin store has no version {} of {name}; it has {versions}", wanted.unwrap_or_default())
     })
 }
@@ -163,7 +164,7 @@ pub fn component(
 /// A component from a file gets the name of the file, and a version made from the hash of its content.
 fn entry_for(name: String, upload: &Upload) -> Plugin {
     let content: String = upload.hash.to_string().chars().take(12).collect();
-    Plugin { name, version: format!("{FILE_VERSION}{content}"), hash: upload.hash, size: upload.size }
+    Plugin::new(&name, &format!("{FILE_VERSION}{content}"), upload.hash, upload.size)
 }
 
 /// Returns the attachment for a plugin in the file of a topic.

@@ -117,7 +117,7 @@ fn loss(old: FileStep<'_>, successor: Option<FileStep<'_>>, can_roll_back: bool)
     let empty = "starts with an empty state, which it rebuilds only from records that it reads again";
     let reason = match successor {
         None => "it is removed; to prevent that, keep it attached".to_owned(),
-        Some(new) if new.topic == topic => {
+        Some(new) if new.topic == topic || is_merged(new.topic) && is_merged(topic) => {
             format!("it is renamed to {} and {empty}; to prevent that, write name = \"{name}\"", new.follow.name)
         }
         Some(new) if is_merged(new.topic) && !is_merged(topic) && new.follow.inputs.is_empty() => format!(
@@ -125,9 +125,6 @@ fn loss(old: FileStep<'_>, successor: Option<FileStep<'_>>, can_roll_back: bool)
              `repartition = false`",
             new.topic
         ),
-        Some(new) if is_merged(new.topic) && is_merged(topic) => {
-            format!("it is renamed to {} and {empty}; to prevent that, write name = \"{name}\"", new.follow.name)
-        }
         Some(new) if is_merged(topic) => {
             format!("it reads {} instead of {topic} and {empty}; to prevent that, give it `partitions`", new.topic)
         }

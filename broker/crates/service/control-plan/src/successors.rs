@@ -4,9 +4,9 @@
 //! over the offsets of the old one. So the aggregate behind that topic keeps its state, and gets each record once.
 
 use super::Desired;
+use super::links::internal_output;
 use millrace_metadata::{
-    Attachment, Command, Follow, Image, Input, MetadataVersion, Predecessor, REPARTITION_PREFIX, Topic, chains,
-    is_merged, topic_of_file,
+    Attachment, Command, Follow, Image, Input, MetadataVersion, Predecessor, Topic, chains, is_merged, topic_of_file,
 };
 use std::collections::BTreeSet;
 
@@ -15,8 +15,7 @@ const MAX_TOPICS: usize = 64;
 
 /// Returns the internal topics that the results of a step reach. `last_of` returns the last step that reads one.
 fn reached<'a>(step: &'a Attachment, last_of: impl Fn(&str) -> Option<&'a Attachment>) -> BTreeSet<&'a str> {
-    let internal = |step: &'a Attachment| step.outputs.iter().find(|output| output.starts_with(REPARTITION_PREFIX));
-    let topics = std::iter::successors(internal(step), |topic| internal(last_of(topic)?));
+    let topics = std::iter::successors(internal_output(step), |topic| internal_output(last_of(topic)?));
     topics.take(MAX_TOPICS).map(String::as_str).collect()
 }
 

@@ -32,7 +32,7 @@ fn cluster(version: MetadataVersion) -> Image {
     };
     let plugin = |name: &str| {
         let hash = ContentHash::of(name.as_bytes());
-        Command::RegisterPlugin(Plugin { name: name.into(), version: "1.0.0".into(), hash, size: 1 })
+        Command::RegisterPlugin(Plugin::new(name, "1.0.0", hash, 1))
     };
     let plugins =
         ["filter-fields", "route-by-field", "mask-fields", "set-key", "count-by-window", "dedupe", "join"].map(plugin);

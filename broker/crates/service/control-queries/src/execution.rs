@@ -55,7 +55,7 @@ impl Execution {
             }
             // This comes first, because a step whose state is full would give the advice for a topic file.
             self.check_memory()?;
-            outcome.map_err(|reason| ControlError::Admin { kind: ErrorKind::Refused, reason })?;
+            outcome.map_err(|reason| ControlError::Other { kind: ErrorKind::Refused, reason })?;
         }
         self.progress.absent_fields = self.runner.absent_fields();
         Ok(())
@@ -82,6 +82,6 @@ impl Execution {
              a LIMIT, or define a topic by the query",
             self.memory_limit >> 20
         );
-        Err(ControlError::Admin { kind: ErrorKind::TooLarge, reason })
+        Err(ControlError::Other { kind: ErrorKind::TooLarge, reason })
     }
 }

@@ -131,7 +131,8 @@ impl SqlService {
         };
         let now = required(&self.clock)?.now();
         let (planned, slot) = plugins.in_background(move |_| (parsed.plan(now), slot)).await.ok_or_else(panicked)?;
-        let (plan, description, reads) = planned.map(|(plan, description, reads)| (plan, Some(description), reads))?;
+        let (plan, description, reads) = planned?;
+        let description = Some(description);
         let prepared =
             PreparedQuery { plan, description, options, times, tables, reads, time_limit, only_explains: explain };
         Ok((SqlQuery::new(Arc::clone(&self.records), plugins.clone(), caller.clone(), prepared), slot))
@@ -144,10 +145,9 @@ impl SqlService {
         image: &Image,
         parsed: &mut ParsedRequest,
     ) -> Result<(), ControlError> {
-        parsed
-            .topics
-            .iter()
-            .try_for_each(|name| self.guard.authorize(caller, Operation::Read, Resource::topic(name)))?;
+        for name in &parsed.topics {
+            self.guard.authorize(caller, Operation::Read, Resource::topic(name))?;
+        }
         for name in parsed.topics.iter().filter(|name| image.topic(name).is_some()) {
             let mut columns = self.schemas.columns(caller, image, name).await?;
             let has_partitions = image.topic(name).is_some_and(|it| image.source(it).partitions.len() > 1);
@@ -205,8 +205,8 @@ fn bounds(request: &SqlRequest) -> Result<(RangeInclusive<i64>, Option<Duration>
             "the timeout is at most an hour; for longer work, define a topic by the query",
         ),
     ];
-    mistakes
-        .into_iter()
-        .find(|(is_made, _)| *is_made)
-        .map_or(Ok((times, time_limit)), |(_, reason)| Err(invalid(reason)))
+    match mistakes.into_iter().find(|(is_made, _)| *is_made) {
+        Some((_, reason)) => Err(invalid(reason)),
+        None => Ok((times, time_limit)),
+    }
 }

@@ -8,11 +8,12 @@ use futures::FutureExt;
 use millrace_access::Caller;
 use millrace_api::{ErrorKind, SqlEvent, SqlProgress};
 use millrace_control::ControlError;
+use millrace_control_query_plan::sql_config;
 use millrace_control_records::{RecordService, SequentialReader, panicked, pause};
 use millrace_model::PartitionId;
 use millrace_plugin_host::CancelToken;
 use millrace_plugins::Plugins;
-use millrace_sql::{Plan, Program, Task, TaskInput};
+use millrace_sql::{Plan, TaskInput};
 use sql_plan::{Stateful, StepConfig};
 use std::sync::Arc;
 use std::time::Duration;
@@ -222,20 +223,15 @@ impl SqlQuery {
     }
 }
 
-fn configs(task: &Task) -> impl Iterator<Item = &StepConfig> {
-    task.steps.iter().filter_map(|step| if let Program::Sql(config) = &step.program { Some(&**config) } else { None })
-}
-
 /// Returns the steps of the tasks that read a topic.
 fn steps_on<'a>(plan: &'a Plan, topic: &'a str) -> impl Iterator<Item = &'a StepConfig> {
-    plan.tasks
-        .iter()
-        .filter(move |task| matches!(&task.input, TaskInput::Topic(name) if name == topic))
-        .flat_map(configs)
+    let tasks = plan.tasks.iter().filter(move |task| matches!(&task.input, TaskInput::Topic(name) if name == topic));
+    tasks.flat_map(|task| &task.steps).filter_map(sql_config)
 }
 
 pub(crate) fn needs_versions(plan: &Plan) -> bool {
-    plan.tasks.iter().flat_map(configs).any(|step| matches!(step.stateful, Some(Stateful::TemporalJoin(_))))
+    let mut configs = plan.tasks.iter().flat_map(|task| &task.steps).filter_map(sql_config);
+    configs.any(|step| matches!(step.stateful, Some(Stateful::TemporalJoin(_))))
 }
 
 /// Returns the position of a reader, and its partition that should be read next.
@@ -248,7 +244,7 @@ fn furthest_behind(readers: &[(PlanInput, SequentialReader)], runner: &PlanRunne
 }
 
 fn refused(reason: String) -> ControlError {
-    ControlError::Admin { kind: ErrorKind::Refused, reason }
+    ControlError::Other { kind: ErrorKind::Refused, reason }
 }
 
 fn too_slow(limit: Duration) -> ControlError {
@@ -257,5 +253,5 @@ fn too_slow(limit: Duration) -> ControlError {
          minutes, or define a topic by the query",
         LONGEST_TIME.as_secs() / 60
     );
-    ControlError::Admin { kind: ErrorKind::TimedOut, reason }
+    ControlError::Other { kind: ErrorKind::TimedOut, reason }
 }

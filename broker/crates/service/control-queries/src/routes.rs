@@ -5,19 +5,14 @@ use bytes::Bytes;
 use millrace_api::{SqlEvent, SqlRequest};
 use millrace_http::Rule::Each;
 use millrace_http::events::{self, event};
-use millrace_http::{Answer, Call, Content, Method, Route, to_service};
+use millrace_http::{Answer, Call, Content, Route, to_service};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
 impl SqlService {
     /// Returns the routes of this service.
     pub fn routes(self: &Arc<Self>) -> Vec<Route> {
-        let route = Route::new(
-            Method::POST,
-            "/v1/sql",
-            to_service(Each, self, run),
-            "Runs a query over stored or arriving records",
-        );
+        let route = Route::post("/v1/sql", to_service(Each, self, run), "Runs a query over stored or arriving records");
         let stream = Content { media_type: events::MEDIA_TYPE, ..Content::json::<SqlEvent>() };
         vec![route.takes(Content::json::<SqlRequest>()).returns(stream)]
     }

@@ -88,11 +88,9 @@ impl PlanRunner {
     pub fn next_phase(&mut self) -> bool {
         let has_next = self.steps.iter().any(|step| step.phase > self.phase);
         self.phase += usize::from(has_next);
-        self.runner
-            .steps
-            .iter_mut()
-            .zip(&self.steps)
-            .for_each(|(step, planned)| step.is_paused = planned.phase > self.phase);
+        for (step, planned) in self.runner.steps.iter_mut().zip(&self.steps) {
+            step.is_paused = planned.phase > self.phase;
+        }
         has_next
     }
 

@@ -7,7 +7,7 @@ use super::planner::{Planner, parse_columns};
 use super::reads::SourceReads;
 use super::results::{AS_JSON, keeps_values};
 use super::steps::config_with;
-use super::{GivenSchema, Planned, StoredTypes, Target, TopicColumns, step_plugin};
+use super::{GivenSchema, Planned, StoredTypes, Target, TopicColumns, sql_config, step_plugin};
 use millrace_config::Problem;
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
 use millrace_files::TopicFile;
@@ -15,7 +15,7 @@ use millrace_files::follow::FollowOptions;
 use millrace_files::query::Query;
 use millrace_files::topic::PluginUse;
 use millrace_metadata::{FaultPolicy, Property, REPARTITION_PREFIX, Stage, Traits, topic_of_file};
-use millrace_sql::{Place, Plan, Program};
+use millrace_sql::{Place, Plan};
 use sql_plan::{Input, Operator, Output, RecordPart, ResultPart, StepConfig};
 use std::collections::BTreeMap;
 
@@ -73,10 +73,8 @@ fn keeps_types(plugin: &PluginUse) -> bool {
 }
 
 fn may_filter_by_value(plan: &Plan) -> bool {
-    let steps = plan.tasks.iter().flat_map(|task| &task.steps);
-    let mut configs =
-        steps.filter_map(|step| if let Program::Sql(config) = &step.program { Some(config) } else { None });
-    configs.clone().any(|config| reads_values(config)) && configs.any(|config| has_filter(config))
+    let mut configs = plan.tasks.iter().flat_map(|task| &task.steps).filter_map(sql_config);
+    configs.clone().any(reads_values) && configs.any(has_filter)
 }
 
 fn reads_values(step: &StepConfig) -> bool {
@@ -256,7 +254,7 @@ fn steps(
         {
             plugin.config.value = config;
         }
-        if let Program::Sql(config) = &step.program {
+        if let Some(config) = sql_config(step) {
             plugin.declared = traits_of_step(config).into();
         }
         if let Some((own, options)) = plugin.follow.as_mut().zip(query.follow.as_ref()) {

@@ -207,7 +207,7 @@ impl TopicColumns {
             warnings.insert(format!("{topic} has no one schema, so the tags of its fields do not reach the results"));
         }
         warnings.extend(self.events_warning(topic, plan));
-        Ok(Vec::from_iter(warnings))
+        Ok(warnings.into_iter().collect())
     }
 
     /// Returns a warning if a plan takes the change events of this topic for its rows.

@@ -1,6 +1,6 @@
 //! Adds planned queries to the desired state of a topic, in the form that the metadata stores.
 
-use crate::Planned;
+use crate::{Planned, sql_config};
 use millrace_api::Upload;
 use millrace_config::Problem;
 use millrace_config::builtin::Builtin;
@@ -66,15 +66,12 @@ fn state_id(plan: &Plan, steps: &[QueryStep]) -> String {
 }
 
 fn step_input(plan: &Plan, step: &Step) -> StepInput {
-    fn operator(step: &Step) -> Option<&Stateful> {
-        if let Program::Sql(config) = &step.program { config.stateful.as_ref() } else { None }
-    }
-    let config = if let Program::Sql(config) = &step.program { Some(config) } else { None };
+    let config = sql_config(step);
     let has_temporal_join = || {
-        let mut all = plan.tasks.iter().flat_map(|task| &task.steps).filter_map(operator);
-        all.any(|it| matches!(it, Stateful::TemporalJoin(_)))
+        let mut all = plan.tasks.iter().flat_map(|task| &task.steps).filter_map(sql_config);
+        all.any(|it| matches!(it.stateful, Some(Stateful::TemporalJoin(_))))
     };
-    match (step.rows.clone(), operator(step)) {
+    match (step.rows.clone(), config.and_then(|it| it.stateful.as_ref())) {
         (Some(StepRows { columns, layout, retracts }), _) => StepInput::Rows { columns, layout, retracts },
         (None, Some(Stateful::Latest)) => StepInput::Table { has_versions: has_temporal_join() },
         (None, Some(Stateful::Current { has_events })) => StepInput::Table { has_versions: *has_events },
@@ -86,8 +83,7 @@ fn step_input(plan: &Plan, step: &Step) -> StepInput {
 }
 
 fn task(task: &Task, steps: Vec<QueryStep>) -> QueryTask {
-    let sets_time = task.steps.iter().any(|step| {
-        let Program::Sql(config) = &step.program else { return false };
+    let sets_time = task.steps.iter().filter_map(sql_config).any(|config| {
         config.before.iter().chain(&config.after).any(|operator| matches!(operator, Operator::SetTime(_)))
             || matches!(&config.output, Output::Results(results) if results.timestamp.is_some())
     });

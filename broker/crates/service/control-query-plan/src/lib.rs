@@ -37,6 +37,6 @@ pub use planner::{Planned, located, parse_columns, signature};
 pub use reads::{AdHocReads, check_schema};
 pub(crate) use results::GivenSchema;
 pub use results::Target;
-pub use steps::{describe_steps, step_config, step_plugin};
+pub use steps::{describe_steps, sql_config, step_config, step_plugin};
 pub use stored::StoredTypes;
 pub use topic::{Surroundings, plan_for_broker, plan_topic};

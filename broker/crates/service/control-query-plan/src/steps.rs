@@ -13,6 +13,12 @@ use millrace_metadata::{HostGrants, LookupTable, TimeOptions};
 use millrace_secrets::QUERY_STEP;
 use millrace_sql::{Plan, Program, StateBound, Step, StepState, TaskInput};
 use serde_json::json;
+use sql_plan::StepConfig;
+
+/// Returns what a step computes, unless it runs a function.
+pub fn sql_config(step: &Step) -> Option<&StepConfig> {
+    if let Program::Sql(config) = &step.program { Some(&**config) } else { None }
+}
 
 /// Returns the name and the config of the built-in plugin that runs a step, unless a function does.
 pub fn step_config(step: &Step) -> Option<(&'static str, String)> {
@@ -26,7 +32,7 @@ pub(super) fn config_with(
     definition: Option<&Definition>,
     reads: Option<&SourceReads>,
 ) -> Option<(&'static str, String)> {
-    let Program::Sql(config) = &step.program else { return None };
+    let config = sql_config(step)?;
     let query = definition.map(|definition| format!(",\"query\":{}", json!(definition))).unwrap_or_default();
     let reads = reads.map(|reads| format!(",\"reads\":{}", json!(reads))).unwrap_or_default();
     let text = format!(

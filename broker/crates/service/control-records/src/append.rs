@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use millrace_access::Caller;
+use millrace_api::IngestAnswer;
 use millrace_client::{Acks, Client, ClientError, PartitionRef};
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_control::IngestError;
@@ -68,7 +69,7 @@ pub(super) async fn ingest(
     partition: Option<i32>,
     key: Option<&[u8]>,
     records: Vec<(Option<&[u8]>, HeaderSource<'_>)>,
-) -> Result<(PartitionId, Offset), IngestError> {
+) -> Result<IngestAnswer, IngestError> {
     let image = io.cluster.image();
     let topic = writable(&image, topic)?;
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
@@ -78,6 +79,7 @@ pub(super) async fn ingest(
         let reason = format!("{} has no partition {chosen}; choose one from 0 to {}", topic.name, partitions - 1);
         return Err(IngestError::NotFound(reason));
     };
+    let count = records.len();
     let mut batch = BatchBuilder::new();
     let now = io.clock.now();
     let appended = records.into_iter().try_for_each(|(value, headers)| batch.append(now, key, value, headers));
@@ -86,7 +88,8 @@ pub(super) async fn ingest(
     let client = io.client.acting_for(caller);
     for _ in 0..ATTEMPTS.0 {
         if let Some(offset) = append(&client, &PartitionRef::of(topic, at.partition), &batch).await? {
-            return Ok((at.partition, offset));
+            let topic = topic.name.clone();
+            return Ok(IngestAnswer { offset: offset.get(), partition: at.partition.get(), records: count, topic });
         }
         tokio::time::sleep(ATTEMPTS.1).await;
         writable(&io.cluster.image(), &topic.name)?;

@@ -32,13 +32,7 @@ impl RecordService {
         let values = append::first_batch(required(&self.io)?, topic, key, values)?;
         self.await_quota(caller, values.iter().map(|value| value.len() + key.map_or(0, <[u8]>::len)).sum()).await?;
         let records = values.iter().map(|value| (Some(&value[..]), HeaderSource::None)).collect();
-        let (partition, offset) = append::ingest(required(&self.io)?, caller, topic, partition, key, records).await?;
-        Ok(IngestAnswer {
-            offset: offset.get(),
-            partition: partition.get(),
-            records: values.len(),
-            topic: topic.into(),
-        })
+        Ok(append::ingest(required(&self.io)?, caller, topic, partition, key, records).await?)
     }
 
     /// Counts posted bytes towards the caller's `producer_byte_rate`, and waits until it has paid for earlier ones.

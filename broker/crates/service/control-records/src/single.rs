@@ -43,8 +43,7 @@ impl RecordService {
         self.await_quota(caller, size).await?;
         let io = required(&self.io)?;
         let records = vec![(value.as_deref(), HeaderSource::Pairs(&headers))];
-        let (partition, offset) = append::ingest(io, caller, topic, partition, key.as_deref(), records).await?;
-        Ok(IngestAnswer { offset: offset.get(), partition: partition.get(), records: 1, topic: topic.into() })
+        Ok(append::ingest(io, caller, topic, partition, key.as_deref(), records).await?)
     }
 
     /// Returns a key or a value as the topic stores it.

@@ -109,10 +109,10 @@ impl Encoding {
                 return Err(IngestError::Refused(reason, Vec::new()));
             }
         }
-        refused
-            .first()
-            .map(|first| first.reason.clone())
-            .map_or(Ok(encoded), |it| Err(IngestError::Refused(it, refused)))
+        match refused.first() {
+            Some(first) => Err(IngestError::Refused(first.reason.clone(), refused)),
+            None => Ok(encoded),
+        }
     }
 }
 

@@ -314,12 +314,8 @@ impl<'a> Judge<'a> {
         }
         let group = sink.group();
         loop {
-            match SinkProgress::of(
-                &sink,
-                self.saved_offset(&group, topic, dead_letter).await?.as_ref(),
-                dead_letter.offset,
-                run,
-            ) {
+            let saved = self.saved_offset(&group, topic, dead_letter).await?;
+            match SinkProgress::of(&sink, saved.as_ref(), dead_letter.offset, run) {
                 SinkProgress::ReadAgain => return Ok(Verdict::LeaveOut(READ_AGAIN.into())),
                 SinkProgress::Passed => break,
                 SinkProgress::Rewound => {
@@ -368,20 +364,16 @@ impl<'a> Judge<'a> {
             Entry::Occupied(entry) => *entry.get(),
             Entry::Vacant(entry) => {
                 let has_begun = queues.has_begun(entry.key()).await.map_err(RedriveError::Queue)?;
-                *entry.insert(
-                    Some(io.client.offset(source, *partition, OffsetSpec::LogStart).await?).filter(|_| has_begun),
-                )
+                let log_start = io.client.offset(source, *partition, OffsetSpec::LogStart).await?;
+                *entry.insert(has_begun.then_some(log_start))
             }
         };
         let Some(log_start) = log_start else {
             if let Err(reason) = self.provenance.check_former_queue(group, &topic.name) {
                 return Ok(Verdict::blocked(reason, TRUST));
             }
-            return Ok(self.without_reader(
-                dead_letter,
-                format!("no share group {group:.250} reads {}", topic.name),
-                reprocess,
-            ));
+            let reason = format!("no share group {group:.250} reads {}", topic.name);
+            return Ok(self.without_reader(dead_letter, reason, reprocess));
         };
         let is_gone = *offset < log_start
             || topic_id.is_some_and(|id| id != topic.id.to_string())
@@ -390,11 +382,8 @@ impl<'a> Judge<'a> {
             let reason = format!("{} no longer has the record, and a share group reads it from there", topic.name);
             return Ok(self.without_reader(dead_letter, reason, reprocess));
         }
-        Ok(self.send(
-            dead_letter,
-            Reader::Queue { group: group.to_owned() },
-            Some([partition.get().into(), offset.get(), 0, 0]),
-        ))
+        let identity = [partition.get().into(), offset.get(), 0, 0];
+        Ok(self.send(dead_letter, Reader::Queue { group: group.to_owned() }, Some(identity)))
     }
 
     fn without_reader(&mut self, dead_letter: &DeadLetter, reason: String, next: &'static str) -> Verdict {

@@ -45,7 +45,7 @@ use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ErrorKind, RedriveReport, RedriveRequest};
 use millrace_client::{Producer, Retry};
 use millrace_connect::{Connectors, TaskError};
-use millrace_control::requests::{RETRY, refusal, retried};
+use millrace_control::requests::{RETRY, refusal, retried, unknown_topic};
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, required};
 use millrace_metadata::{Command, Topic, redrive_group};
 use millrace_model::{Offset, PartitionId};
@@ -143,7 +143,7 @@ impl RedriveService {
                 self.guard.authorize(caller, Operation::Write, Resource::topic(name))?;
             }
             let topic = self.metadata.image().topic(name).filter(|topic| topic.view_of.is_none()).cloned();
-            let topic = topic.ok_or_else(|| ControlError::UnknownTopic(format!("{name:.250}")))?;
+            let topic = topic.ok_or_else(|| unknown_topic(name))?;
             let (handles, turn) = (required(&self.handles)?.clone(), Arc::clone(&self.redriving));
             if let Some(chosen) = &request.only {
                 progress::check_chosen(&handles.io, &topic, chosen).await?;
@@ -176,14 +176,8 @@ async fn dry_run(
     topic: &Topic,
     request: (&Caller, &RedriveRequest),
 ) -> Result<RedriveReport, RedriveError> {
-    let mut retries = Retry::<()>::within(RETRY).backoff();
-    loop {
-        match RedrivePlan::take(handles, topic, request).await {
-            Ok(plan) => return Ok(plan.dry_run()),
-            Err(error) if error.is_permanent() => return Err(error),
-            Err(error) => retries.after(error).await?,
-        }
-    }
+    let retry = Retry { is_retriable: |error: &RedriveError| !error.is_permanent(), ..Retry::within(RETRY) };
+    Ok(retry.run(|| RedrivePlan::take(handles, topic, request)).await?.dry_run())
 }
 
 /// Sends the dead letters of a dead-letter topic back. If the future is dropped, a transaction may stay open.

@@ -4,15 +4,14 @@ use crate::RedriveService;
 use millrace_access::Operation::Read;
 use millrace_api::{RedriveReport, RedriveRequest};
 use millrace_http::Rule::Topic;
-use millrace_http::{Answer, Call, Content, Method, Route, json, to_service};
+use millrace_http::{Answer, Call, Content, Route, json, to_service};
 use std::sync::Arc;
 
 impl RedriveService {
     /// Returns the routes of this service.
     pub fn routes(self: &Arc<Self>) -> Vec<Route> {
         vec![
-            Route::new(
-                Method::POST,
+            Route::post(
                 "/v1/topics/{name}/redrive",
                 to_service(Topic(Read), self, redrive),
                 "Sends dead letters back, or discards them",

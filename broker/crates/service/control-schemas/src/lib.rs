@@ -48,7 +48,7 @@ impl SchemaService {
         let (image, topic) = (self.metadata.image(), self.metadata.topic(topic)?);
         let source = image.source(&topic);
         let settings = TopicSchemas::of(&source.name, &source.config);
-        let invalid = |reason| ControlError::Access { kind: ErrorKind::InvalidRequest, reason };
+        let invalid = |reason| ControlError::Other { kind: ErrorKind::InvalidRequest, reason };
         let query = query(&settings, asked).map_err(invalid)?;
         let outside =
             self.registries.outside()?.choose(settings.registry.as_deref()).map_err(ControlError::unavailable)?;

@@ -12,7 +12,7 @@ use millrace_cluster::{PluginError, ProposeError, StartProgress};
 use millrace_control::{ClusterMetadata, ControlOptions, Defaults, Guard, PluginStore};
 use millrace_files::follow::StateLimits;
 use millrace_files::topic::SourceFile;
-use millrace_http::{Answer, Call, HttpContext, HttpPort, Method, Route, Rule, StartedNode, json, serve, to};
+use millrace_http::{Answer, Call, HttpContext, HttpPort, Route, Rule, StartedNode, json, serve, to};
 use millrace_http_client::{Request, Response, exchange};
 use millrace_login::{Environment, Sessions};
 use millrace_metadata::{Attachment, BrokerRegistration, Command, ContentHash, Image, NewTopic, Placement};
@@ -215,8 +215,7 @@ impl Port {
         async fn echo(call: Call) -> Answer {
             Ok(json(&call.json::<Value>().await?))
         }
-        Self::open(None, |_, _| vec![Route::new(Method::POST, "/v1/echo", to(Rule::Each, echo), "Returns the body")])
-            .await
+        Self::open(None, |_, _| vec![Route::post("/v1/echo", to(Rule::Each, echo), "Returns the body")]).await
     }
 
     /// Opens a port with the routes that a function makes.

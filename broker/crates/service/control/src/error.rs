@@ -82,12 +82,9 @@ pub enum ControlError {
     UnknownTask { connector: String, task: i64 },
     #[error(transparent)]
     Connect(ConnectError),
-    /// A change of users, ACLs or quotas is impossible. Nothing has changed.
+    /// Any other request that cannot be carried out.
     #[error("{reason}")]
-    Access { kind: ErrorKind, reason: String },
-    /// An operation on a topic or a group cannot be carried out.
-    #[error("{reason}")]
-    Admin { kind: ErrorKind, reason: String },
+    Other { kind: ErrorKind, reason: String },
     /// A leader or a coordinator does not answer.
     #[error("{0}")]
     Unavailable(String),
@@ -127,7 +124,7 @@ impl ControlError {
             Self::Relay(RelayError::UnknownBroker(_)) => ErrorKind::NotFound,
             Self::Relay(RelayError::Unsent(_)) | Self::IndexBuilding { .. } => ErrorKind::Unavailable,
             Self::Relay(RelayError::NoResponse { .. }) => ErrorKind::TimedOut,
-            Self::Access { kind, .. } | Self::Admin { kind, .. } => *kind,
+            Self::Other { kind, .. } => *kind,
             Self::PluginName(_) => ErrorKind::InvalidPluginName,
             Self::UnknownTopic(_) | Self::UnknownPartition(_) | Self::NoState { .. } => ErrorKind::NotFound,
             Self::UnknownPlugin(_) | Self::UnknownConnector(_) | Self::UnknownTask { .. } => ErrorKind::NotFound,
@@ -206,7 +203,7 @@ impl From<RegistryError> for ControlError {
         match error {
             RegistryError::Forbidden(denied) | RegistryError::Hidden(denied) => Self::Forbidden(denied),
             RegistryError::Unavailable(reason) => Self::Unavailable(reason),
-            error => Self::Access { kind: ErrorKind::Conflict, reason: error.to_string() },
+            error => Self::Other { kind: ErrorKind::Conflict, reason: error.to_string() },
         }
     }
 }

@@ -66,7 +66,7 @@ pub fn failure(subject: &str, error: IndexError) -> ControlError {
         }
         IndexError::Unavailable(_) => ControlError::Unavailable(reason),
         IndexError::UnknownRow(cause) => {
-            ControlError::Admin { kind: ErrorKind::Conflict, reason: format!("{subject} cannot be read: {cause}") }
+            ControlError::Other { kind: ErrorKind::Conflict, reason: format!("{subject} cannot be read: {cause}") }
         }
         IndexError::Damaged(cause) => ControlError::Unavailable(format!("{subject} cannot be read: {cause}")),
     }

@@ -35,10 +35,9 @@ impl Registries {
 
     /// Returns the registry with the name that a topic has in its config. That of the cluster is read with the rights of the caller.
     pub fn catalog(&self, caller: &Caller, registry: Option<&str>) -> Result<Arc<dyn Catalog>, CatalogError> {
-        let (outside, own) = self
-            .outside()
-            .and_then(|outside| Ok((outside, self.registry()?)))
-            .map_err(|error| CatalogError::Unavailable(error.to_string()))?;
+        let unavailable = |error: ControlError| CatalogError::Unavailable(error.to_string());
+        let outside = self.outside().map_err(unavailable)?;
+        let own = self.registry().map_err(unavailable)?;
         Ok(match outside.choose(registry)? {
             Some(outside) => Arc::new(outside.clone()),
             None => own.catalog(caller.clone()),

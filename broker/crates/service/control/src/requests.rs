@@ -23,7 +23,7 @@ pub const RETRY: Duration = Duration::from_secs(15);
 
 /// Returns the error of a request that cannot be carried out.
 pub fn refusal(kind: ErrorKind, reason: impl ToString) -> ControlError {
-    ControlError::Admin { kind, reason: format!("{:.1000}", reason.to_string()) }
+    ControlError::Other { kind, reason: format!("{:.1000}", reason.to_string()) }
 }
 
 /// Converts the error of a Kafka request about a subject such as `the topic orders`.
@@ -151,7 +151,7 @@ fn source(wire: i8) -> ConfigSource {
 
 /// Returns the error of a request that is wrong in itself.
 pub fn invalid(reason: impl Into<String>) -> ControlError {
-    ControlError::Access { kind: ErrorKind::InvalidRequest, reason: reason.into() }
+    ControlError::Other { kind: ErrorKind::InvalidRequest, reason: reason.into() }
 }
 
 /// Returns the topic with this name.

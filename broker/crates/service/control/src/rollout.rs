@@ -18,14 +18,14 @@ pub fn share(store: &dyn PluginStore, components: BTreeSet<ContentHash>) -> BoxF
     })
 }
 
-/// Waits until the change of one topic is in force.
+/// Waits until the change of these topics is in force.
 pub fn confirm<'a>(
     metadata: &'a dyn ClusterMetadata,
     store: &'a dyn PluginStore,
-    topic: &'a Topic,
+    topics: Vec<TopicId>,
 ) -> BoxFuture<'a, Result<(), ControlError>> {
     Box::pin(async move {
-        let failed = in_force(metadata, store, vec![topic.id]).await.pop();
+        let failed = in_force(metadata, store, topics).await.pop();
         failed.map_or(Ok(()), |(_, error)| Err(ControlError::Unconfirmed(error)))
     })
 }

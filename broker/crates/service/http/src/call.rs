@@ -16,6 +16,7 @@ use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
 use futures::future::BoxFuture;
+use itertools::Itertools as _;
 use millrace_access::Caller;
 use millrace_api::{ErrorKind, Page, PageQuery, PlanAnswer, UnansweredBroker};
 use millrace_control::{ControlError, PartialPage};
@@ -209,7 +210,7 @@ impl Endpoint {
             refuse: |error| E::from(error).into_response(),
             invalid_path: |rejection| {
                 let reason = format!("the path is invalid: {}", rejection.body_text());
-                E::from(ControlError::Access { kind: ErrorKind::InvalidRequest, reason }).into_response()
+                E::from(ControlError::Other { kind: ErrorKind::InvalidRequest, reason }).into_response()
             },
             limit: MAX_REQUEST,
         }
@@ -276,8 +277,8 @@ pub fn partial((page, unanswered): &PartialPage<impl Serialize>) -> Response {
 }
 
 fn with_unanswered(unanswered: &[UnansweredBroker], response: Response) -> Response {
-    let ids: Vec<_> = unanswered.iter().map(|broker| broker.id.to_string()).collect();
-    ((!ids.is_empty()).then(|| [("x-unanswered", ids.join(","))]), response).into_response()
+    let ids = unanswered.iter().map(|broker| broker.id).join(",");
+    ((!ids.is_empty()).then_some([("x-unanswered", ids)]), response).into_response()
 }
 
 /// Returns the response to a change that was made.

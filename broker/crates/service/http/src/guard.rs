@@ -11,6 +11,7 @@ use crate::{iceberg_catalog, origin, session};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use itertools::Itertools as _;
 use millrace_access::{Caller, Event, Identity, Proof};
 use millrace_api::{ErrorKind, LoginRequest};
 use millrace_config::listeners::HTTP;
@@ -187,9 +188,8 @@ impl Guard {
             None => unauthorized(format!("the request needs {}", self.wanted())),
         })?;
         peer.log_in(connections, visitor.caller.clone(), basis);
-        if !DIAGNOSIS.contains(&path) && !self.context.guard.has_current_acls(&visitor.caller).await {
-            let reason = "this node hears from no controller, so its ACLs may be outdated; ask another node";
-            return Err(ApiError::new(ErrorKind::Unavailable, reason));
+        if !DIAGNOSIS.contains(&path) {
+            self.context.guard.require_current_acls(&visitor.caller).await?;
         }
         Ok(visitor.caller)
     }
@@ -314,7 +314,7 @@ impl Guard {
             (login.is_none() && self.context.admission.login == HttpLogin::Own, "a client certificate"),
             (self.context.admission.token.is_some(), NODES_TOKEN),
         ];
-        ways.iter().filter(|(is_taken, _)| *is_taken).map(|(_, way)| *way).collect::<Vec<_>>().join(", or ")
+        ways.iter().filter(|(is_taken, _)| *is_taken).map(|(_, way)| *way).join(", or ")
     }
 
     /// Many clients send a password only when they are asked for it (RFC 9110, 11.6.1). For the console, a browser would then show a dialog.

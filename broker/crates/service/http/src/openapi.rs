@@ -22,8 +22,7 @@ const ABOUT: &str = "The HTTP port of a Millrace node. Every node answers for th
                      registry also exist below `/contexts/{context}`.";
 
 pub(crate) fn routes() -> Vec<Route> {
-    let route = Route::new(
-        Method::GET,
+    let route = Route::get(
         "/v1/openapi.json",
         to_service(Rule::Identified, &Arc::default(), serve),
         "Returns this description",

@@ -9,7 +9,7 @@ use crate::rule::Rule::Open;
 use crate::table::{Content, Route};
 use axum::Router;
 use axum::extract::Request;
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use millrace_api::{ErrorKind, Scope};
 use millrace_cluster::StartProgress;
@@ -17,7 +17,7 @@ use millrace_problems::Code;
 
 pub(crate) fn routes() -> Vec<Route> {
     const TEXT: Content = Content::of("text/plain");
-    let probe = |path, endpoint, summary| Route::new(Method::GET, path, endpoint, summary).returns(TEXT);
+    let probe = |path, endpoint, summary| Route::get(path, endpoint, summary).returns(TEXT);
     let (works, serves) = ("Answers while the process works", "Answers with 200 while clients are served");
     let replicates = "Answers with 200 while all replicas of the node are in sync";
     vec![

@@ -8,7 +8,7 @@ use crate::guard::entrance;
 use crate::routes::Answer;
 use crate::rule::Rule::Open;
 use crate::table::{Content, Route};
-use axum::http::{HeaderName, Method, StatusCode, header};
+use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use millrace_access::Identity;
@@ -29,28 +29,18 @@ const FAILURE_TIME: Duration = Duration::from_secs(60);
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::new(Method::GET, SESSION, to(Open, show), "Shows who the caller is, and how it can log in")
+        Route::get(SESSION, to(Open, show), "Shows who the caller is, and how it can log in")
             .returns(Content::json::<SessionAnswer>()),
-        Route::new(
-            Method::POST,
-            SESSION,
-            to(Open, log_in).limit(LARGEST_LOGIN),
-            "Begins a session, and sets its cookie",
-        )
-        .takes(Content::json::<LoginRequest>())
-        .returns(Content::json::<SessionAnswer>()),
-        Route::new(Method::DELETE, SESSION, to(Open, log_out), "Ends the session"),
-        Route::new(Method::GET, OIDC, to(Open, begin), "Sends a browser to the identity provider")
+        Route::post(SESSION, to(Open, log_in).limit(LARGEST_LOGIN), "Begins a session, and sets its cookie")
+            .takes(Content::json::<LoginRequest>())
+            .returns(Content::json::<SessionAnswer>()),
+        Route::delete(SESSION, to(Open, log_out), "Ends the session"),
+        Route::get(OIDC, to(Open, begin), "Sends a browser to the identity provider")
             .query::<OidcQuery>()
             .empty(StatusCode::SEE_OTHER),
-        Route::new(
-            Method::GET,
-            CALLBACK,
-            to(Open, finish),
-            "Begins a session for a browser that the provider sends back",
-        )
-        .query::<CallbackQuery>()
-        .empty(StatusCode::SEE_OTHER),
+        Route::get(CALLBACK, to(Open, finish), "Begins a session for a browser that the provider sends back")
+            .query::<CallbackQuery>()
+            .empty(StatusCode::SEE_OTHER),
     ]
 }
 

@@ -7,7 +7,6 @@ use axum::http::{Method, StatusCode};
 use axum::routing::{MethodFilter, on};
 use millrace_api::PageQuery;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
-use std::fmt;
 use std::sync::Arc;
 
 /// Describes a type as JSON Schema.
@@ -71,7 +70,8 @@ impl Parameter {
 }
 
 /// One method of one path.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("{method} {path}")]
 pub struct Route {
     pub(crate) method: Method,
     pub(crate) path: &'static str,
@@ -94,12 +94,6 @@ pub struct Route {
     pub(crate) api: Api,
 }
 
-impl fmt::Debug for Route {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.method, self.path)
-    }
-}
-
 impl Route {
     /// Returns a route of Millrace's own API, without parameters and bodies.
     pub const fn new(method: Method, path: &'static str, endpoint: Endpoint, summary: &'static str) -> Self {
@@ -118,6 +112,26 @@ impl Route {
             is_paged: false,
             api: Api::Millrace,
         }
+    }
+
+    /// Like [`Self::new`], for the method `GET`.
+    pub const fn get(path: &'static str, endpoint: Endpoint, summary: &'static str) -> Self {
+        Self::new(Method::GET, path, endpoint, summary)
+    }
+
+    /// Like [`Self::new`], for the method `POST`.
+    pub const fn post(path: &'static str, endpoint: Endpoint, summary: &'static str) -> Self {
+        Self::new(Method::POST, path, endpoint, summary)
+    }
+
+    /// Like [`Self::new`], for the method `PUT`.
+    pub const fn put(path: &'static str, endpoint: Endpoint, summary: &'static str) -> Self {
+        Self::new(Method::PUT, path, endpoint, summary)
+    }
+
+    /// Like [`Self::new`], for the method `DELETE`.
+    pub const fn delete(path: &'static str, endpoint: Endpoint, summary: &'static str) -> Self {
+        Self::new(Method::DELETE, path, endpoint, summary)
     }
 
     /// Makes it a route of a foreign API.

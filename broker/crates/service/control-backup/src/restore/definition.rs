@@ -201,8 +201,7 @@ mod tests {
         let begin = Command::Bucket(BucketChange::Begin(bucket));
         let commands = vec![Command::Upgrade(MetadataVersion::V12), Command::RegisterBroker(broker), begin];
         let empty = after(&Image::default(), &Command::All(commands));
-        let plugin =
-            Plugin { name: "mask".to_owned(), version: "1.0.0".to_owned(), hash: ContentHash::of(b""), size: 0 };
+        let plugin = Plugin::new("mask", "1.0.0", ContentHash::of(b""), 0);
         let attachment = |stage| Attachment {
             plugin: plugin.reference(),
             stage,

@@ -341,7 +341,7 @@ impl RestoreService {
         // The user's next request may go to another node.
         self.store.metadata_propagated().await;
         let topic = self.metadata.topic(&name)?;
-        confirm(&*self.metadata, &*self.store, &topic).await?;
+        confirm(&*self.metadata, &*self.store, vec![topic.id]).await?;
         drop(tokio::time::timeout(CATCH_UP, self.until_served(required(&self.io)?, id)).await);
 
         let mut answer = definition.answer(&stored);

@@ -4,22 +4,20 @@ use crate::BucketService;
 use millrace_access::Operation::{Alter, Describe};
 use millrace_api::BucketStatus;
 use millrace_http::Rule::Cluster;
-use millrace_http::{Answer, Call, Content, IntoResponse, Method, Route, StatusCode, json, to_service};
+use millrace_http::{Answer, Call, Content, IntoResponse, Route, StatusCode, json, to_service};
 use std::sync::Arc;
 
 impl BucketService {
     /// Returns the routes of this service.
     pub fn routes(self: &Arc<Self>) -> Vec<Route> {
         vec![
-            Route::new(
-                Method::GET,
+            Route::get(
                 "/v1/bucket",
                 to_service(Cluster(Describe), self, bucket),
                 "Describes the bucket and its last backup",
             )
             .returns(Content::json::<BucketStatus>()),
-            Route::new(
-                Method::DELETE,
+            Route::delete(
                 "/v1/bucket",
                 to_service(Cluster(Alter), self, detach_bucket),
                 "Gives up a bucket that no node has",

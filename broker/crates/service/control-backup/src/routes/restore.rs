@@ -4,15 +4,14 @@ use crate::RestoreService;
 use millrace_access::Operation::Alter;
 use millrace_api::{RestoreTopicAnswer, RestoreTopicRequest};
 use millrace_http::Rule::Cluster;
-use millrace_http::{Answer, Call, Content, Method, Route, json, to_service};
+use millrace_http::{Answer, Call, Content, Route, json, to_service};
 use std::sync::Arc;
 
 impl RestoreService {
     /// Returns the routes of this service.
     pub fn routes(self: &Arc<Self>) -> Vec<Route> {
         vec![
-            Route::new(
-                Method::POST,
+            Route::post(
                 "/v1/topics/{name}/restore",
                 to_service(Cluster(Alter), self, restore),
                 "Brings a deleted topic back from the bucket",

@@ -6,7 +6,7 @@ use futures::{StreamExt, stream};
 use millrace_api::{ErrorKind, RelayInfo, RelayQuery};
 use millrace_http::Rule::Each;
 use millrace_http::{
-    Answer, ApiError, Body, Call, Content, IntoResponse, KafkaGate, Method, Response, Route, header, json, to_service,
+    Answer, ApiError, Body, Call, Content, IntoResponse, KafkaGate, Response, Route, header, json, to_service,
 };
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,14 +22,9 @@ const OPENING: Duration = Duration::from_secs(60);
 
 pub(super) fn routes(service: &Arc<ClusterService>) -> Vec<Route> {
     vec![
-        Route::new(
-            Method::GET,
-            "/v1/kafka",
-            to_service(Each, service, describe),
-            "Lists the Kafka requests that are passed on",
-        )
-        .returns(Content::json::<RelayInfo>()),
-        Route::new(Method::POST, "/v1/kafka", to_service(Each, service, relay), "Passes a Kafka request to a broker")
+        Route::get("/v1/kafka", to_service(Each, service, describe), "Lists the Kafka requests that are passed on")
+            .returns(Content::json::<RelayInfo>()),
+        Route::post("/v1/kafka", to_service(Each, service, relay), "Passes a Kafka request to a broker")
             .query::<RelayQuery>()
             .takes(Content::of(BYTES))
             .returns(Content::of(BYTES)),

@@ -4,23 +4,21 @@ use crate::ClusterService;
 use millrace_access::Operation::{Describe, DescribeConfigs};
 use millrace_api::{BrokerConfigsQuery, ConfigInfo, Flow, FlowQuery, Overview};
 use millrace_http::Rule::{Cluster, Each};
-use millrace_http::{Answer, Call, Content, Method, Route, json, to_service};
+use millrace_http::{Answer, Call, Content, Route, json, to_service};
 use std::sync::Arc;
 
 pub(super) fn routes(service: &Arc<ClusterService>) -> Vec<Route> {
     vec![
-        Route::new(
-            Method::GET,
+        Route::get(
             "/v1/overview",
             to_service(Cluster(Describe), service, overview),
             "Shows the nodes, the lag and the moves",
         )
         .returns(Content::json::<Overview>()),
-        Route::new(Method::GET, "/v1/flow", to_service(Each, service, flow), "Shows the flow of records as a graph")
+        Route::get("/v1/flow", to_service(Each, service, flow), "Shows the flow of records as a graph")
             .query::<FlowQuery>()
             .returns(Content::json::<Flow>()),
-        Route::new(
-            Method::GET,
+        Route::get(
             "/v1/broker-configs",
             to_service(Cluster(DescribeConfigs), service, configs),
             "Lists a broker's configs",

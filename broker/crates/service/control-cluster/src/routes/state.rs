@@ -8,48 +8,36 @@ use millrace_api::{
 };
 use millrace_http::Rule::{Cluster, Each};
 use millrace_http::{
-    Answer, ApiError, Call, Content, IntoResponse, Method, Route, counted, header, json, select_by, to, to_service,
+    Answer, ApiError, Call, Content, IntoResponse, Route, counted, header, json, select_by, to, to_service,
 };
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
 pub(super) fn routes(service: &Arc<ClusterService>) -> Vec<Route> {
     vec![
-        Route::new(Method::GET, "/metrics", to(Cluster(Describe), metrics), "Returns the metrics of the node")
+        Route::get("/metrics", to(Cluster(Describe), metrics), "Returns the metrics of the node")
             .returns(Content::of("application/openmetrics-text")),
-        Route::new(Method::GET, "/v1/status", to_service(Each, service, status), "Describes the node and its cluster")
+        Route::get("/v1/status", to_service(Each, service, status), "Describes the node and its cluster")
             .returns(Content::json::<StatusAnswer>()),
-        Route::new(
-            Method::GET,
-            "/v1/problems",
-            to(Each, problems),
-            "Lists the problems that need an operator's attention",
-        )
-        .query::<ProblemsQuery>()
-        .query::<PageQuery>()
-        .returns(Content::json::<ProblemsAnswer>()),
-        Route::new(
-            Method::GET,
+        Route::get("/v1/problems", to(Each, problems), "Lists the problems that need an operator's attention")
+            .query::<ProblemsQuery>()
+            .query::<PageQuery>()
+            .returns(Content::json::<ProblemsAnswer>()),
+        Route::get(
             "/v1/versions",
             to_service(Cluster(Describe), service, versions),
             "Returns the versions of all nodes",
         )
         .returns(Content::json::<VersionsAnswer>()),
-        Route::new(
-            Method::GET,
+        Route::get(
             "/v1/metadata",
             to_service(Cluster(Alter), service, metadata),
             "Returns all metadata in its internal form",
         )
         .returns(Content::json::<Map<String, Value>>()),
-        Route::new(
-            Method::POST,
-            "/v1/moves",
-            to_service(Cluster(Describe), service, moves),
-            "Begins or lists moves of replicas",
-        )
-        .takes(Content::json::<MovesRequest>())
-        .returns(Content::json::<MovesAnswer>()),
+        Route::post("/v1/moves", to_service(Cluster(Describe), service, moves), "Begins or lists moves of replicas")
+            .takes(Content::json::<MovesRequest>())
+            .returns(Content::json::<MovesAnswer>()),
     ]
 }
 

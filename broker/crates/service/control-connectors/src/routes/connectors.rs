@@ -27,25 +27,23 @@ fn of_configs(service: &Arc<ConnectorService>) -> Vec<Route> {
     let (one, its_config, described) =
         ("/connectors/{name}", "/connectors/{name}/config", Content::json::<ConnectorInfo>());
     vec![
-        Route::new(Method::GET, "/connectors", to_service(Each, service, list), "Lists the connectors")
+        Route::get("/connectors", to_service(Each, service, list), "Lists the connectors")
             .query::<PageQuery>()
             .parameters([Parameter::of::<Vec<String>>("expand", "`info` and `status` add these parts of each.")])
             .returns(Content::json::<ConnectorList>()),
-        Route::new(Method::POST, "/connectors", to_service(Each, service, create), "Creates a connector")
+        Route::post("/connectors", to_service(Each, service, create), "Creates a connector")
             .takes(Content::json::<NewConnector>())
             .answers(StatusCode::CREATED, described),
-        Route::new(Method::GET, one, to_service(Connector(DescribeConfigs), service, info), "Describes a connector")
+        Route::get(one, to_service(Connector(DescribeConfigs), service, info), "Describes a connector")
             .returns(described),
-        Route::new(Method::DELETE, one, to_service(Connector(Delete), service, delete), "Deletes a connector"),
-        Route::new(
-            Method::GET,
+        Route::delete(one, to_service(Connector(Delete), service, delete), "Deletes a connector"),
+        Route::get(
             its_config,
             to_service(Connector(DescribeConfigs), service, config),
             "Returns the config of a connector",
         )
         .returns(Content::json::<Settings>()),
-        Route::new(
-            Method::PUT,
+        Route::put(
             its_config,
             to_service(Each, service, put_config),
             "Replaces the config of a connector, or creates it",
@@ -61,8 +59,7 @@ fn of_configs(service: &Arc<ConnectorService>) -> Vec<Route> {
         )
         .takes(Content::json::<GivenSettings>())
         .returns(described),
-        Route::new(
-            Method::GET,
+        Route::get(
             "/connectors/{name}/tasks",
             to_service(Connector(DescribeConfigs), service, tasks),
             "Lists the tasks",
@@ -78,35 +75,18 @@ fn of_states(service: &Arc<ConnectorService>) -> Vec<Route> {
         Parameter::of::<bool>("onlyFailed", "Restarts only what has failed."),
     ];
     vec![
-        Route::new(
-            Method::GET,
+        Route::get(
             "/connectors/{name}/status",
             to_service(Connector(Describe), service, status),
             "Returns the states of a connector and its tasks",
         )
         .returns(Content::json::<ConnectorStatus>()),
-        Route::new(
-            Method::PUT,
-            "/connectors/{name}/pause",
-            to_service(Connector(Alter), service, pause),
-            "Pauses a connector",
-        )
-        .empty(StatusCode::ACCEPTED),
-        Route::new(
-            Method::PUT,
-            "/connectors/{name}/resume",
-            to_service(Connector(Alter), service, resume),
-            "Resumes a connector",
-        )
-        .empty(StatusCode::ACCEPTED),
-        Route::new(
-            Method::PUT,
-            "/connectors/{name}/stop",
-            to_service(Connector(Alter), service, stop),
-            "Stops a connector",
-        ),
-        Route::new(
-            Method::POST,
+        Route::put("/connectors/{name}/pause", to_service(Connector(Alter), service, pause), "Pauses a connector")
+            .empty(StatusCode::ACCEPTED),
+        Route::put("/connectors/{name}/resume", to_service(Connector(Alter), service, resume), "Resumes a connector")
+            .empty(StatusCode::ACCEPTED),
+        Route::put("/connectors/{name}/stop", to_service(Connector(Alter), service, stop), "Stops a connector"),
+        Route::post(
             "/connectors/{name}/restart",
             to_service(Connector(Alter), service, restart),
             "Restarts a connector",
@@ -114,14 +94,9 @@ fn of_states(service: &Arc<ConnectorService>) -> Vec<Route> {
         .parameters(options)
         .answers(StatusCode::ACCEPTED, Content::json::<ConnectorStatus>())
         .empty(StatusCode::NO_CONTENT),
-        Route::new(
-            Method::GET,
-            of_task,
-            to_service(Connector(Describe), service, task_status),
-            "Returns the state of a task",
-        )
-        .returns(Content::json::<RunStatus>()),
-        Route::new(Method::POST, for_task, to_service(Connector(Alter), service, restart_task), "Restarts a task"),
+        Route::get(of_task, to_service(Connector(Describe), service, task_status), "Returns the state of a task")
+            .returns(Content::json::<RunStatus>()),
+        Route::post(for_task, to_service(Connector(Alter), service, restart_task), "Restarts a task"),
     ]
 }
 
@@ -129,27 +104,16 @@ fn of_records(service: &Arc<ConnectorService>) -> Vec<Route> {
     let (used, reset, its_offsets) =
         ("/connectors/{name}/topics", "/connectors/{name}/topics/reset", "/connectors/{name}/offsets");
     vec![
-        Route::new(
-            Method::GET,
+        Route::get(
             used,
             to_service(Connector(Describe), service, topics),
             "Lists the topics that a connector has used",
         )
         .returns(Content::json::<BTreeMap<String, UsedTopics>>()),
-        Route::new(
-            Method::PUT,
-            reset,
-            to_service(Connector(Alter), service, reset_topics),
-            "Empties the list of used topics",
-        )
-        .empty(StatusCode::ACCEPTED),
-        Route::new(
-            Method::GET,
-            its_offsets,
-            to_service(Connector(Read), service, offsets),
-            "Returns the offsets of a connector",
-        )
-        .returns(Content::json::<Offsets>()),
+        Route::put(reset, to_service(Connector(Alter), service, reset_topics), "Empties the list of used topics")
+            .empty(StatusCode::ACCEPTED),
+        Route::get(its_offsets, to_service(Connector(Read), service, offsets), "Returns the offsets of a connector")
+            .returns(Content::json::<Offsets>()),
         Route::new(
             Method::PATCH,
             its_offsets,
@@ -158,8 +122,7 @@ fn of_records(service: &Arc<ConnectorService>) -> Vec<Route> {
         )
         .takes(Content::json::<Offsets>())
         .returns(Content::json::<Message>()),
-        Route::new(
-            Method::DELETE,
+        Route::delete(
             its_offsets,
             to_service(Connector(Alter), service, reset_offsets),
             "Deletes the offsets of a stopped connector",

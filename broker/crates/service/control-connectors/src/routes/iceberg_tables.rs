@@ -3,13 +3,12 @@
 use crate::{CatalogLogin, ConnectorService, NodeCatalog};
 use millrace_api::{IcebergTableFilter, IcebergTableInfo, PageQuery};
 use millrace_http::Rule::Each;
-use millrace_http::{Answer, Call, Content, Method, Route, header, paged, to_service};
+use millrace_http::{Answer, Call, Content, Route, header, paged, to_service};
 use std::sync::Arc;
 
 pub(super) fn routes(service: &Arc<ConnectorService>) -> Vec<Route> {
     vec![
-        Route::new(
-            Method::GET,
+        Route::get(
             "/v1/iceberg-tables",
             to_service(Each, service, list),
             "Lists the Iceberg tables that connectors write",

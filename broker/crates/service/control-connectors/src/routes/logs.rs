@@ -4,13 +4,12 @@ use crate::ConnectorService;
 use millrace_access::Operation::Read;
 use millrace_api::{LogsAnswer, LogsQuery};
 use millrace_http::Rule::Connector;
-use millrace_http::{Answer, Call, Content, Method, Route, json, to_service};
+use millrace_http::{Answer, Call, Content, Route, json, to_service};
 use std::sync::Arc;
 
 pub(super) fn routes(service: &Arc<ConnectorService>) -> Vec<Route> {
     vec![
-        Route::new(
-            Method::GET,
+        Route::get(
             "/v1/connectors/{name}/logs",
             to_service(Connector(Read), service, connector_logs),
             "Returns what a connector has logged",

@@ -8,7 +8,7 @@ use millrace_connect::Described;
 use millrace_connector_config::{CLASS, common_fields};
 use millrace_control::ControlError;
 use millrace_http::Rule::Each;
-use millrace_http::{Call, Content, Method, Parameter, Route, StatusCode, json, to_service};
+use millrace_http::{Call, Content, Parameter, Route, StatusCode, json, to_service};
 use millrace_metadata::ConnectorKind;
 use millrace_plugin_types::{Field, FieldType};
 use std::sync::Arc;
@@ -18,23 +18,16 @@ const COMMON: &str = "Common";
 
 pub(super) fn routes(service: &Arc<ConnectorService>) -> Vec<Route> {
     vec![
-        Route::new(
-            Method::GET,
-            "/connector-plugins",
-            to_service(Each, service, list),
-            "Lists the plugins that are connectors",
-        )
-        .parameters([Parameter::of::<bool>("connectorsOnly", "With false, transforms are listed too.")])
-        .returns(Content::json::<Vec<ConnectorPlugin>>()),
-        Route::new(
-            Method::GET,
+        Route::get("/connector-plugins", to_service(Each, service, list), "Lists the plugins that are connectors")
+            .parameters([Parameter::of::<bool>("connectorsOnly", "With false, transforms are listed too.")])
+            .returns(Content::json::<Vec<ConnectorPlugin>>()),
+        Route::get(
             "/connector-plugins/{class}/config",
             to_service(Each, service, fields),
             "Lists the settings of a plugin",
         )
         .returns(Content::json::<Vec<SettingDefinition<'_>>>()),
-        Route::new(
-            Method::PUT,
+        Route::put(
             "/connector-plugins/{class}/config/validate",
             to_service(Each, service, validate),
             "Checks a config",
@@ -58,48 +51,39 @@ async fn list(service: Arc<ConnectorService>, call: Call) -> Answer {
     Ok(json(&Vec::from_iter(listed)))
 }
 
-/// A setting with the group in which consoles show it.
-struct Definition<'a> {
-    field: Field,
-    group: &'a str,
-    order: usize,
-}
-
 /// Returns the settings that the broker reads, and then those of the plugin.
-fn definitions(kind: ConnectorKind, plugin: &str, fields: Vec<Field>) -> Vec<Definition<'_>> {
-    let common = common_fields(kind).into_iter().map(|mut field| {
+fn definitions<'a>(common: &'a [Field], plugin: &'a str, own: &'a [Field]) -> Vec<SettingDefinition<'a>> {
+    let common = common.iter().zip(1..).map(|(field, order)| {
         // For Kafka, a list that is not set is empty.
-        field.default = field.default.or((field.kind == FieldType::Texts).then(String::new));
-        field
+        let default_value = field.default.as_deref().or((field.kind == FieldType::Texts).then_some(""));
+        SettingDefinition { default_value, ..definition(field, COMMON, order) }
     });
-    let own = fields.into_iter().zip(1..).map(|(field, order)| Definition { field, group: plugin, order });
-    common.zip(1..).map(|(field, order)| Definition { field, group: COMMON, order }).chain(own).collect()
+    let own = own.iter().zip(1..).map(|(field, order)| definition(field, plugin, order));
+    common.chain(own).collect()
 }
 
-impl Definition<'_> {
-    fn shown(&self) -> SettingDefinition<'_> {
-        let Self { field, group, order } = self;
-        let kind = match field.kind {
-            FieldType::Text => "STRING",
-            FieldType::Password => "PASSWORD",
-            FieldType::Boolean => "BOOLEAN",
-            FieldType::Integer if field.name == "tasks.max" => "INT",
-            FieldType::Integer => "LONG",
-            FieldType::Texts => "LIST",
-        };
-        SettingDefinition {
-            default_value: field.default.as_deref(),
-            dependents: Vec::new(),
-            display_name: &field.name,
-            documentation: &field.documentation,
-            group,
-            importance: if field.required { "HIGH" } else { "MEDIUM" },
-            name: &field.name,
-            order_in_group: *order,
-            required: field.required,
-            kind,
-            width: "NONE",
-        }
+/// Returns a setting with the group in which consoles show it.
+fn definition<'a>(field: &'a Field, group: &'a str, order_in_group: usize) -> SettingDefinition<'a> {
+    let kind = match field.kind {
+        FieldType::Text => "STRING",
+        FieldType::Password => "PASSWORD",
+        FieldType::Boolean => "BOOLEAN",
+        FieldType::Integer if field.name == "tasks.max" => "INT",
+        FieldType::Integer => "LONG",
+        FieldType::Texts => "LIST",
+    };
+    SettingDefinition {
+        default_value: field.default.as_deref(),
+        dependents: Vec::new(),
+        display_name: &field.name,
+        documentation: &field.documentation,
+        group,
+        importance: if field.required { "HIGH" } else { "MEDIUM" },
+        name: &field.name,
+        order_in_group,
+        required: field.required,
+        kind,
+        width: "NONE",
     }
 }
 
@@ -109,7 +93,7 @@ async fn fields(service: Arc<ConnectorService>, call: Call) -> Answer {
         ControlError::Connect(error) => RestError::new(StatusCode::NOT_FOUND, error.to_string()),
         error => error.into(),
     })?;
-    Ok(json(&definitions(kind, &plugin.name, fields).iter().map(Definition::shown).collect::<Vec<_>>()))
+    Ok(json(&definitions(&common_fields(kind), &plugin.name, &fields)))
 }
 
 async fn validate(service: Arc<ConnectorService>, call: Call) -> Answer {
@@ -117,21 +101,21 @@ async fn validate(service: Arc<ConnectorService>, call: Call) -> Answer {
     let settings = merged([(CLASS.to_owned(), class.to_owned())].into(), call.json().await?)?;
     let Validation { described: Described { plugin, kind, fields }, values, problems, warnings } =
         service.validate_connector(&call.caller, class, settings).await?;
-    let all = definitions(kind, &plugin.name, fields);
+    let common = common_fields(kind);
     // A problem that belongs to no setting is shown with the class. One that is shown under another name begins with its key.
-    let owner = |key: &str| all.iter().find(|it| it.field.defines(key)).map_or(CLASS, |it| &it.field.name);
-    let configs = all.iter().map(|definition| {
-        let Field { name, default, .. } = &definition.field;
+    let owner = |key: &str| common.iter().chain(&fields).find(|it| it.defines(key)).map_or(CLASS, |it| &it.name);
+    let configs = definitions(&common, &plugin.name, &fields).into_iter().map(|definition| {
+        let name = definition.name;
         let errors = problems.iter().filter(|it| owner(&it.field) == name).map(|it| match it.field.as_str() {
             key if key == name || key.is_empty() => it.reason.clone(),
             key => format!("{key}: {}", it.reason),
         });
-        let errors = Vec::from_iter(errors);
-        let value = values.get(name).or(default.as_ref()).map(String::as_str);
-        let value = SettingValue { errors, name, recommended_values: Vec::new(), value, visible: true };
-        CheckedSetting { definition: definition.shown(), value }
+        let value = values.get(name).map(String::as_str).or(definition.default_value);
+        let value =
+            SettingValue { errors: errors.collect(), name, recommended_values: Vec::new(), value, visible: true };
+        CheckedSetting { definition, value }
     });
-    let (name, groups, configs) =
-        (values.get(CLASS).map(String::as_str), [COMMON, plugin.name.as_str()], configs.collect::<Vec<_>>());
-    Ok(json(&CheckedConfig { configs, error_count: problems.len(), groups, name, warnings }))
+    let name = values.get(CLASS).map(String::as_str);
+    let groups = [COMMON, plugin.name.as_str()];
+    Ok(json(&CheckedConfig { configs: configs.collect(), error_count: problems.len(), groups, name, warnings }))
 }

@@ -5,7 +5,7 @@ use crate::{Desired, Plan};
 use millrace_access::{Caller, Operation, Resource, Right, rights};
 use millrace_control::ControlError;
 use millrace_files::topic::TopicFile;
-use millrace_metadata::{Attachment, Command, Delta, Image, Topic, chains};
+use millrace_metadata::{Attachment, Delta, Image, Topic, chains};
 
 impl FileGuard<'_> {
     /// Decides whether a file may be compared with a topic. The refusal does not show a stranger whether the topic exists.
@@ -107,7 +107,7 @@ impl FileGuard<'_> {
         if !self.authorizer().is_on() || plan.commands.is_empty() {
             return Ok(());
         }
-        let (after, _) = before.apply(before.index() + 1, &Command::All(plan.commands.clone()));
+        let after = plan.applied_to(before);
         for change in Delta::between(before, &after).topics {
             let Some(topic) = change.after() else { continue };
             let is_new = |it: &&Attachment| change.before().is_none_or(|old| !old.attachments.contains(it));

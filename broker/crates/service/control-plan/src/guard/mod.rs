@@ -5,16 +5,8 @@ mod owners;
 mod queries;
 
 use millrace_control::Guard;
-use std::ops::Deref;
 
 /// Adds the decisions about files to the guard of the node.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, derive_more::Deref)]
+#[deref(forward)]
 pub struct FileGuard<'a>(pub &'a Guard);
-
-impl Deref for FileGuard<'_> {
-    type Target = Guard;
-
-    fn deref(&self) -> &Guard {
-        self.0
-    }
-}

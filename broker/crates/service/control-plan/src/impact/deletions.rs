@@ -80,8 +80,8 @@ impl Deletions<'_> {
     /// Returns a warning for each reader that has not read all offsets of a trim.
     pub fn of_trim<'a>(&'a self, topic: &'a Topic, deleted: &'a DeletedOffsets) -> BoxFuture<'a, Vec<String>> {
         Box::pin(async move {
-            let (readers, unanswered) = self.stats.readers_of(self.image, topic).await;
-            let counted = with_redrive(readers, self.image, topic).into_iter().map(|reader| {
+            let readers = self.stats.all_readers(self.image).await;
+            let counted = with_redrive(readers.of(self.image, topic), self.image, topic).into_iter().map(|reader| {
                 let offsets = unread(&reader, deleted);
                 (reader, Some(offsets))
             });
@@ -90,10 +90,8 @@ impl Deletions<'_> {
                 Some(offsets) => format!("{subject} has not read {offsets} of these offsets"),
                 None => format!("{subject} has not read all of these offsets"),
             });
-            let unknown = unanswered
-                .iter()
-                .filter(|it| may_coordinate(self.image, it))
-                .map(|it| format!("the groups of broker {} are not known: {}", it.id, it.reason));
+            let silent = readers.unanswered.iter().filter(|it| may_coordinate(self.image, it));
+            let unknown = silent.map(|it| format!("the groups of broker {} are not known: {}", it.id, it.reason));
             warnings.chain(unknown).collect()
         })
     }

@@ -14,7 +14,7 @@ use millrace_api::Impact;
 use millrace_client::{GroupOffset, OffsetSpec, PendingOffsets};
 use millrace_connect::{Connectors, MirrorError};
 use millrace_dead_letters::inbox;
-use millrace_metadata::{CONSUMER_OFFSETS, Command, Image, StartAt, Topic};
+use millrace_metadata::{CONSUMER_OFFSETS, Image, StartAt, Topic};
 use millrace_model::{IntoOrdered as _, Offset, PartitionId};
 use millrace_topic_io::{TopicError, TopicIo};
 use std::collections::BTreeMap;
@@ -70,7 +70,7 @@ pub fn of_plan<'a>(
 ) -> BoxFuture<'a, Vec<Impact>> {
     Box::pin(async move {
         let Some((io, connectors)) = handles.filter(|_| !plan.commands.is_empty()) else { return Vec::new() };
-        let (after, _) = before.apply(before.index() + 1, &Command::All(plan.commands.clone()));
+        let after = plan.applied_to(before);
         let counter = Counter::new(io, before);
         let mut impacts = counter.of_plugins(&after).await;
         impacts.extend(counter.of_queries(&after).await);

@@ -8,6 +8,7 @@ use millrace_api::ErrorKind;
 use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
 use millrace_config::registries::BUILT_IN;
 use millrace_control::ControlError;
+use millrace_control::requests::unknown_topic;
 use millrace_control_plan::Plan;
 use millrace_files::query::{Definition, plugin_tables};
 use millrace_metadata::{Command, Image, Property, Topic, topic_of_file};
@@ -33,7 +34,7 @@ impl SchemaChecks {
     ) -> BoxFuture<'a, Result<TopicColumns, ControlError>> {
         Box::pin(async move {
             self.guard.authorize(caller, Operation::Read, Resource::topic(name))?;
-            let topic = image.topic(name).ok_or_else(|| ControlError::UnknownTopic(format!("{name:.250}")))?;
+            let topic = image.topic(name).ok_or_else(|| unknown_topic(name))?;
             if topic.view_of.is_none() {
                 self.authorize_subjects(caller, (name, &topic.config))?;
                 return self.columns_in_force(image, topic).await;
@@ -157,7 +158,7 @@ impl SchemaChecks {
             if plan.queries.is_empty() && !plan.commands.iter().any(changes_source) {
                 return;
             }
-            let (after, _) = before.apply(before.index() + 1, &Command::All(plan.commands.clone()));
+            let after = plan.applied_to(before);
             let may_read = |name: &String| {
                 let subjects =
                     after.topic(name).map(|it| self.rights_on_subjects((name, &it.config))).unwrap_or_default();
@@ -203,5 +204,5 @@ fn subject_of(part: &PartSchemas) -> Option<&str> {
 }
 
 fn unusable(topic: &str, reason: &str) -> ControlError {
-    ControlError::Access { kind: ErrorKind::Conflict, reason: format!("a query cannot use {topic}, because {reason}") }
+    ControlError::Other { kind: ErrorKind::Conflict, reason: format!("a query cannot use {topic}, because {reason}") }
 }

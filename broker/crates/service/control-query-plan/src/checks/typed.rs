@@ -19,7 +19,7 @@ use millrace_config::{Problem, Problems};
 use millrace_control::ControlError;
 use millrace_control_plan::{Desired, Plan};
 use millrace_files::query::Definition;
-use millrace_metadata::{Attachment, Command, Image, Property, REPARTITION_PREFIX, Stage, Topic, topic_of_file};
+use millrace_metadata::{Attachment, Image, Property, REPARTITION_PREFIX, Stage, Topic, topic_of_file};
 use millrace_plugins::description::{Action, Layout, OtherFields};
 use millrace_schema::{
     Catalog as _, ChangeOfMeaning, Part, Query, TaggedFields, Writer, renumbered_fields, unknown_fields,
@@ -105,7 +105,7 @@ impl SchemaChecks {
             {
                 return Ok(());
             }
-            let (planned, _) = image.apply(image.index() + 1, &Command::All(plan.commands.clone()));
+            let planned = plan.applied_to(image);
             for wanted in desired {
                 let Some(topic) = planned.topic(&wanted.file.name.value) else { continue };
                 let mut problems = Vec::new();

@@ -73,10 +73,8 @@ fn locate(
 ) -> Result<(NodeId, JobReceipt), (ReceiptFault, &'static str)> {
     let receipt = format.read(text).ok_or((ReceiptFault::Invalid, "this is no receipt of this topic and group"))?;
     let partition = queue.image.source(&queue.topic).partition(PartitionId::new(receipt.partition));
-    Ok((
-        partition.ok_or((ReceiptFault::Stale, "the topic does not have the partition of this receipt"))?.leader,
-        receipt,
-    ))
+    let partition = partition.ok_or((ReceiptFault::Stale, "the topic does not have the partition of this receipt"))?;
+    Ok((partition.leader, receipt))
 }
 
 /// Returns the receipts that have failed at a leader. `indexes` has their positions in the worker's request.

@@ -11,7 +11,7 @@ use crate::ingest::HTTP_CLIENT;
 use millrace_api::ErrorKind;
 use millrace_client::{ClientError, CoordinatorKind, check_with, group_id, text, topic_name};
 use millrace_control::ControlError;
-use millrace_model::{NodeId, Random, lock};
+use millrace_model::{NodeId, Random, duration_of, lock};
 use millrace_protocol::jobs::JobAction;
 use millrace_protocol::messages::ShareGroupHeartbeatRequest;
 use std::collections::BTreeMap;
@@ -173,7 +173,7 @@ impl Member {
         let coordinator = queue.client.coordinator(CoordinatorKind::Group, queue.group).await?;
         let response = queue.client.ask_relayed(coordinator, HTTP_CLIENT, &request).await?;
         check_with("ShareGroupHeartbeat", response.error_code, response.error_message.as_ref())?;
-        Ok(Instant::now() + Duration::from_millis(u64::try_from(response.heartbeat_interval_ms).unwrap_or(0)))
+        Ok(Instant::now() + duration_of(response.heartbeat_interval_ms))
     }
 
     /// Returns when a leader may have jobs.
@@ -206,5 +206,5 @@ fn is_final(error: &ClientError) -> bool {
 
 fn not_admitted(queue: &QueueAccess<'_>, error: &ClientError) -> ControlError {
     let kind = if error.lacks_right() { ErrorKind::Forbidden } else { ErrorKind::Conflict };
-    ControlError::Admin { kind, reason: format!("the group {:.250} cannot be read as a queue: {error}", queue.group) }
+    ControlError::Other { kind, reason: format!("the group {:.250} cannot be read as a queue: {error}", queue.group) }
 }

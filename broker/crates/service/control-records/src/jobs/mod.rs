@@ -23,6 +23,7 @@ use super::ingest::HTTP_CLIENT;
 use crate::RecordService;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_client::{Client, ClientError, Destination, check_with, text};
+use millrace_control::requests::unknown_topic;
 use millrace_control::{ControlError, required};
 use millrace_metadata::{Image, Topic};
 use millrace_model::NodeId;
@@ -47,7 +48,7 @@ impl RecordService {
         self.guard.authorize(caller, Operation::Read, Resource::group(group))?;
         let client = required(&self.io)?.client.acting_for(caller);
         let image = self.metadata.image();
-        let topic = image.topic(topic).cloned().ok_or_else(|| ControlError::UnknownTopic(format!("{topic:.250}")))?;
+        let topic = image.topic(topic).cloned().ok_or_else(|| unknown_topic(topic))?;
         Ok(QueueAccess { caller, group, image, topic, client })
     }
 }

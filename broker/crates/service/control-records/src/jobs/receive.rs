@@ -139,7 +139,7 @@ impl RecordService {
             let (response, mut unsent) = match taking.await.map_err(|_| panicked())? {
                 Ok(taken) => taken,
                 Err(error) if error.lacks_right() => {
-                    return Err(ControlError::Admin { kind: ErrorKind::Forbidden, reason: error.to_string() });
+                    return Err(ControlError::Other { kind: ErrorKind::Forbidden, reason: error.to_string() });
                 }
                 Err(error) => {
                     round.failure = Some(explain(leader, &error));

@@ -1,15 +1,16 @@
 //! Decodes the records that a leader has locked for a worker.
 
 use super::decode::Decoder;
-use super::{dead_letters, show};
+use super::scan::timestamp_of;
+use super::show;
 use crate::RecordService;
 use millrace_access::Caller;
 use millrace_api::{ReceiveRequest, RecordInfo};
 use millrace_control::{ControlError, required};
 use millrace_metadata::{Image, Topic};
-use millrace_model::record::{RecordView, Records};
+use millrace_model::record::Records;
 use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{Batch, BatchHeader, rewrite};
+use millrace_model::{Batch, rewrite};
 use millrace_protocol::jobs::JobRecords;
 use std::sync::Arc;
 
@@ -128,33 +129,11 @@ fn add_batch(
         if decoder.is_pending() || decoded.is_full() {
             break;
         }
-        let info = describe(decoder, is_exact, (taken.partition, header), &record);
+        let offset = header.base_offset.plus(record.offset_delta().into());
+        let parts = decoder.decode(&record, is_exact);
+        let info = show::record(&record, (taken.partition, offset), timestamp_of(header, &record), &parts, usize::MAX);
         decoded.bytes += show::weight(&info.key, &info.value, &info.headers);
         decoded.jobs.push((info, delivery));
     }
     Ok(())
-}
-
-fn describe(
-    decoder: &mut Decoder,
-    is_exact: bool,
-    (partition, header): (i32, &BatchHeader),
-    record: &RecordView<'_>,
-) -> RecordInfo {
-    let timestamp = match header.attributes.is_log_append_time() {
-        true => header.max_timestamp,
-        false => header.base_timestamp.plus_ms(record.timestamp_delta()),
-    };
-    let [key, value] = decoder.decode(record, is_exact).map(|part| show::payload(&part, usize::MAX));
-    RecordInfo {
-        partition,
-        offset: header.base_offset.plus(record.offset_delta().into()).get(),
-        timestamp: timestamp.get(),
-        key,
-        value,
-        headers: show::headers(record.headers(), usize::MAX),
-        header_count: record.headers().len() as u64,
-        size: record.bytes().len() as u64,
-        dead_letter: dead_letters::read(record, timestamp).map(|(dead_letter, _)| dead_letter),
-    }
 }

@@ -6,7 +6,7 @@
 
 use super::decode::Decoder;
 use super::leaders::Leaders;
-use super::{LONGEST_CUT, RESPONSE_TIME, dead_letters, show};
+use super::{LONGEST_CUT, RESPONSE_TIME, show};
 use crate::RecordService;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ErrorKind, KeysAnswer, RecordInfo, StateQuery};
@@ -37,10 +37,7 @@ impl RecordService {
         query: &StateQuery,
     ) -> Result<KeysAnswer, ControlError> {
         self.guard.authorize(caller, Operation::Read, Resource::topic(topic))?;
-        if !self.guard.has_current_acls(caller).await {
-            let reason = "this node hears from no controller, so its ACLs may be outdated; ask another node";
-            return Err(ControlError::unavailable(reason));
-        }
+        self.guard.require_current_acls(caller).await?;
         let leaders = Leaders::new(self, caller, topic)?;
         self.require_compaction(&leaders)?;
         let query = index::query_of(query, topic, leaders.image.source(&leaders.topic))?;
@@ -70,7 +67,7 @@ impl RecordService {
         let what = if topic.view_of.is_some() { format!("the source of {}", topic.name) } else { topic.name.clone() };
         let reason =
             format!("{what} is not compacted, so it has no index; set cleanup.policy=compact, or search its records");
-        Err(ControlError::Admin { kind: ErrorKind::Conflict, reason })
+        Err(ControlError::Other { kind: ErrorKind::Conflict, reason })
     }
 
     async fn page(&self, leaders: &Leaders, kind: IndexKind, query: IndexQuery) -> Result<IndexPage, ControlError> {
@@ -177,18 +174,8 @@ fn show_all(decoder: &mut Decoder, entries: &[IndexEntry]) -> Option<Vec<RecordI
     let cut = usize::try_from(LONGEST_CUT).unwrap_or(usize::MAX);
     let shown = |entry: &IndexEntry| {
         let record = entry.record()?;
-        let [key, value] = decoder.decode(&record, false).map(|part| show::payload(&part, cut));
-        Some(RecordInfo {
-            partition: entry.partition.get(),
-            offset: entry.offset.get(),
-            timestamp: entry.timestamp.get(),
-            key,
-            value,
-            headers: show::headers(record.headers(), cut),
-            header_count: record.headers().len().try_into().unwrap_or(u64::MAX),
-            size: record.bytes().len().try_into().unwrap_or(u64::MAX),
-            dead_letter: dead_letters::read(&record, entry.timestamp).map(|(dead_letter, _)| dead_letter),
-        })
+        let parts = decoder.decode(&record, false);
+        Some(show::record(&record, (entry.partition.get(), entry.offset), entry.timestamp, &parts, cut))
     };
     Some(entries.iter().filter_map(shown).collect())
 }

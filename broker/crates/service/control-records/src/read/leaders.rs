@@ -9,6 +9,7 @@ use millrace_access::{Caller, Denied, Operation, Resource};
 use millrace_client::{
     Client, ClientError, Destination, FetchOptions, FetchPosition, FetchedPartition, OffsetSpec, PartitionRef,
 };
+use millrace_control::requests::unknown_topic;
 use millrace_control::{ControlError, required};
 use millrace_metadata::security::QuotaKey;
 use millrace_metadata::{Image, NO_LEADER, Topic};
@@ -54,7 +55,7 @@ impl Leaders {
         let image = service.metadata.image();
         let io = required(&service.io)?;
         let quotas = Arc::clone(required(&service.quotas)?);
-        let topic = image.topic(name).cloned().ok_or_else(|| ControlError::UnknownTopic(format!("{name:.250}")))?;
+        let topic = image.topic(name).cloned().ok_or_else(|| unknown_topic(name))?;
         Ok(Self {
             image,
             topic,
@@ -74,10 +75,7 @@ impl Leaders {
         if !service.guard.may(caller, Operation::Read, Resource::topic(name)) {
             service.guard.authorize(caller, Operation::Read, Resource::topic(name))?;
         }
-        if !service.guard.has_current_acls(caller).await {
-            let reason = "this node hears from no controller, so its ACLs may be outdated; ask another node";
-            return Err(ControlError::unavailable(reason));
-        }
+        service.guard.require_current_acls(caller).await?;
         let leaders = Self::new(service, caller, name).ok().filter(|leaders| leaders.topic.id == *id);
         leaders.ok_or_else(|| not_found(format!("{name} was deleted")))
     }

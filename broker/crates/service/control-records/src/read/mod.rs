@@ -173,7 +173,7 @@ impl RecordService {
         let place = format!("the offset {offset} of this partition of {topic}");
         found.pop().ok_or_else(|| match (progress.unanswered.first(), progress.skipped_records.first()) {
             (Some(failed), _) => ControlError::Unavailable(format!("{place} cannot be read now: {}", failed.reason)),
-            (None, Some(skipped)) => ControlError::Access {
+            (None, Some(skipped)) => ControlError::Other {
                 kind: ErrorKind::Conflict,
                 reason: format!("the record at {place} cannot be shown: {}", skipped.reason),
             },
@@ -186,7 +186,7 @@ impl RecordService {
 }
 
 fn not_found(reason: String) -> ControlError {
-    ControlError::Access { kind: ErrorKind::NotFound, reason }
+    ControlError::Other { kind: ErrorKind::NotFound, reason }
 }
 
 /// Returns the error for a job on a guest thread that has returned nothing.

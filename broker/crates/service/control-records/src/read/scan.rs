@@ -4,8 +4,7 @@ use super::decode::{Decoded, Decoder};
 use super::phrase::Phrase;
 use super::search::{Search, Verdict};
 use super::selection::{Found, Selection, WholeRecord};
-use super::{dead_letters, show};
-use millrace_api::RecordInfo;
+use super::show;
 use millrace_model::builder::BuildError;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{RecordView, Records};
@@ -219,26 +218,13 @@ impl Scan {
     fn add(&mut self, at: usize, row: &Row<'_>) -> Result<(), BuildError> {
         // Conditions have judged the usual JSON.
         let exact = self.is_exact.then(|| self.decoder.decode(&row.record, true));
-        let [key, value] = exact.as_ref().unwrap_or(&row.parts).each_ref().map(|part| show::payload(part, self.cut));
-        let headers = show::headers(row.record.headers(), self.cut);
+        let parts = exact.as_ref().unwrap_or(&row.parts);
+        let partition = self.selection.tracks.get(at).map_or(0, |track| track.partition.get());
+        let info = show::record(&row.record, (partition, row.offset), row.timestamp, parts, self.cut);
         let whole = self.keeps_whole.then(|| row.whole()).transpose()?;
-        let dead_letter = dead_letters::read(&row.record, row.timestamp).map(|(dead_letter, _)| dead_letter);
-        let bytes = show::weight(&key, &value, &headers)
-            + dead_letter
-                .as_ref()
-                .map_or(0, |dead_letter| dead_letter.reason.len() + dead_letter.name.len() + dead_letter.topic.len())
+        let bytes = show::weight(&info.key, &info.value, &info.headers)
+            + info.dead_letter.as_ref().map_or(0, |it| it.reason.len() + it.name.len() + it.topic.len())
             + whole.as_ref().map_or(0, |whole| whole.stored.bytes().len() + whole.decoded.bytes().len());
-        let info = RecordInfo {
-            partition: self.selection.tracks.get(at).map_or(0, |track| track.partition.get()),
-            offset: row.offset.get(),
-            timestamp: row.timestamp.get(),
-            key,
-            value,
-            headers,
-            header_count: row.record.headers().len() as u64,
-            size: row.record.bytes().len() as u64,
-            dead_letter,
-        };
         self.selection.add(at, Found { info, whole }, bytes);
         Ok(())
     }

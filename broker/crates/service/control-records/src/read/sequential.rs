@@ -124,7 +124,7 @@ impl SequentialReader {
                          or give a topic the query",
                         leaders.topic.name
                     );
-                    let error = ControlError::Admin { kind: millrace_api::ErrorKind::InvalidRequest, reason };
+                    let error = ControlError::Other { kind: millrace_api::ErrorKind::InvalidRequest, reason };
                     return leaders.topic.view_of.map_or(Ok(()), |_| Err(error));
                 }
                 first.read(partition, (0, Box::new(|_, _| Ok(()))), false).await?;

@@ -1,11 +1,13 @@
 //! Turns keys, values and headers into the texts of a response.
 
+use super::dead_letters;
 pub(crate) use super::decode::Decoded;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use json_scan::Json;
-use millrace_api::{HeaderInfo, Payload, PayloadEncoding};
-use millrace_model::record::Headers;
+use millrace_api::{HeaderInfo, Payload, PayloadEncoding, RecordInfo};
+use millrace_model::record::{Headers, RecordView};
+use millrace_model::{Offset, Timestamp};
 use millrace_schema::Format;
 
 /// Maximum number of headers of a record that are shown.
@@ -61,6 +63,27 @@ pub(crate) fn headers(headers: Headers<'_>, cut: usize) -> Vec<HeaderInfo> {
         name: lossy(header.key, HEADER_BYTES),
         value: payload(&Decoded::as_stored(header.value), cut),
     }))
+}
+
+/// Describes a record with its decoded key and value, which are cut after `cut` bytes.
+pub(super) fn record(
+    record: &RecordView<'_>,
+    (partition, offset): (i32, Offset),
+    timestamp: Timestamp,
+    [key, value]: &[Decoded<'_>; 2],
+    cut: usize,
+) -> RecordInfo {
+    RecordInfo {
+        partition,
+        offset: offset.get(),
+        timestamp: timestamp.get(),
+        key: payload(key, cut),
+        value: payload(value, cut),
+        headers: headers(record.headers(), cut),
+        header_count: record.headers().len() as u64,
+        size: record.bytes().len() as u64,
+        dead_letter: dead_letters::read(record, timestamp).map(|(dead_letter, _)| dead_letter),
+    }
 }
 
 /// Returns the bytes that a record takes in a response, roughly.

@@ -10,8 +10,8 @@ use millrace_access::Operation;
 use millrace_api::{Destination, ErrorKind, IngestAnswer, IngestFailure, RefusedLine};
 use millrace_control::{ControlError, IngestError};
 use millrace_http::{
-    Answer, ApiError, BytesRejection, Call, Content, HeaderMap, IntoResponse, MAX_REQUEST, Method, PathRejection,
-    Response, Route, Rule, StatusCode, header, json, json_with, status, to_service,
+    Answer, ApiError, BytesRejection, Call, Content, HeaderMap, IntoResponse, MAX_REQUEST, PathRejection, Response,
+    Route, Rule, StatusCode, header, json, json_with, status, to_service,
 };
 use millrace_schema::Part as RecordPart;
 use serde_json::Value;
@@ -23,14 +23,13 @@ const UNKNOWN: &str = "; the records may be stored";
 
 pub(super) fn routes(service: &Arc<RecordService>) -> Vec<Route> {
     let endpoint = to_service(Rule::Topic(Operation::Write), service, store).on_invalid_path(invalid_path);
-    let route =
-        Route::new(Method::POST, "/v1/topics/{name}/records", endpoint, "Stores one record, or one for each line")
-            .query::<Destination>()
-            .takes(Content::json::<Value>())
-            .takes(Content::of("application/x-ndjson"))
-            .takes(Content::of("application/jsonl"))
-            .takes(Content::of("application/octet-stream"))
-            .returns(Content::json::<IngestAnswer>());
+    let route = Route::post("/v1/topics/{name}/records", endpoint, "Stores one record, or one for each line")
+        .query::<Destination>()
+        .takes(Content::json::<Value>())
+        .takes(Content::of("application/x-ndjson"))
+        .takes(Content::of("application/jsonl"))
+        .takes(Content::of("application/octet-stream"))
+        .returns(Content::json::<IngestAnswer>());
     let failures = [400, 403, 404, 409, 413, 422, 503].into_iter().flat_map(StatusCode::from_u16);
     vec![failures.fold(route, |route, status| route.answers(status, Content::json::<IngestFailure>()))]
 }
@@ -96,6 +95,32 @@ impl Failure {
             .map(|it| RefusedLine { line: line(it.index).copied(), reason: it.reason.clone() });
         Self::Refused(reason, records.collect())
     }
+
+    /// `stored` has the records that the request has stored before, and the line of the last one.
+    fn response(self, stored: Option<(IngestAnswer, usize)>) -> Response {
+        let (kind, error, refused) = match self {
+            Self::Other(ApiError(answer)) => (answer.kind, answer.error, None),
+            Self::Refused(reason, records) => {
+                let advice = match (records.is_empty(), &stored) {
+                    (true, _) => "",
+                    (false, None) => "; correct or remove the refused lines, and post all again",
+                    (false, Some(_)) => "; correct or remove the refused lines",
+                };
+                (ErrorKind::Refused, format!("{reason}{advice}{UNSTORED}"), Some(records))
+            }
+        };
+        let mut answer = IngestFailure { error, kind, next_line: None, refused, stored: None };
+        if let Some((stored, line)) = stored {
+            let (error, others) = match answer.error.strip_suffix(UNKNOWN) {
+                Some(error) => (error, "the next batch may be stored, too"),
+                None => (answer.error.trim_end_matches(UNSTORED), "no others"),
+            };
+            let next = line + 1;
+            answer.error = format!("{error}; the lines up to {line} are stored, and {others}; continue at line {next}");
+            (answer.stored, answer.next_line) = (Some(stored), Some(next));
+        }
+        json_with(status(kind), &answer)
+    }
 }
 
 impl From<ApiError> for Failure {
@@ -141,11 +166,8 @@ impl Upload<'_> {
     async fn store(&mut self, Part { lines, values }: Part) -> Result<(), Failure> {
         let call = self.call;
         let mut done = 0;
-        let key = self
-            .encode(RecordPart::Key, Vec::from_iter(self.key.clone()))
-            .await
-            .map_err(|it| Failure::new(it, &[]))?
-            .pop();
+        let key = self.encode(RecordPart::Key, Vec::from_iter(self.key.clone())).await;
+        let key = key.map_err(|error| Failure::new(error, &[]))?.pop();
         let values = self.encode(RecordPart::Value, values).await.map_err(|error| Failure::new(error, &lines))?;
         while let Some(rest @ [_, ..]) = values.get(done..) {
             let lines = lines.get(done..).unwrap_or_default();
@@ -160,31 +182,6 @@ impl Upload<'_> {
             done += count;
         }
         Ok(())
-    }
-
-    fn failed(self, failure: Failure) -> Response {
-        let (kind, error, refused) = match failure {
-            Failure::Other(ApiError(answer)) => (answer.kind, answer.error, None),
-            Failure::Refused(reason, records) => {
-                let advice = match (records.is_empty(), &self.stored) {
-                    (true, _) => "",
-                    (false, None) => "; correct or remove the refused lines, and post all again",
-                    (false, Some(_)) => "; correct or remove the refused lines",
-                };
-                (ErrorKind::Refused, format!("{reason}{advice}{UNSTORED}"), Some(records))
-            }
-        };
-        let mut answer = IngestFailure { error, kind, next_line: None, refused, stored: None };
-        if let Some((stored, line)) = self.stored {
-            let (error, others) = match answer.error.strip_suffix(UNKNOWN) {
-                Some(error) => (error, "the next batch may be stored, too"),
-                None => (answer.error.trim_end_matches(UNSTORED), "no others"),
-            };
-            let next = line + 1;
-            answer.error = format!("{error}; the lines up to {line} are stored, and {others}; continue at line {next}");
-            (answer.stored, answer.next_line) = (Some(stored), Some(next));
-        }
-        json_with(status(kind), &answer)
     }
 }
 
@@ -221,7 +218,7 @@ async fn store(service: Arc<RecordService>, call: Call) -> Answer {
     match (outcome, &upload.stored) {
         (Ok(()), Some((stored, _))) => Ok(json(stored)),
         (Ok(()), None) => Err(unstored(invalid("the body has no record; send at least one".to_owned()))),
-        (Err(failure), _) => Ok(upload.failed(failure)),
+        (Err(failure), _) => Ok(failure.response(upload.stored)),
     }
 }
 
@@ -230,17 +227,6 @@ pub(super) async fn produce(service: Arc<RecordService>, call: Call) -> Answer {
     let record = call.json().await.map_err(|rejection| unstored(ApiError::from(rejection)))?;
     match service.produce(&call.caller, call.name(), record).await {
         Ok(stored) => Ok(json(&stored)),
-        Err(error) => {
-            let upload = Upload {
-                service: &service,
-                call: &call,
-                partition: None,
-                key: None,
-                is_json: false,
-                is_exact: false,
-                stored: None,
-            };
-            Ok(upload.failed(Failure::new(error, &[])))
-        }
+        Err(error) => Ok(Failure::new(error, &[]).response(None)),
     }
 }

@@ -8,47 +8,34 @@ use millrace_api::{
     ReleaseRequest,
 };
 use millrace_http::Rule::Topic;
-use millrace_http::{Answer, ApiError, Call, Content, Method, Route, StatusCode, failure, json, to_service};
+use millrace_http::{Answer, ApiError, Call, Content, Route, StatusCode, failure, json, to_service};
 use millrace_protocol::jobs::JobAction;
 use std::sync::Arc;
 
+const RECEIVE: &str = "/v1/topics/{name}/queues/{group}/receive";
+const ACCEPT: &str = "/v1/topics/{name}/queues/{group}/accept";
+const RELEASE: &str = "/v1/topics/{name}/queues/{group}/release";
+const REJECT: &str = "/v1/topics/{name}/queues/{group}/reject";
+const RENEW: &str = "/v1/topics/{name}/queues/{group}/renew";
+
 pub(super) fn routes(service: &Arc<RecordService>) -> Vec<Route> {
-    let path = "/v1/topics/{name}/queues/{group}/receive";
-    let receiving =
-        Route::new(Method::POST, path, to_service(Topic(Read), service, receive), "Waits for jobs, and locks them")
-            .takes(Content::json::<ReceiveRequest>())
-            .returns(Content::json::<ReceiveAnswer>());
-    let plain = Content::json::<ReceiptsRequest>();
-    let delayed = Content::json::<ReleaseRequest>();
-    let others = [
-        (
-            "/v1/topics/{name}/queues/{group}/accept",
-            to_service(Topic(Read), service, accept),
-            plain,
-            "Marks jobs as done",
-        ),
-        (
-            "/v1/topics/{name}/queues/{group}/release",
-            to_service(Topic(Read), service, release),
-            delayed,
-            "Has jobs delivered again",
-        ),
-        ("/v1/topics/{name}/queues/{group}/reject", to_service(Topic(Read), service, reject), plain, "Gives jobs up"),
-        (
-            "/v1/topics/{name}/queues/{group}/renew",
-            to_service(Topic(Read), service, renew),
-            plain,
-            "Restarts the locks of jobs",
-        ),
-    ];
-    let others = others.into_iter().map(|(path, endpoint, body, summary)| {
-        Route::new(Method::POST, path, endpoint, summary)
-            .takes(body)
+    let for_receipts = |path, endpoint, summary| {
+        Route::post(path, endpoint, summary)
             .returns(Content::json::<ReceiptsAnswer>())
             .answers(StatusCode::CONFLICT, Content::json::<ReceiptsFailure>())
             .answers(StatusCode::SERVICE_UNAVAILABLE, Content::json::<ReceiptsFailure>())
-    });
-    std::iter::once(receiving).chain(others).collect()
+    };
+    let plain = Content::json::<ReceiptsRequest>();
+    let delayed = Content::json::<ReleaseRequest>();
+    vec![
+        Route::post(RECEIVE, to_service(Topic(Read), service, receive), "Waits for jobs, and locks them")
+            .takes(Content::json::<ReceiveRequest>())
+            .returns(Content::json::<ReceiveAnswer>()),
+        for_receipts(ACCEPT, to_service(Topic(Read), service, accept), "Marks jobs as done").takes(plain),
+        for_receipts(RELEASE, to_service(Topic(Read), service, release), "Has jobs delivered again").takes(delayed),
+        for_receipts(REJECT, to_service(Topic(Read), service, reject), "Gives jobs up").takes(plain),
+        for_receipts(RENEW, to_service(Topic(Read), service, renew), "Restarts the locks of jobs").takes(plain),
+    ]
 }
 
 /// The server drops this future if the client closes its connection.

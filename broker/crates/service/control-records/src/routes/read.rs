@@ -10,8 +10,7 @@ use millrace_api::{
 use millrace_control::{ControlError, open_transactions};
 use millrace_http::Rule::{Each, Topic};
 use millrace_http::{
-    Answer, ApiError, Call, Content, IntoResponse, Method, Parameter, Route, StatusCode, events, header, paged,
-    to_service,
+    Answer, ApiError, Call, Content, IntoResponse, Parameter, Route, StatusCode, events, header, paged, to_service,
 };
 use serde::Serialize;
 use std::sync::Arc;
@@ -21,27 +20,16 @@ const BYTES: &str = "application/octet-stream";
 pub(super) fn routes(service: &Arc<RecordService>) -> Vec<Route> {
     let one = "/v1/topics/{name}/records/{partition}/{offset}";
     vec![
-        Route::new(
-            Method::GET,
-            "/v1/topics/{name}/records",
-            to_service(Topic(Read), service, list),
-            "Reads or searches records",
-        )
-        .query::<RecordsQuery>()
-        .header(Parameter::of::<String>("Last-Event-ID", "A cursor, which takes the place of `cursor`."))
-        .returns(Content::json::<RecordsAnswer>())
-        .returns(Content::of(events::MEDIA_TYPE)),
-        Route::new(
-            Method::GET,
-            one,
-            to_service(Topic(Read), service, record),
-            "Returns a record, or the bytes of its key or value",
-        )
-        .query::<RecordQuery>()
-        .returns(Content::json::<RecordInfo>())
-        .returns(Content::of(BYTES)),
-        Route::new(
-            Method::GET,
+        Route::get("/v1/topics/{name}/records", to_service(Topic(Read), service, list), "Reads or searches records")
+            .query::<RecordsQuery>()
+            .header(Parameter::of::<String>("Last-Event-ID", "A cursor, which takes the place of `cursor`."))
+            .returns(Content::json::<RecordsAnswer>())
+            .returns(Content::of(events::MEDIA_TYPE)),
+        Route::get(one, to_service(Topic(Read), service, record), "Returns a record, or the bytes of its key or value")
+            .query::<RecordQuery>()
+            .returns(Content::json::<RecordInfo>())
+            .returns(Content::of(BYTES)),
+        Route::get(
             "/v1/topics/{name}/keys",
             to_service(Topic(Read), service, keys),
             "Looks up keys in a compacted topic",
@@ -49,8 +37,7 @@ pub(super) fn routes(service: &Arc<RecordService>) -> Vec<Route> {
         .query::<StateQuery>()
         .returns(Content::json::<KeysAnswer>())
         .answers(StatusCode::CONFLICT, Content::json::<ErrorAnswer>()),
-        Route::new(
-            Method::POST,
+        Route::post(
             "/v1/topics/{name}/produce",
             to_service(Topic(Write), service, ingest::produce),
             "Stores one record",
@@ -58,14 +45,9 @@ pub(super) fn routes(service: &Arc<RecordService>) -> Vec<Route> {
         .takes(Content::json::<ProduceRequest>())
         .returns(Content::json::<IngestAnswer>())
         .answers(StatusCode::UNPROCESSABLE_ENTITY, Content::json::<IngestFailure>()),
-        Route::new(
-            Method::GET,
-            "/v1/dead-letters",
-            to_service(Each, service, dead_letters),
-            "Lists the dead-letter topics",
-        )
-        .query::<PageQuery>()
-        .returns(Content::json::<Vec<DeadLetterTopicInfo>>()),
+        Route::get("/v1/dead-letters", to_service(Each, service, dead_letters), "Lists the dead-letter topics")
+            .query::<PageQuery>()
+            .returns(Content::json::<Vec<DeadLetterTopicInfo>>()),
     ]
 }
 

@@ -5,15 +5,14 @@ use crate::TrialService;
 use millrace_access::Operation::AlterConfigs;
 use millrace_api::{TrialAnswer, TrialRequest};
 use millrace_http::Rule::Topic;
-use millrace_http::{Answer, Call, Content, Method, Route, to_service};
+use millrace_http::{Answer, Call, Content, Route, to_service};
 use std::sync::Arc;
 
 impl TrialService {
     /// Returns the routes of this service.
     pub fn routes(self: &Arc<Self>) -> Vec<Route> {
         vec![
-            Route::new(
-                Method::POST,
+            Route::post(
                 "/v1/topics/{name}/trial",
                 to_service(Topic(AlterConfigs), self, trial),
                 "Tries a file's plugins",
@@ -26,5 +25,5 @@ impl TrialService {
 
 async fn trial(service: Arc<TrialService>, call: Call) -> Answer {
     let request = call.json().await?;
-    held_json(service.records(), &service.run(&call.caller, call.name(), &request).await?)
+    held_json(&service.records, &service.run(&call.caller, call.name(), &request).await?)
 }

@@ -70,17 +70,13 @@ pub struct TrialService {
     guard: Arc<Guard>,
     metadata: Arc<dyn ClusterMetadata>,
     files: Arc<dyn FilePlanner>,
-    records: Arc<RecordService>,
+    /// The responses of trials count towards its budget.
+    pub(crate) records: Arc<RecordService>,
     /// Runs plugins on records that are not appended.
     sandboxes: Option<Plugins>,
 }
 
 impl TrialService {
-    /// Returns the service whose budget the responses of trials count towards.
-    pub(crate) fn records(&self) -> &RecordService {
-        &self.records
-    }
-
     /// Returns the service of a node.
     pub fn new(
         options: &ControlOptions,

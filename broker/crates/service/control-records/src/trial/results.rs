@@ -95,7 +95,7 @@ pub(super) fn without_origin(batch: &Batch) -> Option<(Batch, (String, i32, i64)
 /// Returns the name of the step at the follow stage that has written a dead letter.
 pub(super) fn step_of_dead_letter(dead_letter: &Batch) -> Option<String> {
     let name = with_record(dead_letter, |record| {
-        let header = record.headers().iter().filter(|header| header.key == ATTACHMENT_HEADER.as_bytes()).last()?;
+        let header = record.headers().last(ATTACHMENT_HEADER.as_bytes())?;
         Some(AttachmentMark::parse(str::from_utf8(header.value?).ok()?)?.name)
     });
     name.flatten()

@@ -7,7 +7,6 @@ use millrace_http::{ApiError, Call, Response, StatusCode};
 use millrace_metadata::schemas::{DEFAULT_CONTEXT, qualify};
 use millrace_registry::{Deleted, Reader, Registry, RegistryError};
 use serde::de::DeserializeOwned;
-use std::ops::Deref;
 use std::sync::Arc;
 
 /// The part of a list that a request asks for.
@@ -24,17 +23,11 @@ impl Page {
 }
 
 /// A request to the registry.
+#[derive(derive_more::Deref)]
 pub(super) struct RegistryCall {
     pub(super) service: Arc<SchemaService>,
+    #[deref]
     pub(super) call: Call,
-}
-
-impl Deref for RegistryCall {
-    type Target = Call;
-
-    fn deref(&self) -> &Call {
-        &self.call
-    }
 }
 
 impl RegistryCall {

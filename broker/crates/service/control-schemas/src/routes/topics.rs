@@ -4,30 +4,27 @@ use crate::SchemaService;
 use millrace_access::Operation::{Alter, Describe};
 use millrace_api::SchemaQuery;
 use millrace_http::Rule::{Cluster, Each, Topic};
-use millrace_http::{Answer, Call, Content, Method, Route, json, to_service};
+use millrace_http::{Answer, Call, Content, Route, json, to_service};
 use millrace_registry::{ImportAnswer, ImportRequest, SchemaAnswer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(super) fn routes(service: &Arc<SchemaService>) -> Vec<Route> {
     vec![
-        Route::new(
-            Method::GET,
+        Route::get(
             "/v1/topics/{name}/formats",
             to_service(Topic(Describe), service, formats),
             "Returns the configs that name a topic's schemas",
         )
         .returns(Content::json::<BTreeMap<String, String>>()),
-        Route::new(
-            Method::GET,
+        Route::get(
             "/v1/topics/{name}/schema",
             to_service(Each, service, topic_schema),
             "Returns a schema from the registry of a topic",
         )
         .query::<SchemaQuery>()
         .returns(Content::json::<Option<SchemaAnswer>>()),
-        Route::new(
-            Method::POST,
+        Route::post(
             "/v1/schemas/import",
             to_service(Cluster(Alter), service, import_schemas),
             "Imports a schema registry",

@@ -84,18 +84,12 @@ impl GroupService {
     pub async fn group_detail(&self, caller: &Caller, name: &str) -> Result<GroupDetail, ControlError> {
         self.guard.authorize(caller, Operation::Describe, Resource::group(name))?;
         let (group, members) = self.find_group(caller, name).await?.ok_or_else(|| unknown(name))?;
-        let mut settings = if group.is_share() {
-            requests::configs(
-                &self.guard,
-                (required(&self.io)?, &self.metadata.image()),
-                caller,
-                ConfigOwner::Group,
-                name,
-            )
-            .await?
-        } else {
-            Vec::new()
-        };
+        let mut settings = Vec::new();
+        if group.is_share() {
+            let io = required(&self.io)?;
+            settings =
+                requests::configs(&self.guard, (io, &self.metadata.image()), caller, ConfigOwner::Group, name).await?;
+        }
         settings.retain(|it| !["consumer.", "streams."].iter().any(|kind| it.name.starts_with(kind)));
         let accounts = required(&self.stats)?.accounts().await;
         let (groups, image) = (&accounts.groups, self.metadata.image());

@@ -87,9 +87,9 @@ impl GroupService {
             let read = committed.keys().map(|(topic, _)| topic.as_str()).filter(|it| image.topic(it).is_some());
             wanted.extend(read.map(|topic| (topic, None)));
         }
-        wanted
-            .iter()
-            .try_for_each(|(topic, _)| self.guard.authorize(caller, Operation::Read, Resource::topic(topic)))?;
+        for (topic, _) in &wanted {
+            self.guard.authorize(caller, Operation::Read, Resource::topic(topic))?;
+        }
         let mut all = BTreeSet::new();
         for (topic, partitions) in wanted {
             all.extend(chosen(image, existing(image, topic)?, partitions)?);

@@ -47,11 +47,14 @@ impl ReaderService {
     ) -> Result<PartialPage<TopicReader>, ControlError> {
         self.guard.authorize_topic(caller, Operation::Describe, name)?;
         let image = self.metadata.image();
-        let (mut readers, unanswered) = required(&self.stats)?.readers_of(&image, existing(&image, name)?).await;
+        let stats = required(&self.stats)?;
+        let topic = existing(&image, name)?;
+        let all = stats.all_readers(&image).await;
+        let mut readers = all.of(&image, topic);
         readers.retain(|it| {
             self.guard.may(caller, Operation::Describe, Resource::group(&it.group))
                 && self.guard.may_topic(caller, Operation::Describe, &it.topic)
         });
-        Ok((page.select(readers, |it| &it.group), unanswered))
+        Ok((page.select(readers, |it| &it.group), all.unanswered))
     }
 }

@@ -5,6 +5,7 @@ use super::ReaderService;
 use super::losses::LossWatch;
 use super::progress::{ReaderProgress, ReaderTrouble};
 use futures::future::BoxFuture;
+use itertools::Itertools as _;
 use millrace_api::reports::GroupReport;
 use millrace_api::{Backlog, GroupOwner, Hold, ReaderKind};
 use millrace_client::PendingOffsets;
@@ -130,7 +131,7 @@ async fn groups_of_deleted_sinks(io: &TopicIo, accounts: &Accounts) -> BTreeSet<
 }
 
 fn named(partitions: &[i32]) -> String {
-    let numbers = Vec::from_iter(partitions.iter().take(MOST_NAMED).map(i32::to_string)).join(", ");
+    let numbers = partitions.iter().take(MOST_NAMED).map(i32::to_string).join(", ");
     format!("{} {numbers}", if partitions.len() == 1 { "partition" } else { "partitions" })
 }
 

@@ -6,49 +6,40 @@ use millrace_api::{
     DeleteGroupQuery, GroupDetail, GroupPosition, GroupSummary, JobPosition, PageQuery, SeekAnswer, SeekRequest,
 };
 use millrace_http::Rule::{Each, Group};
-use millrace_http::{Answer, Call, Content, IntoResponse, Method, Route, StatusCode, json, paged, partial, to_service};
+use millrace_http::{Answer, Call, Content, IntoResponse, Route, StatusCode, json, paged, partial, to_service};
 use std::sync::Arc;
 
 impl GroupService {
     /// Returns the routes of this service.
     pub fn routes(self: &Arc<Self>) -> Vec<Route> {
         vec![
-            Route::new(Method::GET, "/v1/groups", to_service(Each, self, list), "Lists the groups with their lag")
+            Route::get("/v1/groups", to_service(Each, self, list), "Lists the groups with their lag")
                 .query::<PageQuery>()
                 .partial()
                 .returns(Content::json::<Vec<GroupSummary>>()),
-            Route::new(
-                Method::GET,
-                "/v1/groups/{name}",
-                to_service(Group(Describe), self, detail),
-                "Describes a group",
-            )
-            .returns(Content::json::<GroupDetail>()),
-            Route::new(
-                Method::DELETE,
+            Route::get("/v1/groups/{name}", to_service(Group(Describe), self, detail), "Describes a group")
+                .returns(Content::json::<GroupDetail>()),
+            Route::delete(
                 "/v1/groups/{name}",
                 to_service(Group(Delete), self, delete),
                 "Deletes a group without members",
             )
             .query::<DeleteGroupQuery>(),
-            Route::new(
-                Method::GET,
+            Route::get(
                 "/v1/groups/{name}/positions",
                 to_service(Group(Describe), self, positions),
                 "Lists the committed offsets of a group",
             )
             .query::<PageQuery>()
             .returns(Content::json::<Vec<GroupPosition>>()),
-            Route::new(
-                Method::POST,
+            Route::post(
                 "/v1/groups/{name}/seek",
                 to_service(Group(Read), self, seek),
                 "Changes the committed offsets of a group",
             )
             .takes(Content::json::<SeekRequest>())
             .returns(Content::json::<SeekAnswer>()),
-            Route::new(
-                Method::POST,
+            Route::post(
                 "/v1/groups/{name}/cancel",
                 to_service(Group(Read), self, cancel),
                 "Cancels a delayed job of a queue",

@@ -4,15 +4,14 @@ use crate::ReaderService;
 use millrace_access::Operation::Describe;
 use millrace_api::{PageQuery, TopicReader};
 use millrace_http::Rule::Topic;
-use millrace_http::{Answer, Call, Content, Method, Route, partial, to_service};
+use millrace_http::{Answer, Call, Content, Route, partial, to_service};
 use std::sync::Arc;
 
 impl ReaderService {
     /// Returns the routes of this service.
     pub fn routes(self: &Arc<Self>) -> Vec<Route> {
         vec![
-            Route::new(
-                Method::GET,
+            Route::get(
                 "/v1/topics/{name}/readers",
                 to_service(Topic(Describe), self, readers),
                 "Lists the readers of a topic",

@@ -9,7 +9,7 @@ use millrace_api::{
 };
 use millrace_http::Rule::{Each, Topic};
 use millrace_http::{
-    Answer, Call, Content, IntoResponse, Method, Route, StatusCode, json, paged, partial, to_service, within_limit,
+    Answer, Call, Content, IntoResponse, Route, StatusCode, json, paged, partial, to_service, within_limit,
 };
 use serde_json::{Map, Value};
 use std::sync::Arc;
@@ -18,51 +18,33 @@ impl TopicService {
     /// Returns the routes of this service.
     pub fn routes(self: &Arc<Self>) -> Vec<Route> {
         vec![
-            Route::new(
-                Method::GET,
+            Route::get(
                 "/v1/topics",
                 to_service(Each, self, with_plugins),
                 "Lists the topics with their configs and plugins",
             )
             .query::<PageQuery>()
             .returns(Content::json::<Vec<TopicInfo>>()),
-            Route::new(
-                Method::POST,
+            Route::post(
                 "/v1/topics/{name}/promote",
                 to_service(Topic(Alter), self, promote),
                 "Makes a mirror topic writable",
             )
             .takes(Content::json::<Map<String, Value>>())
             .returns(Content::json::<PromoteAnswer>()),
-            Route::new(
-                Method::GET,
-                "/v1/topic-summaries",
-                to_service(Each, self, list),
-                "Lists the topics with their statistics",
-            )
-            .query::<PageQuery>()
-            .query::<TopicFilter>()
-            .partial()
-            .returns(Content::json::<Vec<TopicSummary>>()),
-            Route::new(Method::POST, "/v1/topics", to_service(Each, self, create), "Creates a topic")
+            Route::get("/v1/topic-summaries", to_service(Each, self, list), "Lists the topics with their statistics")
+                .query::<PageQuery>()
+                .query::<TopicFilter>()
+                .partial()
+                .returns(Content::json::<Vec<TopicSummary>>()),
+            Route::post("/v1/topics", to_service(Each, self, create), "Creates a topic")
                 .takes(Content::json::<CreateTopicRequest>())
                 .returns(Content::json::<CreatedTopic>()),
-            Route::new(
-                Method::GET,
-                "/v1/topics/{name}",
-                to_service(Topic(Describe), self, detail),
-                "Describes a topic",
-            )
-            .returns(Content::json::<TopicDetail>()),
+            Route::get("/v1/topics/{name}", to_service(Topic(Describe), self, detail), "Describes a topic")
+                .returns(Content::json::<TopicDetail>()),
             // DELETE on the cluster is enough, too.
-            Route::new(
-                Method::DELETE,
-                "/v1/topics/{name}",
-                to_service(Each, self, delete),
-                "Deletes a topic with its records",
-            ),
-            Route::new(
-                Method::GET,
+            Route::delete("/v1/topics/{name}", to_service(Each, self, delete), "Deletes a topic with its records"),
+            Route::get(
                 "/v1/topics/{name}/partitions",
                 to_service(Topic(Describe), self, partitions),
                 "Lists partitions",
@@ -70,24 +52,17 @@ impl TopicService {
             .query::<PageQuery>()
             .partial()
             .returns(Content::json::<Vec<PartitionInfo>>()),
-            Route::new(
-                Method::POST,
+            Route::post(
                 "/v1/topics/{name}/partitions",
                 to_service(Topic(Alter), self, add_partitions),
                 "Adds partitions",
             )
             .takes(Content::json::<AddPartitionsRequest>())
             .returns(Content::json::<PlanAnswer>()),
-            Route::new(
-                Method::POST,
-                "/v1/topics/{name}/configs",
-                to_service(Topic(AlterConfigs), self, alter),
-                "Changes configs",
-            )
-            .takes(Content::json::<AlterConfigsRequest>())
-            .returns(Content::json::<PlanAnswer>()),
-            Route::new(
-                Method::POST,
+            Route::post("/v1/topics/{name}/configs", to_service(Topic(AlterConfigs), self, alter), "Changes configs")
+                .takes(Content::json::<AlterConfigsRequest>())
+                .returns(Content::json::<PlanAnswer>()),
+            Route::post(
                 "/v1/topics/{name}/trim",
                 to_service(Topic(Delete), self, trim),
                 "Deletes the oldest records of a topic",

@@ -4,7 +4,7 @@ use crate::TransactionService;
 use millrace_access::Operation::{Alter, Describe, Write};
 use millrace_api::{AbortAnswer, AbortRequest, ErrorKind, OpenTransaction, PageQuery, TransactionInfo};
 use millrace_http::Rule::{Cluster, Each, Topic, Transaction};
-use millrace_http::{Answer, ApiError, Call, Content, Method, Route, json, partial, to_service};
+use millrace_http::{Answer, ApiError, Call, Content, Route, json, partial, to_service};
 use std::sync::Arc;
 
 impl TransactionService {
@@ -13,30 +13,19 @@ impl TransactionService {
         let (one, by_id, by_producer) =
             ("/v1/transactions/{name}", "/v1/transactions/{name}/abort", "/v1/producers/{name}/abort");
         vec![
-            Route::new(
-                Method::GET,
-                "/v1/transactions",
-                to_service(Each, self, list),
-                "Lists the unfinished transactions",
-            )
-            .query::<PageQuery>()
-            .partial()
-            .returns(Content::json::<Vec<TransactionInfo>>()),
-            Route::new(Method::GET, one, to_service(Transaction(Describe), self, describe), "Describes a transaction")
+            Route::get("/v1/transactions", to_service(Each, self, list), "Lists the unfinished transactions")
+                .query::<PageQuery>()
+                .partial()
+                .returns(Content::json::<Vec<TransactionInfo>>()),
+            Route::get(one, to_service(Transaction(Describe), self, describe), "Describes a transaction")
                 .returns(Content::json::<TransactionInfo>()),
-            Route::new(Method::POST, by_id, to_service(Transaction(Write), self, abort), "Aborts a transaction")
+            Route::post(by_id, to_service(Transaction(Write), self, abort), "Aborts a transaction")
                 .takes(Content::json::<AbortRequest>())
                 .returns(Content::json::<AbortAnswer>()),
-            Route::new(
-                Method::POST,
-                by_producer,
-                to_service(Cluster(Alter), self, abort_hanging),
-                "Aborts a hanging transaction",
-            )
-            .takes(Content::json::<AbortRequest>())
-            .returns(Content::json::<AbortAnswer>()),
-            Route::new(
-                Method::GET,
+            Route::post(by_producer, to_service(Cluster(Alter), self, abort_hanging), "Aborts a hanging transaction")
+                .takes(Content::json::<AbortRequest>())
+                .returns(Content::json::<AbortAnswer>()),
+            Route::get(
                 "/v1/topics/{name}/transactions",
                 to_service(Topic(Describe), self, of_topic),
                 "Lists the open transactions that hold back the partitions of a topic",

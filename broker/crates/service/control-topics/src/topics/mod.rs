@@ -88,14 +88,9 @@ impl TopicService {
         }
         let (logs, accounts) = join(stats.logs(&image, &[topic]), stats.accounts()).await;
         let groups = &accounts.groups;
-        let configs = requests::configs(
-            &self.guard,
-            (required(&self.io)?, &self.metadata.image()),
-            caller,
-            ConfigOwner::Topic,
-            name,
-        )
-        .await?;
+        let io = required(&self.io)?;
+        let configs =
+            requests::configs(&self.guard, (io, &self.metadata.image()), caller, ConfigOwner::Topic, name).await?;
         let readers = groups.by_name.values().filter(|group| group.topics.iter().any(|it| it.topic == name));
         let readers = readers.filter(|it| self.guard.may(caller, Operation::Describe, Resource::group(&it.group.name)));
         Ok(TopicDetail {

@@ -16,7 +16,7 @@ impl TopicService {
         let topic = self.metadata.topic(name)?;
         self.metadata.propose(promotion(&topic)?).await?;
         let change = self.guard.changed(caller, "promote", name);
-        confirm(&*self.metadata, &*self.store, &topic).await?;
+        confirm(&*self.metadata, &*self.store, vec![topic.id]).await?;
         tracing::info!(parent: &change, topic = name, "mirror topic promoted");
         Ok(())
     }

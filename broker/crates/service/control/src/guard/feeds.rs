@@ -1,6 +1,7 @@
 //! Words the problems of feeds as a topic file does. A feed has a name that the broker has made up, and no command
 //! takes that name.
 
+use itertools::Itertools as _;
 use millrace_metadata::{Image, QueryMark};
 use millrace_problems::Problem;
 
@@ -58,7 +59,7 @@ fn reword(problem: &mut Problem, (input, feed): (&str, &str), (file, step): (&st
             Some(end @ ("" | ";")) => format!("{wording}{end}"),
             _ => word.to_owned(),
         };
-        *text = Vec::from_iter(resumed.split(' ').map(word)).join(" ");
+        *text = resumed.split(' ').map(word).join(" ");
     }
 }
 

@@ -44,14 +44,18 @@ impl Guard {
         &self.authorizer
     }
 
-    /// Returns false if ACLs decide about the caller, and this node may have missed a change of them because it has no lease.
-    pub async fn has_current_acls(&self, caller: &Caller) -> bool {
-        let Some(cluster) = &self.cluster else { return true };
+    /// Fails if ACLs decide about the caller, and this node may have missed a change of them because it has no lease.
+    pub async fn require_current_acls(&self, caller: &Caller) -> Result<(), ControlError> {
+        let Some(cluster) = &self.cluster else { return Ok(()) };
         if !self.authorizer.is_enforced() || !self.authorizer.is_subject(caller) || cluster.has_lease() {
-            return true;
+            return Ok(());
         }
         let brokers: Vec<_> = cluster.image().brokers().map(|broker| broker.id()).collect();
-        cluster.confirm_unreplaced(&brokers).await
+        if cluster.confirm_unreplaced(&brokers).await {
+            return Ok(());
+        }
+        let reason = "this node hears from no controller, so its ACLs may be outdated; ask another node";
+        Err(ControlError::unavailable(reason))
     }
 
     /// Decides whether a caller may do something. Each operation calls this before it validates or reveals anything.

@@ -11,19 +11,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl ClusterStats {
-    /// Returns all readers of a topic and of its views, by group, with the offsets that their coordinators have now. Plugins, sinks and
-    /// declared queues are included before they have an offset. The other groups of an unanswered broker are missing.
-    pub fn readers_of<'a>(
-        &'a self,
-        image: &'a Image,
-        topic: &'a Topic,
-    ) -> BoxFuture<'a, (Vec<TopicReader>, Vec<UnansweredBroker>)> {
-        Box::pin(async move {
-            let all = self.all_readers(image).await;
-            (all.of(image, topic), all.unanswered)
-        })
-    }
-
     /// Asks the coordinators once, for the readers of any number of topics.
     pub fn all_readers<'a>(&'a self, image: &'a Image) -> BoxFuture<'a, AllReaders> {
         Box::pin(async move {
@@ -45,9 +32,40 @@ pub struct AllReaders {
 }
 
 impl AllReaders {
-    /// See [`ClusterStats::readers_of`].
+    /// Returns all readers of a topic and of its views, by group. Plugins, sinks and declared queues are included before
+    /// they have an offset. The other groups of an unanswered broker are missing.
     pub fn of(&self, image: &Image, topic: &Topic) -> Vec<TopicReader> {
-        readers(image, topic, &self.groups, &self.sinks)
+        let (partitions, mut all) = (image.source(topic).partitions.len(), BTreeMap::new());
+        let mut add = |group: &str, kind: ReaderKind, read: &Topic, known: &[(i32, i64)]| {
+            let mut offsets = vec![None; partitions];
+            for (partition, offset) in known {
+                if let Some(slot) = usize::try_from(*partition).ok().and_then(|at| offsets.get_mut(at)) {
+                    *slot = Some(*offset);
+                }
+            }
+            let (group, topic) = (group.to_owned(), read.name.clone());
+            all.insert((group.clone(), topic.clone()), TopicReader { group, kind, topic, offsets });
+        };
+        for read in image.topics().filter(|it| it.id == topic.id || it.view_of == Some(topic.id)) {
+            for (_, follow) in read.followers() {
+                add(&follow.group(&read.name), ReaderKind::Plugin, read, &[]);
+            }
+            for group in self.sinks.groups().filter(|it| self.sinks.contains(it, &read.name)) {
+                add(group, ReaderKind::Sink, read, &[]);
+            }
+            for (group, configs) in image.group_configs() {
+                if declared_topics(configs).any(|name| name == read.name) {
+                    add(group, ReaderKind::Queue, read, &[]);
+                }
+            }
+            for group in &self.groups {
+                let known = group.topics.iter().find(|it| it.topic == read.name);
+                if let Some(known) = known.filter(|it| !it.offsets.is_empty() || group.group.is_share()) {
+                    add(&group.group.name, kind_of(image, group), read, &known.offsets);
+                }
+            }
+        }
+        all.into_values().collect()
     }
 
     /// Returns the topics and views in which a group has offsets.
@@ -55,40 +73,6 @@ impl AllReaders {
         let found = self.groups.iter().find(|it| it.group.name == group);
         found.into_iter().flat_map(|it| &it.topics).map(|it| it.topic.as_str()).collect()
     }
-}
-
-fn readers(image: &Image, topic: &Topic, groups: &[GroupReport], sinks: &SinkTopics) -> Vec<TopicReader> {
-    let (partitions, mut all) = (image.source(topic).partitions.len(), BTreeMap::new());
-    let mut add = |group: &str, kind: ReaderKind, read: &Topic, known: &[(i32, i64)]| {
-        let mut offsets = vec![None; partitions];
-        for (partition, offset) in known {
-            if let Some(slot) = usize::try_from(*partition).ok().and_then(|at| offsets.get_mut(at)) {
-                *slot = Some(*offset);
-            }
-        }
-        let (group, topic) = (group.to_owned(), read.name.clone());
-        all.insert((group.clone(), topic.clone()), TopicReader { group, kind, topic, offsets });
-    };
-    for read in image.topics().filter(|it| it.id == topic.id || it.view_of == Some(topic.id)) {
-        for (_, follow) in read.followers() {
-            add(&follow.group(&read.name), ReaderKind::Plugin, read, &[]);
-        }
-        for group in sinks.groups().filter(|it| sinks.contains(it, &read.name)) {
-            add(group, ReaderKind::Sink, read, &[]);
-        }
-        for (group, configs) in image.group_configs() {
-            if declared_topics(configs).any(|name| name == read.name) {
-                add(group, ReaderKind::Queue, read, &[]);
-            }
-        }
-        for group in groups {
-            let known = group.topics.iter().find(|it| it.topic == read.name);
-            if let Some(known) = known.filter(|it| !it.offsets.is_empty() || group.group.is_share()) {
-                add(&group.group.name, kind_of(image, group), read, &known.offsets);
-            }
-        }
-    }
-    all.into_values().collect()
 }
 
 /// Returns what has its offsets in a group.

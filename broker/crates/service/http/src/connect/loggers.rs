@@ -8,7 +8,7 @@ use crate::call::{Call, json, to};
 use crate::log_filter;
 use crate::rule::Rule::Cluster;
 use crate::table::{Content, Parameter, Route};
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use millrace_access::{Operation, Resource};
 use millrace_model::{Clock, IntoOrdered as _, SystemClock, lock};
@@ -126,11 +126,10 @@ pub(super) fn routes() -> Vec<Route> {
     let (reads, changes, one) =
         (Cluster(Operation::DescribeConfigs), Cluster(Operation::AlterConfigs), "/admin/loggers/{name}");
     vec![
-        Route::new(Method::GET, "/admin/loggers", to(reads, list), "Lists the levels of the node's log")
+        Route::get("/admin/loggers", to(reads, list), "Lists the levels of the node's log")
             .returns(Content::json::<BTreeMap<String, LoggerLevel>>()),
-        Route::new(Method::GET, one, to(reads, level), "Returns the level of a logger")
-            .returns(Content::json::<LoggerLevel>()),
-        Route::new(Method::PUT, one, to(changes, set_level), "Sets a level, and lists the loggers that have changed")
+        Route::get(one, to(reads, level), "Returns the level of a logger").returns(Content::json::<LoggerLevel>()),
+        Route::put(one, to(changes, set_level), "Sets a level, and lists the loggers that have changed")
             .parameters([Parameter::of::<String>(
                 "scope",
                 "With `cluster`, the response is empty. That needs a single node.",

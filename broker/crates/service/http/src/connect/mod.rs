@@ -17,7 +17,7 @@ use crate::call::{Call, json, to};
 use crate::rule::Rule::Each;
 use crate::table::{self, Api, Content, Route};
 use axum::Router;
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use axum::response::Response;
 use bodies::ServerInfo;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 type Answer<T = Response> = Result<T, RestError>;
 
 pub(crate) fn routes() -> Vec<Route> {
-    let root = Route::new(Method::GET, "/", to(Each, server), "Returns the version of Kafka Connect's API");
+    let root = Route::get("/", to(Each, server), "Returns the version of Kafka Connect's API");
     let all = [vec![root.returns(Content::json::<ServerInfo>())], loggers::routes()];
     all.into_iter().flatten().map(|route| route.of(Api::Connect)).collect()
 }
@@ -47,6 +47,5 @@ pub(super) fn not_found(path: &str) -> Option<RestError> {
 /// The version is that of the API, because tools such as `kcctl` refuse the commands that it is too old for.
 async fn server(call: Call) -> Answer {
     let commit = concat!("millrace-", env!("CARGO_PKG_VERSION"));
-    let cluster_id = call.cluster_id()?;
-    Ok(json(&ServerInfo { commit, kafka_cluster_id: cluster_id, version: "4.3.1" }))
+    Ok(json(&ServerInfo { commit, kafka_cluster_id: call.cluster_id()?, version: "4.3.1" }))
 }

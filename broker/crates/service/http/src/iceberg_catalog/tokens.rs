@@ -9,7 +9,7 @@ use crate::guard::{credentials, entrance};
 use crate::rule::Rule::Open;
 use crate::table::{Api, Content, Route};
 use axum::extract::Query;
-use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use millrace_api::{ErrorKind, LoginRequest};
 use schemars::JsonSchema;
@@ -48,7 +48,7 @@ struct IcebergTokenError {
 }
 
 pub(crate) fn route() -> Route {
-    Route::new(Method::POST, TOKENS, to(Open, issue).limit(LARGEST_FORM), "Returns a token for a user and a password")
+    Route::post(TOKENS, to(Open, issue).limit(LARGEST_FORM), "Returns a token for a user and a password")
         .of(Api::Iceberg)
         .takes(Content { media_type: "application/x-www-form-urlencoded", ..Content::json::<IcebergTokenRequest>() })
         .returns(Content::json::<IcebergToken>())

@@ -33,27 +33,21 @@ impl CatalogService {
         let warehouse = Parameter::of::<String>("warehouse", "The name of a connector, or `millrace` for all of them.");
         let parent = Parameter::of::<String>("parent", "The namespace whose children are listed.");
         let all = [
-            Route::new(
-                Method::GET,
+            Route::get(
                 "/iceberg/v1/config",
                 to_service(Each, self, config),
                 "Returns the prefix and the routes of the catalog",
             )
             .parameters([warehouse])
             .returns(Content::json::<IcebergConfig>()),
-            Route::new(
-                Method::GET,
-                NAMESPACES,
-                to_service(Each, self, namespaces),
-                "Lists the namespaces of Iceberg tables",
-            )
-            .parameters([parent])
-            .returns(Content::json::<IcebergNamespaces>()),
-            Route::new(Method::GET, NAMESPACE, to_service(Each, self, namespace), "Shows that a namespace exists")
+            Route::get(NAMESPACES, to_service(Each, self, namespaces), "Lists the namespaces of Iceberg tables")
+                .parameters([parent])
+                .returns(Content::json::<IcebergNamespaces>()),
+            Route::get(NAMESPACE, to_service(Each, self, namespace), "Shows that a namespace exists")
                 .returns(Content::json::<IcebergNamespace>()),
-            Route::new(Method::GET, TABLES, to_service(Each, self, tables), "Lists the tables of a namespace")
+            Route::get(TABLES, to_service(Each, self, tables), "Lists the tables of a namespace")
                 .returns(Content::json::<IcebergIdentifiers>()),
-            Route::new(Method::GET, TABLE, to_service(Each, self, table), "Returns the metadata of a table")
+            Route::get(TABLE, to_service(Each, self, table), "Returns the metadata of a table")
                 .returns(Content::json::<IcebergLoadResult>()),
         ];
         all.into_iter().map(|route| route.of(Api::Iceberg)).collect()

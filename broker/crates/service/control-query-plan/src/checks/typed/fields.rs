@@ -2,6 +2,7 @@
 
 use super::described::{Described, Names, Origin, origin, part_of};
 use super::{AS_JSON, Findings, Values};
+use itertools::Itertools as _;
 use json_scan::types::{Field, Type as Named};
 use millrace_plugins::description::{self, Action, Replacement};
 use millrace_schema::{FieldTypes, Format, Part, Registered, TaggedFields, Type, TypeId, Writer};
@@ -107,16 +108,12 @@ fn new_fields(old: Root<'_>, new: Root<'_>, named: &[Names]) -> Vec<Names> {
     new.leaves().into_iter().filter(|path| !old.has(path) && !is_covered(path, named)).collect()
 }
 
-fn is_absent(version: &Writer, path: &[String]) -> bool {
-    Root::with_field(version, path).is_none() && !may_have(version, path)
-}
-
 fn is_covered(path: &[String], named: &[Names]) -> bool {
     named.iter().any(|outer| path.starts_with(outer))
 }
 
 fn listed(paths: &[Names]) -> String {
-    Vec::from_iter(paths.iter().take(NAMED).map(|path| format!("{:.200}", path.join(".")))).join(", ")
+    paths.iter().take(NAMED).map(|path| format!("{:.200}", path.join("."))).join(", ")
 }
 
 /// Returns why a version lets a hidden field pass that the one before it had.
@@ -186,14 +183,14 @@ impl Findings {
         let name = plugin.name;
         if let Some((earlier, schema)) = values.earlier.last().and_then(|it| Some((it.name, it.output_schema()?))) {
             let paths = plugin.named_fields().into_iter().filter(|it| part_of(it) == Part::Value).map(|it| &it.path);
-            let absent: Vec<_> = paths.filter(|path| is_absent(&schema, path)).cloned().collect();
+            let absent: Vec<_> = paths.filter(|path| !may_have(&schema, path)).cloned().collect();
             if !absent.is_empty() {
                 self.warnings.push(format!("{name} names {}, which the results of {earlier} lack", listed(&absent)));
             }
         }
         let Some(((output, written), results)) = values.written.as_ref().zip(plugin.output_schema()) else { return };
         let fields = Root::all(&results).into_iter().flat_map(Root::leaves);
-        let absent: Vec<_> = fields.filter(|path| is_absent(written, path)).collect();
+        let absent: Vec<_> = fields.filter(|path| !may_have(written, path)).collect();
         if !absent.is_empty() {
             self.warnings.push(format!(
                 "the results of {name} have {}, which the schema of {output} lacks, so they cause faults",

@@ -4,6 +4,7 @@
 use super::has_schemas;
 use crate::{SchemaChecks, StoredTypes};
 use futures::future::BoxFuture;
+use itertools::Itertools as _;
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::{SubjectName, TopicSchemas};
 use millrace_files::query::Definition;
@@ -143,7 +144,7 @@ impl SchemaChecks {
         let more = found.len().saturating_sub(MAX_PLUGINS);
         let rest = (more > 0)
             .then(|| (("topics".to_owned(), NEXT_STEP), format!("{more} more plugins have the same problem")));
-        let cause = |all: Vec<String>| Vec::from_iter(all.into_iter().take(MAX_FINDINGS)).join(". ");
+        let cause = |all: Vec<String>| all.into_iter().take(MAX_FINDINGS).join(". ");
         found.into_iter().take(MAX_PLUGINS).map(|(subject, all)| (subject, cause(all))).chain(rest).collect()
     }
 
