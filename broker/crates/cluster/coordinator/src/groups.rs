@@ -22,7 +22,6 @@ use millrace_metadata::{CONSUMER_OFFSETS, Image};
 use millrace_model::{NodeId, TopicPartition};
 use millrace_partition::PartitionHandle;
 use millrace_protocol::messages::streams_group_describe_response::DescribedGroup;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
@@ -31,16 +30,11 @@ use uuid::Uuid;
 const TOGETHER: usize = 64;
 
 /// A handle to the group coordinator. Clones refer to the same coordinator.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("GroupCoordinator")]
 pub struct GroupCoordinator {
     shards: Arc<Shards<GroupMachine>>,
     share_states: ShareStates,
-}
-
-impl fmt::Debug for GroupCoordinator {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("GroupCoordinator").finish_non_exhaustive()
-    }
 }
 
 impl GroupCoordinator {

@@ -20,7 +20,6 @@ use millrace_metadata::TRANSACTION_STATE;
 use millrace_model::control::Marker;
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, ProducerId, lock};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
@@ -34,14 +33,9 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 const MOST_ADMISSIONS: usize = 64;
 
 /// A handle to the transaction coordinator. Clones refer to the same coordinator.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("TxnCoordinator")]
 pub struct TxnCoordinator(Arc<TxnRuntime>);
-
-impl fmt::Debug for TxnCoordinator {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TxnCoordinator").finish_non_exhaustive()
-    }
-}
 
 #[derive(Debug)]
 struct TxnRuntime {
@@ -91,9 +85,7 @@ impl TxnCoordinator {
     /// Stops the shards and refuses waiting requests. Markers that are not written yet are written after the next
     /// replay of the log.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            self.0.shards.shutdown().await;
-        })
+        Box::pin(self.0.shards.shutdown())
     }
 
     /// Returns a producer id that was never returned before.

@@ -1,16 +1,16 @@
 //! A connection to any Kafka broker for one user, with requests and responses in order.
 
 use super::error::PeerError;
-use super::frames::{Frames, LARGEST_RESPONSE};
+use super::frames::{Frames, LARGEST_RESPONSE, send_frame};
 use super::introduction::Welcome;
 use super::request::{AnyRequest, RawResponse, newest_version};
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use millrace_model::IntoOrdered as _;
 use millrace_protocol::message::{common_versions, decode_response, encode_request};
 use millrace_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use millrace_protocol::{ApiKey, ErrorCode, Request, StrBytes};
 use std::collections::BTreeMap;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, ToSocketAddrs};
 
 /// The most bytes of a response to ApiVersions. The first bytes of another protocol, such as a TLS alert, are a larger size.
@@ -114,8 +114,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     pub async fn send_version<R: Request>(&mut self, version: i16, request: &R) -> Result<Sent<R>, PeerError> {
         let (correlation, mut out) = (self.correlation(), BytesMut::new());
         encode_request(&mut out, version, correlation, &self.client_id, request)?;
-        self.stream.write_all(&out).await.map_err(PeerError::io("send"))?;
-        self.stream.flush().await.map_err(PeerError::io("send"))?;
+        send_frame(&mut self.stream, &out).await?;
         Ok(Sent { correlation, version, request: std::marker::PhantomData })
     }
 
@@ -132,7 +131,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     /// # Errors
     /// Fails if the connection fails or the response is malformed.
     pub async fn receive<R: Request>(&mut self, sent: Sent<R>) -> Result<R::Response, PeerError> {
-        let frame = self.frame().await?;
+        let frame = self.input.next(&mut self.stream).await?;
         Ok(decode_response::<R>(frame, sent.version, sent.correlation)?)
     }
 
@@ -150,18 +149,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         let version = newest_version(request.key(), request.versions(), &self.served)?;
         let correlation = self.correlation();
         let frame = request.frame(version, correlation, &self.client_id)?;
-        self.stream.write_all(&frame).await.map_err(PeerError::io("send"))?;
-        self.stream.flush().await.map_err(PeerError::io("send"))?;
-        Ok(RawResponse { frame: self.frame().await?, version, correlation })
+        send_frame(&mut self.stream, &frame).await?;
+        Ok(RawResponse { frame: self.input.next(&mut self.stream).await?, version, correlation })
     }
 
     const fn correlation(&mut self) -> i32 {
         let correlation = self.next;
         self.next = correlation.wrapping_add(1);
         correlation
-    }
-
-    async fn frame(&mut self) -> Result<Bytes, PeerError> {
-        self.input.next(&mut self.stream).await
     }
 }

@@ -1,10 +1,10 @@
-//! Reads frames from a stream.
+//! Writes frames to a stream, and reads them from it.
 
 use super::error::PeerError;
 use bytes::{Bytes, BytesMut};
 use millrace_protocol::header::SIZE_LEN;
 use std::io;
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The largest response that is accepted.
 pub const LARGEST_RESPONSE: usize = 2 * millrace_model::batch::LARGEST_BATCH;
@@ -12,6 +12,12 @@ pub const LARGEST_RESPONSE: usize = 2 * millrace_model::batch::LARGEST_BATCH;
 const STEP: usize = 1 << 20;
 /// A buffer is freed after this many frames in a row that needed less than an eighth of it.
 const SMALL_FRAMES: u8 = 16;
+
+/// Writes a frame, which begins with its size, and flushes the stream.
+pub(super) async fn send_frame<S: AsyncWrite + Unpin>(stream: &mut S, frame: &[u8]) -> Result<(), PeerError> {
+    stream.write_all(frame).await.map_err(PeerError::io("send"))?;
+    stream.flush().await.map_err(PeerError::io("send"))
+}
 
 /// Bytes that were received and do not form a whole frame yet.
 #[derive(Debug, Default)]

@@ -1,13 +1,13 @@
 //! The first request on a connection to another node, and its response.
 
 use super::error::PeerError;
-use super::frames::Frames;
+use super::frames::{Frames, send_frame};
 use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_protocol::node::{encode_request, response_text};
 use millrace_protocol::{ApiKey, DecodeError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 /// What a node says of itself before its first request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,8 +53,7 @@ pub(super) async fn introduce<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<Welcome, PeerError> {
     let malformed = |error: serde_json::Error| DecodeError::Decoder(error.to_string());
     let text = serde_json::to_vec(introduction).map_err(malformed)?;
-    stream.write_all(&encode_request(0, &text, &[])?).await.map_err(PeerError::io("send"))?;
-    stream.flush().await.map_err(PeerError::io("send"))?;
+    send_frame(stream, &encode_request(0, &text, &[])?).await?;
     let frame = Frames::default().next(stream).await?;
     let welcome: Welcome = serde_json::from_slice(&response_text(frame, 0)?).map_err(malformed)?;
     match introduction.other_cluster(&welcome.introduction) {

@@ -5,8 +5,9 @@
 
 use super::dial::Dial;
 use futures::FutureExt as _;
+use millrace_model::lock;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -76,7 +77,7 @@ impl Names {
     }
 
     fn entry(&self, name: &str) -> watch::Sender<Resolution> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner).entry(name.to_owned()).or_default().clone()
+        lock(&self.entries).entry(name.to_owned()).or_default().clone()
     }
 
     /// Begins a look-up, unless one is running or has ended less than `age` ago.

@@ -14,8 +14,6 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use millrace_model::{NodeId, lock};
 use millrace_protocol::Request;
 use std::collections::BTreeMap;
-use std::fmt;
-use std::future::Future;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -30,17 +28,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const HEAD_START: Duration = Duration::from_millis(50);
 
 /// The connections to other nodes. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Peers")]
 pub struct Peers {
     dial: Arc<dyn Dial>,
     names: Arc<Names>,
     state: Arc<Mutex<State>>,
-}
-
-impl fmt::Debug for Peers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Peers").finish_non_exhaustive()
-    }
 }
 
 #[derive(Debug)]

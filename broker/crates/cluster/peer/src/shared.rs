@@ -5,7 +5,7 @@
 
 use super::dial::PeerStream;
 use super::error::PeerError;
-use super::frames::Frames;
+use super::frames::{Frames, send_frame};
 use super::introduction::Welcome;
 use super::request::{AnyRequest, RawResponse, newest_version};
 use bytes::{Bytes, BytesMut};
@@ -14,16 +14,16 @@ use futures::future::BoxFuture;
 use millrace_model::{NodeId, lock};
 use millrace_protocol::node;
 use std::collections::VecDeque;
-use std::fmt;
 use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 
 /// A connection to another node. Cheap to clone; the connection is closed when the last clone is dropped.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("SharedConnection({:?})", self.node())]
 pub struct SharedConnection {
     inner: Arc<ConnectionState>,
 }
@@ -42,12 +42,6 @@ type ResponseSender = oneshot::Sender<Result<Bytes, PeerError>>;
 struct PendingRequest {
     frame: BytesMut,
     response: ResponseSender,
-}
-
-impl fmt::Debug for SharedConnection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SharedConnection").field("node", &self.node()).finish_non_exhaustive()
-    }
 }
 
 impl SharedConnection {
@@ -166,8 +160,7 @@ async fn send(
 ) -> Result<(), PeerError> {
     while let Some(PendingRequest { frame, response }) = queue.recv().await {
         lock(waiting).push_back(response);
-        writer.write_all(&frame).await.map_err(PeerError::io("send"))?;
-        writer.flush().await.map_err(PeerError::io("send"))?;
+        send_frame(&mut writer, &frame).await?;
     }
     Ok(())
 }

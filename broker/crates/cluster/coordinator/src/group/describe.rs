@@ -23,9 +23,7 @@ impl GroupMachine {
         }
         let overview = |(id, group): (&Arc<str>, &Group)| {
             let (kind, protocol_type, members) = match &group.kind {
-                Kind::Classic(classic) => {
-                    ("classic", classic.protocol_type.clone().unwrap_or_default(), classic.size())
-                }
+                Kind::Classic(classic) => ("classic", classic.protocol_type.clone().unwrap_or_default(), classic.len()),
                 Kind::Consumer(consumer) => ("consumer", "consumer".to_owned(), consumer.size()),
                 Kind::Share(share) => ("share", "share".to_owned(), share.size()),
                 Kind::Streams(streams) => ("streams", "streams".to_owned(), streams.size()),
@@ -60,6 +58,7 @@ impl GroupMachine {
 
     /// ConsumerGroupDescribe knows only consumer groups.
     pub(super) fn describe_consumer(&self, id: &Arc<str>) -> ConsumerGroupDescription {
+        let default_assignor = self.options.consumer_assignors.first().map(String::as_str);
         match self.groups.get(id).map(|group| &group.kind) {
             // An empty group id is valid only for classic groups.
             _ if id.is_empty() => ConsumerGroupDescription::refused(id, GroupError::InvalidGroupId),
@@ -67,20 +66,15 @@ impl GroupMachine {
             Some(Kind::Classic(_) | Kind::Share(_) | Kind::Streams(_)) => {
                 ConsumerGroupDescription::refused(id, GroupError::WrongType)
             }
-            Some(Kind::Consumer(group)) => self.describe_one(id, group),
-        }
-    }
-
-    fn describe_one(&self, id: &Arc<str>, group: &ConsumerGroup) -> ConsumerGroupDescription {
-        let default = self.options.consumer_assignors.first().map(String::as_str);
-        ConsumerGroupDescription {
-            group: Arc::clone(id),
-            state: group.state(),
-            epoch: group.value.epoch,
-            assignment_epoch: group.target_epoch,
-            assignor: group.preferred_assignor().or(default).unwrap_or_default().to_owned(),
-            members: group.members().map(|member| describe_member(group, member)).collect(),
-            error: None,
+            Some(Kind::Consumer(group)) => ConsumerGroupDescription {
+                group: Arc::clone(id),
+                state: group.state(),
+                epoch: group.value.epoch,
+                assignment_epoch: group.target_epoch,
+                assignor: group.preferred_assignor().or(default_assignor).unwrap_or_default().to_owned(),
+                members: group.members().map(|member| describe_member(group, member)).collect(),
+                error: None,
+            },
         }
     }
 }

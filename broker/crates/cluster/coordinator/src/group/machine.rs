@@ -50,21 +50,14 @@ pub struct GroupAppend {
     pub records: Vec<GroupRecord>,
     /// The kind of batch that contains them.
     pub envelope: Envelope,
-    held: Vec<(Token, Reply)>,
-    action: Action,
+    /// The replies that are sent after the append.
+    pub(super) held: Vec<(Token, Reply)>,
+    pub(super) action: Action,
 }
 
 impl GroupAppend {
     pub(super) fn new(records: Vec<GroupRecord>, held: Vec<(Token, Reply)>, action: Action) -> Self {
         Self { records, envelope: Envelope::Plain, held, action }
-    }
-
-    pub(super) fn set_action(&mut self, action: Action) {
-        self.action = action;
-    }
-
-    pub(super) fn hold(&mut self, replies: Vec<(Token, Reply)>) {
-        self.held.extend(replies);
     }
 }
 
@@ -288,9 +281,7 @@ impl Machine for GroupMachine {
             )
             | (Action::Create { .. }, Ok(_)) => GroupStep::default(),
             (Action::ApplyInTransaction { producer }, Ok(base)) => {
-                for (record, delta) in records.into_iter().zip(0..) {
-                    self.apply(record, base.plus(delta), producer, now);
-                }
+                self.apply_all(records, base, producer, now);
                 GroupStep::default()
             }
             (Action::EndTransaction { producer, committed }, Ok(_)) => {
@@ -298,11 +289,11 @@ impl Machine for GroupMachine {
                 GroupStep::default()
             }
             (Action::Apply, Ok(base)) => {
-                self.apply_all(records, base, now);
+                self.apply_all(records, base, ProducerId::NONE, now);
                 GroupStep::default()
             }
             (Action::Downgrade { group, rebalance }, Ok(base)) => {
-                self.apply_all(records, base, now);
+                self.apply_all(records, base, ProducerId::NONE, now);
                 self.downgrade(&group, rebalance, now)
             }
             (Action::Create { group }, Err(error)) => self.creation_failed(&group, error, now),
@@ -393,9 +384,9 @@ impl Machine for GroupMachine {
 }
 
 impl GroupMachine {
-    fn apply_all(&mut self, records: Vec<GroupRecord>, base: Offset, now: Now) {
+    fn apply_all(&mut self, records: Vec<GroupRecord>, base: Offset, producer: ProducerId, now: Now) {
         for (record, delta) in records.into_iter().zip(0..) {
-            self.apply(record, base.plus(delta), ProducerId::NONE, now);
+            self.apply(record, base.plus(delta), producer, now);
         }
     }
 
@@ -404,12 +395,12 @@ impl GroupMachine {
         match record {
             GroupRecord::Offset { group, topic, partition, value: Some(value) } => {
                 let stored = StoredOffset { value, at };
-                self.groups.entry(Arc::clone(&group)).or_insert_with(|| Group::new(now.wall));
+                let known = self.groups.entry(Arc::clone(&group)).or_insert_with(|| Group::new(now.wall));
                 if producer.is_some() {
                     let open = self.open_transactions.entry(producer).or_default();
                     open.entry(group).or_default().put(topic, partition, stored);
-                } else if let Some(group) = self.groups.get_mut(&group) {
-                    group.offsets.put(topic, partition, stored);
+                } else {
+                    known.offsets.put(topic, partition, stored);
                 }
             }
             GroupRecord::Offset { group, topic, partition, value: None } => {
@@ -507,16 +498,12 @@ impl GroupMachine {
 }
 
 impl GroupStep {
-    pub(super) fn reply(token: Token, reply: Reply) -> Self {
-        Self { replies: vec![(token, reply)], pending: None }
-    }
-
     /// Stores and applies the records, and then sends the replies. Without records they are sent at once.
     pub(super) fn store(records: Vec<GroupRecord>, replies: impl Into<Vec<(Token, Reply)>>) -> Self {
         if records.is_empty() {
             return Self { replies: replies.into(), pending: None };
         }
-        Self { replies: Vec::new(), pending: Some(GroupAppend::new(records, replies.into(), Action::Apply)) }
+        Self::append(GroupAppend::new(records, replies.into(), Action::Apply))
     }
 }
 

@@ -23,3 +23,10 @@ pub mod types;
 mod vote;
 
 pub use types::*;
+
+/// The member epoch with which a member leaves.
+const LEFT: i32 = -1;
+/// The member epoch of a static member that has left temporarily.
+const AWAY: i32 = -2;
+/// The most bytes of an id or another string in a record.
+const LONGEST: usize = i16::MAX as usize;

@@ -1,5 +1,6 @@
 //! Offset commits, fetches, deletion and expiry.
 
+use super::LONGEST;
 use super::classic::{ClassicGroup, State, Token};
 use super::machine::{Group, GroupMachine, GroupStep, Kind, Now, Reply};
 use super::offset_store::OffsetStore;
@@ -15,9 +16,6 @@ use crate::runtime::machine::DeletedTopic;
 use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// The longest group id that fits into a record.
-const LONGEST: usize = i16::MAX as usize;
 
 impl GroupMachine {
     pub(super) fn commit(&mut self, token: Token, commit: OffsetCommit, now: Now) -> GroupStep {
@@ -42,17 +40,20 @@ impl GroupMachine {
         let mut outcomes = Vec::with_capacity(commit.topics.len());
         for CommitTopic { name, id, partitions } in commit.topics {
             let mut outcome = Vec::with_capacity(partitions.len());
-            for partition in partitions {
+            for CommitPartition { partition, offset, leader_epoch, metadata } in partitions {
                 // The offset metadata of a plugin has a bound of its own, and a lower limit for clients must not stop
                 // it.
-                if self.is_too_long(&commit.group, partition.metadata.as_deref())
+                if self.is_too_long(&commit.group, metadata.as_deref())
                     && !self.images.image().is_group_of_follower(&commit.group)
                 {
-                    outcome.push((partition.partition, Some(GroupError::OffsetMetadataTooLarge)));
+                    outcome.push((partition, Some(GroupError::OffsetMetadataTooLarge)));
                     continue;
                 }
-                outcome.push((partition.partition, None));
-                records.push(offset_record(&commit.group, &name, id, partition, (now.wall, expires_at)));
+                outcome.push((partition, None));
+                let metadata = metadata.unwrap_or_default();
+                let value =
+                    OffsetValue { offset, leader_epoch, metadata, committed_at: now.wall, expires_at, topic_id: id };
+                records.push(offset_record(&commit.group, &name, partition, Some(value)));
             }
             outcomes.push(TopicOutcome { name, id, partitions: outcome });
         }
@@ -287,29 +288,6 @@ impl GroupMachine {
     }
 }
 
-fn offset_record(
-    group: &Arc<str>,
-    topic: &Arc<str>,
-    topic_id: TopicId,
-    commit: CommitPartition,
-    (committed_at, expires_at): (Timestamp, Timestamp),
-) -> GroupRecord {
-    let value = OffsetValue {
-        offset: commit.offset,
-        leader_epoch: commit.leader_epoch,
-        metadata: commit.metadata.unwrap_or_default(),
-        committed_at,
-        expires_at,
-        topic_id,
-    };
-    GroupRecord::Offset {
-        group: Arc::clone(group),
-        topic: Arc::clone(topic),
-        partition: commit.partition,
-        value: Some(value),
-    }
-}
-
 /// Returns the records that delete a group.
 pub(super) fn group_tombstones(id: &Arc<str>, group: &Group) -> Vec<GroupRecord> {
     match &group.kind {
@@ -324,6 +302,10 @@ pub(super) fn group_tombstones(id: &Arc<str>, group: &Group) -> Vec<GroupRecord>
     }
 }
 
+fn offset_record(group: &Arc<str>, topic: &Arc<str>, partition: i32, value: Option<OffsetValue>) -> GroupRecord {
+    GroupRecord::Offset { group: Arc::clone(group), topic: Arc::clone(topic), partition, value }
+}
+
 fn tombstone(group: &Arc<str>, topic: &Arc<str>, partition: i32) -> GroupRecord {
-    GroupRecord::Offset { group: Arc::clone(group), topic: Arc::clone(topic), partition, value: None }
+    offset_record(group, topic, partition, None)
 }

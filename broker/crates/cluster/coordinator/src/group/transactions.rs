@@ -17,7 +17,7 @@ impl GroupMachine {
         let mut step = self.offset_records(token, commit, now);
         if let Some(pending) = &mut step.pending {
             pending.envelope = Envelope::Transaction { id: producer_id, epoch: producer_epoch, guard };
-            pending.set_action(Action::ApplyInTransaction { producer: producer_id });
+            pending.action = Action::ApplyInTransaction { producer: producer_id };
         }
         step
     }
@@ -36,6 +36,6 @@ impl GroupMachine {
         let action = Action::EndTransaction { producer: marker.producer_id, committed: marker.committed };
         let mut pending = GroupAppend::new(Vec::new(), vec![(token, Reply::EndTransaction(Ok(())))], action);
         pending.envelope = Envelope::Marker { marker, strict };
-        GroupStep { replies: Vec::new(), pending: Some(pending) }
+        GroupStep::append(pending)
     }
 }

@@ -91,6 +91,18 @@ impl<R, P> Default for MachineStep<R, P> {
     }
 }
 
+impl<R, P> MachineStep<R, P> {
+    /// Returns a step that only replies.
+    pub(crate) fn reply(token: Token, reply: R) -> Self {
+        Self { replies: vec![(token, reply)], pending: None }
+    }
+
+    /// Returns a step that only appends records.
+    pub(crate) const fn append(pending: P) -> Self {
+        Self { replies: Vec::new(), pending: Some(pending) }
+    }
+}
+
 /// A record's key and value.
 pub type KeyValue = (Bytes, Option<Bytes>);
 

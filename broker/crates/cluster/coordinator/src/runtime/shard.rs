@@ -39,7 +39,6 @@ use bytes::Bytes;
 use millrace_model::{Batch, Clock, Offset};
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
-use std::future::Future;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;

@@ -18,7 +18,6 @@ use millrace_model::{
 };
 use millrace_partition::{PartitionHandle, Partitions};
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -334,10 +333,9 @@ impl<M: Machine> Shards<M> {
     }
 
     async fn create(&self) -> Result<(), CoordinatorError> {
-        let (
-            StateTopic { name, partitions, replication_factor, min_insync, compression, segment_bytes, is_compacted },
-            node_context,
-        ) = (&self.topic, &self.node_context);
+        let StateTopic { name, partitions, replication_factor, min_insync, compression, segment_bytes, is_compacted } =
+            &self.topic;
+        let node_context = &self.node_context;
         let brokers = i16::try_from(node_context.cluster.expected_brokers()).unwrap_or(i16::MAX);
         // Kafka refuses to create the topic if there are fewer brokers than replicas. Here a single node must work with the default
         // settings. In a larger cluster the topic must not get fewer replicas because a broker starts a moment later.

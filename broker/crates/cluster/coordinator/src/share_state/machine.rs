@@ -41,10 +41,11 @@ pub enum Request {
     TopicsDeleted(Vec<TopicId>),
 }
 
-/// Records to append, and the reply that waits for them.
+/// A record to append, and the reply that waits for it.
 #[derive(Debug)]
 pub struct StateAppend {
-    records: Vec<(StateKey, StateRecord)>,
+    key: StateKey,
+    record: StateRecord,
     /// `None` for the snapshots of a pruning.
     reply: Option<(Token, ShareState)>,
 }
@@ -94,30 +95,26 @@ impl Machine for StateMachine {
     }
 
     fn records(pending: &StateAppend) -> Vec<KeyValue> {
-        pending.records.iter().filter_map(|(key, record)| record.encode(key)).collect()
+        pending.record.encode(&pending.key).into_iter().collect()
     }
 
     fn handle(&mut self, token: Token, request: Request, now: Now) -> Step {
-        let outcome = match request {
-            Request::Run(key, operation) => {
-                self.decide(&key, operation, now).map(|(record, state)| (record.map(|it| (key, it)), state))
-            }
+        match request {
+            Request::Run(key, operation) => match self.decide(&key, operation, now) {
+                Ok((Some(record), state)) => Step::append(StateAppend { key, record, reply: Some((token, state)) }),
+                Ok((None, state)) => Step::reply(token, Ok(state)),
+                Err(error) => Step::reply(token, Err(error)),
+            },
             Request::TopicsDeleted(topics) => {
                 self.obsolete.extend(self.states.keys().filter(|key| topics.contains(&key.at.topic)).cloned());
-                Ok((None, ShareState::default()))
+                Step::reply(token, Ok(ShareState::default()))
             }
-        };
-        match outcome {
-            Ok((Some(record), state)) => store(vec![record], Some((token, state))),
-            outcome => Step { replies: vec![(token, outcome.map(|(_, state)| state))], pending: None },
         }
     }
 
     fn conclude(&mut self, pending: StateAppend, outcome: Result<Offset, CoordinatorError>, _: Now) -> Step {
         match outcome {
-            Ok(base) => {
-                (0..).zip(pending.records).for_each(|(delta, (key, record))| self.apply(key, record, base.plus(delta)));
-            }
+            Ok(at) => self.apply(pending.key, pending.record, at),
             Err(_) if pending.reply.is_none() => self.pruning = None,
             Err(_) => {}
         }
@@ -131,14 +128,14 @@ impl Machine for StateMachine {
 
     fn expire(&mut self, now: Now) -> Option<Step> {
         if let Some(key) = self.obsolete.pop() {
-            return Some(store(vec![(key, StateRecord::Snapshot(None))], None));
+            return Some(Step::append(StateAppend { key, record: StateRecord::Snapshot(None), reply: None }));
         }
         let Some(key) = self.pruning.as_mut()?.remaining.pop() else {
             self.work.extend(self.pruning.take().map(|it| (it.key, it.before)));
             return Some(Step::default());
         };
         let snapshot = self.states.get(&key).map(|stored| stored.snapshot(now.wall));
-        Some(snapshot.map_or_else(Step::default, |snapshot| store(vec![(key, snapshot)], None)))
+        Some(snapshot.map_or_else(Step::default, |record| Step::append(StateAppend { key, record, reply: None })))
     }
 
     fn replay(
@@ -166,10 +163,6 @@ impl Machine for StateMachine {
     fn take_work(&mut self) -> Vec<(StateKey, Offset)> {
         std::mem::take(&mut self.work)
     }
-}
-
-fn store(records: Vec<(StateKey, StateRecord)>, reply: Option<(Token, ShareState)>) -> Step {
-    Step { replies: Vec::new(), pending: Some(StateAppend { records, reply }) }
 }
 
 fn invalid<T>(reason: &str) -> Result<T, StateError> {

@@ -19,7 +19,6 @@ use machine::{Request, StateMachine};
 use millrace_config::kafka_keys::ShareOptions;
 use millrace_metadata::SHARE_GROUP_STATE;
 use millrace_model::{NodeId, Offset};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -29,16 +28,11 @@ use tokio::time::{Instant, sleep};
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// A handle to the share coordinators of the cluster. Clones refer to the same one of this node.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ShareStates")]
 pub struct ShareStates {
     shards: Arc<Shards<StateMachine>>,
     timeout: Duration,
-}
-
-impl fmt::Debug for ShareStates {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ShareStates").finish_non_exhaustive()
-    }
 }
 
 impl ShareStates {

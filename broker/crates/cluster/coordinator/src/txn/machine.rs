@@ -286,10 +286,9 @@ impl Machine for TxnMachine {
 
     fn handle(&mut self, token: Token, request: Request, now: Now) -> TxnStep {
         match self.decide(request, now).unwrap_or_else(|error| (Err(error), None)) {
-            (reply, None) => MachineStep { replies: vec![(token, reply)], pending: None },
+            (reply, None) => MachineStep::reply(token, reply),
             (reply, Some(record)) => {
-                let pending = TxnAppend { records: vec![record], held: Some((token, reply)) };
-                MachineStep { replies: Vec::new(), pending: Some(pending) }
+                MachineStep::append(TxnAppend { records: vec![record], held: Some((token, reply)) })
             }
         }
     }

@@ -87,20 +87,9 @@ impl TxnRecord {
     }
 }
 
-const fn number(state: TxnState) -> i8 {
-    match state {
-        TxnState::Empty => 0,
-        TxnState::Ongoing => 1,
-        TxnState::PrepareCommit => 2,
-        TxnState::PrepareAbort => 3,
-        TxnState::CompleteCommit => 4,
-        TxnState::CompleteAbort => 5,
-    }
-}
-
 fn write_value<'a>(to: &'a mut Writer, txn: &Txn) -> &'a mut Writer {
     to.i16(VALUE_VERSION).i64(txn.producer_id.get()).i16(txn.producer_epoch.get());
-    to.i32(txn.timeout_ms).i8(number(txn.state));
+    to.i32(txn.timeout_ms).i8(txn.state as i8);
     if txn.state == TxnState::Empty {
         to.null();
     } else {
@@ -143,7 +132,7 @@ fn decode_value(bytes: &[u8]) -> Result<Txn, RecordError> {
     let state = from.i8().field("state")?;
     let state = TxnState::ALL
         .into_iter()
-        .find(|known| number(*known) == state)
+        .find(|known| *known as i8 == state)
         .ok_or(RecordError::Value { field: "state", value: state.into() })?;
     let mut txn = Txn {
         producer_id,

@@ -66,21 +66,17 @@ pub type TxnPartition = (Arc<str>, i32);
 pub enum TxnVersion {
     /// Transactions as before KIP-890.
     #[default]
-    V0,
+    V0 = 0,
     /// The same, with a newer format of the stored state.
-    V1,
+    V1 = 1,
     /// Every transaction has an epoch of its own, and writing to a partition adds it to the transaction.
-    V2,
+    V2 = 2,
 }
 
 impl TxnVersion {
     /// Returns the number of the feature level.
     pub const fn level(self) -> i16 {
-        match self {
-            Self::V0 => 0,
-            Self::V1 => 1,
-            Self::V2 => 2,
-        }
+        self as i16
     }
 
     /// Returns the version with this feature level.
@@ -107,16 +103,16 @@ pub struct ProducerIdentity {
     pub epoch: ProducerEpoch,
 }
 
-/// The state of a transaction.
+/// The state of a transaction, with the number that its record has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "the names are Kafka's and documented there")]
 pub enum TxnState {
-    Empty,
-    Ongoing,
-    PrepareCommit,
-    PrepareAbort,
-    CompleteCommit,
-    CompleteAbort,
+    Empty = 0,
+    Ongoing = 1,
+    PrepareCommit = 2,
+    PrepareAbort = 3,
+    CompleteCommit = 4,
+    CompleteAbort = 5,
 }
 
 impl TxnState {

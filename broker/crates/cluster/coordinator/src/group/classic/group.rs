@@ -16,7 +16,7 @@
 use super::member::{Member, State, Token};
 use crate::group::consumer_protocol::{CONSUMER, Subscription};
 use crate::group::records::{GroupRecord, GroupValue, MemberValue};
-use crate::group::types::{GroupError, Joined, JoinedMember, MemberDescription, Protocol};
+use crate::group::types::{GroupError, Joined, JoinedMember, MemberDescription, Protocol, Synced};
 use crate::group::vote::most_voted;
 use bytes::Bytes;
 use millrace_model::Timestamp;
@@ -177,11 +177,6 @@ impl ClassicGroup {
         self.members.is_empty()
     }
 
-    /// Returns the number of members.
-    pub fn size(&self) -> usize {
-        self.members.len()
-    }
-
     /// One member.
     pub fn member(&self, id: &str) -> Option<&Member> {
         self.members.get(id)
@@ -307,13 +302,9 @@ impl ClassicGroup {
             return true;
         }
         let joined = self.members.iter().find(|(_, member)| member.awaiting_join.is_some());
-        match joined.map(|(id, _)| id.clone()) {
-            Some(id) => {
-                self.leader = Some(id);
-                true
-            }
-            None => false,
-        }
+        let Some((id, _)) = joined else { return false };
+        self.leader = Some(id.clone());
+        true
     }
 
     /// Returns true if a member with these protocols is compatible with the others.
@@ -358,6 +349,12 @@ impl ClassicGroup {
             skip_assignment: false,
             members: members.collect(),
         }
+    }
+
+    /// Returns the response for a member that has synced.
+    pub fn synced(&self, member_id: &str) -> Synced {
+        let assignment = self.member(member_id).map(|member| member.assignment.clone()).unwrap_or_default();
+        Synced { protocol_type: self.protocol_type.clone(), protocol: self.protocol.clone(), assignment }
     }
 
     /// Describes the members. Subscriptions are included only if the group is stable.

@@ -5,12 +5,13 @@
 
 use super::rebalance::GroupChange;
 use super::{ClassicGroup, Member, State, Token};
+use crate::group::LONGEST;
 use crate::group::machine::{
     Action, Group, GroupAppend, GroupMachine, GroupStep, Kind, Now, Replacement, Reply, refuse,
 };
 use crate::group::offsets::group_tombstones;
 use crate::group::timers::Key;
-use crate::group::types::{GroupError, Heartbeat, JoinGroup, LeaveGroup, LeaveOutcome, Leaving, SyncGroup, Synced};
+use crate::group::types::{GroupError, Heartbeat, JoinGroup, LeaveGroup, LeaveOutcome, Leaving, SyncGroup};
 use bytes::Bytes;
 use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
@@ -18,9 +19,6 @@ use std::sync::Arc;
 
 /// The session timeout of a new member whose first JoinGroup is waiting, because it cannot send heartbeats.
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60_000;
-
-/// The longest string that a stored group can hold.
-const LONGEST: usize = i16::MAX as usize;
 
 impl GroupMachine {
     pub(in crate::group) fn join(&mut self, token: Token, join: JoinGroup, now: Now) -> GroupStep {
@@ -49,6 +47,8 @@ impl GroupMachine {
         if !change.accepts(&join.member_id) {
             change.remove(&join.member_id);
             change.reply(token, refuse(GroupError::GroupMaxSizeReached, ""));
+        } else if !change.group.supports(&join.protocol_type, &join.protocols) {
+            change.reply(token, refuse(GroupError::InconsistentProtocol, &join.member_id));
         } else if join.member_id.is_empty() {
             change.join_new(token, join);
         } else {
@@ -91,23 +91,16 @@ impl GroupMachine {
             return refused(error);
         }
         match change.group.state() {
-            State::Empty => refused(GroupError::UnknownMemberId),
-            State::PreparingRebalance => refused(GroupError::RebalanceInProgress),
-            State::CompletingRebalance => {
-                change.sync_awaiting_leader(token, sync);
-                change.step
-            }
+            State::Empty => return refused(GroupError::UnknownMemberId),
+            State::PreparingRebalance => return refused(GroupError::RebalanceInProgress),
+            State::CompletingRebalance => change.sync_awaiting_leader(token, sync),
             State::Stable => {
-                change.synced(&sync.member_id);
-                let synced = Synced {
-                    protocol_type: change.group.protocol_type.clone(),
-                    protocol: change.group.protocol.clone(),
-                    assignment: change.group.member(&sync.member_id).map(|m| m.assignment.clone()).unwrap_or_default(),
-                };
+                change.note_sync(&sync.member_id);
+                let synced = change.group.synced(&sync.member_id);
                 change.reply(token, Reply::Sync(Ok(synced)));
-                change.step
             }
         }
+        change.step
     }
 
     pub(in crate::group) fn heartbeat(&mut self, beat: &Heartbeat, now: Now) -> Result<(), GroupError> {
@@ -141,17 +134,13 @@ impl GroupMachine {
             return GroupStep::reply(token, Reply::Leave(Ok(leave.members.into_iter().map(unknown).collect())));
         };
         let left: Vec<LeaveOutcome> = leave.members.into_iter().map(|member| change.leave(member)).collect();
-        if left.iter().any(|left| left.error.is_none()) {
-            match change.group.state() {
-                State::Stable | State::CompletingRebalance => change.rebalance_or_complete(),
-                State::PreparingRebalance => change.maybe_complete_join(),
-                State::Empty => {}
-            }
+        if left.iter().any(|left| left.error.is_none()) && change.group.state() != State::Empty {
+            change.rebalance_or_complete();
         }
         let mut step = change.step;
         let reply = (token, Reply::Leave(Ok(left)));
         match &mut step.pending {
-            Some(pending) => pending.hold(vec![reply]),
+            Some(pending) => pending.held.push(reply),
             None => step.replies.push(reply),
         }
         step
@@ -176,9 +165,6 @@ impl GroupChange<'_> {
     }
 
     fn join_new(&mut self, token: Token, join: JoinGroup) {
-        if !self.group.supports(&join.protocol_type, &join.protocols) {
-            return self.reply(token, refuse(GroupError::InconsistentProtocol, ""));
-        }
         match &join.instance_id {
             Some(instance) => {
                 let new = format!("{instance}-{}", join.fresh);
@@ -202,9 +188,6 @@ impl GroupChange<'_> {
 
     fn join_known(&mut self, token: Token, join: JoinGroup) {
         let id = join.member_id.clone();
-        if !self.group.supports(&join.protocol_type, &join.protocols) {
-            return self.reply(token, refuse(GroupError::InconsistentProtocol, &id));
-        }
         if self.group.is_pending(&id) && join.instance_id.is_none() {
             return self.add(token, id, join);
         }
@@ -224,7 +207,10 @@ impl GroupChange<'_> {
                 self.reply(token, Reply::Join(Ok(joined)));
             }
             // The leader joins again to compute a new assignment, even if its subscription has not changed.
-            State::PreparingRebalance | State::CompletingRebalance | State::Stable => self.rejoin(token, &id, join),
+            State::PreparingRebalance | State::CompletingRebalance | State::Stable => {
+                self.update(token, &id, join);
+                self.rebalance_or_complete();
+            }
             State::Empty => self.reply(token, refuse(GroupError::UnknownMemberId, &id)),
         }
     }
@@ -253,11 +239,6 @@ impl GroupChange<'_> {
         };
         self.watch(&id, NEW_MEMBER_JOIN_TIMEOUT_MS);
         self.group.add(id, member);
-        self.rebalance_or_complete();
-    }
-
-    fn rejoin(&mut self, token: Token, id: &str, join: JoinGroup) {
-        self.update(token, id, join);
         self.rebalance_or_complete();
     }
 
@@ -303,10 +284,8 @@ impl GroupChange<'_> {
                 let action = Action::Replace(Box::new(replacement));
                 self.step.pending = Some(GroupAppend::new(vec![record], Vec::new(), action));
             }
-            State::Stable | State::Empty => self.rebalance_or_complete(),
-            // The leader may have the old id in its list of members.
-            State::CompletingRebalance => self.prepare_rebalance(),
-            State::PreparingRebalance => self.maybe_complete_join(),
+            // A rebalance that is completing begins again: the leader may have the old id in its list of members.
+            _ => self.rebalance_or_complete(),
         }
     }
 
@@ -325,7 +304,7 @@ impl GroupChange<'_> {
     }
 
     /// Notes that a member has synced. The last one removes the deadline of the sync phase.
-    fn synced(&mut self, member: &str) {
+    fn note_sync(&mut self, member: &str) {
         self.group.pending_syncs.remove(member);
         if self.group.pending_syncs.is_empty() {
             self.timers.cancel(&Key::Sync(Arc::clone(self.id)));
@@ -337,7 +316,7 @@ impl GroupChange<'_> {
         if let Some(superseded) = superseded {
             self.reply(superseded, Reply::Sync(Err(GroupError::RebalanceInProgress)));
         }
-        self.synced(&sync.member_id);
+        self.note_sync(&sync.member_id);
         if self.group.is_leader(&sync.member_id) {
             let mut assignment: BTreeMap<String, Bytes> = sync.assignments.into_iter().into_map();
             assignment.retain(|member, _| self.group.member(member).is_some());

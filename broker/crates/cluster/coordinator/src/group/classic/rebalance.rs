@@ -5,7 +5,7 @@
 use super::{ClassicGroup, State, Token};
 use crate::group::machine::{Action, GroupAppend, GroupMachine, GroupStep, Now, Replacement, Reply, refuse};
 use crate::group::timers::{Due, Key, Timers};
-use crate::group::types::{GroupError, GroupOptions, Joined, Synced};
+use crate::group::types::{GroupError, GroupOptions, Joined};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -146,8 +146,7 @@ impl GroupChange<'_> {
     }
 
     fn set(&mut self, key: Key, after_ms: i32, due: Due) {
-        let after = u64::try_from(after_ms).unwrap_or_default();
-        self.timers.set(key, self.now.tick.saturating_add(after), due);
+        self.timers.set(key, self.now.after(after_ms), due);
     }
 
     /// Restarts the session of a member with this timeout.
@@ -185,18 +184,11 @@ impl GroupChange<'_> {
         }
     }
 
-    /// Begins a rebalance, or completes the current one if all members have joined.
+    /// Begins a rebalance, or completes the current one if all members have joined. The first one waits for its delay.
     pub fn rebalance_or_complete(&mut self) {
-        if self.group.state() == State::PreparingRebalance {
-            self.maybe_complete_join();
-        } else {
+        if self.group.state() != State::PreparingRebalance {
             self.prepare_rebalance();
-        }
-    }
-
-    /// Ends the join phase if all members have joined. The first rebalance waits for its delay instead.
-    pub fn maybe_complete_join(&mut self) {
-        if !self.group.is_initial_rebalance() {
+        } else if !self.group.is_initial_rebalance() {
             self.complete_if_all_joined();
         }
     }
@@ -236,22 +228,12 @@ impl GroupChange<'_> {
     }
 
     fn answer_syncs(&mut self, error: Option<GroupError>) {
-        let (protocol_type, protocol) = (self.group.protocol_type.clone(), self.group.protocol.clone());
-        let mut answered = Vec::new();
-        for (id, member) in self.group.members_mut() {
-            let Some(token) = member.awaiting_sync.take() else { continue };
-            let synced = error.map_or_else(
-                || {
-                    let (protocol_type, protocol) = (protocol_type.clone(), protocol.clone());
-                    Ok(Synced { protocol_type, protocol, assignment: member.assignment.clone() })
-                },
-                Err,
-            );
-            self.step.replies.push((token, Reply::Sync(synced)));
-            answered.push(id.clone());
-        }
-        // The session of a member does not expire while it waits for a response. It begins again with the response.
-        for id in answered {
+        let members = self.group.members_mut();
+        let waiting: Vec<_> = members.filter_map(|(id, it)| Some((it.awaiting_sync.take()?, id.clone()))).collect();
+        for (token, id) in waiting {
+            let outcome = error.map_or_else(|| Ok(self.group.synced(&id)), Err);
+            self.reply(token, Reply::Sync(outcome));
+            // The session of a member does not expire while it waits for a response. It begins again with the response.
             self.alive(&id);
         }
     }

@@ -7,8 +7,8 @@
 use super::ConsumerGroup;
 use super::draft::Draft;
 use super::group::ConsumerMember;
-use super::heartbeat::step_of;
 use super::migrate::{assignment, downgraded, with_ids};
+use super::reconcile;
 use crate::group::classic::Token;
 use crate::group::consumer_protocol::{CONSUMER, Subscription};
 use crate::group::describe::numbers;
@@ -64,7 +64,7 @@ impl GroupMachine {
         }
         let mut current = before.current.clone();
         if !downgrades || !has_new_subscription {
-            current = step_of(&draft, &image, &member, Some(&owned), has_new_subscription)?;
+            current = reconcile::step(draft.group(), &image, &member, Some(&owned), has_new_subscription)?;
         }
         if current != before.current {
             draft.push(ConsumerRecord::Current(Arc::clone(&member.id), Some(current.clone())));
@@ -76,7 +76,7 @@ impl GroupMachine {
             let mut records = draft.into_records();
             records.extend(downgraded(&join.group, &after, &[], (!has_new_subscription).then_some(now.wall), &image));
             let action = Action::Downgrade { group: Arc::clone(&join.group), rebalance: has_new_subscription };
-            return Ok(GroupStep { replies: Vec::new(), pending: Some(GroupAppend::new(records, held, action)) });
+            return Ok(GroupStep::append(GroupAppend::new(records, held, action)));
         }
         let records = draft.into_records();
         self.timers.cancel(&Key::Rejoin(Arc::clone(&join.group), id.to_owned()));

@@ -2,8 +2,6 @@
 
 use super::ConsumerGroup;
 use super::draft::Draft;
-use super::group::{AWAY, LEFT};
-use super::heartbeat::{check_instance, unknown};
 use crate::group::classic::Token;
 use crate::group::machine::{Action, GroupAppend, GroupMachine, GroupStep, Kind, Now, Reply};
 use crate::group::records::{ConsumerRecord, CurrentValue, Epochs, GroupRecord, MemberState, TargetEpochValue};
@@ -11,6 +9,7 @@ use crate::group::timers::{Due, Key};
 use crate::group::types::{
     ConsumerHeartbeat, ConsumerHeartbeatReply, ExplainedError, GroupError, LeaveGroup, LeaveOutcome,
 };
+use crate::group::{AWAY, LEFT};
 use millrace_model::Timestamp;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -35,15 +34,14 @@ impl GroupMachine {
             };
             return Err(ExplainedError::new(GroupError::GroupIdNotFound, message));
         };
+        let member_id = beat.member_id.as_str();
         let member = match &beat.instance_id {
-            None => group.member(&beat.member_id).ok_or_else(|| unknown(&beat.member_id, &beat.group))?,
-            Some(instance) => {
-                let unknown =
-                    || ExplainedError::new(GroupError::UnknownMemberId, format!("Instance id {instance} is unknown."));
-                let member = group.static_member(instance).ok_or_else(unknown)?;
-                check_instance(member, &beat.member_id, instance)?;
-                member
-            }
+            None => group.member(member_id).ok_or_else(|| ExplainedError::unknown_member(member_id, &beat.group))?,
+            Some(instance) => match group.static_member(instance) {
+                None => return Err(ExplainedError::unknown_instance(instance)),
+                Some(member) if *member.id == *member_id => member,
+                Some(other) => return Err(ExplainedError::fenced_instance(member_id, instance, &other.id)),
+            },
         };
         let id = Arc::clone(&member.id);
         let reply = Reply::ConsumerHeartbeat(Ok(ConsumerHeartbeatReply {
@@ -76,7 +74,7 @@ impl GroupMachine {
         if self.may_downgrade(group, members) {
             let records = super::migrate::downgraded(id, group, members, None, &image);
             let action = Action::Downgrade { group: Arc::clone(id), rebalance: true };
-            return GroupStep { replies: Vec::new(), pending: Some(GroupAppend::new(records, held, action)) };
+            return GroupStep::append(GroupAppend::new(records, held, action));
         }
         let regexes: Vec<String> = members
             .iter()
@@ -128,19 +126,14 @@ impl GroupMachine {
         reason: &'static str,
     ) -> GroupStep {
         let known = self.consumer_group(id).and_then(|group| group.member(member));
-        let is_due = |epoch| {
-            known.is_some_and(|member| {
-                member.current.epoch == epoch && member.current.state == MemberState::UnrevokedPartitions
-            })
-        };
-        match known.filter(|_| epoch.is_none_or(is_due)) {
-            None => GroupStep::default(),
-            Some(known) => {
-                let known = Arc::clone(&known.id);
-                tracing::info!(group = ?id, member, reason, "member is fenced");
-                self.fence(id, &[known], Vec::new())
-            }
+        let Some(known) = known else { return GroupStep::default() };
+        let is_due = |epoch| known.current.epoch == epoch && known.current.state == MemberState::UnrevokedPartitions;
+        if !epoch.is_none_or(is_due) {
+            return GroupStep::default();
         }
+        let known = Arc::clone(&known.id);
+        tracing::info!(group = ?id, member, reason, "member is fenced");
+        self.fence(id, &[known], Vec::new())
     }
 
     /// Handles LeaveGroup requests for a consumer group, from members of the classic protocol and from administrators.

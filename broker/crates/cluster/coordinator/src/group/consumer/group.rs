@@ -1,5 +1,6 @@
 //! The state of a consumer group, and how its records change it.
 
+use crate::group::LEFT;
 use crate::group::records::{
     ConsumerGroupValue, ConsumerMemberValue, ConsumerRecord, CurrentValue, Epochs, GroupRecord, MemberState,
     Partitions, RegexValue, TargetEpochValue,
@@ -10,11 +11,6 @@ use millrace_metadata::Image;
 use millrace_model::{IntoOrdered as _, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// The member epoch of a static member that has left temporarily.
-pub const AWAY: i32 = -2;
-/// The member epoch of a member that has left.
-pub const LEFT: i32 = -1;
 
 /// A member with its metadata and its current assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,11 +123,6 @@ impl ConsumerGroup {
     /// Returns the target assignment of a member.
     pub fn target(&self, member: &str) -> Option<&Arc<Partitions>> {
         self.targets.get(member)
-    }
-
-    /// Returns all target assignments.
-    pub fn targets(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Partitions>)> {
-        self.targets.iter()
     }
 
     /// Returns the resolved regular expressions.
@@ -346,8 +337,8 @@ impl ConsumerGroup {
         });
         let mut records: Vec<ConsumerRecord> = of_members.collect();
         // Older brokers may have left a target assignment without its member.
-        let left = self.targets().filter(|(id, _)| self.member(id).is_none());
-        records.extend(left.map(|(id, _)| ConsumerRecord::Target(Arc::clone(id), None)));
+        let left = self.targets.keys().filter(|id| self.member(id).is_none());
+        records.extend(left.map(|id| ConsumerRecord::Target(Arc::clone(id), None)));
         records.push(ConsumerRecord::TargetEpoch(None));
         records.extend(ids.iter().map(|id| ConsumerRecord::Member(Arc::clone(id), None)));
         if self.has_topics_record {

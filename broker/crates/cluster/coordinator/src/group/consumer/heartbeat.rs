@@ -2,21 +2,19 @@
 
 use super::ConsumerGroup;
 use super::draft::Draft;
-use super::group::{AWAY, ConsumerMember, LEFT};
-use super::reconcile::{self, Goal};
+use super::group::ConsumerMember;
+use super::reconcile;
 use crate::group::classic::Token;
 use crate::group::describe::numbers;
 use crate::group::machine::{GroupMachine, GroupStep, Kind, Now, Reply};
-use crate::group::records::{ConsumerMemberValue, ConsumerRecord, CurrentValue, GroupRecord, MemberState, Partitions};
+use crate::group::records::{ConsumerMemberValue, ConsumerRecord, CurrentValue, GroupRecord, MemberState};
 use crate::group::timers::{Due, Key};
 use crate::group::types::{ConsumerHeartbeat, ConsumerHeartbeatReply, ExplainedError, GroupError};
+use crate::group::{AWAY, LEFT, LONGEST};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The longest id that fits into the key of a record.
-const LONGEST: usize = i16::MAX as usize;
 
 impl GroupMachine {
     pub(in crate::group) fn consumer_heartbeat(
@@ -108,7 +106,7 @@ impl GroupMachine {
         let renewed = draft.renew(must, topics_may_differ);
         draft.retarget(&self.options, now.wall);
         let member = ConsumerMember { metadata, ..ConsumerMember::clone(&before) };
-        let current = step_of(&draft, &image, &member, beat.owned.as_ref(), has_new_subscription)?;
+        let current = reconcile::step(draft.group(), &image, &member, beat.owned.as_ref(), has_new_subscription)?;
         if current != before.current {
             draft.push_last(ConsumerRecord::Current(Arc::clone(&member.id), Some(current.clone())));
         }
@@ -191,21 +189,6 @@ impl GroupMachine {
     }
 }
 
-/// Moves a member towards its target assignment on a draft.
-pub(super) fn step_of(
-    draft: &Draft<'_>,
-    image: &millrace_metadata::Image,
-    member: &ConsumerMember,
-    reported: Option<&Partitions>,
-    has_new_subscription: bool,
-) -> Result<CurrentValue, GroupError> {
-    let group = draft.group();
-    let nothing = Arc::default();
-    let target = group.target(&member.id).unwrap_or(&nothing);
-    let goal = Goal { epoch: group.target_epoch, target, reported, has_new_subscription };
-    reconcile::step(group, image, member, goal)
-}
-
 /// Returns the member that sent the heartbeat. A new member is created; a static member that comes back replaces its old id.
 fn find(draft: &mut Draft<'_>, beat: &ConsumerHeartbeat) -> Result<Arc<ConsumerMember>, ExplainedError> {
     let joins = beat.epoch == 0;
@@ -214,7 +197,7 @@ fn find(draft: &mut Draft<'_>, beat: &ConsumerHeartbeat) -> Result<Arc<ConsumerM
         return match draft.group().member(id) {
             Some(member) => check_epoch(member, beat).map(|()| Arc::clone(member)),
             None if joins => Ok(Arc::new(ConsumerMember::new(id.into()))),
-            None => Err(unknown(id, &beat.group)),
+            None => Err(ExplainedError::unknown_member(id, &beat.group)),
         };
     };
     match draft.group().static_member(instance).cloned() {
@@ -222,35 +205,14 @@ fn find(draft: &mut Draft<'_>, beat: &ConsumerHeartbeat) -> Result<Arc<ConsumerM
             let known = draft.group().member(id).cloned();
             Ok(known.unwrap_or_else(|| Arc::new(ConsumerMember::new(id.into()))))
         }
-        None => Err(ExplainedError::new(GroupError::UnknownMemberId, format!("Instance id {instance} is unknown."))),
-        Some(old) if joins => {
-            if !old.is_classic() && old.current.epoch != AWAY {
-                let message = format!(
-                    "Static member {id} with instance id {instance} cannot join the group because the instance id is \
-                     owned by {} member.",
-                    old.id
-                );
-                return Err(ExplainedError::new(GroupError::UnreleasedInstanceId, message));
-            }
-            Ok(draft.replace(&old, id.into()))
+        None => Err(ExplainedError::unknown_instance(instance)),
+        Some(old) if joins && !old.is_classic() && old.current.epoch != AWAY => {
+            Err(ExplainedError::unreleased_instance(id, instance, &old.id))
         }
-        Some(member) => {
-            check_instance(&member, id, instance)?;
-            check_epoch(&member, beat).map(|()| member)
-        }
+        Some(old) if joins => Ok(draft.replace(&old, id.into())),
+        Some(member) if *member.id == *id => check_epoch(&member, beat).map(|()| member),
+        Some(other) => Err(ExplainedError::fenced_instance(id, instance, &other.id)),
     }
-}
-
-pub(super) fn unknown(id: &str, group: &str) -> ExplainedError {
-    ExplainedError::new(GroupError::UnknownMemberId, format!("Member {id} is not a member of group {group}."))
-}
-
-pub(super) fn check_instance(member: &ConsumerMember, id: &str, instance: &str) -> Result<(), ExplainedError> {
-    if *member.id == *id {
-        return Ok(());
-    }
-    let message = format!("Static member {id} with instance id {instance} was fenced by member {}.", member.id);
-    Err(ExplainedError::new(GroupError::FencedInstanceId, message))
 }
 
 /// Checks the member epoch. A member may be one epoch behind if it did not get the last response; it must then own a part of its

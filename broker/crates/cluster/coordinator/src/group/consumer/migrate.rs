@@ -56,13 +56,9 @@ impl GroupMachine {
             let subscription = Subscription::read(&member.metadata(&protocol)).ok_or_else(malformed)?;
             let assignment = Assignment::read(&member.assignment).ok_or_else(malformed)?;
             if assignment.has_user_data {
-                return Err(ExplainedError::new(
-                    GroupError::GroupIdNotFound,
-                    format!(
-                        "Cannot upgrade classic group {id} to consumer group because an unsupported custom assignor is \
-                         in use. Please refer to the documentation or switch to a default assignor before \
-                         re-attempting the upgrade."
-                    ),
+                return Err(cannot(
+                    "an unsupported custom assignor is in use. Please refer to the documentation or switch to a \
+                     default assignor before re-attempting the upgrade",
                 ));
             }
             members.push(settled(member_id, member, subscription, &assignment, (classic.generation, &image)));
@@ -78,10 +74,9 @@ impl GroupMachine {
     /// Refuses the requests that wait for the next generation of the classic group. The sessions of its members begin again.
     pub(super) fn dismiss_parked(&mut self, id: &Arc<str>, now: Now) -> Vec<(Token, Reply)> {
         let mut replies = Vec::new();
-        if let Some(mut change) = self.change(id, now) {
-            change.all_alive();
-        }
-        let Some(classic) = self.groups.get_mut(id).and_then(|group| group.classic_mut()) else { return replies };
+        let Some(mut change) = self.change(id, now) else { return replies };
+        change.all_alive();
+        let classic = change.group;
         let members: Vec<String> = classic.members().map(|(id, _)| id.clone()).collect();
         for member in members {
             let sync = classic.member_mut(&member).and_then(|member| member.awaiting_sync.take());

@@ -16,18 +16,19 @@ use crate::group::types::GroupError;
 use millrace_metadata::Image;
 use millrace_model::{IntoOrdered as _, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The target of a member.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Goal<'a> {
+struct Goal<'a> {
     /// The epoch of the target assignment.
-    pub epoch: i32,
+    epoch: i32,
     /// The target assignment of the member.
-    pub target: &'a Partitions,
+    target: &'a Partitions,
     /// The partitions that the member reports as its own; `None` if it reports none.
-    pub reported: Option<&'a Partitions>,
+    reported: Option<&'a Partitions>,
     /// The member has changed its subscription: partitions of topics that it left are revoked at once.
-    pub has_new_subscription: bool,
+    has_new_subscription: bool,
 }
 
 /// Returns the current assignment of the member after this step. It is unchanged if the member cannot move yet.
@@ -38,8 +39,12 @@ pub(super) fn step(
     group: &ConsumerGroup,
     image: &Image,
     member: &ConsumerMember,
-    goal: Goal<'_>,
+    reported: Option<&Partitions>,
+    has_new_subscription: bool,
 ) -> Result<CurrentValue, GroupError> {
+    let nothing = Partitions::new();
+    let target = group.target(&member.id).map_or(&nothing, Arc::as_ref);
+    let goal = Goal { epoch: group.target_epoch, target, reported, has_new_subscription };
     let current = &member.current;
     if !goal.has_new_subscription && member.is_reconciled_to(goal.epoch) {
         return Ok(current.clone());

@@ -6,6 +6,7 @@ use crate::group::machine::{GroupMachine, GroupStep, Kind, Now, Reply};
 use crate::group::records::{GroupRecord, Partitions, ShareRecord};
 use crate::group::timers::{Due, Key};
 use crate::group::types::{ConsumerHeartbeatReply, ExplainedError, GroupError, ShareHeartbeat, ShareHeartbeatReply};
+use crate::group::{LEFT, LONGEST};
 use millrace_config::kafka_keys::own_config;
 use millrace_metadata::Image;
 use millrace_model::IntoOrdered as _;
@@ -13,9 +14,6 @@ use millrace_protocol::StrBytes;
 use millrace_protocol::stored::share_group_current_member_assignment_value::TopicPartitions;
 use millrace_protocol::stored::{ShareGroupCurrentMemberAssignmentValue, ShareGroupMemberMetadataValue};
 use std::sync::Arc;
-
-/// The member epoch with which a member leaves.
-const LEFT: i32 = -1;
 
 impl GroupMachine {
     pub(in crate::group) fn share_heartbeat(&mut self, token: Token, beat: &ShareHeartbeat, now: Now) -> GroupStep {
@@ -39,8 +37,7 @@ impl GroupMachine {
     }
 
     pub(super) fn existing_share_group(&self, id: &str) -> Result<&ShareGroup, ExplainedError> {
-        let not_found = || ExplainedError::new(GroupError::GroupIdNotFound, format!("Group {id} not found."));
-        self.share_group(id)?.ok_or_else(not_found)
+        self.share_group(id)?.ok_or_else(|| ExplainedError::unknown_group(id))
     }
 
     fn share_beat(
@@ -86,7 +83,7 @@ impl GroupMachine {
         beat: &ShareHeartbeat,
     ) -> Result<(Vec<ShareRecord>, ShareHeartbeatReply), ExplainedError> {
         if !self.existing_share_group(&beat.group)?.members.contains_key(&beat.member_id) {
-            return Err(unknown(beat));
+            return Err(ExplainedError::unknown_member(&beat.member_id, &beat.group));
         }
         tracing::info!(group = ?beat.group, member = ?beat.member_id, "member leaves");
         let member_id = beat.member_id.to_string();
@@ -147,7 +144,7 @@ pub(super) fn store(id: &Arc<str>, records: Vec<ShareRecord>, replies: impl Into
 fn validate(beat: &ShareHeartbeat) -> Result<(), ExplainedError> {
     let reason = match beat.epoch {
         _ if beat.group.is_empty() => "GroupId can't be empty.",
-        _ if beat.group.len() > i16::MAX as usize => "GroupId is longer than what can be stored.",
+        _ if beat.group.len() > LONGEST => "GroupId is longer than what can be stored.",
         _ if beat.rack.as_ref().is_some_and(String::is_empty) => "RackId can't be empty.",
         0 if beat.topics.as_ref().is_none_or(|topics| topics.is_empty()) => {
             "SubscribedTopicNames must be set in first request."
@@ -158,11 +155,6 @@ fn validate(beat: &ShareHeartbeat) -> Result<(), ExplainedError> {
     Err(ExplainedError::new(GroupError::InvalidRequest, reason))
 }
 
-fn unknown(beat: &ShareHeartbeat) -> ExplainedError {
-    let message = format!("Member {} is not a member of group {}.", beat.member_id, beat.group);
-    ExplainedError::new(GroupError::UnknownMemberId, message)
-}
-
 /// Returns the member as it was before the heartbeat. A new one has the defaults.
 fn member(group: &ShareGroup, beat: &ShareHeartbeat, max_size: usize) -> Result<ShareMember, ExplainedError> {
     let Some(member) = group.members.get(&beat.member_id) else {
@@ -170,7 +162,10 @@ fn member(group: &ShareGroup, beat: &ShareHeartbeat, max_size: usize) -> Result<
             let message = format!("The share group has reached its maximum capacity of {max_size} members.");
             return Err(ExplainedError::new(GroupError::GroupMaxSizeReached, message));
         }
-        return if beat.epoch == 0 { Ok(ShareMember::default()) } else { Err(unknown(beat)) };
+        return match beat.epoch {
+            0 => Ok(ShareMember::default()),
+            _ => Err(ExplainedError::unknown_member(&beat.member_id, &beat.group)),
+        };
     };
     let (sent, known) = (beat.epoch, member.current.member_epoch);
     if ![0, known, member.current.previous_member_epoch].contains(&sent) {

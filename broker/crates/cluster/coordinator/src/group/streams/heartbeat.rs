@@ -44,11 +44,8 @@ impl GroupMachine {
                     response: response.with_member_epoch(request.member_epoch),
                     missing: Vec::new(),
                 };
-                Ok(store(
-                    &id,
-                    self.streams_leave(&id, request)?,
-                    [(token, Reply::StreamsHeartbeat(Ok(Box::new(reply))))],
-                ))
+                let records = self.streams_leave(&id, request)?;
+                Ok(store(&id, records, [(token, Reply::StreamsHeartbeat(Ok(Box::new(reply))))]))
             }
             _ => self.streams_beat(token, &id, beat, now),
         });

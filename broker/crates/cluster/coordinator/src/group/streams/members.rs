@@ -26,21 +26,14 @@ pub(super) fn known<'a>(
     group: &'a StreamsGroup,
     beat: &StreamsGroupHeartbeatRequest,
 ) -> Result<&'a Arc<Member>, ExplainedError> {
-    let (id, unknown) =
-        (beat.member_id.as_str(), |message: String| ExplainedError::new(GroupError::UnknownMemberId, message));
+    let id = beat.member_id.as_str();
     let Some(instance) = beat.instance_id.as_deref() else {
-        return group
-            .members
-            .get(id)
-            .ok_or_else(|| unknown(format!("Member {id} is not a member of group {}.", beat.group_id.as_str())));
+        return group.members.get(id).ok_or_else(|| ExplainedError::unknown_member(id, beat.group_id.as_str()));
     };
     match group.static_member(instance) {
-        None => Err(unknown(format!("Instance id {instance} is unknown."))),
+        None => Err(ExplainedError::unknown_instance(instance)),
         Some((present, member)) if **present == *id => Ok(member),
-        Some((present, _)) => {
-            let message = format!("Static member {id} with instance id {instance} was fenced by member {present}.");
-            Err(ExplainedError::new(GroupError::FencedInstanceId, message))
-        }
+        Some((present, _)) => Err(ExplainedError::fenced_instance(id, instance, present)),
     }
 }
 
@@ -75,10 +68,7 @@ impl Draft {
         };
         // With the same id, the member has not got the response to its first heartbeat.
         if member.current.epoch != AWAY && former != id {
-            let message = format!(
-                "Static member {id} with instance id {instance} cannot join the group because the instance id is owned by {former} member."
-            );
-            return Err(ExplainedError::new(GroupError::UnreleasedInstanceId, message));
+            return Err(ExplainedError::unreleased_instance(id, instance, former));
         }
         let (former, member, target) =
             (Arc::clone(former), Arc::clone(member), self.group.targets.get(former).cloned());
@@ -134,8 +124,7 @@ impl GroupMachine {
     }
 
     pub(super) fn existing_streams_group(&self, id: &str) -> Result<&StreamsGroup, ExplainedError> {
-        let not_found = || ExplainedError::new(GroupError::GroupIdNotFound, format!("Group {id} not found."));
-        self.streams_group(id)?.ok_or_else(not_found)
+        self.streams_group(id)?.ok_or_else(|| ExplainedError::unknown_group(id))
     }
 
     /// Applies a record from the log.
@@ -220,32 +209,21 @@ impl GroupMachine {
     /// Begins the session of a member again, and the time for a revocation if it is `revoking` from now on.
     pub(super) fn expect_streams_member(&mut self, id: &Arc<str>, member: &str, revoking: Option<&Member>, now: Now) {
         let timeout = self.options.streams.over(self.images.image().group_config(id)).session_timeout_ms;
-        self.timers.set(
-            Key::Session(Arc::clone(id), member.to_owned()),
-            now.after(timeout),
-            Due::Streams { epoch: None },
-        );
+        let session = Key::Session(Arc::clone(id), member.to_owned());
+        self.timers.set(session, now.after(timeout), Due::Streams { epoch: None });
         if let Some(Member { metadata, current }) = revoking {
+            let revocation = Key::Revocation(Arc::clone(id), member.to_owned());
             let due = Due::Streams { epoch: Some(current.epoch) };
-            self.timers.set(
-                Key::Revocation(Arc::clone(id), member.to_owned()),
-                now.after(metadata.rebalance_timeout_ms),
-                due,
-            );
+            self.timers.set(revocation, now.after(metadata.rebalance_timeout_ms), due);
         }
     }
 
     /// Begins the deadlines of all members, if the group is a streams group.
     pub(in crate::group) fn expect_streams_members(&mut self, id: &Arc<str>, now: Now) {
-        for (member_id, member) in
-            self.streams_group(id).ok().flatten().map(|group| group.members.clone()).unwrap_or_default()
-        {
-            self.expect_streams_member(
-                id,
-                &member_id,
-                Some(&*member).filter(|it| it.current.phase == Phase::Revoking),
-                now,
-            );
+        let Ok(Some(group)) = self.streams_group(id) else { return };
+        for (member_id, member) in group.members.clone() {
+            let revoking = Some(&*member).filter(|it| it.current.phase == Phase::Revoking);
+            self.expect_streams_member(id, &member_id, revoking, now);
         }
     }
 }

@@ -23,6 +23,7 @@ pub use plan::topics_of;
 use super::records::StreamsRecord;
 use super::timers::Tick;
 use super::types::{GroupError, OffsetCommit};
+use super::{AWAY, LEFT};
 use millrace_protocol::StrBytes;
 use millrace_protocol::stored::{
     StreamsGroupMemberMetadataValue, StreamsGroupMetadataValue, StreamsGroupTopologyValue,
@@ -30,11 +31,6 @@ use millrace_protocol::stored::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tasks::{Current, Phase, Task, Tasks};
-
-/// The member epoch with which a member leaves.
-const LEFT: i32 = -1;
-/// The member epoch of a static member that has left and will be back.
-const AWAY: i32 = -2;
 
 /// The stored state of a streams group.
 #[derive(Clone, Debug)]

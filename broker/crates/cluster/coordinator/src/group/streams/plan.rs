@@ -1,6 +1,7 @@
 //! Derives the tasks and the internal topics of a topology from the topics that exist.
 
 use crate::group::types::{ExplainedError, GroupError};
+use itertools::Itertools as _;
 use millrace_metadata::Image;
 use millrace_model::IntoOrdered as _;
 use millrace_model::batch::crc;
@@ -76,7 +77,7 @@ enum Failure {
 
 fn summary<'a>(topics: impl ExactSizeIterator<Item = &'a str>) -> String {
     let more = topics.len().checked_sub(4).map(|more| format!(" and {} additional topics", more + 1));
-    topics.take(3).collect::<Vec<_>>().join(", ") + &more.unwrap_or_default()
+    topics.take(3).join(", ") + &more.unwrap_or_default()
 }
 
 impl Plan {
@@ -196,9 +197,8 @@ impl<'a> Planner<'a> {
             let fixed = external.chain(internal.iter().filter(|topic| topic.partitions != 0).map(|topic| &topic.name));
             let fixed = fixed.filter_map(|name| Some((name.as_str(), self.partitions(name)?))).into_map();
             if fixed.values().min() != fixed.values().max() {
-                let all: Vec<_> = fixed.iter().map(|(name, count)| format!("{name}={count}")).collect();
-                let detail =
-                    format!("Following topics do not have the same number of partitions: [{{{}}}]", all.join(", "));
+                let all = fixed.iter().map(|(name, count)| format!("{name}={count}")).join(", ");
+                let detail = format!("Following topics do not have the same number of partitions: [{{{all}}}]");
                 return Err(Failure::Status(INCORRECTLY_PARTITIONED_TOPICS, detail));
             }
             let largest = || internal.iter().filter_map(|topic| self.partitions(&topic.name)).max();

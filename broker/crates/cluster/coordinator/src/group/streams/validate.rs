@@ -3,14 +3,13 @@
 use super::AWAY;
 use super::plan::Plan;
 use super::tasks::{Tasks, from_ids};
+use crate::group::LONGEST;
 use crate::group::types::{ExplainedError, GroupError};
 use millrace_model::IntoOrdered as _;
 use millrace_protocol::StrBytes;
 use millrace_protocol::messages::StreamsGroupHeartbeatRequest;
 use millrace_protocol::messages::streams_group_heartbeat_request::Subtopology;
 
-/// The longest id that fits into the key of a record.
-const LONGEST: usize = i16::MAX as usize;
 /// The most subtopologies, and the most repartition topics that they read. Each heartbeat derives the topics from them.
 const MOST_SUBTOPOLOGIES: usize = 1_000;
 

@@ -74,6 +74,31 @@ impl ExplainedError {
     pub fn new(error: GroupError, message: impl Into<String>) -> Self {
         Self { error, message: Some(message.into()) }
     }
+
+    pub(crate) fn unknown_group(group: &str) -> Self {
+        Self::new(GroupError::GroupIdNotFound, format!("Group {group} not found."))
+    }
+
+    pub(crate) fn unknown_member(member: &str, group: &str) -> Self {
+        Self::new(GroupError::UnknownMemberId, format!("Member {member} is not a member of group {group}."))
+    }
+
+    pub(crate) fn unknown_instance(instance: &str) -> Self {
+        Self::new(GroupError::UnknownMemberId, format!("Instance id {instance} is unknown."))
+    }
+
+    pub(crate) fn fenced_instance(member: &str, instance: &str, owner: &str) -> Self {
+        let message = format!("Static member {member} with instance id {instance} was fenced by member {owner}.");
+        Self::new(GroupError::FencedInstanceId, message)
+    }
+
+    pub(crate) fn unreleased_instance(member: &str, instance: &str, owner: &str) -> Self {
+        let message = format!(
+            "Static member {member} with instance id {instance} cannot join the group because the instance id is \
+             owned by {owner} member."
+        );
+        Self::new(GroupError::UnreleasedInstanceId, message)
+    }
 }
 
 impl From<GroupError> for ExplainedError {
