@@ -14,7 +14,7 @@ use millrace_config::client::path_segment;
 use millrace_config::units::{show_age, show_bytes, timestamp_text};
 use millrace_files::{Environment, NodeOptions, Overrides};
 use millrace_metadata::{InternalTopic, TargetState};
-use millrace_model::Timestamp;
+use millrace_model::{Timestamp, millis};
 use millrace_node::{RestoreFailure, RestoreMode, RestoreOptions, Restored, Seams, open_backup, restore};
 use serde_json::json;
 use std::path::PathBuf;
@@ -137,7 +137,7 @@ async fn list(backup: &Backup, output: &mut Output) -> Result<(), CliError> {
         }));
     }
     if let Some(fault) = &fault {
-        output.note(format!("warning: {}", printable(fault)));
+        output.warn(fault);
     }
     let rows = head.points.iter();
     let rows = rows.map(|it| vec![it.number.to_string(), timestamp_text(it.time.get()), it.incarnation.to_string()]);
@@ -154,7 +154,7 @@ fn show_verification(found: &Verification, depth: Depth, output: &mut Output) ->
         "point": number, "time_ms": point.time, "partitions": partitions, "bytes": bytes, "full": is_full, "faults": faults,
         "doubts": doubts,
     });
-    doubts.iter().for_each(|doubt| output.note(format!("warning: {}", printable(doubt))));
+    doubts.iter().for_each(|doubt| output.warn(doubt));
     if faults.is_empty() {
         let (time, partitions) = (timestamp_text(point.time.get()), counted(partitions, "partition"));
         let checked = if is_full { "all records were read" } else { "--full also reads the records" };
@@ -222,7 +222,7 @@ fn show_cluster(
              now on has no backup, and is not in the new cluster. Stop its nodes now",
         ),
         Some(OwnerActivity::Recent(age)) => {
-            let age = show_age(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+            let age = show_age(millis(*age));
             output.line(format!("The old cluster made a restore point {age} ago, so it may still be running."));
         }
         None => {}
@@ -255,7 +255,7 @@ fn lost_json(range: &LostRange) -> serde_json::Value {
 }
 
 fn show_damage(faults: &[String], lost: &[LostRange], output: &mut Output) {
-    faults.iter().for_each(|fault| output.note(format!("warning: {}", printable(fault))));
+    faults.iter().for_each(|fault| output.warn(fault));
     if lost.is_empty() {
         if !faults.is_empty() {
             output.line("All records of this restore point are restored.");
@@ -298,7 +298,7 @@ fn topic(former: &str, arguments: &RestoreArguments, output: &mut Output) -> Res
     if arguments.connection.json {
         return output.json(&answer);
     }
-    answer.warnings.iter().for_each(|warning| output.note(format!("warning: {}", printable(warning))));
+    answer.warnings.iter().for_each(|warning| output.warn(warning));
     let (partitions, plugins) = (counted(answer.partitions, "partition"), counted(answer.plugins.len(), "plugin"));
     let (name, time) = (printable(&answer.topic), timestamp_text(answer.time_ms));
     let what = format!("{name} with {partitions} and {plugins} from point {} of {time}", answer.point);

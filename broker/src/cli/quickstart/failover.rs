@@ -3,7 +3,7 @@
 use super::nodes::Nodes;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::kafka::{Kafka, LATEST, TIMEOUT_MS, check};
-use millrace_cli_base::output::{Output, Paint};
+use millrace_cli_base::output::{Output, Paint, joined};
 use millrace_cli_topics::produce::batch;
 use millrace_client::{ClientError, topic_name};
 use millrace_model::record::encode::HeaderSource;
@@ -110,8 +110,8 @@ async fn replicas(client: &mut Kafka) -> Result<(i32, String), CliError> {
     let partition = client.partitions(TOPIC).await?.into_iter().next();
     let partition = partition.ok_or_else(|| CliError::new(format!("{TOPIC} has no partition")))?;
     let leader = partition.leader_id.0;
-    let others = partition.replica_nodes.iter().filter(|node| node.0 != leader).map(|node| node.0.to_string());
-    Ok((leader, others.collect::<Vec<_>>().join(" and ")))
+    let others = partition.replica_nodes.iter().map(|node| node.0).filter(|node| *node != leader);
+    Ok((leader, joined(others, " and ")))
 }
 
 fn order(number: u32) -> String {

@@ -3,7 +3,7 @@
 //! Each step is a command in a process of its own, so what is shown is what a user can type.
 
 use millrace_cli_base::error::CliError;
-use millrace_cli_base::output::{Output, Paint, printable};
+use millrace_cli_base::output::{Output, Paint, joined, printable};
 use millrace_cli_cluster::security::{ADMIN_CONFIG, Addresses, Directory, NODE_LIFETIME};
 use millrace_config::HostPort;
 use millrace_model::Offload;
@@ -89,7 +89,7 @@ struct Shell<'a> {
 impl Shell<'_> {
     async fn run(&mut self, config: &str, arguments: &[&str], succeeds: bool) -> Result<(), CliError> {
         let quoted = arguments.iter().map(|it| if it.starts_with('{') { format!("'{it}'") } else { (*it).to_owned() });
-        let typed = format!("millrace {} --command-config {config}", Vec::from_iter(quoted).join(" "));
+        let typed = format!("millrace {} --command-config {config}", joined(quoted, " "));
         self.output.line(format!("  $ {typed}"));
         let mut command = Command::new(std::env::current_exe().map_err(CliError::new)?);
         command.args(arguments).args(["--command-config", config]).current_dir(self.dir).stdin(Stdio::null());

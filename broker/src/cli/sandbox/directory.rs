@@ -4,6 +4,7 @@
 //! that was killed.
 
 use millrace_cli_base::error::CliError;
+use millrace_cli_base::private;
 use millrace_model::{Random, SystemRandom};
 use millrace_toolchains::cache;
 use std::fs::{self, DirBuilder, File};
@@ -17,7 +18,7 @@ const LOCK: &str = "sandbox.lock";
 /// Returns the directory in which this user's sandboxes share their compiled plugins, if there is one that only this user can write to.
 pub(super) fn compiled_plugins() -> Option<PathBuf> {
     let path = std::path::absolute(cache().ok()?.join("sandbox")).ok()?;
-    DirBuilder::new().recursive(true).mode(0o700).create(&path).ok()?;
+    private::create_dir_all(&path).ok()?;
     rustix::fs::access(&path, rustix::fs::Access::WRITE_OK).ok()?;
     let is_own = |it: fs::Metadata| it.uid() == rustix::process::geteuid().as_raw() && it.mode() & 0o022 == 0;
     fs::metadata(&path).is_ok_and(is_own).then_some(path)

@@ -2,6 +2,7 @@
 
 use super::builtin::OPTIONAL;
 use super::suggest::nearest;
+use itertools::Itertools as _;
 use millrace_metadata::{Image, Plugin};
 use millrace_model::IntoOrdered as _;
 use std::collections::BTreeSet;
@@ -31,7 +32,7 @@ pub fn newest<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<
                     Some(near) => format!("did you mean {near}?"),
                     None => format!("push it with: millrace plugin push FILE.wasm --name {name}"),
                 };
-                let names = names.into_iter().collect::<Vec<_>>().join(", ");
+                let names = names.into_iter().join(", ");
                 let names = if names.is_empty() { "none" } else { &names };
                 format!("the plugin store has no plugin {name}; {hint} (plugins in the plugin store: {names})")
             }

@@ -11,7 +11,7 @@
 //! other nodes has the name `CLUSTER`, or shares name and settings with the listener that `inter.broker.listener.name` names.
 
 use crate::HostPort;
-use crate::kafka_keys::{BrokerKeys, ClientAuth, KeyError, SaslSettings, TlsSettings};
+use crate::kafka_keys::{BrokerKeys, ClientAuth, KeyError, SaslSettings, TlsSettings, conflict, list_items};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -176,23 +176,18 @@ impl Ports {
             }
             None => vec![(defaults.clients.name().to_owned(), listen, advertised)],
         };
-        let listener = |(name, listen, advertised): (String, HostPort, HostPort)| {
-            let unknown = || conflict(LISTENERS, format!("listener {name} has no protocol; add it to {PROTOCOLS}"));
-            Ok(Listener {
-                port: Port::resolve(&name, protocol_of(&name).ok_or_else(unknown)?, keys)?,
-                listen,
-                advertised,
-            })
+        let port_named_in = |key: &str, name: &str| {
+            let unknown = || conflict(key, format!("listener {name} has no protocol; add it to {PROTOCOLS}"));
+            Port::resolve(name, protocol_of(name).ok_or_else(unknown)?, keys)
         };
-        let clients = addresses.into_iter().map(listener).collect::<Result<Vec<_>, KeyError>>()?;
+        let mut clients = Vec::new();
+        for (name, listen, advertised) in addresses {
+            clients.push(Listener { port: port_named_in(LISTENERS, &name)?, listen, advertised });
+        }
         let http = Port::resolve(HTTP, protocol_of(HTTP).unwrap_or(defaults.clients), keys)?;
         let shared = keys.get(INTER_BROKER).or_else(|| keys.get("security.inter.broker.protocol"));
         let cluster = match (protocol_of(CLUSTER), shared.map(|name| name.trim().to_ascii_uppercase())) {
-            (None, Some(name)) => {
-                let unknown =
-                    || conflict(INTER_BROKER, format!("listener {name} has no protocol; add it to {PROTOCOLS}"));
-                Port::resolve(&name, protocol_of(&name).ok_or_else(unknown)?, keys)?
-            }
+            (None, Some(name)) => port_named_in(INTER_BROKER, &name)?,
             (protocol, _) => Port::resolve(CLUSTER, protocol.unwrap_or(defaults.cluster), keys)?,
         };
         let ports = Self { clients, http, cluster };
@@ -209,9 +204,7 @@ impl Ports {
     fn check_prefixes(&self, keys: &BrokerKeys) -> Result<(), KeyError> {
         let names: Vec<_> = self.iter().map(|port| port.name.clone()).chain(controller_names(keys)).collect();
         for (key, _) in keys.iter() {
-            let Some((name, _)) = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.')) else {
-                continue;
-            };
+            let Some(name) = listener_of(key) else { continue };
             if !names.iter().any(|known| known.to_ascii_lowercase() == name) {
                 let names = names.join(", ").to_ascii_lowercase();
                 return Err(conflict(key, format!("there is no listener {name}; the names are {names}")));
@@ -221,12 +214,13 @@ impl Ports {
     }
 }
 
-fn conflict(key: &str, reason: String) -> KeyError {
-    KeyError::Conflict { name: key.to_owned(), reason }
+fn items<'a>(keys: &'a BrokerKeys, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    list_items(keys.get(key).unwrap_or_default())
 }
 
-fn items<'a>(keys: &'a BrokerKeys, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-    keys.get(key).unwrap_or_default().split(',').map(str::trim).filter(|item| !item.is_empty())
+/// Returns the listener that the prefix of a key names.
+pub fn listener_of(key: &str) -> Option<&str> {
+    Some(key.strip_prefix("listener.name.")?.split_once('.')?.0)
 }
 
 /// Returns the names of Kafka's listeners for controllers, in upper case.
@@ -279,7 +273,7 @@ fn addresses(keys: &BrokerKeys, key: &str) -> Result<Vec<(String, HostPort)>, Ke
 fn client_addresses(keys: &BrokerKeys) -> Result<Vec<(String, HostPort, HostPort)>, KeyError> {
     let (listeners, advertised) = (addresses(keys, LISTENERS)?, addresses(keys, ADVERTISED)?);
     if listeners.is_empty() {
-        return Err(conflict(LISTENERS, "there is no listener for clients".to_owned()));
+        return Err(conflict(LISTENERS, "there is no listener for clients"));
     }
     if let Some((name, _)) = advertised.iter().find(|(name, _)| listeners.iter().all(|(known, _)| known != name)) {
         return Err(conflict(ADVERTISED, format!("{name} is not among the {LISTENERS}")));

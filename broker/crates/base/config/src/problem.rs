@@ -1,5 +1,6 @@
 //! Errors in configurations, with their places.
 
+use itertools::Itertools as _;
 use millrace_model::SharedSort as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -77,8 +78,9 @@ impl fmt::Display for Problem {
     }
 }
 
-/// The problems of a configuration, at least one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The problems of a configuration, at least one. Each is printed on a line of its own.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .0.iter().join("\n"))]
 pub struct Problems(Vec<Problem>);
 
 impl Problems {
@@ -108,19 +110,6 @@ impl From<Problem> for Problems {
         Self(vec![problem])
     }
 }
-
-impl fmt::Display for Problems {
-    /// Prints one line for each problem.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, problem) in self.0.iter().enumerate() {
-            let newline = if at == 0 { "" } else { "\n" };
-            write!(f, "{newline}{problem}")?;
-        }
-        Ok(())
-    }
-}
-
-impl std::error::Error for Problems {}
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,7 @@
 //! Schema registries outside of the cluster: where they are, and how to log in. No error shows a secret.
 
-use crate::client::{ALLOW_PLAINTEXT, Account, HttpUrl, TokenSource};
-use crate::kafka_keys::{KeyError, TlsSettings};
+use crate::client::{ALLOW_PLAINTEXT, Account, HttpUrl, TokenSource, problem};
+use crate::kafka_keys::{KeyError, TlsSettings, list_items};
 use millrace_metadata::Settings;
 use millrace_metadata::security::Hidden;
 use millrace_model::IntoOrdered as _;
@@ -39,10 +39,6 @@ pub struct RegistrySettings {
     pub login: Option<RegistryLogin>,
     /// The settings for HTTPS.
     pub tls: TlsSettings,
-}
-
-fn problem(key: &str, reason: impl ToString) -> FieldProblem {
-    FieldProblem { field: key.to_owned(), reason: reason.to_string() }
 }
 
 impl RegistrySettings {
@@ -89,8 +85,7 @@ pub fn context_named(text: &str) -> Result<String, String> {
 }
 
 fn urls(text: &str) -> Result<Vec<HttpUrl>, &'static str> {
-    let all = text.split(',').map(str::trim).filter(|url| !url.is_empty());
-    let all = all.map(str::parse).collect::<Result<Vec<HttpUrl>, _>>()?;
+    let all = list_items(text).map(str::parse).collect::<Result<Vec<HttpUrl>, _>>()?;
     if all.iter().any(|url| url.path.contains(['?', '#'])) {
         return Err("must be a URL without ? and #");
     }

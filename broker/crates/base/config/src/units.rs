@@ -11,17 +11,20 @@ const LONGEST_DURATION: usize = 100;
 /// # Errors
 /// Fails with an example of a valid size.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    let factor = |unit: &str| match unit {
-        "" | "b" => Some(1),
-        "kb" => Some(1_000),
-        "kib" | "k" => Some(1 << 10),
-        "mb" => Some(1_000_000),
-        "mib" | "m" => Some(1 << 20),
-        "gb" => Some(1_000_000_000),
-        "gib" | "g" => Some(1 << 30),
-        _ => None,
+    let wrong = || format!("{text:?} is not a size; write it as \"16MiB\"");
+    let size = text.trim();
+    let (number, unit) = size.split_at(size.find(|c: char| !c.is_ascii_digit()).unwrap_or(size.len()));
+    let factor = match unit.trim().to_lowercase().as_str() {
+        "" | "b" => 1,
+        "kb" => 1_000,
+        "kib" | "k" => 1 << 10,
+        "mb" => 1_000_000,
+        "mib" | "m" => 1 << 20,
+        "gb" => 1_000_000_000,
+        "gib" | "g" => 1 << 30,
+        _ => return Err(wrong()),
     };
-    quantity(text, factor).ok_or_else(|| format!("{text:?} is not a size; write it as \"16MiB\""))
+    number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor)).ok_or_else(wrong)
 }
 
 /// Parses a duration: one or more numbers, each with one of the units us, ms, s, m, h, d and w, such as `1h30m`. A number
@@ -125,14 +128,6 @@ pub fn timestamp_text(ms: i64) -> String {
 
 fn numbers(text: &str, separator: char) -> Option<Vec<u16>> {
     text.split(separator).map(|part| part.parse().ok()).collect()
-}
-
-fn quantity(text: &str, factor: impl Fn(&str) -> Option<u64>) -> Option<u64> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let factor = factor(&unit.trim().to_lowercase())?;
-    number.parse::<u64>().ok()?.checked_mul(factor)
 }
 
 /// Formats a number of bytes in the largest unit of which it is a multiple. [`bytes`] parses the result to the same

@@ -105,12 +105,8 @@ pub(super) fn encode(
     balances: &[(Labels, RecordBalance)],
 ) -> fmt::Result {
     let (name, help) = (format!("millrace_{owner}_read_records"), "Records that were read and fully processed");
-    family(
-        encoder,
-        &name,
-        help,
-        balances.iter().map(|(labels, balance)| (labels.clone(), ConstCounter::new(balance.read))),
-    )?;
+    let read = balances.iter().map(|(labels, balance)| (labels.clone(), ConstCounter::new(balance.read)));
+    family(encoder, &name, help, read)?;
     let (name, help) = (format!("millrace_{owner}_outcomes"), "Records that were read, by outcome");
     let outcomes = balances.iter().flat_map(|(labels, balance)| {
         balance.outcomes().map(|(name, records)| ((labels.clone(), [("outcome", name)]), ConstCounter::new(records)))

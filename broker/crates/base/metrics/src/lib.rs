@@ -53,7 +53,8 @@ use std::sync::{Arc, Mutex};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// All metrics of a node. Clones share them.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Metrics")]
 pub struct Metrics {
     registry: Arc<Mutex<Registry>>,
     /// Connections and bytes.
@@ -70,12 +71,6 @@ pub struct Metrics {
     plugins: Arc<PluginFamilies>,
     /// The metrics of connectors.
     pub connectors: Arc<ConnectorFamilies>,
-}
-
-impl fmt::Debug for Metrics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Metrics").finish_non_exhaustive()
-    }
 }
 
 /// Connections and bytes, for all listeners.
@@ -122,13 +117,9 @@ pub struct InSyncMetrics {
 type OneLabel = [(&'static str, &'static str); 1];
 
 /// A function that writes metrics for each scrape.
+#[derive(derive_more::Debug)]
+#[debug("Sampled")]
 struct Sampled<F>(F);
-
-impl<F> fmt::Debug for Sampled<F> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Sampled")
-    }
-}
 
 impl<F: Fn(&mut DescriptorEncoder<'_>) -> fmt::Result + Send + Sync + 'static> Collector for Sampled<F> {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
@@ -200,12 +191,8 @@ impl Metrics {
     pub fn repairs(&self, read: impl Fn() -> Vec<(&'static str, u64)> + Send + Sync + 'static) {
         self.sample(move |encoder| {
             let series = read().into_iter().map(|(kind, count)| ([("kind", kind)], ConstCounter::new(count)));
-            snapshot::family(
-                encoder,
-                "millrace_repairs",
-                "Repairs of damaged records, files, metadata and objects",
-                series,
-            )
+            let help = "Repairs of damaged records, files, metadata and objects";
+            snapshot::family(encoder, "millrace_repairs", help, series)
         });
     }
 

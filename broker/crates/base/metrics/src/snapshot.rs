@@ -177,6 +177,10 @@ pub(super) fn gauge(value: u64) -> ConstGauge<i64> {
     ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX))
 }
 
+fn labels<'a>(keys: [&'static str; 3], values: &'a [String; 3]) -> Vec<(&'static str, Escaped<'a>)> {
+    keys.into_iter().zip(values.iter().map(|value| Escaped(value))).collect()
+}
+
 fn offset(offset: i64) -> u64 {
     u64::try_from(offset).unwrap_or(0)
 }
@@ -248,45 +252,29 @@ impl Snapshot {
     }
 
     fn encode_queues(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        fn labels(queue: &QueueSample) -> Vec<(&str, Escaped<'_>)> {
-            ["group", "topic", "partition"].into_iter().zip(queue.names.iter().map(|name| Escaped(name))).collect()
-        }
+        const KEYS: [&str; 3] = ["group", "topic", "partition"];
         let each = || self.queues.iter().take(MOST_SERIES);
         let records = each().flat_map(|it| {
             let states =
                 ["available", "in_flight", "waiting", "dead"].into_iter().zip(it.records.into_iter().chain([it.dead]));
-            states.map(|(state, count)| {
-                (Vec::from_iter(labels(it).into_iter().chain([("state", Escaped(state))])), ConstGauge::new(count))
-            })
+            states.map(|(state, count)| ((labels(KEYS, &it.names), [("state", state)]), ConstGauge::new(count)))
         });
-        family(
-            encoder,
-            "millrace_queue_records",
-            "Records of a partition for a share group, by delivery state",
-            records,
-        )?;
-        let ages = each().map(|it| (labels(it), ConstGauge::new(it.oldest_ms as f64 / 1000.0)));
+        let help = "Records of a partition for a share group, by delivery state";
+        family(encoder, "millrace_queue_records", help, records)?;
+        let ages = each().map(|it| (labels(KEYS, &it.names), ConstGauge::new(it.oldest_ms as f64 / 1000.0)));
         family(encoder, "millrace_queue_oldest_seconds", "Age of the first record that is available or in flight", ages)
     }
 
     fn encode_readers(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        fn labels(reader: &ReaderSample) -> Vec<(&str, Escaped<'_>)> {
-            ["group", "topic", "kind"].into_iter().zip(reader.names.iter().map(|name| Escaped(name))).collect()
-        }
+        const KEYS: [&str; 3] = ["group", "topic", "kind"];
         let each = || self.readers.iter().take(MOST_SERIES);
-        let records = each().map(|it| (labels(it), gauge(it.records)));
-        family(
-            encoder,
-            "millrace_reader_waiting_records",
-            "Upper bound of the records that wait for a reader",
-            records,
-        )?;
-        let ages = each().map(|it| (labels(it), ConstGauge::new(it.oldest_ms as f64 / 1000.0)));
+        let records = each().map(|it| (labels(KEYS, &it.names), gauge(it.records)));
+        let help = "Upper bound of the records that wait for a reader";
+        family(encoder, "millrace_reader_waiting_records", help, records)?;
+        let ages = each().map(|it| (labels(KEYS, &it.names), ConstGauge::new(it.oldest_ms as f64 / 1000.0)));
         family(encoder, "millrace_reader_oldest_seconds", "Age of the first record that waits for a reader", ages)?;
         let holds = each().flat_map(|it| {
-            it.holds.iter().map(move |reason| {
-                (Vec::from_iter(labels(it).into_iter().chain([("reason", Escaped(reason))])), gauge(1))
-            })
+            it.holds.iter().map(move |reason| ((labels(KEYS, &it.names), [("reason", Escaped(reason))]), gauge(1)))
         });
         family(encoder, "millrace_reader_held", "1 for each reason for which a reader is held back", holds)
     }
@@ -297,20 +285,14 @@ impl Snapshot {
         for series in sorted.chunk_by(|((one, _), _), ((other, _), _)| one == other) {
             let Some(((name, _), _)) = series.first() else { continue };
             let each = series.iter().map(|((_, labels), value)| {
-                (
-                    Vec::from_iter(labels.iter().map(|(key, text)| (key.as_str(), Escaped(text)))),
-                    ConstGauge::new(*value),
-                )
+                let labels: Vec<_> = labels.iter().map(|(key, text)| (key.as_str(), Escaped(text))).collect();
+                (labels, ConstGauge::new(*value))
             });
             family(encoder, name, "Sent by clients", each)?;
         }
         let dropped = prometheus_client::metrics::counter::ConstCounter::new(self.dropped_of_clients);
-        single(
-            encoder,
-            "millrace_client_metrics_dropped",
-            "Client metric values that were dropped because the limit was reached",
-            dropped,
-        )
+        let help = "Client metric values that were dropped because the limit was reached";
+        single(encoder, "millrace_client_metrics_dropped", help, dropped)
     }
 
     fn encode_groups(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {

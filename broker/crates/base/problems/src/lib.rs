@@ -21,12 +21,11 @@ pub use trend::LagTrend;
 /// The beginning of the error of a connector's task in which some parts need an operator, while the others go on.
 pub const PARTLY_STOPPED: &str = "a part of the task has stopped, and the rest goes on: ";
 
-use millrace_model::{NodeId, SharedSort as _, Timestamp};
+use millrace_model::{NodeId, SharedSort as _, Timestamp, lock, millis};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -49,16 +48,11 @@ pub struct Problem {
 }
 
 /// The problems of a node. Cheap to clone.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Problems")]
 pub struct Problems {
     board: Arc<Mutex<Board>>,
     losses: Arc<losses::Losses>,
-}
-
-impl fmt::Debug for Problems {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Problems").finish_non_exhaustive()
-    }
 }
 
 #[derive(Debug, Default)]
@@ -126,7 +120,7 @@ impl Problems {
             Some(Problem {
                 code: report.code.name().to_owned(),
                 subject: report.subject.clone(),
-                since: now.get().saturating_sub(i64::try_from(report.since.elapsed().as_millis()).unwrap_or(i64::MAX)),
+                since: now.get().saturating_sub(millis(report.since.elapsed())),
                 cause: format!("{}{more}", report.cause),
                 next_step: report.next_step.clone(),
                 nodes: Vec::new(),
@@ -137,7 +131,7 @@ impl Problems {
     }
 
     fn board(&self) -> MutexGuard<'_, Board> {
-        self.board.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.board)
     }
 }
 

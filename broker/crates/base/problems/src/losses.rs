@@ -5,7 +5,7 @@
 //! [waits](Problems::await_loss) for the metadata before it stores an offset after the lost records.
 
 use crate::{Code, Problem, Problems};
-use millrace_model::{Offset, Timestamp, TopicPartition, lock};
+use millrace_model::{Offset, Timestamp, TopicPartition, lock, millis};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Mutex;
@@ -61,9 +61,8 @@ pub struct UnstoredLoss {
 impl UnstoredLoss {
     /// Returns the time of its first report, and the time at which it ends, in milliseconds since 1970.
     pub fn period(&self, now: Timestamp) -> (i64, i64) {
-        let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
         let left = LISTED_FOR.saturating_sub(self.last.elapsed());
-        (now.get().saturating_sub(ms(self.first.elapsed())), now.get().saturating_add(ms(left)))
+        (now.get().saturating_sub(millis(self.first.elapsed())), now.get().saturating_add(millis(left)))
     }
 
     const fn total(&self) -> u64 {

@@ -1,5 +1,6 @@
 //! Reads files with passwords, tokens and keys, however an editor has saved them. No error or warning has a part of a secret.
 
+use itertools::Itertools as _;
 use millrace_config::client::TokenSource;
 use millrace_config::properties::Properties;
 use millrace_metadata::security::Hidden;
@@ -33,9 +34,7 @@ pub fn text(source: impl Read) -> Result<String, String> {
 /// Returns a whole file, without the white space around it.
 pub(crate) fn whole(path: &Path) -> Result<String, String> {
     let text = text(open(path)?)?;
-    if let [(line, secret)] =
-        numbered(&text).filter(|(_, line)| !line.trim().is_empty()).take(2).collect::<Vec<_>>()[..]
-    {
+    if let Ok((line, secret)) = numbered(&text).filter(|(_, line)| !line.trim().is_empty()).exactly_one() {
         warn_of_syntax(&path.to_string_lossy(), line, None, secret.trim());
     }
     Ok(text.trim().to_owned())

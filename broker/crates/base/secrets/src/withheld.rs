@@ -6,6 +6,7 @@
 //! - A secret returns only to the component that has it now, and only if it cannot reach another address there.
 
 use crate::{HIDDEN, only_refers};
+use itertools::Itertools as _;
 use millrace_metadata::Attachment;
 use serde_json::{Value, json};
 
@@ -63,17 +64,16 @@ fn fill(given: &Value, real: &Value, shown: &Value) -> Option<Value> {
         Value::Array(items) => {
             let (real, shown) = (real.as_array()?, shown.as_array()?);
             let item = |it: &Value| match has_placeholder(it) {
-                true => only(real.iter().zip(shown).filter(|(_, shown)| *shown == it)).map(|(real, _)| real.clone()),
+                true => {
+                    let (real, _) = real.iter().zip(shown).filter(|(_, shown)| *shown == it).exactly_one().ok()?;
+                    Some(real.clone())
+                }
                 false => Some(it.clone()),
             };
             items.iter().map(item).collect()
         }
         _ => None,
     }
-}
-
-fn only<T>(mut all: impl Iterator<Item = T>) -> Option<T> {
-    all.next().filter(|_| all.next().is_none())
 }
 
 /// Returns the parts of an attachment that can have secrets, under their keys in a file.
@@ -97,8 +97,8 @@ pub fn restore(new: &mut Attachment, earlier: &[Attachment], present: &[Attachme
     let (same, place) = (Vec::from_iter(present.iter().filter(is_same)), earlier.iter().filter(is_same).count());
     let is_unchanged = |it: &&Attachment| masked(&settings(it)) == given;
     let unchanged = same.get(place).copied().filter(is_unchanged);
-    let unchanged = unchanged.or_else(|| only(same.iter().copied().filter(is_unchanged)));
-    let old = unchanged.or_else(|| only(same.iter().copied()));
+    let unchanged = unchanged.or_else(|| same.iter().copied().filter(is_unchanged).exactly_one().ok());
+    let old = unchanged.or_else(|| same.iter().copied().exactly_one().ok());
     let old = old.ok_or_else(|| refusal("the topic has no one plugin with this component, stage and name"))?;
     let filled = restored(&given, &settings(old)).ok_or_else(|| refusal("the plugin has no secret in its place"))?;
     // The broker does not know which part of a config is an address.

@@ -217,8 +217,13 @@ impl ClientError {
 
     /// Returns true if the records are lost, or in an object of the broker's bucket that is missing or damaged. The text names them.
     pub fn is_of_object(&self) -> bool {
-        matches!(self, Self::Refused { request: "Fetch" | "ListOffsets", response } if response.message.is_some())
+        self.is_explained_read()
             && matches!(self.code(), Some(ErrorCode::UnknownServerError | ErrorCode::CorruptMessage))
+    }
+
+    /// Returns true if the broker has refused to read a partition, and has given a reason.
+    fn is_explained_read(&self) -> bool {
+        matches!(self, Self::Refused { request: "Fetch" | "ListOffsets", response } if response.message.is_some())
     }
 
     /// Returns true if the request can succeed on another broker, which has taken over or will, or when the bucket of this
@@ -230,8 +235,7 @@ impl ClientError {
             || self.is_of_bucket()
             || matches!(self, Self::NotRunning(_))
             // The leader repairs its log, or another replica takes over.
-            || matches!(self, Self::Refused { request: "Fetch" | "ListOffsets", response } if response.message.is_some())
-                && self.code() == Some(ErrorCode::KafkaStorageError)
+            || self.is_explained_read() && self.code() == Some(ErrorCode::KafkaStorageError)
             || matches!(self.code(), Some(NotLeaderOrFollower | LeaderNotAvailable | OffsetNotAvailable))
             // The leader of a new topic may learn of it later than the broker that has named it.
             || matches!(self, Self::Refused { request: "ListOffsets", .. })

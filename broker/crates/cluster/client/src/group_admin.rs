@@ -170,10 +170,8 @@ impl Client {
     ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
             let request = DeleteGroupsRequest::default().with_groups_names(vec![group_id(group)]);
-            check(
-                "DeleteGroups",
-                single("DeleteGroups", group, self.ask(coordinator, &request).await?.results)?.error_code,
-            )
+            let result = single("DeleteGroups", group, self.ask(coordinator, &request).await?.results)?;
+            check("DeleteGroups", result.error_code)
         })
     }
 }

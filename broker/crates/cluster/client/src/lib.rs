@@ -62,18 +62,12 @@ use millrace_peer::{AnyRequest, Peers, RawResponse};
 use millrace_protocol::messages::{GroupId, TopicName};
 use millrace_protocol::{Request, StrBytes};
 use node::NodeTransport;
-use std::fmt;
 use std::sync::Arc;
 
 /// A client of one cluster. Clones share their connections.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Client")]
 pub struct Client(Transport);
-
-impl fmt::Debug for Client {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").finish_non_exhaustive()
-    }
-}
 
 #[derive(Clone, Debug)]
 enum Transport {

@@ -1,5 +1,6 @@
 //! Finds the broker for a request, and the result for each partition in its response.
 
+use crate::topic_admin::single;
 use crate::{Client, ClientError, Retry, Transport, check, check_with, text, topic_name};
 use futures::future::BoxFuture;
 use millrace_metadata::{NO_LEADER, Topic};
@@ -145,9 +146,7 @@ impl Client {
         topic: &'a str,
     ) -> BoxFuture<'a, Result<Vec<MetadataResponsePartition>, ClientError>> {
         Box::pin(async move {
-            let found = self.metadata(Some(&[topic])).await?.topics.into_iter().next();
-            let found =
-                found.ok_or_else(|| ClientError::Incomplete { request: "Metadata", missing: topic.to_owned() })?;
+            let found = single("Metadata", topic, self.metadata(Some(&[topic])).await?.topics)?;
             let message = match ErrorCode::from_code(found.error_code) {
                 Some(ErrorCode::TopicAuthorizationFailed) => format!("no right on the topic {topic}"),
                 _ => format!("there is no topic {topic}"),

@@ -5,12 +5,11 @@
 
 use crate::{Client, Destination, Transport};
 use futures::future::BoxFuture;
-use millrace_model::lock;
+use millrace_model::{duration_of, lock};
 use millrace_peer::RawResponse;
 use millrace_protocol::ApiKey;
 use millrace_protocol::throttle::throttle_time;
 use std::sync::Mutex;
-use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 #[derive(Debug)]
@@ -29,7 +28,7 @@ impl Throttles {
     pub fn note(&self, address: &str, key: i16, response: &RawResponse) -> Option<Instant> {
         let ms = throttle_time(ApiKey::from_code(key)?, response.version, &response.frame).filter(|ms| *ms > 0)?;
         let (mut all, now) = (lock(&self.0), Instant::now());
-        let end = now + Duration::from_millis(ms.unsigned_abs().into());
+        let end = now + duration_of(ms);
         all.retain(|it| it.end > now);
         all.push(Throttle { address: address.to_owned(), key, end });
         Some(end)

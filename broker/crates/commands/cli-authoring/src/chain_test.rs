@@ -30,12 +30,7 @@ pub(crate) const NO_STORE: &str =
 
 /// Returns the built-in plugins as the entries of a plugin store.
 pub(crate) fn built_in_store(builtins: &[Builtin]) -> Vec<Plugin> {
-    Vec::from_iter(builtins.iter().map(|it| Plugin {
-        name: it.name.to_owned(),
-        version: it.version.to_owned(),
-        hash: it.hash,
-        size: it.component.len() as u64,
-    }))
+    Vec::from_iter(builtins.iter().map(|it| Plugin::new(it.name, it.version, it.hash, it.component.len() as u64)))
 }
 
 /// Returns the steps of a file without a broker, each with its config.

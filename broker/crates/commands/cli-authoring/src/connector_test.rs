@@ -1,6 +1,6 @@
 //! Runs the source or the sink of a project in this process, with the config and the grants of its connector file.
 
-use crate::local::load_with;
+use crate::local::load;
 use crate::records::{JsonRecord, encode};
 use millrace_cli_base::error::CliError;
 use millrace_config::Problems;
@@ -10,8 +10,8 @@ use millrace_files::component::read_component;
 use millrace_files::connector::{ConnectorFile, parse_connectors};
 use millrace_files::topic::{Component, read_files};
 use millrace_metadata::{ConnectorKind, Settings};
-use millrace_model::record::Records;
-use millrace_model::record::encode::{self, RecordParts};
+use millrace_model::Timestamp;
+use millrace_model::record::NewRecord;
 use millrace_plugin_host::connector::{
     ConnectorInstance, ConnectorOptions, Failure, Outcome, Polled, Position, SourceOffset, TaskSetup,
 };
@@ -74,8 +74,7 @@ impl ConnectorProject {
         let bytes = read_component(&path)
             .map_err(|reason| CliError::new(reason).next("build the connector with `millrace plugin build`"))?;
         let certificates = Some(Arc::new(millrace_tls::ConnectorCertificates) as _);
-        let (runtime, plugin) =
-            load_with(&bytes, builtins, RuntimeOptions { certificates, ..RuntimeOptions::default() })?;
+        let (runtime, plugin) = load(&bytes, builtins, RuntimeOptions { certificates, ..RuntimeOptions::default() })?;
         let plugin = plugin.map_err(|error| CliError::of_path(&path, error))?;
         let kind = match plugin.direction() {
             Some(Direction::Source) => ConnectorKind::Source,
@@ -176,17 +175,9 @@ impl LocalConnector {
             let error = CliError::new(format!("the source writes to {topic:?}, which its config does not allow"));
             return Err(error.next("name the topic in `topic`, or the beginning of its name in `topic.prefix`"));
         }
-        let parts = RecordParts {
-            offset_delta: 0,
-            timestamp_delta: record.timestamp.unwrap_or(0),
-            key: record.key,
-            value: record.value,
-            headers: record.headers,
-        };
-        let mut encoded = Vec::new();
-        encode::record(&mut encoded, &parts).map_err(CliError::new)?;
-        let view = Records::new(&encoded, 1).flatten().next().ok_or_else(malformed)?;
-        Ok(json!(JsonRecord { to: vec![topic.clone()], ..JsonRecord::from(&view) }))
+        let timestamp = Timestamp::new(record.timestamp.unwrap_or(0));
+        let record = NewRecord { timestamp, key: record.key, value: record.value, headers: record.headers };
+        Ok(json!(JsonRecord { to: vec![topic.clone()], ..JsonRecord::from(record) }))
     }
 
     /// Gives records to a sink, and returns its answer for each, and its memory. `topic` is that of the records which name none.

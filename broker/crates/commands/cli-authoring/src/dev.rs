@@ -5,7 +5,7 @@
 use crate::build::{BUNDLED, build};
 use crate::caller::CallerOptions;
 use crate::connector_test::ConnectorProject;
-use crate::local::{attach, read};
+use crate::local::{attach, read_records};
 use crate::project::{Project, ProjectOptions, open_sources};
 use crate::query_test::{QueryFile, QueryTest};
 use crate::records::JsonRecord;
@@ -174,7 +174,7 @@ impl Session<'_> {
             };
         left_out.iter().for_each(|note| output.note(format!("note: in this command, {note}")));
         if examples.exists() {
-            let mut records = read(&examples, |line| serde_json::from_str(line))?;
+            let mut records = read_records(&examples)?;
             records.truncate(SHOWN);
             show(&records, Some(&mut plugin), output)?;
         }

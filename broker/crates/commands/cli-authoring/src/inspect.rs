@@ -9,7 +9,7 @@ use millrace_config::builtin::Builtin;
 use millrace_config::units::show_bytes;
 use millrace_files::component::read_component;
 use millrace_model::ContentHash;
-use millrace_plugin_host::{Direction, Interfaces, Kind, bundled_files};
+use millrace_plugin_host::{Direction, Interfaces, Kind, RuntimeOptions, bundled_files};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -60,7 +60,7 @@ pub fn inspect(options: &InspectPluginOptions, builtins: &[Builtin], output: &mu
         Some(reference) => oci::download(&reference.parse().map_err(CliError::new)?)?,
         None => read_component(&options.file).map_err(CliError::new)?,
     };
-    let (runtime, plugin) = load(&bytes, builtins)?;
+    let (runtime, plugin) = load(&bytes, builtins, RuntimeOptions::default())?;
     let help = plugin.as_ref().ok().map(|plugin| runtime.help(plugin)).transpose();
     let help = help.map_err(|error| CliError::new(format!("the plugin gives no help: {error}")))?.flatten();
     let world = plugin.as_ref().ok().map(|plugin| match plugin.kind() {

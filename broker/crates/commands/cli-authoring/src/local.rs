@@ -21,11 +21,6 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Compiles a component as a broker does, with the same limits. The compiled code is kept until another component is compiled.
-pub(crate) fn load(component: &[u8], builtins: &[Builtin]) -> Result<(Runtime, Result<Plugin, LoadError>), CliError> {
-    load_with(component, builtins, RuntimeOptions::default())
-}
-
 /// Returns a runtime that keeps compiled code in the cache of this user.
 pub(crate) fn runtime(options: RuntimeOptions) -> Result<Runtime, CliError> {
     let options =
@@ -42,7 +37,8 @@ pub(crate) fn retain_compiled(runtime: &Runtime, used: &[ContentHash], builtins:
     }
 }
 
-pub(crate) fn load_with(
+/// Compiles a component as a broker does, with the same limits. The compiled code is kept until another component is compiled.
+pub(crate) fn load(
     component: &[u8],
     builtins: &[Builtin],
     options: RuntimeOptions,
@@ -128,17 +124,22 @@ pub(crate) fn table_of(project: &Project) -> Result<Option<KeyedStore>, CliError
 /// Returns a table with the records of a file.
 pub(crate) fn read_table(path: &Path, history_ms: Option<u64>) -> Result<KeyedStore, CliError> {
     let table = KeyedStore::table(history_ms);
-    for record in read(path, |line| serde_json::from_str::<JsonRecord>(line))? {
+    for record in read_records(path)? {
         let Some(key) = record.key else { continue };
         table.insert_row(&key.0, record.value.as_ref().map(|value| &*value.0), 0, record.timestamp);
     }
     Ok(table)
 }
 
+/// Reads a file with a record in each line.
+pub(crate) fn read_records(path: &Path) -> Result<Vec<JsonRecord>, CliError> {
+    read(path, |line| serde_json::from_str(line))
+}
+
 /// Reads a file with JSON in each line.
 pub(crate) fn read<T>(path: &Path, parse: impl Fn(&str) -> serde_json::Result<T>) -> Result<Vec<T>, CliError> {
     let path_shown = path.display();
-    let bytes = fs::read(path).map_err(|error| CliError::new(format!("{path_shown}: {error}")))?;
+    let bytes = fs::read(path).map_err(|error| CliError::of_path(path, error))?;
     let text = text_lines::to_text(&bytes).map_err(|error| CliError::new(format!("{path_shown} {error}")))?;
     let lines = text.trim_end().lines().enumerate();
     lines

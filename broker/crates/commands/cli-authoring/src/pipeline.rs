@@ -5,6 +5,7 @@ use crate::local;
 use crate::records::JsonRecord;
 use crate::results::Results;
 use crate::schemas::Schemas;
+use itertools::Itertools as _;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::runtime::wait_for;
 use millrace_metadata::{Attachment, Stage};
@@ -80,9 +81,8 @@ impl LocalPipeline {
                 step.sandbox.set_typing(schemas.typing(own, at > 0, &later), Some(schemas.catalogs.clone()));
             }
         }
-        let plugins = plugins.clone();
         Ok(Ok(Self {
-            plugins,
+            plugins: plugins.clone(),
             runner,
             topics,
             caller: caller.identity(),
@@ -147,7 +147,7 @@ impl LocalPipeline {
         let Some(named) = record.topic.as_deref() else { return Ok((0, 0)) };
         let found = (0..).zip(&self.topics).find(|(_, (topic, _))| **topic == *named);
         found.map(|(at, (_, step))| (at, *step)).ok_or_else(|| {
-            let topics = Vec::from_iter(self.topics.iter().map(|(topic, _)| &**topic)).join(", ");
+            let topics = self.topics.iter().map(|(topic, _)| &**topic).join(", ");
             let readers = if self.has_one_partition {
                 format!("but the plugin reads {topics}")
             } else {

@@ -2,13 +2,14 @@
 
 use crate::caller::CallerOptions;
 use crate::connector_test::ConnectorProject;
-use crate::query_test::QueryFile;
+use crate::query_test::{QueryFile, path_of};
 use clap::Args;
+use itertools::Itertools as _;
 use millrace_cli_base::error::CliError;
 use millrace_config::Problems;
 use millrace_config::builtin::Builtin;
 use millrace_files::TopicFile;
-use millrace_files::topic::{Component, PluginUse};
+use millrace_files::topic::PluginUse;
 use millrace_toolchains::{Sources, below};
 use std::path::{Path, PathBuf};
 
@@ -51,30 +52,16 @@ impl Project {
             CliError::new(format!("{shown}: {error}"))
                 .next("name the directory of a plugin; `millrace plugin new` creates one")
         })?;
-        let topic = TopicFile::parse(&shown, &text)?;
-        let file = topic.clone();
-        let place = topic.name.place;
-        let of_file = |plugin: PluginUse| match &plugin.component.value {
-            Component::File(path) => Some((path.clone(), plugin)),
-            Component::Registered { .. } | Component::Oci(_) => None,
+        let file = TopicFile::parse(&shown, &text)?;
+        let with_paths = file.plugins.iter().filter_map(|plugin| Some((path_of(plugin)?.clone(), plugin.clone())));
+        let Ok((component, plugin)) = with_paths.exactly_one() else {
+            return Err(Problems::from(file.name.place.problem("the file must have one [[plugin]] with a path")).into());
         };
-        let mut plugins = topic.plugins.into_iter().filter_map(of_file);
-        match (plugins.next(), plugins.next()) {
-            (Some((component, plugin)), None) => {
-                let followed = plugin.follow.is_some().then(|| topic.name.value.clone());
-                let input = topic.view_of.map(|source| source.value).or(followed);
-                Ok(Self {
-                    sources: Sources { dir: dir.to_owned(), component },
-                    topic: topic.name.value,
-                    input,
-                    file,
-                    plugin,
-                    caller: CallerOptions::default(),
-                    builtins,
-                })
-            }
-            _ => Err(Problems::from(place.problem("the file must have one [[plugin]] with a path")).into()),
-        }
+        let sources = Sources { dir: dir.to_owned(), component };
+        let topic = file.name.value.clone();
+        let followed = plugin.follow.is_some().then(|| topic.clone());
+        let input = file.view_of.as_ref().map(|source| source.value.clone()).or(followed);
+        Ok(Self { sources, topic, input, file, plugin, caller: CallerOptions::default(), builtins })
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct QueryFile {
     pub topic: TopicFile,
 }
 
-fn path_of(plugin: &PluginUse) -> Option<&String> {
+pub(crate) fn path_of(plugin: &PluginUse) -> Option<&String> {
     if let Component::File(path) = &plugin.component.value { Some(path) } else { None }
 }
 

@@ -68,35 +68,22 @@ impl JsonRecord {
     fn header_pairs(&self) -> Vec<(&[u8], Option<&[u8]>)> {
         self.headers.iter().map(|it| (it.key.as_bytes(), it.value.as_ref().map(|value| &*value.0))).collect()
     }
+}
 
-    /// Appends it to the records of a batch whose timestamp is 0.
-    pub fn append_to(&self, offset_delta: i32, section: &mut Vec<u8>) -> Result<(), CliError> {
-        let parts = RecordParts {
-            offset_delta,
-            timestamp_delta: self.timestamp,
-            key: self.key.as_ref().map(|key| &*key.0),
-            value: self.value.as_ref().map(|value| &*value.0),
-            headers: HeaderSource::Pairs(&self.header_pairs()),
-        };
-        encode::record(section, &parts).map_err(CliError::new)
+impl From<NewRecord<'_>> for JsonRecord {
+    fn from(NewRecord { timestamp, key, value, headers }: NewRecord<'_>) -> Self {
+        let bytes = |bytes: Option<&[u8]>| bytes.map(|bytes| Bytes(bytes.to_vec()));
+        let header = |(key, value)| JsonHeader { key: String::from_utf8_lossy(key).into_owned(), value: bytes(value) };
+        let headers = headers.to_pairs().into_iter().map(header).collect();
+        Self { key: bytes(key), value: bytes(value), headers, timestamp: timestamp.get(), ..Self::default() }
     }
 }
 
 impl From<&RecordView<'_>> for JsonRecord {
     /// The timestamp of the batch is 0.
     fn from(record: &RecordView<'_>) -> Self {
-        let bytes = |bytes: Option<&[u8]>| bytes.map(|bytes| Bytes(bytes.to_vec()));
-        let headers = record.headers().iter().map(|header| JsonHeader {
-            key: String::from_utf8_lossy(header.key).into_owned(),
-            value: bytes(header.value),
-        });
-        Self {
-            key: bytes(record.key()),
-            value: bytes(record.value()),
-            headers: headers.collect(),
-            timestamp: record.timestamp_delta(),
-            ..Self::default()
-        }
+        let timestamp = Timestamp::new(record.timestamp_delta());
+        Self::from(NewRecord { timestamp, key: record.key(), value: record.value(), headers: record.headers().into() })
     }
 }
 
@@ -119,7 +106,14 @@ impl From<Record> for JsonRecord {
 pub(crate) fn encode(input: &[JsonRecord]) -> Result<Records, CliError> {
     let mut section = Vec::new();
     for (offset_delta, record) in (0..).zip(input) {
-        record.append_to(offset_delta, &mut section)?;
+        let parts = RecordParts {
+            offset_delta,
+            timestamp_delta: record.timestamp,
+            key: record.key.as_ref().map(|key| &*key.0),
+            value: record.value.as_ref().map(|value| &*value.0),
+            headers: HeaderSource::Pairs(&record.header_pairs()),
+        };
+        encode::record(&mut section, &parts).map_err(CliError::new)?;
     }
     let mut records = Records::default();
     let count = i32::try_from(input.len()).unwrap_or(i32::MAX);

@@ -10,7 +10,7 @@
 use crate::caller::CallerOptions;
 use crate::chain_test::ProjectChain;
 use crate::connector_test::ConnectorProject;
-use crate::local::{attach, read};
+use crate::local::{attach, read, read_records};
 use crate::project::{Project, ProjectOptions};
 use crate::properties::{self, SHOWN, TEST_FAILED};
 use crate::query_test::{QueryFile, QueryTest};
@@ -86,7 +86,7 @@ pub fn test(options: &TestPluginOptions, builtins: &'static [Builtin], output: &
     }
     let input = project.sources.path("test/input.jsonl");
     let expected = project.sources.path("test/expected.jsonl");
-    let mut records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
+    let mut records = read_records(&input)?;
     let schemas = schema_files::encode_input(&project, &mut records)?;
     let mut pipeline = attach(&project, schemas.as_ref())?;
     let outcome = pipeline.run(&records, false)?;
@@ -108,7 +108,7 @@ pub fn test(options: &TestPluginOptions, builtins: &'static [Builtin], output: &
 /// `millrace plugin test --chain`
 fn test_chain(project: &Project, updates: bool, output: &mut Output) -> Result<(), CliError> {
     let [input, expected] = ["test/chain/input.jsonl", "test/chain/expected.jsonl"].map(|it| project.sources.path(it));
-    let records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
+    let records = read_records(&input)?;
     let mut chain = ProjectChain::start(project, output)?;
     chain.left_out.iter().for_each(|note| output.note(format!("note: {note}")));
     let mut results = chain.run(&records)?;
@@ -135,8 +135,7 @@ fn test_query(
     let expected = file.sample("expected.jsonl");
     let advice =
         r#"write a record in each line, such as {"topic": "orders", "value": "{\"id\": 1}", "timestamp": 1000}"#;
-    let mut results =
-        test.run(&read(&input, |line| serde_json::from_str(line)).map_err(|error| error.next(advice))?)?;
+    let mut results = test.run(&read_records(&input).map_err(|error| error.next(advice))?)?;
     exceptions::show(&exceptions::take(&mut results), |at| format!("{}:{}", input.display(), at + 1), output);
     test.take_absent_fields().iter().for_each(|field| warn_of_absent_field(field, output));
     conclude(&results, (&input, &expected), test.cost, &test.left_out, options.update, output)
@@ -168,7 +167,7 @@ fn test_connector(
         let (results, memory) = if connector.is_source() {
             connector.poll().await?
         } else {
-            let records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
+            let records = read_records(&input)?;
             connector.put(&records, project.topic().unwrap_or("test")).await?
         };
         conclude(&results, (&input, &expected), (began.elapsed(), memory), &left_out, options.update, output)

@@ -11,6 +11,7 @@ use crate::query_inputs::SampleTopic;
 use crate::records::JsonRecord;
 use crate::results::as_one;
 use crate::shadow::image_with;
+use itertools::Itertools as _;
 use millrace_api::bundle::Bundle;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::progress::progress;
@@ -108,7 +109,7 @@ impl LocalTopicQuery {
             None => self.inputs.first_key_value().filter(|_| self.inputs.len() == 1),
         };
         let (name, topic) = found.ok_or_else(|| {
-            let names = Vec::from_iter(self.inputs.keys().cloned()).join(", ");
+            let names = self.inputs.keys().join(", ");
             CliError::new(format!("record {line} names no topic that the query reads"))
                 .next(format!("give it a \"topic\" among {names}"))
         })?;

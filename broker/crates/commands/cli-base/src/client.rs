@@ -274,11 +274,10 @@ impl Client {
         } else if let Some(credentials) = &self.credentials {
             request = request.header("authorization", wait_for(credentials.authorization())?.map_err(CliError::new)?);
         }
-        let wrong = |error: &dyn std::fmt::Display| {
+        request.body(body).map_err(|error| {
             CliError::new(format!("{} is not the address of an HTTP port: {error}", self.url.address))
                 .next("name the broker's HTTP port with --broker HOST:PORT")
-        };
-        request.body(body).map_err(|error| wrong(&error))
+        })
     }
 
     /// Returns the error for a response whose status is not a success.
@@ -387,11 +386,9 @@ fn refused(status: StatusCode, bytes: &[u8]) -> CliError {
             (kind == ErrorKind::Unavailable).then(|| "check the nodes with `millrace cluster status`".to_owned());
         return CliError { kind: Some(kind), next, ..CliError::new(message) };
     }
-    serde_json::from_slice::<ErrorAnswer>(bytes).map_or_else(
-        |_| {
-            let text: String = String::from_utf8_lossy(bytes).chars().take(300).collect();
-            CliError::new(format!("the broker answers {status}: {}", text.trim()))
-        },
-        CliError::from,
-    )
+    if let Some(answer) = error_answer(bytes) {
+        return answer.into();
+    }
+    let text: String = String::from_utf8_lossy(bytes).chars().take(300).collect();
+    CliError::new(format!("the broker answers {status}: {}", text.trim()))
 }

@@ -9,19 +9,14 @@ use tokio_rustls::TlsConnector;
 
 /// Returns a client of the port at `host:port`.
 pub fn client(address: String, tls: Option<millrace_tls::Client>) -> io::Result<BlockingClient> {
-    // `millrace_tls::Client::connect` turns the errors of rustls into text, and a command chooses its advice by them.
-    let tls = tls.map(|client| TlsConnector::from(client.config()));
-    BlockingClient::new(move || Box::pin(dial(address.clone(), tls.clone())))
+    BlockingClient::new(move || Box::pin(stream(address.clone(), tls.clone())))
 }
 
 /// Opens one stream to that port.
 pub async fn stream(address: String, tls: Option<millrace_tls::Client>) -> io::Result<Box<dyn Stream>> {
-    dial(address, tls.map(|client| TlsConnector::from(client.config()))).await
-}
-
-async fn dial(address: String, tls: Option<TlsConnector>) -> io::Result<Box<dyn Stream>> {
     let stream = TcpDial.dial(&address).await?;
     let Some(tls) = tls else { return Ok(Box::new(stream)) };
     let name = ServerName::try_from(host_of(&address).to_owned()).map_err(io::Error::other)?;
-    Ok(Box::new(tls.connect(name, stream).await?))
+    // `millrace_tls::Client::connect` turns the errors of rustls into text, and a command chooses its advice by them.
+    Ok(Box::new(TlsConnector::from(tls.config()).connect(name, stream).await?))
 }

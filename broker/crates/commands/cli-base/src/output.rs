@@ -147,6 +147,11 @@ impl Output {
         let _ = writeln!(self.err, "{}", for_terminal(text.to_string().as_bytes(), self.colour_err));
     }
 
+    /// Writes a warning to stderr, on one line.
+    pub fn warn(&mut self, text: &str) {
+        self.note(format!("warning: {}", printable(text)));
+    }
+
     /// Adds a colour to a text for stdout.
     pub fn paint(&self, paint: Paint, text: impl fmt::Display) -> String {
         coloured(self.colour_out, paint, &text.to_string())
@@ -274,7 +279,8 @@ pub fn to_json(value: &impl Serialize) -> Result<Vec<u8>, CliError> {
 }
 
 /// Lays out compact JSON as `serde_json::to_string_pretty` does, which would compile a second serializer for each type.
-fn indented(compact: &str) -> String {
+/// Its keys keep their order and its numbers their digits, so a schema stays the same for a registry.
+pub fn indented(compact: &str) -> String {
     let mut text = String::with_capacity(compact.len() * 2);
     let mut depth = 0_usize;
     let mut is_in_string = false;
@@ -284,6 +290,11 @@ fn indented(compact: &str) -> String {
         text.extend(std::iter::repeat_n("  ", depth));
     };
     while let Some(char) = chars.next() {
+        // JSON allows some control characters in strings, and a terminal does not.
+        if is_in_string && char.is_control() {
+            text.push_str(&format!("\\u{:04x}", u32::from(char)));
+            continue;
+        }
         if !is_in_string && matches!(char, ']' | '}') {
             depth = depth.saturating_sub(1);
             break_line(&mut text, depth);
@@ -291,7 +302,7 @@ fn indented(compact: &str) -> String {
         text.push(char);
         match char {
             '"' => is_in_string = !is_in_string,
-            '\\' => text.extend(chars.next()),
+            '\\' if is_in_string => text.extend(chars.next()),
             _ if is_in_string => {}
             ':' => text.push(' '),
             ',' => break_line(&mut text, depth),

@@ -2,7 +2,7 @@
 
 use crate::client::{Client, Connection};
 use crate::error::CliError;
-use crate::output::{Output, Paint, counted, printable};
+use crate::output::{Output, Paint, counted, joined, printable};
 use millrace_api::{ErrorKind, ProblemsAnswer};
 use millrace_config::units::show_age;
 use millrace_metadata::topic_of_file;
@@ -42,8 +42,8 @@ pub fn show(problems: &[Problem], output: &mut Output) {
     let now = SystemClock::default().now().get();
     for problem in problems.iter().take(MOST_SHOWN) {
         let (code, subject) = (output.paint(Paint::Red, printable(&problem.code)), printable(&problem.subject));
-        let nodes: Vec<_> = problem.nodes.iter().map(ToString::to_string).collect();
-        let nodes = if nodes.is_empty() { String::new() } else { format!(", seen on node {}", nodes.join(", ")) };
+        let nodes = joined(&problem.nodes, ", ");
+        let nodes = if nodes.is_empty() { String::new() } else { format!(", seen on node {nodes}") };
         output.line(format!("\n{code}: {subject} (since {}{nodes})", show_age(now.saturating_sub(problem.since))));
         output.line(format!("  {}", printable(&problem.cause)));
         output.line(format!("  {} {}", output.paint(Paint::Bold, "next:"), printable(&problem.next_step)));

@@ -57,9 +57,14 @@ pub fn topics_of_file(name: &str, connection: &Connection) -> Result<Vec<TopicIn
     topics.retain(|topic| topic_of_file(&topic.name) == topic_of_file(name));
     topics.shared_sort_by_key(|topic| topic.name != name);
     if topics.first().is_none_or(|topic| topic.name != name) {
-        return Err(CliError::not_found(format!("there is no topic {name}")).next("list topics with `millrace topics`"));
+        return Err(no_topic(name));
     }
     Ok(topics)
+}
+
+/// Returns the error for a topic that the cluster does not list.
+pub fn no_topic(name: &str) -> CliError {
+    CliError::not_found(format!("there is no topic {name}")).next("list topics with `millrace topics`")
 }
 
 /// Returns the name of a topic, and then those of its internal topics.

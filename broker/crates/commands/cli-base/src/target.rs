@@ -107,8 +107,8 @@ impl Target {
 
     /// Returns the security of connections to Kafka ports.
     pub fn kafka_security(&self) -> Result<Security, CliError> {
-        let Some((_, file)) = &self.file else { return Ok(Security::none(Arc::new(TcpDial))) };
-        Security::new(&file.security, seams()).map_err(CliError::new)
+        let Some(security) = self.security() else { return Ok(Security::none(Arc::new(TcpDial))) };
+        Security::new(security, seams()).map_err(CliError::new)
     }
 
     /// Returns the TLS client for the HTTP port, if that has TLS.
@@ -125,8 +125,8 @@ impl Target {
 
     /// Returns the credentials for the HTTP port. A token file takes their place.
     pub fn http_credentials(&self) -> Result<Option<Credentials>, CliError> {
-        let (url, security) = (self.http()?, self.file.as_ref().map(|(_, file)| &file.security));
-        let Some((security, login)) = security.and_then(|it| Some((it, it.login.as_ref()?))) else { return Ok(None) };
+        let url = self.http()?;
+        let Some(security @ ClientSecurity { login: Some(login), .. }) = self.security() else { return Ok(None) };
         if self.token_file.is_some() {
             return Ok(None);
         }

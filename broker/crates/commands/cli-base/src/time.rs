@@ -1,7 +1,7 @@
 //! Reads the times in arguments. They include all forms in which `consume` and the console show a timestamp.
 
 use millrace_config::units;
-use millrace_model::{Clock, SystemClock};
+use millrace_model::{Clock, SystemClock, millis};
 use std::time::Duration;
 
 /// Returns the duration in `15m` or `1.5 h ago`.
@@ -11,8 +11,6 @@ pub fn age(text: &str) -> Option<Duration> {
 
 /// Returns the milliseconds since 1970 of an age or a date.
 pub fn moment(text: &str) -> Option<i64> {
-    let ago = |age: Duration| {
-        SystemClock::default().now().get().saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX))
-    };
+    let ago = |age: Duration| SystemClock::default().now().get().saturating_sub(millis(age));
     age(text).map(ago).or_else(|| units::timestamp(text))
 }

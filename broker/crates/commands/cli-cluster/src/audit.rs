@@ -1,6 +1,7 @@
 //! `millrace audit`: the logins, refusals and changes that all nodes have recorded.
 
 use clap::Args;
+use itertools::Itertools as _;
 use millrace_audit::{AuditRecord, EventDetails, EventKind};
 use millrace_cli_base::client::KafkaConnection;
 use millrace_cli_base::error::CliError;
@@ -113,7 +114,7 @@ fn shown(record: &AuditRecord, json: bool, output: &Output) -> String {
         (record.count > 1 || omitted.is_some()).then(|| format!("×{}", record.count)),
         omitted.as_ref().map(|why| format!("(without details: {why})")),
     ];
-    let (time, words) = (units::date_text(record.time_ms), Vec::from_iter(words.into_iter().flatten()).join(" "));
+    let (time, words) = (units::date_text(record.time_ms), words.into_iter().flatten().join(" "));
     let text = printable(&format!("{time} node {} {:12} {words}", record.node, event.name()));
     match event {
         EventKind::FailedLogin | EventKind::Refusal => output.paint(Paint::Yellow, text) + "\n",

@@ -113,14 +113,16 @@ pub fn apply(options: &ApplyOptions, output: &mut Output) -> Result<(), CliError
 fn notes(answer: &PlanAnswer, from: &[PathBuf], output: &mut Output) {
     answer.warnings.iter().for_each(|warning| output.note(format!("warning: {warning}")));
     // Single files are not expected to describe all topics.
-    let shown: &[String] = if from.iter().any(|path| path.is_dir()) { &answer.unnamed } else { &[] };
-    if !shown.is_empty() {
+    if !from.iter().any(|path| path.is_dir()) {
+        return;
+    }
+    if !answer.unnamed.is_empty() {
         output.note(format!(
             "note: these topics have no file and keep their plugins: {}. To remove the plugins, apply a file without [[plugin]] and query",
-            shown.join(", ")
+            answer.unnamed.join(", ")
         ));
     }
-    if from.iter().any(|path| path.is_dir()) && !answer.unnamed_access.is_empty() {
+    if !answer.unnamed_access.is_empty() {
         output.note(format!(
             "warning: these have no file here and KEEP their passwords, rights and quotas: {}. To revoke them, use \
              `millrace user remove`, `acl remove --all` or `quota remove`",

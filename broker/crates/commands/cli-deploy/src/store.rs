@@ -115,16 +115,12 @@ pub fn delete_plugin(options: &DeletePluginOptions, output: &mut Output) -> Resu
     millrace_files::topic::check_plugin_name(name).map_err(CliError::new)?;
     let client = Client::new(&options.connection)?;
     client.order("DELETE", &format!("/v1/plugins/{name}/{version}"), None).map_err(|error| {
-        match topics_of(&client, name, version) {
-            // Those that are part of Millrace can never be deleted.
-            topics if topics.is_empty() || error.error.contains("part of Millrace") => error,
-            topics => {
-                let topics = topics.join(", ");
-                error.next(format!(
-                    "remove its [[plugin]] from the topic file and apply it; it is attached to: {topics}"
-                ))
-            }
+        let topics = topics_of(&client, name, version).join(", ");
+        // Those that are part of Millrace can never be deleted.
+        if topics.is_empty() || error.error.contains("part of Millrace") {
+            return error;
         }
+        error.next(format!("remove its [[plugin]] from the topic file and apply it; it is attached to: {topics}"))
     })?;
     output.result(options.connection.json, &serde_json::json!({"deleted": plugin}), format!("deleted {plugin}"))
 }

@@ -15,7 +15,7 @@ use millrace_cli_base::output::{MOST_LISTED, Output, Paint, counted};
 use millrace_cli_base::time::age;
 use millrace_client::ClientError;
 use millrace_config::units::timestamp;
-use millrace_model::{Clock, IntoOrdered as _, Offset, SystemClock};
+use millrace_model::{Clock, IntoOrdered as _, Offset, SystemClock, millis};
 use millrace_protocol::ErrorCode;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
@@ -376,8 +376,7 @@ async fn start(
         }
         Some(StartOffset::Last(count)) => last(kafka, &options.topic, count, (&first, ends), output).await?,
         Some(StartOffset::Ago(time)) => {
-            let ago = i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
-            let since = SystemClock::default().now().plus_ms(-ago).get().max(0);
+            let since = SystemClock::default().now().plus_ms(-millis(time)).get().max(0);
             kafka.offsets_at(&options.topic, &partitions, since).await?
         }
         Some(StartOffset::Time(time)) => kafka.offsets_at(&options.topic, &partitions, time).await?,

@@ -15,7 +15,7 @@ use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
 use millrace_model::delivery::{DELIVER_AT, EXPIRES_AT};
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Batch, Clock, SystemClock, Timestamp, partition_of_key};
+use millrace_model::{Batch, Clock, SystemClock, Timestamp, millis, partition_of_key};
 use millrace_protocol::ErrorCode;
 use millrace_schema::Part;
 use serde_json::json;
@@ -87,10 +87,8 @@ pub struct ProduceOptions {
 impl ProduceOptions {
     /// Returns the headers with the times of delivery and expiry for the records that are sent now.
     fn times(&self, now: Timestamp) -> Vec<(String, String)> {
-        let after =
-            |start: Timestamp, time: Duration| start.plus_ms(i64::try_from(time.as_millis()).unwrap_or(i64::MAX));
-        let due = self.delay.map(|delay| after(now, delay));
-        let expiry = self.expire_after.map(|age| after(due.unwrap_or(now), age));
+        let due = self.delay.map(|delay| now.plus_ms(millis(delay)));
+        let expiry = self.expire_after.map(|age| due.unwrap_or(now).plus_ms(millis(age)));
         let both = [(DELIVER_AT, due), (EXPIRES_AT, expiry)].into_iter();
         both.filter_map(|(name, time)| Some((name.to_owned(), time?.get().to_string()))).collect()
     }
@@ -141,7 +139,7 @@ pub fn run(options: &ProduceOptions, output: &mut Output) -> Result<(), CliError
                 producer.send(records).await?;
             }
         }
-        let Producer { sent, .. } = producer;
+        let sent = producer.sent;
         if options.connection.http.json {
             return output.json(&json!({"topic": options.topic, "records": sent}));
         }

@@ -1,6 +1,7 @@
 //! `millrace transaction`: the transactions of producers, and the notes of other commands about open ones.
 
 use clap::{Args, Subcommand};
+use itertools::Itertools as _;
 use millrace_api::{AbortAnswer, AbortRequest, OpenTransaction, TransactionInfo};
 use millrace_cli_base::client::{Client, Connection, KafkaConnection};
 use millrace_cli_base::error::CliError;
@@ -82,7 +83,7 @@ fn list(connection: &Connection, output: &mut Output) -> Result<(), CliError> {
         return output.json(&all);
     }
     let rows = all.into_iter().map(|it| {
-        let topics = Vec::from_iter(BTreeSet::from_iter(it.partitions.iter().map(|it| it.topic.as_str()))).join(", ");
+        let topics = it.partitions.iter().map(|it| it.topic.as_str()).sorted().dedup().join(", ");
         vec![cell(it.id), it.producer_id.to_string(), it.state, cell(it.age_ms.map(show_age)), cell(it.client), topics]
     });
     output.table(&["transaction", "producer", "state", "age", "client", "topics"], rows);

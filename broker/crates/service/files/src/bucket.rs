@@ -14,7 +14,7 @@
 use crate::NodeOptions;
 use crate::document::Section;
 use crate::environment::Environment;
-use crate::node::with_secrets;
+use crate::node::{NEEDS_REFERENCE, with_secrets};
 use millrace_config::bucket::{
     BucketOptions, CloudOptions, CloudUrl, Credentials, KEY_ADVICE, Location, Provider, ReadReplicaOptions,
     StoreOptions, WORKLOAD_VARIABLES, check_key, virtual_host,
@@ -68,8 +68,7 @@ pub(crate) fn read(
 ) -> Option<BucketOptions> {
     let mut table = Table { section, base, environment, private_files: Vec::new(), private_variables: Vec::new() };
     let options = table.options();
-    *connectors = std::mem::take(connectors).without(table.private_files).without_variables(table.private_variables);
-    table.section.finish();
+    table.finish(connectors);
     options
 }
 
@@ -82,11 +81,8 @@ pub(crate) fn read_replicas(
     let mut all = Vec::new();
     for section in root.tables("read-replica") {
         let mut table = Table { section, base, environment, private_files: Vec::new(), private_variables: Vec::new() };
-        let options = table.read_replica(&all);
-        all.extend(options);
-        *connectors =
-            std::mem::take(connectors).without(table.private_files).without_variables(table.private_variables);
-        table.section.finish();
+        all.extend(table.read_replica(&all));
+        table.finish(connectors);
     }
     all
 }
@@ -150,6 +146,11 @@ fn endpoint(text: &str) -> Result<HttpUrl, String> {
 }
 
 impl Table<'_, '_, '_> {
+    fn finish(self, connectors: &mut ConnectorPolicy) {
+        *connectors = std::mem::take(connectors).without(self.private_files).without_variables(self.private_variables);
+        self.section.finish();
+    }
+
     fn options(&mut self) -> Option<BucketOptions> {
         self.section.require("url", format!("missing: {URLS}"));
         self.section.require("key", format!("missing: it encrypts the metadata in the bucket; {KEY_ADVICE}"));
@@ -176,7 +177,7 @@ impl Table<'_, '_, '_> {
     fn read_replica(&mut self, others: &[ReadReplicaOptions]) -> Option<ReadReplicaOptions> {
         self.section.require("url", format!("missing: {URLS}"));
         self.section.require("topics", "missing: list the topics of the other cluster that this one serves");
-        if !self.section.flag("raw-records").is_some_and(|flag| flag.value) {
+        if !self.section.is_on("raw-records") {
             self.section.complain_of_table(
                 "a read replica serves records as they are stored, also the fields that the ACLs and views of the other \
                  cluster hide; protect it in this cluster, and confirm that with raw-records = true",
@@ -247,7 +248,7 @@ impl Table<'_, '_, '_> {
             Provider::Google => (&[], &[], &[]),
         };
         let endpoint = self.setting("endpoint", endpoints, endpoint);
-        let allows_plaintext = self.section.flag("allow-plaintext").is_some_and(|flag| flag.value);
+        let allows_plaintext = self.section.is_on("allow-plaintext");
         let proxy = self.proxy();
         let is_local = |url: &HttpUrl| url.address.is_loopback() && proxy.iter().all(|it| it.address.is_loopback());
         if let Some(url) = endpoint.as_ref().filter(|it| !it.has_tls && !is_local(it) && !allows_plaintext) {
@@ -255,7 +256,7 @@ impl Table<'_, '_, '_> {
             self.section.complain("endpoint", reason);
         }
         // Amazon's own endpoint gets the bucket in the host anyway.
-        let is_virtual_host = self.section.flag("virtual-host").is_some_and(|flag| flag.value);
+        let is_virtual_host = self.section.is_on("virtual-host");
         if is_virtual_host
             && let Some(endpoint) = &endpoint
             && let Err(reason) = virtual_host(endpoint, &url.bucket)
@@ -290,7 +291,7 @@ impl Table<'_, '_, '_> {
 
     fn credentials(&mut self, provider: Provider) -> Option<Credentials> {
         let written = CREDENTIALS.into_iter().find(|&(key, all)| all.contains(&provider) && self.section.has(key));
-        let has_identity = self.section.flag("workload-identity").is_some_and(|flag| flag.value);
+        let has_identity = self.section.is_on("workload-identity");
         match written {
             Some((key, _)) if has_identity => {
                 self.section.complain(key, "cannot be combined with workload-identity = true; remove one of them");
@@ -427,7 +428,7 @@ impl Table<'_, '_, '_> {
         } else if is_variable {
             Ok(text.value)
         } else {
-            Err("must refer to its secret: write ${env:NAME}, ${file:PATH} or ${file:PATH:KEY}".to_owned())
+            Err(NEEDS_REFERENCE.to_owned())
         };
         // A secret must be the same whether it comes from a variable or from a file, which loses its line break.
         secret.and_then(|secret| parse(secret.trim())).map_err(|reason| self.section.complain(key, reason)).ok()

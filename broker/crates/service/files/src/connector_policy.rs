@@ -13,7 +13,7 @@ pub(crate) fn read(section: Section<'_, '_>) -> ConnectorPolicy {
     policy.write = list(&section, "write", absolute_path);
     policy.env = list(&section, "env", |name| Ok(name.to_owned()));
     policy.secrets = list(&section, "secrets", absolute_path);
-    policy.workload_identity = section.flag("workload-identity").is_some_and(|it| it.value);
+    policy.workload_identity = section.is_on("workload-identity");
     section.finish();
     policy
 }

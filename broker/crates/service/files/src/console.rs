@@ -8,14 +8,14 @@
 //! ```
 
 use crate::document::{Located, Section};
-use crate::node::with_secrets;
+use crate::node::referenced_secret;
+use itertools::Itertools as _;
 use millrace_config::Problem;
 use millrace_config::client::HttpUrl;
 use millrace_config::console::{ConsoleSettings, OidcClient};
 use millrace_config::kafka_keys::{KeySource, Mechanism, ProviderAccess};
 use millrace_config::listeners::Port;
 use millrace_metadata::security::Hidden;
-use millrace_secrets::has_references;
 
 /// The table before it is compared with the HTTP port.
 #[derive(Debug, Default)]
@@ -33,10 +33,7 @@ impl ConsoleTable {
         let origins = listed.filter_map(|text| origin(&text).map_err(|it| section.complain("origins", it)).ok());
         let origins = origins.collect();
         let client_id = section.text("client-id");
-        let secret = section.parsed("client-secret", |text| match has_references(text) {
-            true => with_secrets(text),
-            false => Err("must refer to its secret: write ${env:NAME}, ${file:PATH} or ${file:PATH:KEY}".to_owned()),
-        });
+        let secret = section.parsed("client-secret", referenced_secret);
         let scopes = section.texts("scopes").map(|scopes| scopes.value);
         let audience = section.text("audience").map(|text| text.value);
         if secret.is_some() || scopes.is_some() || audience.is_some() {
@@ -52,8 +49,8 @@ impl ConsoleTable {
         };
         let (discovery, access) = provider(http).map_err(|reason| place.problem(reason))?;
         let further = self.scopes.unwrap_or_else(|| vec!["profile".to_owned()]);
-        let scopes = ["openid"].into_iter().chain(further.iter().map(String::as_str).filter(|it| *it != "openid"));
-        let scopes = Vec::from_iter(scopes).join(" ");
+        let further = further.iter().map(String::as_str).filter(|it| *it != "openid");
+        let scopes = ["openid"].into_iter().chain(further).join(" ");
         let client = OidcClient { id, secret: self.secret, scopes, audience: self.audience, discovery, access };
         Ok(ConsoleSettings { origins: self.origins, oidc: Some(client) })
     }

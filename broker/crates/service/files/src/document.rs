@@ -10,6 +10,7 @@ use super::environment::Variable;
 use super::query::SqlText;
 use millrace_config::suggest::nearest;
 use millrace_config::{FileLocation, Problem};
+use millrace_model::IntoOrdered as _;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use toml::de::{DeTable, DeValue};
@@ -39,6 +40,11 @@ pub struct Located<T> {
     pub value: T,
     /// Its place.
     pub place: FileLocation,
+}
+
+/// Returns the texts of some configs by their names.
+pub fn without_places(configs: &BTreeMap<String, Located<String>>) -> BTreeMap<String, String> {
+    configs.iter().map(|(name, text)| (name.clone(), text.value.clone())).into_map()
 }
 
 /// A TOML file and the problems found in it.
@@ -171,6 +177,11 @@ impl<'s, 'a> Section<'s, 'a> {
     /// Returns true if the key exists.
     pub fn has(&self, key: &'static str) -> bool {
         self.get(key).is_some()
+    }
+
+    /// Reads `true` or `false`. A missing key counts as `false`.
+    pub fn is_on(&self, key: &'static str) -> bool {
+        self.flag(key).is_some_and(|flag| flag.value)
     }
 
     /// Returns true if the key has the value `false`. Another type is no problem.
@@ -311,13 +322,11 @@ impl<'s, 'a> Section<'s, 'a> {
     /// Reads a table inside this table.
     pub fn table(&self, key: &'static str) -> Option<Section<'s, 'a>> {
         let (line, value) = self.get(key)?;
-        match value.as_table() {
-            Some(table) => Some(self.child(self.join(key), line, table)),
-            None => {
-                self.complain(key, format!("expected a table, found {}", described(value)));
-                None
-            }
-        }
+        let Some(table) = value.as_table() else {
+            self.complain(key, format!("expected a table, found {}", described(value)));
+            return None;
+        };
+        Some(self.child(self.join(key), line, table))
     }
 
     /// Reads and finishes a table inside this table. A missing one counts as empty.
@@ -491,23 +500,25 @@ fn too_deep(text: &str) -> Option<usize> {
 
 /// Returns the string value of a key in a table, even if other parts of the text are not valid TOML.
 pub fn text_at(text: &str, table: &str, key: &str) -> Option<String> {
-    if text.len() > MAX_FILE || too_deep(text).is_some() {
-        return None;
-    }
-    let (root, _) = DeTable::parse_recoverable(text);
-    let value = root.get_ref().get(table)?.get_ref().as_table()?.get(key)?;
+    let root = recovered(text)?;
+    let value = root.get(table)?.get_ref().as_table()?.get(key)?;
     value.get_ref().as_str().map(str::to_owned)
 }
 
 /// Returns true if the text has a table at its top level, even if other parts of it are not valid TOML.
 pub fn has_table(text: &str, table: &str) -> bool {
-    let is_readable = text.len() <= MAX_FILE && too_deep(text).is_none();
-    is_readable && DeTable::parse_recoverable(text).0.get_ref().get(table).is_some_and(|it| it.get_ref().is_table())
+    recovered(text).is_some_and(|root| root.get(table).is_some_and(|it| it.get_ref().is_table()))
 }
 
 /// Like [`has_table`], for a value of any type.
 pub fn has_key(text: &str, key: &str) -> bool {
-    text.len() <= MAX_FILE && too_deep(text).is_none() && DeTable::parse_recoverable(text).0.get_ref().contains_key(key)
+    recovered(text).is_some_and(|root| root.contains_key(key))
+}
+
+/// Returns the parts of a text that are valid TOML, unless it is too large or too deep.
+fn recovered(text: &str) -> Option<DeTable<'_>> {
+    let is_readable = text.len() <= MAX_FILE && too_deep(text).is_none();
+    is_readable.then(|| DeTable::parse_recoverable(text).0.into_inner())
 }
 
 fn integer(value: &DeValue<'_>) -> Option<i64> {

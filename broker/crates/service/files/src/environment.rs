@@ -4,7 +4,7 @@
 //! `[config]`. A variable replaces its key in the parsed file, so both pass the same checks.
 
 use millrace_config::FileLocation;
-use millrace_config::kafka_keys::broker_key;
+use millrace_config::kafka_keys::{broker_key, list_items};
 use millrace_metadata::security::Hidden;
 use std::collections::BTreeMap;
 use toml::Spanned;
@@ -173,8 +173,7 @@ impl Variable {
         match self.syntax {
             Syntax::Text => whole,
             Syntax::List => {
-                let items = self.text.split(',').map(str::trim).filter(|item| !item.is_empty());
-                DeValue::Array(items.map(|item| unplaced(DeValue::String(item.into()))).collect())
+                DeValue::Array(list_items(&self.text).map(|item| unplaced(DeValue::String(item.into()))).collect())
             }
             // A text in the place of a number gets the error that it gets in a file.
             Syntax::Literal if self.text.contains(['[', '{']) => whole,

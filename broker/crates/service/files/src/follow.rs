@@ -148,8 +148,7 @@ pub(super) fn read(section: &Section<'_, '_>, has_next: bool) -> Option<FollowOp
         section.complain("name", reason);
     }
     let (state, table) = (size(section, "state"), read_table(section));
-    let (keep, rate, standby) =
-        (section.flag("keep"), section.count("rate"), section.flag("standby").is_some_and(|it| it.value));
+    let (keep, rate, standby) = (section.flag("keep"), section.count("rate"), section.is_on("standby"));
     if standby && !section.has("state") {
         section.complain("standby", "a standby is a copy of the state, so it is for plugins with state");
     }
@@ -172,7 +171,7 @@ pub(super) fn read(section: &Section<'_, '_>, has_next: bool) -> Option<FollowOp
         rate,
         standby,
         time,
-        retracts: section.flag("retract").is_some_and(|it| it.value),
+        retracts: section.is_on("retract"),
     })
 }
 

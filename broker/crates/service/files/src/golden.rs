@@ -2,6 +2,7 @@
 //! `MILLRACE_BLESS=1` writes the current results into these files. Review them before committing.
 
 use super::{NodeOptions, Overrides, TopicFile};
+use itertools::Itertools as _;
 use std::path::{Path, PathBuf};
 
 fn cases(kind: &str) -> Vec<(String, String, PathBuf)> {
@@ -62,7 +63,7 @@ fn every_node_file_is_accepted_or_refused_in_the_words_of_its_golden_file() {
                 format!(
                     "accepted: node {}, {}, http {}, data in {}{}",
                     options.node_id,
-                    Vec::from_iter(options.ports.clients.iter().map(listener)).join("; "),
+                    options.ports.clients.iter().map(listener).join("; "),
                     options.http,
                     options.data_dir.display(),
                     cluster.unwrap_or_default()

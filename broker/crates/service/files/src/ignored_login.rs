@@ -7,7 +7,7 @@
 use crate::{Located, NodeOptions};
 use millrace_config::Problem;
 use millrace_config::kafka_keys::{ClientAuth, broker_key};
-use millrace_config::listeners::{CLUSTER, HTTP, Port, Protocol, controller_names, protocols};
+use millrace_config::listeners::{CLUSTER, HTTP, Port, Protocol, controller_names, listener_of, protocols};
 use std::collections::BTreeMap;
 
 /// A way to log in.
@@ -64,8 +64,8 @@ fn is_open(port: &Port) -> bool {
 pub(crate) fn find(options: &NodeOptions, keys: &BTreeMap<String, Located<String>>) -> Option<Problem> {
     let map = protocols(&options.keys).ok()?;
     keys.iter().find_map(|(name, Located { value, place })| {
-        let reason = match name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.')) {
-            Some((port, _)) => of_port(options, port, Login::of_key(name, value)?),
+        let reason = match listener_of(name) {
+            Some(port) => of_port(options, port, Login::of_key(name, value)?),
             None => of_listeners(options, &map, name, value),
         };
         reason.map(|reason| place.problem(reason))

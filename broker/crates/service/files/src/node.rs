@@ -30,12 +30,13 @@
 
 use super::cluster::{ClusterTable, Roles};
 use super::console::ConsoleTable;
-use super::document::{Document, Located, MAX_FILE, Section};
+use super::document::{Document, Located, MAX_FILE, Section, without_places};
 use super::environment::Environment;
 use super::follow::StateLimits;
 use super::kafka_file::{self, KafkaFile};
 use super::paths::Paths;
 use super::security::SecurityTable;
+use itertools::Itertools as _;
 use millrace_config::bucket::{BucketOptions, ReadReplicaOptions};
 use millrace_config::console::ConsoleSettings;
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings, KeyError, TIERED_STORAGE};
@@ -60,6 +61,8 @@ pub const DEFAULT_DATA_DIR: &str = "millrace-data";
 const DEFAULT_NODE_ID: i32 = 1;
 /// The default memory limit of all plugin instances together, in bytes.
 const DEFAULT_PLUGIN_MEMORY: u64 = 256 << 20;
+pub(crate) const NEEDS_REFERENCE: &str =
+    "must refer to its secret: write ${env:NAME}, ${file:PATH} or ${file:PATH:KEY}";
 
 /// The options of the command line and the environment. They take precedence over the node file.
 #[derive(Clone, Debug, Default)]
@@ -156,9 +159,7 @@ impl NodeOptions {
         };
         Problems::check(paths.check())?;
         // A file with a password or a key is as private as a key store. Kafka's can also have them in entries without effect.
-        let is_secret = |name| {
-            millrace_config::kafka_keys::broker_key(name).is_some_and(millrace_config::kafka_keys::Key::is_sensitive)
-        };
+        let is_secret = |name| kafka_keys::broker_key(name).is_some_and(kafka_keys::Key::is_sensitive);
         let has_secrets = is_kafkas || options.keys.iter().any(|(name, _)| is_secret(name));
         options.connectors = options.connectors.without(file.filter(|_| has_secrets).map(Path::to_owned));
         Ok(options)
@@ -221,16 +222,14 @@ impl NodeOptions {
         let rack = self.cluster.as_ref().and_then(|cluster| cluster.rack.clone());
         let dirs = std::iter::once(&self.data_dir).chain(&self.further_data_dirs);
         let list = |address: fn(&Listener) -> &HostPort| {
-            let all =
-                self.ports.clients.iter().map(|listener| format!("{}://{}", listener.port.name, address(listener)));
-            all.collect::<Vec<_>>().join(",")
+            self.ports.clients.iter().map(|it| format!("{}://{}", it.port.name, address(it))).join(",")
         };
         let mut configs = [
             ("node.id", self.node_id.to_string()),
             ("broker.id", self.node_id.to_string()),
             ("listeners", list(|listener| &listener.listen)),
             ("advertised.listeners", list(|listener| &listener.advertised)),
-            ("log.dirs", dirs.map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(",")),
+            ("log.dirs", dirs.map(|dir| dir.display().to_string()).join(",")),
             ("log.dir", self.data_dir.display().to_string()),
             ("process.roles", self.roles().name().to_owned()),
         ]
@@ -323,10 +322,8 @@ impl Raw {
             let reason = "cannot be combined with the key \"listeners\" in [config]; remove one of them";
             problems.extend(self.listen.iter().chain(&self.advertised).map(|given| given.place.problem(reason)));
         }
-        let listen_place = place(&self.listen, &whole, "listen");
-        let advertised_place =
-            if self.advertised.is_some() { place(&self.advertised, &whole, "advertised") } else { listen_place };
-        let http_place = place(&self.http, &whole, "http");
+        let advertised_place = place(self.advertised.as_ref().or(self.listen.as_ref()), &whole, "listen");
+        let http_place = place(self.http.as_ref(), &whole, "http");
         let mut address = |given: Option<Located<String>>, default: &str| {
             let (text, place) = match &given {
                 Some(located) => (located.value.as_str(), &located.place),
@@ -355,12 +352,11 @@ impl Raw {
         }
         // A table with a mistake gives no bucket either.
         let lacks_bucket = self.bucket.is_none() && problems.is_empty();
-        let set = self.keys.iter().map(|(name, text)| (name.clone(), text.value.clone())).into_map();
         let mut complain = |error: KeyError| {
             let place = self.keys.get(error.key()).map_or(&whole, |text| &text.place);
             problems.push(place.problem(error.to_string()));
         };
-        let keys = BrokerKeys::new(set).map_err(&mut complain).ok()?;
+        let keys = BrokerKeys::new(without_places(&self.keys)).map_err(&mut complain).ok()?;
         if lacks_bucket && keys.tiered_storage() == Some(true) {
             let reason = format!(
                 "{TIERED_STORAGE} needs a bucket: add the table [bucket], or set MILLRACE_BUCKET_URL and \
@@ -407,7 +403,7 @@ impl Raw {
     }
 }
 
-fn place(given: &Option<Located<String>>, whole: &FileLocation, key: &str) -> FileLocation {
+fn place(given: Option<&Located<String>>, whole: &FileLocation, key: &str) -> FileLocation {
     match given {
         Some(located) => located.place.clone(),
         None => FileLocation { key: key.to_owned(), ..whole.clone() },
@@ -462,28 +458,17 @@ fn kafka_section(section: &Section<'_, '_>, base: &Path) -> (BTreeMap<String, Lo
         if of_files.iter().any(|end| name.ends_with(end)) && !text.value.trim().is_empty() {
             text.value = base.join(text.value.trim()).display().to_string();
         }
-        let option = match name.as_str() {
-            "node.id" | "broker.id" => Some("node-id"),
-            "log.dir" | "log.dirs" => Some("data-dir"),
-            _ => None,
+        let checked = match (name.as_str(), BrokerKeys::check(&name, &text.value)) {
+            ("node.id" | "broker.id", _) => Err("is set by node-id = ... at the top of this file".to_owned()),
+            ("log.dir" | "log.dirs", _) => Err("is set by data-dir = ... at the top of this file".to_owned()),
+            ("process.roles", _) => Err("is set by roles = ... in the table [cluster]".to_owned()),
+            (_, Ok(key)) if key.is_sensitive() => with_secrets(&text.value),
+            (_, Ok(_)) => Ok(text.value),
+            (_, Err(error)) => Err(hint(&name, &error)),
         };
-        if let Some(option) = option {
-            problems.push(text.place.problem(format!("is set by {option} = ... at the top of this file")));
-            continue;
-        }
-        if name == "process.roles" {
-            problems.push(text.place.problem("is set by roles = ... in the table [cluster]"));
-            continue;
-        }
-        match BrokerKeys::check(&name, &text.value) {
-            Ok(key) if key.is_sensitive() => match with_secrets(&text.value) {
-                Ok(value) => drop(keys.insert(name, Located { value, ..text })),
-                Err(reason) => problems.push(text.place.problem(reason)),
-            },
-            Ok(_) => {
-                keys.insert(name, text);
-            }
-            Err(error) => problems.push(text.place.problem(hint(&name, &error))),
+        match checked {
+            Ok(value) => drop(keys.insert(name, Located { value, place: text.place })),
+            Err(reason) => problems.push(text.place.problem(reason)),
         }
     }
     (keys, problems)
@@ -500,6 +485,11 @@ pub(crate) fn with_secrets(text: &str) -> Result<String, String> {
     let mut secrets = Vec::new();
     let text = millrace_secrets::substitute(&ConnectorPolicy::default(), text, &mut secrets)?;
     if secrets.iter().any(String::is_empty) { Err("refers to a secret that is empty".to_owned()) } else { Ok(text) }
+}
+
+/// Like [`with_secrets`], for a value that must not have its secret in clear.
+pub(crate) fn referenced_secret(text: &str) -> Result<String, String> {
+    if millrace_secrets::has_references(text) { with_secrets(text) } else { Err(NEEDS_REFERENCE.to_owned()) }
 }
 
 /// Returns the error, with a suggestion if the name is a misspelled broker config or a topic config.

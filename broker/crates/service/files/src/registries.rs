@@ -12,14 +12,13 @@
 
 use crate::client::ClientFile;
 use crate::document::{Located, Section};
-use crate::node::with_secrets;
+use crate::node::{referenced_secret, with_secrets};
 use millrace_config::client::{ALLOW_PLAINTEXT, SECRET_KEYS, is_security_key, refusal};
 use millrace_config::registries::{BUILT_IN, PREFIX, Registries, RegistrySettings, TOKEN, URL, USER_INFO};
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_metadata::Settings;
 use millrace_model::IntoOrdered as _;
 use millrace_plugin_types::FieldProblem;
-use millrace_secrets::has_references;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -55,7 +54,7 @@ pub(crate) fn read(root: &Section<'_, '_>, base: &Path) -> Registries {
     for section in root.tables("schema-registry") {
         section.require("name", "missing: write name = \"NAME\", by which topics choose this registry");
         let name = section.parsed("name", |name| check_name(&all, name)).map(|name| name.value);
-        let is_default = section.flag("default").is_some_and(|flag| flag.value);
+        let is_default = section.is_on("default");
         if let Some(first) = all.default.as_ref().filter(|_| is_default) {
             section.complain("default", format!("the registry {first} is the default already"));
         }
@@ -105,20 +104,16 @@ pub(crate) fn add_confluent(all: &mut Registries, keys: &BTreeMap<String, Locate
 
 /// Translates a table into the properties of a client.
 fn table(section: &Section<'_, '_>) -> Option<RegistrySettings> {
-    let secret = |text: &str| match has_references(text) {
-        true => with_secrets(text),
-        false => Err("must refer to its secret: write ${env:NAME}, ${file:PATH} or ${file:PATH:KEY}".to_owned()),
-    };
     let mut properties = Settings::new();
     section.require("url", "missing: write the address of the registry, such as https://host:8081");
     let urls = section.one_or_more_texts("url");
-    let (user, password) = (section.text("user"), section.parsed("password", secret));
+    let (user, password) = (section.text("user"), section.parsed("password", referenced_secret));
     if section.has("user") != section.has("password") {
         section.complain("password", "user and password need each other");
     }
     properties
         .extend(user.zip(password).map(|(user, it)| (USER_INFO.to_owned(), format!("{}:{}", user.value, it.value))));
-    properties.extend(section.parsed("token", secret).map(|token| (TOKEN.to_owned(), token.value)));
+    properties.extend(section.parsed("token", referenced_secret).map(|token| (TOKEN.to_owned(), token.value)));
     properties.extend(section.flag("allow-plaintext").map(|flag| (ALLOW_PLAINTEXT.to_owned(), flag.value.to_string())));
     if let Some(tls) = section.table("tls") {
         for (key, Located { value, .. }) in tls.scalars() {
@@ -127,7 +122,7 @@ fn table(section: &Section<'_, '_>) -> Option<RegistrySettings> {
                 None if !key.starts_with("ssl.") || !is_security_key(&key) => {
                     Err("is no ssl. key of Kafka's clients".to_owned())
                 }
-                None if SECRET_KEYS.contains(&key.as_str()) => secret(&value),
+                None if SECRET_KEYS.contains(&key.as_str()) => referenced_secret(&value),
                 None => Ok(value),
             };
             properties.extend(

@@ -15,6 +15,7 @@
 
 use crate::document::{Document, Located, Section, has_key};
 use crate::topic::{SourceFile, TopicFile};
+use itertools::Itertools as _;
 use millrace_config::kafka_keys::{SubjectName, TopicSchemas};
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_metadata::schemas::{Compatibility, DEFAULT_CONTEXT, SchemaReference, SchemaType, qualify, split};
@@ -140,7 +141,7 @@ fn sorted(all: Vec<SchemaFile>) -> Result<Vec<SchemaFile>, Problem> {
         };
         let ready = Vec::from_iter(waiting.iter().filter(|(key, it)| is_ready(key, it)).map(|(key, _)| key.clone()));
         if ready.is_empty() {
-            let subjects = Vec::from_iter(waiting.keys().take(10).map(|(subject, _)| subject.as_str())).join(", ");
+            let subjects = waiting.keys().take(10).map(|(subject, _)| subject.as_str()).join(", ");
             return Err(first
                 .subject
                 .place
@@ -176,7 +177,7 @@ fn table(section: &Section<'_, '_>, topic: Option<&TopicSchemas>) -> Option<Sche
         let levels = Compatibility::ALL.map(|level| level.name().to_lowercase().replace('_', "-")).join(", ");
         Compatibility::named(name).ok_or_else(|| format!("must be one of {levels}"))
     });
-    let normalize = section.flag("normalize").is_some_and(|flag| flag.value);
+    let normalize = section.is_on("normalize");
     let references = section.tables("references").into_iter().filter_map(reference).collect();
     let (version, tags) = (version(section, topic.is_some()), tags(section));
     Some(SchemaFile {

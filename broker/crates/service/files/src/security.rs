@@ -12,6 +12,7 @@
 
 use crate::document::{Located, Section};
 use crate::node::with_secrets;
+use itertools::Itertools as _;
 use millrace_config::kafka_keys::{COMMON_NAME, STANDARD_AUTHORIZER};
 use millrace_config::listeners::{Protocol, Protocols};
 use millrace_secrets::secret_file::read_token;
@@ -52,7 +53,7 @@ impl SecurityTable {
         table.authorizer(&section, has_sasl || logins.certificate);
         table.protocols =
             Protocols { clients: Protocol::with(has_tls, has_sasl), cluster: Protocol::with(has_tls, false) };
-        table.trusted_network = section.flag("trusted-network").is_some_and(|flag| flag.value);
+        table.trusted_network = section.is_on("trusted-network");
         section.finish();
         table
     }
@@ -155,7 +156,7 @@ impl SecurityTable {
             if admins.value.iter().any(|name| name.contains(';') || name.trim().is_empty()) {
                 section.complain("admins", "a name can neither be empty nor have a semicolon");
             }
-            self.imply(section, "admins", "super.users", Vec::from_iter(admins.value.iter().map(principal)).join(";"));
+            self.imply(section, "admins", "super.users", admins.value.iter().map(principal).join(";"));
         }
         let mode = section.text("acls").map(|text| text.value);
         match mode.as_deref().unwrap_or(if has_login { "enforce" } else { "off" }) {

@@ -37,7 +37,7 @@
 use super::access::describes_access;
 use super::config_lines::ConfigLines;
 use super::connector::{ConnectorFile, describes_connector};
-use super::document::{Document, Located, Section};
+use super::document::{Document, Located, Section, without_places};
 use super::follow::{self, FollowOptions};
 use super::iceberg;
 use super::oci::{self, OciReference};
@@ -46,6 +46,7 @@ use super::query::{self, FunctionUse, Query, SqlText, TopicQuery};
 use super::queue::{self, Queue};
 use super::repartition;
 use super::schema_file::{self, SchemaFile, describes_schemas};
+use itertools::Itertools as _;
 use millrace_config::kafka_keys::{Effect, KeyError};
 use millrace_config::suggest::did_you_mean;
 use millrace_config::topic_name::check_topic_name;
@@ -261,7 +262,7 @@ impl TopicFile {
 
     /// Returns the configs without their places.
     pub fn configs(&self) -> BTreeMap<String, String> {
-        self.config.iter().map(|(name, text)| (name.clone(), text.value.clone())).into_map()
+        without_places(&self.config)
     }
 }
 
@@ -374,7 +375,7 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
     }
     let config = topic.table("config").map(|section| configs(&section)).unwrap_or_default();
     let view_of = view_of(root, &topic, &config);
-    let texts = config.iter().map(|(key, text)| (key.clone(), text.value.clone())).into_map();
+    let texts = without_places(&config);
     let settings = kafka_keys::TopicSchemas::of(name.as_ref().map_or("", |name| &name.value), &texts);
     let schemas = schema_file::read(root, Some(&settings));
     if view_of.is_some() && !schemas.is_empty() {
@@ -449,8 +450,7 @@ fn configs(section: &Section<'_, '_>) -> BTreeMap<String, Located<String>> {
         configs.insert(name, text);
     }
     // Two configs that are valid alone can contradict each other.
-    let together = configs.iter().map(|(name, text)| (name.clone(), text.value.clone())).into_map();
-    if let Err(error @ KeyError::Conflict { .. }) = kafka_keys::validate_topic(&together) {
+    if let Err(error @ KeyError::Conflict { .. }) = kafka_keys::validate_topic(&without_places(&configs)) {
         section.complain(error.key(), error.to_string());
     }
     configs
@@ -587,10 +587,7 @@ pub(super) fn component(section: &Section<'_, '_>) -> Option<Located<Component>>
 }
 
 fn registered(text: &str) -> Result<Component, String> {
-    let (name, version) = match text.split_once('@') {
-        Some((name, version)) => (name, Some(version)),
-        None => (text, None),
-    };
+    let (name, version) = text.split_once('@').map_or((text, None), |(name, version)| (name, Some(version)));
     check_plugin_name(name)?;
     if let Some(version) = version.filter(|_| text != PluginReference::iceberg().to_string()) {
         check_plugin_version(version)?;
@@ -653,7 +650,7 @@ pub(super) fn on_fault(section: &Section<'_, '_>, stage: Stage) -> Option<FaultP
     let named = section.text("on-fault")?;
     let policy = policies.iter().find(|policy| policy.name() == named.value);
     if policy.is_none() {
-        let names = policies.iter().map(|policy| policy.name()).collect::<Vec<_>>().join(", ");
+        let names = policies.iter().map(|policy| policy.name()).join(", ");
         section.complain("on-fault", format!("{:?} is not a fault policy at the {stage} stage: {names}", named.value));
     }
     policy.copied()

@@ -1,20 +1,17 @@
 //! The settings of the audit log.
 
-use super::KeyError;
 use super::keys::{BrokerKeys, Values};
+use super::{KeyError, conflict_of, invalid, list_items};
 use millrace_metadata::check_topic_name;
 use std::time::Duration;
 
 /// The config with the topics whose reads are recorded. It belongs to the brokers, so that no right on a topic can change it.
 pub const AUDITED_TOPICS: &str = "audit.read.topics";
 
-fn patterns(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|pattern| !pattern.is_empty())
-}
-
 /// Returns true if a value of [`AUDITED_TOPICS`] has a topic.
 pub fn is_audited(list: &str, topic: &str) -> bool {
-    patterns(list).any(|pattern| pattern.strip_suffix('*').map_or(pattern == topic, |prefix| topic.starts_with(prefix)))
+    list_items(list)
+        .any(|pattern| pattern.strip_suffix('*').map_or(pattern == topic, |prefix| topic.starts_with(prefix)))
 }
 
 /// Refuses a value of [`AUDITED_TOPICS`] with a pattern that no topic can match, such as a regular expression.
@@ -23,9 +20,9 @@ pub(super) fn check_audited(list: &str) -> Result<(), KeyError> {
         Some(prefix) => check_topic_name(&format!("{prefix}x")).is_err() || prefix == ".",
         None => check_topic_name(pattern).is_err(),
     };
-    patterns(list).find(is_wrong).map_or(Ok(()), |pattern| {
-        let reason = "write the names of topics, or prefixes such as payments-*, with commas between them".to_owned();
-        Err(KeyError::Invalid { name: AUDITED_TOPICS.to_owned(), value: format!("{pattern:.300}"), reason })
+    list_items(list).find(is_wrong).map_or(Ok(()), |pattern| {
+        let reason = "write the names of topics, or prefixes such as payments-*, with commas between them";
+        Err(invalid(AUDITED_TOPICS, format!("{pattern:.300}"), reason))
     })
 }
 
@@ -45,10 +42,9 @@ pub struct AuditSettings {
 impl AuditSettings {
     pub(super) fn resolve(keys: &BrokerKeys) -> Result<Self, KeyError> {
         let enabled = keys.get("audit.enable").map(|_| keys.flag("audit.enable")).transpose()?;
-        let has_reads = keys.get(AUDITED_TOPICS).is_some_and(|list| patterns(list).next().is_some());
+        let has_reads = keys.get(AUDITED_TOPICS).is_some_and(|list| list_items(list).next().is_some());
         if has_reads && enabled == Some(false) {
-            let reason = format!("{AUDITED_TOPICS} has no effect with audit.enable=false; remove one of them");
-            return Err(KeyError::Conflict { name: AUDITED_TOPICS.to_owned(), reason });
+            return Err(conflict_of(AUDITED_TOPICS, "has no effect with audit.enable=false; remove one of them"));
         }
         Ok(Self {
             enabled: enabled.or(has_reads.then_some(true)),

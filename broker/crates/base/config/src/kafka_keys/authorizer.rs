@@ -1,7 +1,7 @@
 //! The settings of the authorizer.
 
-use super::KeyError;
 use super::keys::{BrokerKeys, Values};
+use super::{KeyError, invalid};
 use millrace_model::IntoOrdered as _;
 use std::collections::BTreeSet;
 
@@ -40,14 +40,14 @@ impl AuthorizerSettings {
             STANDARD_AUTHORIZER => Enforcement::On,
             other => {
                 let reason = format!("this broker runs no Java classes; its authorizer is {STANDARD_AUTHORIZER}");
-                return Err(KeyError::Invalid { name: CLASS.to_owned(), value: other.to_owned(), reason });
+                return Err(invalid(CLASS, other, reason));
             }
         };
         let listed = keys.text("super.users")?;
         let super_users = listed.split(';').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).into_set();
         if let Some(wrong) = super_users.iter().find(|principal| !principal.contains(':')) {
             let reason = format!("a principal has a type: write User:{wrong}, and separate principals with ;");
-            return Err(KeyError::Invalid { name: "super.users".to_owned(), value: listed, reason });
+            return Err(invalid("super.users", listed, reason));
         }
         Ok(Self { enforcement, super_users, allow_without_acls: keys.flag("allow.everyone.if.no.acl.found")? })
     }

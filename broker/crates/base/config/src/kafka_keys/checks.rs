@@ -2,7 +2,7 @@
 
 use super::keys::{BrokerKeys, Values};
 use super::settings::{OVERRIDES, TopicSettings, overrides};
-use super::{AUDITED_TOPICS, Effect, Key, KeyError, Value, audit, broker_key, group, parse};
+use super::{AUDITED_TOPICS, Effect, Key, KeyError, Value, audit, broker_key, conflict, conflict_of, group, parse};
 use std::collections::BTreeMap;
 
 const PER_ADDRESS: &str = "max.connections.per.ip";
@@ -21,9 +21,8 @@ impl BrokerKeys {
         // The defaults that these keys give to topics must be valid, too.
         TopicSettings::resolve(&empty, &keys)?;
         group::check_broker(&keys)?;
-        if keys.integer(PER_ADDRESS)? == 0 && keys.get(OVERRIDES).is_none_or(|text| text.trim().is_empty()) {
-            let reason = format!("{PER_ADDRESS} can be set to zero only if {OVERRIDES} property is set.");
-            return Err(KeyError::Conflict { name: PER_ADDRESS.to_owned(), reason });
+        if keys.integer(PER_ADDRESS)? == 0 && keys.trimmed(OVERRIDES).is_none() {
+            return Err(conflict_of(PER_ADDRESS, &format!("can be set to zero only if {OVERRIDES} property is set.")));
         }
         Ok(keys)
     }
@@ -36,13 +35,9 @@ impl BrokerKeys {
         let key = broker_key(name).ok_or_else(|| KeyError::UnknownBrokerKey { name: name.to_owned() })?;
         let value = parse(key, text)?;
         if key.effect == Effect::Refused {
-            let reason = format!("{name} is not supported by this broker");
-            return Err(KeyError::Conflict { name: name.to_owned(), reason });
+            return Err(conflict_of(name, "is not supported by this broker"));
         }
-        let refuse = |reason: &str| {
-            let reason = format!("requirement failed: {name} {reason}");
-            Err(KeyError::Conflict { name: name.to_owned(), reason })
-        };
+        let refuse = |rule: &str| Err(conflict(name, format!("requirement failed: {name} {rule}")));
         match (name, value) {
             // Kafka checks these keys more strictly when it starts than their ranges say. Values below −1 mean −1.
             ("log.retention.ms" | "log.retention.minutes" | "log.retention.hours", Value::Int(0)) => {

@@ -1,6 +1,6 @@
 //! `cordoned.log.dirs`: the data directories that get no new replicas (KIP-1066).
 
-use super::BrokerKeys;
+use super::{BrokerKeys, list_items};
 use millrace_metadata::Image;
 use millrace_model::NodeId;
 use std::path::Path;
@@ -15,7 +15,7 @@ pub struct Cordon(Vec<String>);
 impl Cordon {
     /// Parses the config.
     pub fn new(text: &str) -> Self {
-        Self(text.split(',').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect())
+        Self(list_items(text).map(str::to_owned).collect())
     }
 
     /// Returns those that are in force: the broker's dynamic config, or else that of its file.

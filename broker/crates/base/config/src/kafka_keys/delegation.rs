@@ -21,8 +21,7 @@ pub struct DelegationSettings {
 impl DelegationSettings {
     /// Returns `None` if there is no secret.
     pub(super) fn resolve(keys: &BrokerKeys) -> Result<Option<Self>, KeyError> {
-        let secret = keys.get("delegation.token.secret.key").map(str::trim).filter(|it| !it.is_empty());
-        let Some(secret) = secret else { return Ok(None) };
+        let Some(secret) = keys.trimmed("delegation.token.secret.key") else { return Ok(None) };
         Ok(Some(Self {
             secret: Hidden(secret.into()),
             max_lifetime_ms: keys.integer("delegation.token.max.lifetime.ms")?,

@@ -1,7 +1,8 @@
 //! Validation of dynamic broker configs.
 
 use super::settings::OVERRIDES;
-use super::{BrokerKeys, Effect, KeyError, Kind, broker_key, parse};
+use super::{BrokerKeys, Effect, KeyError, Kind, broker_key, conflict, parse};
+use crate::listeners::listener_of;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -18,10 +19,7 @@ fn is_per_broker(name: &str) -> bool {
 /// Fails with the first error, with Kafka's message. Unknown keys fail, too; Kafka accepts them for its own plugins.
 pub fn check_dynamic(keys: &BTreeMap<String, String>, one_broker: bool) -> Result<(), KeyError> {
     let refuse = |names: Vec<&str>, reason: &str| match names.first() {
-        Some(first) => {
-            let reason = format!("{reason}: [{}]", names.join(", "));
-            Err(KeyError::Conflict { name: (*first).to_owned(), reason })
-        }
+        Some(first) => Err(conflict(first, format!("{reason}: [{}]", names.join(", ")))),
         None => Ok(()),
     };
     let named = |wanted: &dyn Fn(&str) -> bool| keys.keys().map(String::as_str).filter(|name| wanted(name)).collect();
@@ -53,7 +51,7 @@ pub fn lost_security<'a>(dynamic: &'a BTreeMap<String, String>, file: &BrokerKey
 /// Returns true if a config would have an effect, and the file gives it another value.
 fn differs(file: &BrokerKeys, name: &str, text: &str) -> bool {
     let Some(key) = broker_key(name) else { return false };
-    let listener = name.strip_prefix("listener.name.").and_then(|rest| rest.split('.').next());
+    let listener = listener_of(name);
     let mut controllers = file.get("controller.listener.names").unwrap_or_default().split(',');
     let is_of_controllers = listener.is_some_and(|own| controllers.any(|it| it.trim().eq_ignore_ascii_case(own)));
     // Of the unsupported keys, only Java classes decide who gets in.

@@ -9,7 +9,7 @@ use super::Kind::{Bool, Int, List, Long, Str};
 use super::Rule::{Any, AtLeast, Between, OffsetReset, OneOf};
 use super::keys::{BrokerKeys, Values, topic_value};
 use super::topic::key;
-use super::{Key, KeyError, Value, broker_key, find, parse};
+use super::{Key, KeyError, Value, broker_key, conflict, conflict_of, find, list_items, parse};
 use millrace_model::delivery::LONGEST_DELAY_MS;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -168,7 +168,7 @@ impl StreamsOptions {
 }
 
 fn items(list: &str) -> Vec<String> {
-    list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+    list_items(list).map(str::to_owned).collect()
 }
 
 /// The settings of a group that Millrace applies.
@@ -217,16 +217,12 @@ pub fn validate_group(configs: &BTreeMap<String, String>, broker: &BrokerKeys) -
     let values = GroupValues { configs, broker };
     let name = "errors.deadletterqueue.topic.name";
     if values.text(name)?.starts_with("__") {
-        return Err(KeyError::Conflict {
-            name: name.to_owned(),
-            reason: format!("{name}: DLQ topic name must not start with '__'"),
-        });
+        return Err(conflict(name, format!("{name}: DLQ topic name must not start with '__'")));
     }
     for kind in ["consumer", "share", "streams"] {
         let (session, heartbeat) = (format!("{kind}.session.timeout.ms"), format!("{kind}.heartbeat.interval.ms"));
         if values.integer(&session)? <= values.integer(&heartbeat)? {
-            let reason = format!("{session} must be greater than {heartbeat}");
-            return Err(KeyError::Conflict { name: session, reason });
+            return Err(conflict_of(&session, &format!("must be greater than {heartbeat}")));
         }
     }
     Ok(())
@@ -263,7 +259,7 @@ fn holds(
         return Ok(());
     }
     let name = if broker.get(one).is_some() { one } else { other };
-    Err(KeyError::Conflict { name: name.to_owned(), reason: format!("{one} must be {how} {other}") })
+    Err(conflict(name, format!("{one} must be {how} {other}")))
 }
 
 /// Checks a group config against the limits in the broker's configs.
@@ -281,7 +277,7 @@ fn bounded(name: &str, number: i64, broker: &BrokerKeys) -> Result<(), KeyError>
         (_, Some(Value::Int(high))) if number > high => format!("less than or equal to {high}"),
         _ => return Ok(()),
     };
-    Err(KeyError::Conflict { name: name.to_owned(), reason: format!("{name} must be {rule}") })
+    Err(conflict_of(name, &format!("must be {rule}")))
 }
 
 #[cfg(test)]

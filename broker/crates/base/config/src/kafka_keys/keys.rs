@@ -1,6 +1,6 @@
 //! The broker configs of a node in their layers, and the value that applies.
 
-use super::{Effect, Key, KeyError, Rule, Value, broker_key, parse};
+use super::{Effect, Key, KeyError, Rule, Value, broker_key, invalid, parse};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -70,8 +70,12 @@ impl BrokerKeys {
 
     /// Returns the value that is set, without the default.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let layers = [&self.broker, &self.cluster, &self.set];
-        layers.into_iter().find_map(|layer| layer.get(name)).map(String::as_str)
+        self.layers().into_iter().find_map(|(_, layer)| layer.get(name)).map(String::as_str)
+    }
+
+    /// Like [`Self::get`], without the blanks around the value. An empty one counts as not set.
+    pub(super) fn trimmed(&self, name: &str) -> Option<&str> {
+        self.get(name).map(str::trim).filter(|text| !text.is_empty())
     }
 
     /// Returns `auto.replica.rebalance.enable`.
@@ -137,7 +141,7 @@ impl BrokerKeys {
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "within the range of the type")]
         let whole = (0.0..9e18).contains(&number).then_some(number as u64);
         match whole {
-            None if number < 0.0 || number.is_nan() => Err(unsuited(name, &number.to_string())),
+            None if number < 0.0 || number.is_nan() => Err(unsuited(name, number)),
             whole => Ok(whole),
         }
     }
@@ -155,7 +159,7 @@ pub(super) trait Values {
     /// Returns an integer that must not be negative.
     fn number<T: TryFrom<i64>>(&self, name: &str) -> Result<T, KeyError> {
         let number = self.integer(name)?;
-        T::try_from(number).ok().filter(|_| number >= 0).ok_or_else(|| unsuited(name, &number.to_string()))
+        T::try_from(number).ok().filter(|_| number >= 0).ok_or_else(|| unsuited(name, number))
     }
 
     fn ms(&self, name: &str) -> Result<Duration, KeyError> {
@@ -165,20 +169,20 @@ pub(super) trait Values {
     /// Returns a time whose unit has `unit_ms` milliseconds.
     fn duration(&self, name: &str, unit_ms: i64) -> Result<Duration, KeyError> {
         let number = self.integer(name)?.saturating_mul(unit_ms);
-        u64::try_from(number).map(Duration::from_millis).map_err(|_| unsuited(name, &number.to_string()))
+        u64::try_from(number).map(Duration::from_millis).map_err(|_| unsuited(name, number))
     }
 
     fn double(&self, name: &str) -> Result<f64, KeyError> {
         match self.required(name)? {
             Value::Double(number) => Ok(number),
-            other => Err(unsuited(name, &other.to_string())),
+            other => Err(unsuited(name, other)),
         }
     }
 
     fn flag(&self, name: &str) -> Result<bool, KeyError> {
         match self.required(name)? {
             Value::Bool(flag) => Ok(flag),
-            other => Err(unsuited(name, &other.to_string())),
+            other => Err(unsuited(name, other)),
         }
     }
 
@@ -226,16 +230,12 @@ fn scaled(value: Value, unit: i64) -> Value {
 pub(super) fn as_integer(name: &str, value: Value) -> Result<i64, KeyError> {
     match value {
         Value::Int(number) => Ok(number),
-        other => Err(unsuited(name, &other.to_string())),
+        other => Err(unsuited(name, other)),
     }
 }
 
 /// The error for a value that has another type than the caller expects. The table of keys and its users then contradict
 /// each other.
-pub(super) fn unsuited(name: &str, value: &str) -> KeyError {
-    KeyError::Invalid {
-        name: name.to_owned(),
-        value: value.to_owned(),
-        reason: "the value has the wrong type".to_owned(),
-    }
+pub(super) fn unsuited(name: &str, value: impl ToString) -> KeyError {
+    invalid(name, value, "the value has the wrong type")
 }

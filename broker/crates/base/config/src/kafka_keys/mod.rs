@@ -65,7 +65,7 @@ pub use tables::{DELETE_SCOPE, TableRules, copies_of, has_typed_keys, may_change
 pub use tiering::{TIERED_STORAGE, validate_tiering};
 pub use tls::{COMMON_NAME, ClientAuth, Store, TlsSettings};
 pub use topic::is_local_key;
-pub use value::{Value, parse};
+pub use value::{Value, list_items, parse};
 
 use std::collections::BTreeMap;
 use thiserror::Error;
@@ -139,6 +139,19 @@ impl KeyError {
             Self::Null { names } => names,
         }
     }
+}
+
+pub(crate) fn conflict(key: &str, reason: impl Into<String>) -> KeyError {
+    KeyError::Conflict { name: key.to_owned(), reason: reason.into() }
+}
+
+/// Like [`conflict`], with a message that begins with the key.
+fn conflict_of(key: &str, predicate: &str) -> KeyError {
+    conflict(key, format!("{key} {predicate}"))
+}
+
+fn invalid(key: &str, value: impl ToString, reason: impl Into<String>) -> KeyError {
+    KeyError::Invalid { name: key.to_owned(), value: value.to_string(), reason: reason.into() }
 }
 
 /// The type of a key's value, with the numbers that DescribeConfigs gives the types.
@@ -308,10 +321,8 @@ pub fn check_length(name: &str, value: &str) -> Result<(), KeyError> {
 pub fn validate_topic(configs: &BTreeMap<String, String>) -> Result<(), KeyError> {
     configs.iter().try_for_each(|(name, value)| check_length(name, value))?;
     // Kafka checks all names before any value.
-    for name in configs.keys() {
-        if topic_key(name).is_none() {
-            return Err(KeyError::UnknownTopicKey { name: name.clone() });
-        }
+    if let Some(name) = configs.keys().find(|name| topic_key(name).is_none()) {
+        return Err(KeyError::UnknownTopicKey { name: name.clone() });
     }
     for (name, text) in configs {
         if let Some(key) = topic_key(name) {

@@ -1,7 +1,7 @@
 //! The `sasl.oauthbearer.*` settings of a port: whose tokens it accepts, and where the keys are that sign them.
 
 use super::keys::Values;
-use super::{BrokerKeys, KeyError, ProviderAccess};
+use super::{BrokerKeys, KeyError, ProviderAccess, conflict_of, list_items};
 use crate::client::HttpUrl;
 use crate::jaas::Jaas;
 use std::fmt;
@@ -43,13 +43,13 @@ impl KeySource {
 
     fn resolve(url: &str, keys: &BrokerKeys, access: &ProviderAccess) -> Result<Self, KeyError> {
         if let Some(path) = url.strip_prefix("file://").or_else(|| url.strip_prefix("file:")) {
-            let wrong = || conflict(URL, "needs the whole path of a file, as in file:///etc/millrace/jwks.json");
+            let wrong = || conflict_of(URL, "needs the whole path of a file, as in file:///etc/millrace/jwks.json");
             return path.starts_with('/').then(|| Self::File(path.into())).ok_or_else(wrong);
         }
-        let url: HttpUrl = url.parse().map_err(|reason| conflict(URL, reason))?;
+        let url: HttpUrl = url.parse().map_err(|reason| conflict_of(URL, reason))?;
         if access.exposes(&url) && !keys.flag(ALLOW_HTTP)? {
             let reason = "has no TLS, so whoever can change the keys on their way can log in as anybody";
-            return Err(conflict(URL, &format!("{reason}; use https, or set {ALLOW_HTTP} = true")));
+            return Err(conflict_of(URL, &format!("{reason}; use https, or set {ALLOW_HTTP} = true")));
         }
         Ok(Self::Url(url))
     }
@@ -94,11 +94,10 @@ pub struct OAuthSettings {
 impl OAuthSettings {
     /// Reads the keys of the mechanism on one port, whose prefixes are already removed.
     pub(super) fn resolve(keys: &BrokerKeys, jaas: &Jaas) -> Result<Self, KeyError> {
-        let list =
-            |text: &str| Vec::from_iter(text.split(',').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned));
+        let list = |text: &str| list_items(text).map(str::to_owned).collect::<Vec<_>>();
         let required = |key: &str, meaning: &str| {
             let text = keys.get(key).map(str::trim).filter(|text| !list(text).is_empty());
-            text.ok_or_else(|| conflict(key, &format!("is missing; set it to {meaning}")))
+            text.ok_or_else(|| conflict_of(key, &format!("is missing; set it to {meaning}")))
         };
         let access = ProviderAccess::resolve(keys, jaas)?;
         let source = KeySource::resolve(required(URL, "the jwks_uri of the identity provider")?, keys, &access)?;
@@ -122,8 +121,4 @@ impl OAuthSettings {
             group_prefix: keys.text("sasl.oauthbearer.groups.prefix")?,
         })
     }
-}
-
-pub(super) fn conflict(key: &str, predicate: &str) -> KeyError {
-    KeyError::Conflict { name: key.to_owned(), reason: format!("{key} {predicate}") }
 }

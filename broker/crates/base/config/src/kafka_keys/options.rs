@@ -1,7 +1,7 @@
 //! The parts of the [`BrokerSettings`](super::BrokerSettings) that the coordinators and the replication get.
 
 use super::keys::{BrokerKeys, Values};
-use super::{GroupSettings, KeyError, Value};
+use super::{GroupSettings, KeyError, Value, invalid};
 use std::time::Duration;
 
 /// The settings of groups, with the names of Kafka's `server.properties`.
@@ -89,11 +89,7 @@ fn assignors(value: Value) -> Result<Vec<String>, KeyError> {
         Value::List(names) if !names.is_empty() && names.iter().all(|name| name == "uniform" || name == "range") => {
             Ok(names)
         }
-        other => Err(KeyError::Invalid {
-            name: "group.consumer.assignors".to_owned(),
-            value: other.to_string(),
-            reason: "the assignors are uniform and range".to_owned(),
-        }),
+        other => Err(invalid("group.consumer.assignors", other, "the assignors are uniform and range")),
     }
 }
 

@@ -1,8 +1,7 @@
 //! How a node reaches an identity provider: the certificates that it trusts, a proxy, and a token for the keys.
 
-use super::oauth::conflict;
 use super::tls::OF_PROVIDER;
-use super::{BrokerKeys, KeyError, Store, TlsSettings};
+use super::{BrokerKeys, KeyError, Store, TlsSettings, conflict_of};
 use crate::HostPort;
 use crate::client::HttpUrl;
 use crate::jaas::Jaas;
@@ -39,25 +38,21 @@ impl ProviderAccess {
     pub(super) fn resolve(keys: &BrokerKeys, jaas: &Jaas) -> Result<Self, KeyError> {
         // As in Kafka, the settings for HTTPS can be options of the JAAS line.
         let tls = TlsSettings::from_properties(&jaas.options);
-        let mut tls = tls.map_err(|error| conflict("sasl.jaas.config", &format!("is wrong: {error}")))?;
-        let trust_setting =
-            match (&tls.truststore, Store::of_key(keys, OF_PROVIDER, jaas.get("ssl.truststore.password"))) {
-                (Some(_), Some(_)) => {
-                    return Err(conflict(
-                        OF_PROVIDER,
-                        "and a trust store in sasl.jaas.config are both set; remove one",
-                    ));
-                }
-                (Some(_), None) => "the trust store in the sasl.jaas.config of OAUTHBEARER",
-                (None, own) => {
-                    tls.truststore = own;
-                    "sasl.oauthbearer.truststore.location (in [security.oidc]: authority)"
-                }
-            };
-        let set = |key| keys.get(key).map(str::trim).filter(|text| !text.is_empty());
-        let wrong = || conflict(PROXY, Proxy::FORM);
-        let proxy = set(PROXY).map(|url| Proxy::parse(url).ok_or_else(wrong)).transpose()?;
-        let token_file = set("sasl.oauthbearer.jwks.endpoint.token.location").map(PathBuf::from);
+        let mut tls = tls.map_err(|error| conflict_of("sasl.jaas.config", &format!("is wrong: {error}")))?;
+        let own = Store::of_key(keys, OF_PROVIDER, jaas.get("ssl.truststore.password"));
+        let trust_setting = match (&tls.truststore, own) {
+            (Some(_), Some(_)) => {
+                return Err(conflict_of(OF_PROVIDER, "and a trust store in sasl.jaas.config are both set; remove one"));
+            }
+            (Some(_), None) => "the trust store in the sasl.jaas.config of OAUTHBEARER",
+            (None, own) => {
+                tls.truststore = own;
+                "sasl.oauthbearer.truststore.location (in [security.oidc]: authority)"
+            }
+        };
+        let wrong = || conflict_of(PROXY, Proxy::FORM);
+        let proxy = keys.trimmed(PROXY).map(|url| Proxy::parse(url).ok_or_else(wrong)).transpose()?;
+        let token_file = keys.trimmed("sasl.oauthbearer.jwks.endpoint.token.location").map(PathBuf::from);
         Ok(Self { tls, trust_setting, proxy, token_file })
     }
 

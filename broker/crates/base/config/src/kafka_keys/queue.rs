@@ -3,7 +3,7 @@
 use super::group::GroupValues;
 use super::keys::{BrokerKeys, Values};
 use super::value::iso_duration;
-use super::{KeyError, options::of_defaults};
+use super::{KeyError, list_items, options::of_defaults};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -16,12 +16,7 @@ pub const DECLARED_TOPICS: &str = "millrace.topics";
 
 /// Returns the topics that the configs of a group list in [`DECLARED_TOPICS`].
 pub fn declared_topics(configs: &BTreeMap<String, String>) -> impl Iterator<Item = &str> {
-    configs
-        .get(DECLARED_TOPICS)
-        .into_iter()
-        .flat_map(|list| list.split(','))
-        .map(str::trim)
-        .filter(|name| !name.is_empty())
+    configs.get(DECLARED_TOPICS).into_iter().flat_map(|list| list_items(list))
 }
 
 /// Where a share group begins to read a partition.

@@ -1,7 +1,7 @@
 //! The `sasl.*` settings of a port.
 
 use super::keys::Values;
-use super::{BrokerKeys, KeyError, OAuthSettings};
+use super::{BrokerKeys, KeyError, OAuthSettings, conflict};
 use crate::jaas::Jaas;
 use millrace_metadata::security::ScramMechanism;
 use std::fmt;
@@ -139,8 +139,4 @@ impl MechanismSettings {
         let oauth = oauth.map_err(|error| refuse(error.key(), error.to_string()))?;
         Ok(Self { mechanism, jaas, max_session: max_session.map(Duration::from_millis), oauth })
     }
-}
-
-fn conflict(key: &str, reason: String) -> KeyError {
-    KeyError::Conflict { name: key.to_owned(), reason }
 }

@@ -6,7 +6,7 @@ use super::Effect::Acts;
 use super::Kind::{Bool, Str};
 use super::Rule::{Any, OneOf};
 use super::topic::key;
-use super::{Key, KeyError};
+use super::{Key, KeyError, conflict_of};
 use millrace_metadata::InternalTopic;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -151,8 +151,6 @@ impl TopicSchemas {
 
     /// Refuses configs that contradict each other.
     pub(super) fn check(configs: &BTreeMap<String, String>) -> Result<(), KeyError> {
-        let conflict =
-            |name: String, reason: &str| Err(KeyError::Conflict { reason: format!("{name} {reason}"), name });
         if !configs.keys().any(|name| is_schema_key(name)) {
             return Ok(());
         }
@@ -160,10 +158,12 @@ impl TopicSchemas {
         for (name, part) in [("key", key), ("value", value)] {
             let [format, subject] = ["format", "subject"].map(|key| format!("millrace.{name}.{key}"));
             if part.validation > Validation::None && part.format == RecordFormat::Json {
-                return conflict(format, "cannot be json, because only records that name a schema can be validated");
+                let reason = "cannot be json, because only records that name a schema can be validated";
+                return Err(conflict_of(&format, reason));
             }
             if configs.get(&subject).is_some_and(|it| it.trim().starts_with(":.")) {
-                return conflict(subject, "has a context; put that into confluent.schema.validation.context.name");
+                let reason = "has a context; put that into confluent.schema.validation.context.name";
+                return Err(conflict_of(&subject, reason));
             }
         }
         Ok(())

@@ -5,9 +5,12 @@
 
 use super::keys::{BrokerKeys, Values, as_integer, topic_value, unsuited};
 use super::tiering::Limits;
-use super::{AuthorizerSettings, GroupOptions, KeyError, ReplicationOptions, TxnOptions, Value, broker_key, topic_key};
+use super::{
+    AuthorizerSettings, GroupOptions, KeyError, ReplicationOptions, TxnOptions, Value, broker_key, conflict,
+    conflict_of, list_items, topic_key,
+};
 use millrace_model::validate::TimestampType;
-use millrace_model::{Compression, NodeId, PartitionId};
+use millrace_model::{Compression, NodeId, PartitionId, millis};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -141,7 +144,7 @@ impl TopicSettings {
 
     /// Returns the age in milliseconds at which records are deleted, unless the topic keeps records of any age.
     pub fn deleted_after_ms(&self) -> Option<i64> {
-        self.retention.filter(|_| self.delete).map(|it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX))
+        self.retention.filter(|_| self.delete).map(millis)
     }
 
     /// Resolves the settings of a topic. `configs` are those that the topic itself sets.
@@ -218,12 +221,11 @@ impl TopicSettings {
         if low > high {
             let reason =
                 format!("conflict topic config setting min.compaction.lag.ms ({low}) > max.compaction.lag.ms ({high})");
-            return Err(KeyError::Conflict { name: "min.compaction.lag.ms".to_owned(), reason });
+            return Err(conflict("min.compaction.lag.ms", reason));
         }
         let name = "max.decompressed.message.bytes";
         if values.integer(name)? != broker.integer(name)? {
-            let reason = format!("{name} is not supported by this broker");
-            return Err(KeyError::Conflict { name: name.to_owned(), reason });
+            return Err(conflict_of(name, "is not supported by this broker"));
         }
         Ok(())
     }
@@ -256,13 +258,12 @@ impl TopicValues<'_> {
     pub(super) fn list(&self, name: &str) -> Result<Vec<String>, KeyError> {
         match self.required(name)? {
             Value::List(items) => Ok(items),
-            other => Err(unsuited(name, &other.to_string())),
+            other => Err(unsuited(name, other)),
         }
     }
 
     fn compression(&self) -> Result<Option<(Compression, Option<i32>)>, KeyError> {
-        let level =
-            |name: &str| self.integer(name).and_then(|n| i32::try_from(n).map_err(|_| unsuited(name, &n.to_string())));
+        let level = |name: &str| self.integer(name).and_then(|n| i32::try_from(n).map_err(|_| unsuited(name, n)));
         Ok(Some(match self.text("compression.type")?.as_str() {
             "producer" => return Ok(None),
             "uncompressed" => (Compression::None, None),
@@ -279,12 +280,11 @@ pub(super) const OVERRIDES: &str = "max.connections.per.ip.overrides";
 
 /// Parses hosts with their limits: `127.0.0.1:200,example.org:100`.
 pub(super) fn overrides(text: &str) -> Result<Vec<(String, u32)>, KeyError> {
-    let refuse = |reason: String| KeyError::Conflict { name: OVERRIDES.to_owned(), reason };
     let mut found = Vec::new();
-    for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
+    for item in list_items(text) {
         let pair = item.rsplit_once(':').and_then(|(host, most)| Some((host.trim(), most.trim().parse().ok()?)));
         let (host, most) = pair.ok_or_else(|| {
-            refuse(format!("{OVERRIDES}: {item:?} is not an address and a number, as in 127.0.0.1:200"))
+            conflict(OVERRIDES, format!("{OVERRIDES}: {item:?} is not an address and a number, as in 127.0.0.1:200"))
         })?;
         found.push((host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host).to_owned(), most));
     }
@@ -296,7 +296,7 @@ pub(super) fn overrides(text: &str) -> Result<Vec<(String, u32)>, KeyError> {
         .collect();
     match wrong.as_slice() {
         [] => Ok(found),
-        wrong => Err(refuse(format!("{OVERRIDES} contains invalid addresses : {}", wrong.join(",")))),
+        wrong => Err(conflict_of(OVERRIDES, &format!("contains invalid addresses : {}", wrong.join(",")))),
     }
 }
 

@@ -4,7 +4,7 @@ use super::Effect::Acts;
 use super::Kind::{Int, List};
 use super::Rule::Any;
 use super::topic::key;
-use super::{Key, KeyError, Value, find, parse};
+use super::{Key, KeyError, Value, conflict, find, parse};
 use std::collections::BTreeMap;
 
 #[rustfmt::skip]
@@ -41,17 +41,15 @@ impl SubscriptionSettings {
     pub fn resolve(configs: &BTreeMap<String, String>) -> Result<Self, KeyError> {
         let mut settings = Self { interval_ms: Self::DEFAULT_INTERVAL_MS, patterns: Vec::new(), prefixes: Vec::new() };
         for (name, text) in configs {
-            let conflict = |reason| KeyError::Conflict { name: name.clone(), reason };
             let key = find(SUBSCRIPTION, name)
-                .ok_or_else(|| conflict(format!("Unknown client metrics configuration: {name}")))?;
+                .ok_or_else(|| conflict(name, format!("Unknown client metrics configuration: {name}")))?;
             match (key.name, parse(key, text)?) {
                 ("match", Value::List(patterns)) => settings.patterns = patterns,
                 (_, Value::List(prefixes)) => settings.prefixes = prefixes,
                 (_, Value::Int(ms @ 100..=3_600_000)) => settings.interval_ms = ms as i32,
                 (_, other) => {
-                    return Err(conflict(format!(
-                        "Invalid value {other} for {name}, interval must be between 100 and 3600000 (1 hour)"
-                    )));
+                    let rule = "interval must be between 100 and 3600000 (1 hour)";
+                    return Err(conflict(name, format!("Invalid value {other} for {name}, {rule}")));
                 }
             }
         }

@@ -3,9 +3,9 @@
 //! They depend on the defaults of the broker, which can change later. So they are checked when a topic's configs are set, and
 //! never when they are read.
 
-use super::KeyError;
 use super::keys::{BrokerKeys, Values};
 use super::settings::TopicValues;
+use super::{KeyError, conflict, invalid};
 use millrace_metadata::{Image, NO_BUCKET, ONLY_DELETE_POLICY, REMOTE_STORAGE};
 use std::collections::BTreeMap;
 
@@ -41,10 +41,6 @@ impl Limits {
         u64::try_from(self.lag).ok().or_else(|| self.local())
     }
 
-    fn invalid(&self, stem: &str, value: i64, reason: String) -> Result<(), KeyError> {
-        Err(KeyError::Invalid { name: format!("{stem}.{}", self.unit), value: value.to_string(), reason })
-    }
-
     fn check_local(&self) -> Result<(), KeyError> {
         let Self { unit, total, local, .. } = *self;
         let reason = match local {
@@ -53,13 +49,13 @@ impl Limits {
             _ if local > total => format!("Value must not be more than retention.{unit} property value: {total}"),
             _ => return Ok(()),
         };
-        self.invalid("local.retention", local, reason)
+        Err(invalid(&format!("local.retention.{unit}"), local, reason))
     }
 
     fn check_lag(&self) -> Result<(), KeyError> {
         let Some(local) = self.local().filter(|local| self.lag() > Some(*local)) else { return Ok(()) };
         let reason = format!("Value must not exceed local.retention.{} (effective value: {local})", self.unit);
-        self.invalid("remote.copy.lag", self.lag, reason)
+        Err(invalid(&format!("remote.copy.lag.{}", self.unit), self.lag, reason))
     }
 
     fn check_without_copy(&self) -> Result<(), KeyError> {
@@ -71,7 +67,7 @@ impl Limits {
             "When `remote.log.copy.disable` is set to true, the `local.retention.{unit}` and `retention.{unit}` must be set \
              to the identical value because there will be no more logs copied to the remote storage."
         );
-        Err(KeyError::Conflict { name: format!("local.retention.{unit}"), reason })
+        Err(conflict(&format!("local.retention.{unit}"), reason))
     }
 }
 
@@ -93,18 +89,17 @@ pub fn validate_tiering(
     configs: &BTreeMap<String, String>,
     broker: &BrokerKeys,
 ) -> Result<(), KeyError> {
-    let conflict = |reason: String| KeyError::Conflict { name: REMOTE_STORAGE.to_owned(), reason };
-    image.check_tiering(topic, configs).map_err(|error| conflict(error.to_string()))?;
+    image.check_tiering(topic, configs).map_err(|error| conflict(REMOTE_STORAGE, error.to_string()))?;
     let values = TopicValues { configs, broker };
     if !values.flag(REMOTE_STORAGE)? {
         return Ok(());
     }
     if broker.tiered_storage() == Some(false) && !image.topic(topic).is_some_and(|topic| topic.is_tiered()) {
-        return Err(conflict(NO_BUCKET.to_owned()));
+        return Err(conflict(REMOTE_STORAGE, NO_BUCKET));
     }
     // The metadata does not know the default in the node file.
     if values.list("cleanup.policy")?.iter().any(|word| word == "compact") {
-        return Err(conflict(ONLY_DELETE_POLICY.to_owned()));
+        return Err(conflict(REMOTE_STORAGE, ONLY_DELETE_POLICY));
     }
     let limits = [Limits::of(&values, "bytes")?, Limits::of(&values, "ms")?];
     limits.iter().try_for_each(Limits::check_local)?;

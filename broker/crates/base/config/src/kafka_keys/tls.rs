@@ -4,7 +4,7 @@
 //! can remove a key that the others have.
 
 use super::keys::Values;
-use super::{BrokerKeys, KeyError};
+use super::{BrokerKeys, KeyError, conflict, invalid};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Read};
@@ -50,7 +50,7 @@ pub struct Store {
 impl Store {
     /// Returns the file that a key of a node names, if it is set.
     pub(super) fn of_key(keys: &BrokerKeys, key: &'static str, password: Option<&str>) -> Option<Self> {
-        let value = keys.get(key).map(str::trim).filter(|text| !text.is_empty())?.to_owned();
+        let value = keys.trimmed(key)?.to_owned();
         Some(Self { key, value, passwords: password.map(str::to_owned).into_iter().collect() })
     }
 
@@ -137,7 +137,7 @@ impl TlsSettings {
         let settings = Self::read(&|name| keys.get(name))?;
         if settings.keystore.is_none() {
             let reason = "TLS needs a certificate and its key; set ssl.keystore.location to a PEM, PKCS#12 or JKS file";
-            return Err(conflict("listeners", reason.to_owned()));
+            return Err(conflict("listeners", reason));
         }
         let prefers_spiffe_ids = keys.flag("ssl.principal.spiffe.enable")?;
         Ok(Self { revocation_lists: Store::of_key(keys, REVOKED, None), prefers_spiffe_ids, ..settings })
@@ -193,18 +193,21 @@ impl TlsSettings {
         let has = |protocol| set(PROTOCOLS).is_none() || list(PROTOCOLS).any(|it| it.eq_ignore_ascii_case(protocol));
         let (tls12, tls13) = (has("TLSv1.2"), has("TLSv1.3"));
         if !tls12 && !tls13 {
-            return Err(invalid(PROTOCOLS, get(PROTOCOLS), "the supported protocols are TLSv1.2 and TLSv1.3"));
+            let given = get(PROTOCOLS).unwrap_or_default();
+            return Err(invalid(PROTOCOLS, given, "the supported protocols are TLSv1.2 and TLSv1.3"));
         }
         let checks_name = match get(IDENTIFICATION).map(|text| text.trim().to_ascii_lowercase()).as_deref() {
             None | Some("https") => true,
             Some("" | "none") => false,
-            other => return Err(invalid(IDENTIFICATION, other, "write https, or nothing to accept any name")),
+            Some(other) => return Err(invalid(IDENTIFICATION, other, "write https, or nothing to accept any name")),
         };
         let client_auth = match set("ssl.client.auth") {
             None | Some("none") => ClientAuth::None,
             Some("requested") => ClientAuth::Requested,
             Some("required") => ClientAuth::Required,
-            other => return Err(invalid("ssl.client.auth", other, "String must be one of: required, requested, none")),
+            Some(other) => {
+                return Err(invalid("ssl.client.auth", other, "String must be one of: required, requested, none"));
+            }
         };
         Ok(Self {
             keystore,
@@ -220,12 +223,4 @@ impl TlsSettings {
             prefers_spiffe_ids: false,
         })
     }
-}
-
-fn conflict(name: &str, reason: String) -> KeyError {
-    KeyError::Conflict { name: name.to_owned(), reason }
-}
-
-fn invalid(name: &str, value: Option<&str>, reason: &str) -> KeyError {
-    KeyError::Invalid { name: name.to_owned(), value: value.unwrap_or_default().to_owned(), reason: reason.to_owned() }
 }

@@ -1,6 +1,6 @@
 //! Parsing of config values, with Kafka's error messages.
 
-use super::{Key, KeyError, Kind, Rule};
+use super::{Key, KeyError, Kind, Rule, conflict, invalid};
 use std::fmt;
 
 /// The largest double in Java's notation.
@@ -37,23 +37,19 @@ impl fmt::Display for Value {
     }
 }
 
+/// Returns the items of a list with commas, without blanks around them and without empty ones.
+pub fn list_items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
 /// Parses the value of a key.
 ///
 /// # Errors
 /// Fails with [`KeyError::Invalid`] if the text does not have the type of the key or is out of range.
 pub fn parse(key: &Key, text: &str) -> Result<Value, KeyError> {
-    let invalid = |value: String, reason: String| KeyError::Invalid { name: key.name.to_owned(), value, reason };
-    let value = read(key.kind, text).map_err(|reason| invalid(text.to_owned(), reason))?;
-    if let (Rule::ListOf(_), Value::List(items)) = (key.rule, &value)
-        && items.iter().any(String::is_empty)
-    {
-        let reason = format!("Configuration '{}' values must not be empty.", key.name);
-        return Err(KeyError::Conflict { name: key.name.to_owned(), reason });
-    }
-    match object(key, &value) {
-        None => Ok(value),
-        Some((shown, reason)) => Err(invalid(shown, reason)),
-    }
+    let value = read(key.kind, text).map_err(|reason| invalid(key.name, text, reason))?;
+    check_rule(key, &value)?;
+    Ok(value)
 }
 
 fn read(kind: Kind, text: &str) -> Result<Value, String> {
@@ -81,68 +77,56 @@ fn read(kind: Kind, text: &str) -> Result<Value, String> {
     }
 }
 
-/// Returns `None` if the value fits the rule, otherwise the value as Kafka's message prints it, and the reason.
-fn object(key: &Key, value: &Value) -> Option<(String, String)> {
-    match (key.rule, value) {
-        (Rule::AtLeast(low), Value::Int(number)) => range(*number, low, i64::MAX),
-        (Rule::Between(low, high), Value::Int(number)) => range(*number, low, high),
-        (Rule::Fraction(high), Value::Double(number)) => fraction(*number, high),
-        (Rule::GzipLevel, Value::Int(-1 | 1..=9)) => None,
-        (Rule::GzipLevel, other) => {
-            Some((other.to_string(), "Value must be between 1 and 9 or equal to -1".to_owned()))
+/// Fails if a value breaks the rule of its key. The error has the value as Kafka's message prints it.
+fn check_rule(key: &Key, value: &Value) -> Result<(), KeyError> {
+    let name = key.name;
+    Err(match (key.rule, value) {
+        (Rule::AtLeast(low) | Rule::Between(low, _), Value::Int(number)) if *number < low => {
+            invalid(name, number, format!("Value must be at least {low}"))
         }
+        (Rule::Between(_, high), Value::Int(number)) if *number > high => {
+            invalid(name, number, format!("Value must be no more than {high}"))
+        }
+        (Rule::Fraction(_), Value::Double(number)) if *number < 0.0 => {
+            invalid(name, format!("{number:?}"), "Value must be at least 0")
+        }
+        (Rule::Fraction(high), Value::Double(number)) if *number > high => {
+            invalid(name, format!("{number:?}"), format!("Value must be no more than {high}"))
+        }
+        (Rule::GzipLevel, Value::Int(-1 | 1..=9)) => return Ok(()),
+        (Rule::GzipLevel, other) => invalid(name, other, "Value must be between 1 and 9 or equal to -1"),
         (Rule::OneOf(allowed), Value::Text(text)) if !allowed.contains(&text.as_str()) => {
-            Some((text.clone(), one_of(allowed)))
+            invalid(name, text, one_of(allowed))
         }
         (Rule::OneOfAnyCase(allowed), Value::Text(text))
             if !allowed.iter().any(|word| word.eq_ignore_ascii_case(text)) =>
         {
-            Some((text.clone(), format!("String must be one of (case insensitive): {}", allowed.join(", "))))
+            invalid(name, text, format!("String must be one of (case insensitive): {}", allowed.join(", ")))
+        }
+        (Rule::ListOf(_), Value::List(items)) if items.iter().any(String::is_empty) => {
+            conflict(name, format!("Configuration '{name}' values must not be empty."))
         }
         (Rule::ListOf(allowed), Value::List(items)) => {
-            items.iter().find(|item| !allowed.contains(&item.as_str())).map(|wrong| (wrong.clone(), one_of(allowed)))
+            let Some(wrong) = items.iter().find(|item| !allowed.contains(&item.as_str())) else { return Ok(()) };
+            invalid(name, wrong, one_of(allowed))
         }
         (Rule::ThrottledReplicas, Value::List(items)) if !are_throttled_replicas(items) => {
             let reason = format!(
-                "{} must be the literal '*' or a list of replicas in the following format: \
-                 [partitionId]:[brokerId],[partitionId]:[brokerId],...",
-                key.name
+                "{name} must be the literal '*' or a list of replicas in the following format: \
+                 [partitionId]:[brokerId],[partitionId]:[brokerId],..."
             );
-            Some((format!("[{}]", items.join(", ")), reason))
+            invalid(name, format!("[{}]", items.join(", ")), reason)
         }
         (Rule::OffsetReset, Value::Text(text)) if !is_offset_reset(text) => {
             let reason = format!(
-                "Invalid value `{text}` for configuration {}. The value must be either 'earliest', 'latest' or of the \
-                 format 'by_duration:<PnDTnHnMn.nS>'.",
-                key.name
+                "Invalid value `{text}` for configuration {name}. The value must be either 'earliest', 'latest' or of \
+                 the format 'by_duration:<PnDTnHnMn.nS>'."
             );
-            Some((text.clone(), reason))
+            invalid(name, text, reason)
         }
-        (Rule::NonEmpty, Value::Text(text)) if text.is_empty() => {
-            Some((String::new(), "String must be non-empty".to_owned()))
-        }
-        _ => None,
-    }
-}
-
-fn range(number: i64, low: i64, high: i64) -> Option<(String, String)> {
-    if number < low {
-        Some((number.to_string(), format!("Value must be at least {low}")))
-    } else if number > high {
-        Some((number.to_string(), format!("Value must be no more than {high}")))
-    } else {
-        None
-    }
-}
-
-fn fraction(number: f64, high: f64) -> Option<(String, String)> {
-    if number < 0.0 {
-        Some((format!("{number:?}"), "Value must be at least 0".to_owned()))
-    } else if number > high {
-        Some((format!("{number:?}"), format!("Value must be no more than {high}")))
-    } else {
-        None
-    }
+        (Rule::NonEmpty, Value::Text(text)) if text.is_empty() => invalid(name, text, "String must be non-empty"),
+        _ => return Ok(()),
+    })
 }
 
 fn one_of(allowed: &[&str]) -> String {

@@ -16,6 +16,7 @@ pub use scram::Challenge;
 use crate::bootstrap::{ConnectError, Connection};
 use crate::text;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use itertools::Itertools as _;
 use millrace_access::scram::{Keys, random_text};
 use millrace_config::client::{Account, ClientSecurity, Login, TokenSource};
 use millrace_metadata::security::{Hidden, ScramMechanism};
@@ -195,7 +196,7 @@ pub(crate) async fn refusal_of(
         return Ok(Some(LoginError::ListenerHasNoSasl));
     }
     let answer = connection.ask(&SaslHandshakeRequest::default().with_mechanism(text(wanted))).await?;
-    let offered = printable(&Vec::from_iter(answer.mechanisms.iter().take(20).map(|it| it.as_str())).join(", "));
+    let offered = printable(&answer.mechanisms.iter().take(20).map(|it| it.as_str()).join(", "));
     Ok(match ErrorCode::from_code(answer.error_code) {
         _ if answer.error_code == 0 => None,
         Some(ErrorCode::UnsupportedSaslMechanism) => Some(LoginError::Mechanism { wanted, offered }),

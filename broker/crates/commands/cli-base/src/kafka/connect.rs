@@ -6,15 +6,10 @@ use crate::error::CliError;
 use crate::runtime::in_runtime;
 use futures::future::BoxFuture;
 use millrace_api::{CallerProof, ErrorKind, RelayInfo};
-use millrace_client::{ClientError, HttpPort, TransportError};
+use millrace_client::{ClientError, TransportError};
 use millrace_config::client::ClientSecurity;
 use millrace_peer::PeerError;
 use millrace_protocol::ErrorCode;
-
-enum Way {
-    Http(Box<HttpPort>),
-    Kafka(Vec<String>),
-}
 
 impl KafkaConnection {
     /// Returns true if the user has named only a Kafka port, or has named it with a flag.
@@ -36,14 +31,22 @@ impl KafkaConnection {
 
     /// Chooses the port, which blocks, and returns the future that connects to it.
     fn connect(&self) -> Result<BoxFuture<'static, Result<Kafka, CliError>>, CliError> {
-        let security = self.http.target()?.kafka_security()?;
-        let way = self.way()?;
-        Ok(Box::pin(async {
-            match way {
-                Way::Http(port) => Ok(Kafka::over_http(*port, security).await?),
-                Way::Kafka(addresses) => Kafka::connect_with(&addresses, security).await.map_err(not_connected),
+        let target = self.http.target()?;
+        let security = target.kafka_security()?;
+        let mut addresses = target.kafka.clone();
+        if addresses.is_empty() {
+            let client = Client::new(&self.http)?;
+            match client.get::<RelayInfo>("/v1/kafka") {
+                Ok(info) if target.security().and_then(kafka_proof).is_none_or(|proof| proof == info.proof) => {
+                    let port = client.into_port()?;
+                    return Ok(Box::pin(async move { Kafka::over_http(port, security).await.map_err(CliError::from) }));
+                }
+                Err(error) if error.kind != Some(ErrorKind::NotFound) => return Err(error),
+                // The Kafka ports know the user by other credentials, or the node is of a release without the route.
+                _ => addresses.push(reported_address(&client)?),
             }
-        }))
+        }
+        Ok(Box::pin(async move { Kafka::connect_with(&addresses, security).await.map_err(not_connected) }))
     }
 
     /// Like [`Self::run`], for work on one topic. Fetch and Produce responses refuse a topic with only an error code,
@@ -60,22 +63,6 @@ impl KafkaConnection {
             error.error = format!("{}: no right on the topic {topic}", error.error);
         }
         error
-    }
-
-    fn way(&self) -> Result<Way, CliError> {
-        let target = self.http.target()?;
-        if !target.kafka.is_empty() {
-            return Ok(Way::Kafka(target.kafka.clone()));
-        }
-        let client = Client::new(&self.http)?;
-        match client.get::<RelayInfo>("/v1/kafka") {
-            Ok(info) if target.security().and_then(kafka_proof).is_none_or(|proof| proof == info.proof) => {
-                Ok(Way::Http(Box::new(client.into_port()?)))
-            }
-            Err(error) if error.kind != Some(ErrorKind::NotFound) => Err(error),
-            // The Kafka ports know the user by other credentials, or the node is of a release without the route.
-            _ => Ok(Way::Kafka(vec![reported_address(&client)?])),
-        }
     }
 }
 

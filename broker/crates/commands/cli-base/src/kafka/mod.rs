@@ -14,11 +14,11 @@ use crate::error::CliError;
 pub use error::{BUCKET_ADVICE, check, describe};
 use futures::future::{BoxFuture, LocalBoxFuture};
 use millrace_client::{
-    Acks, BootstrapOptions, Client, ClientError, CoordinatorKind, Destination, FetchOptions, FetchPosition,
-    FetchedPartition, GroupOffset, HttpPort, Isolation, OffsetSpec, PartitionRef, PendingOffsets, Producer,
-    RefusedBatch, Retry, Security, text,
+    Acks, BootstrapOptions, Client, ClientError, ConfigOwner, CoordinatorKind, Destination, FetchOptions,
+    FetchPosition, FetchedPartition, GroupOffset, HttpPort, Isolation, OffsetSpec, PartitionRef, PendingOffsets,
+    Producer, RefusedBatch, Retry, Security, text,
 };
-use millrace_model::{Batch, IntoOrdered as _, LeaderEpoch, NodeId, Offset, PartitionId, TopicId, join_all};
+use millrace_model::{Batch, IntoOrdered as _, NodeId, Offset, PartitionId, TopicId, join_all};
 use millrace_peer::{LARGEST_RESPONSE, TcpDial};
 use millrace_protocol::messages::DescribeConfigsRequest;
 use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -50,8 +50,6 @@ const VERSIONS: &[(ApiKey, i16)] = &[
 ];
 const DURING_FAILOVER: Retry<ClientError> =
     Retry { is_retriable: ClientError::is_of_failover, ..Retry::within(Duration::from_secs(30)) };
-/// The resource type of topics in DescribeConfigs.
-const TOPIC_RESOURCE: i8 = 2;
 /// The timeout in requests.
 pub const TIMEOUT_MS: i32 = 30_000;
 /// The time that a fetch waits for new records.
@@ -185,7 +183,7 @@ impl Kafka {
 
     /// Returns the partitions of a topic. Fails with UNKNOWN_TOPIC_OR_PARTITION if it does not exist.
     pub fn partitions<'a>(&'a mut self, topic: &'a str) -> Reply<'a, Vec<MetadataResponsePartition>> {
-        Box::pin(async move { self.client.partitions(topic).await })
+        self.client.partitions(topic)
     }
 
     /// Returns the number of partitions of a topic. Fails if the topic or the partition `chosen` does not exist.
@@ -207,7 +205,7 @@ impl Kafka {
     pub fn topic_configs<'a>(&'a mut self, topic: &'a str) -> Reply<'a, BTreeMap<String, String>> {
         Box::pin(async move {
             let resource = DescribeConfigsResource::default()
-                .with_resource_type(TOPIC_RESOURCE)
+                .with_resource_type(ConfigOwner::Topic as i8)
                 .with_resource_name(text(topic))
                 .with_configuration_keys(None);
             let answer = self.ask(&DescribeConfigsRequest::default().with_resources(vec![resource])).await?;
@@ -394,13 +392,9 @@ impl Kafka {
         next_offsets: &'a BTreeMap<i32, Offset>,
     ) -> Reply<'a, ()> {
         Box::pin(async move {
-            let offsets = next_offsets.iter().map(|(partition, offset)| GroupOffset {
-                topic: topic.into(),
-                partition: *partition,
-                offset: offset.get(),
-                leader_epoch: LeaderEpoch::NONE,
-                metadata: String::new(),
-            });
+            let offsets = next_offsets
+                .iter()
+                .map(|(index, offset)| GroupOffset::new(topic, PartitionId::new(*index), *offset, String::new()));
             let offsets: Vec<_> = offsets.collect();
             let attempt = || async {
                 let coordinator = self.client.coordinator(CoordinatorKind::Group, group).await?;

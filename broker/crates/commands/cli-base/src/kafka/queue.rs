@@ -4,7 +4,7 @@ use super::records::{self, MAX_BYTES, Record};
 use super::{FETCH_WAIT_MS, Kafka, Reply, check, named};
 use futures::future::BoxFuture;
 use millrace_client::{ClientError, CoordinatorKind, Destination, group_id, text, topic_name};
-use millrace_model::{Batch, Offset, PartitionId, Random, SystemRandom, TopicId};
+use millrace_model::{Batch, Offset, PartitionId, Random, SystemRandom, TopicId, duration_of};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::share_acknowledge_request::{AcknowledgePartition, AcknowledgeTopic};
 use millrace_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
@@ -14,7 +14,6 @@ use millrace_protocol::messages::{
 };
 use millrace_protocol::queues::QueueCounts;
 use std::collections::BTreeMap;
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// The epoch with which a member leaves, or closes a session.
@@ -95,8 +94,7 @@ impl<'a> Worker<'a> {
         let checked = |answer: &ShareGroupHeartbeatResponse| check(answer.error_code, answer.error_message.as_ref());
         let answer = kafka.ask_coordinator(self.group, &request, checked).await.inspect_err(|_| self.epoch = 0)?;
         self.epoch = answer.member_epoch;
-        self.next_heartbeat =
-            Instant::now() + Duration::from_millis(answer.heartbeat_interval_ms.try_into().unwrap_or(0));
+        self.next_heartbeat = Instant::now() + duration_of(answer.heartbeat_interval_ms);
         if let Some(topic) = answer.assignment.map(|it| it.topic_partitions.into_iter().next().unwrap_or_default()) {
             (self.topic_id, self.partitions) = (TopicId::new(topic.topic_id), topic.partitions);
         }

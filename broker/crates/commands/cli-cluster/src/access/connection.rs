@@ -1,10 +1,11 @@
 //! `millrace connection`: lists and ends the connections and sessions of clients.
 
 use clap::{Args, Subcommand};
+use itertools::Itertools as _;
 use millrace_api::{ClientConnection, ConnectionFilter, ConnectionKind, ConnectionsAnswer};
 use millrace_cli_base::client::{Client, Connection};
 use millrace_cli_base::error::CliError;
-use millrace_cli_base::output::{Output, cell, counted, printable};
+use millrace_cli_base::output::{Output, cell, counted};
 use millrace_config::client::path_segment;
 use millrace_config::units::show_age;
 use millrace_model::{Clock, SystemClock};
@@ -56,8 +57,7 @@ impl Selection {
         let ConnectionFilter { id, user, host, client_id, node } = self.filter();
         let node = node.map(|id| id.to_string());
         let fields = [("id", id), ("user", user), ("host", host), ("client_id", client_id), ("node", node)];
-        let set = fields.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", path_segment(&value?))));
-        Vec::from_iter(set).join("&")
+        fields.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", path_segment(&value?)))).join("&")
     }
 }
 
@@ -69,8 +69,8 @@ pub fn run(command: &ConnectionCommand, output: &mut Output) -> Result<(), CliEr
         true => client.post("/v1/connections/end", &selection.filter())?,
         false => client.get(&format!("/v1/connections?{}", selection.query()))?,
     };
-    let unanswered = answer.unanswered.iter().map(|node| format!("node {} has not answered: {}", node.id, node.reason));
-    let unanswered = Vec::from_iter(unanswered).join("; ");
+    let unanswered =
+        answer.unanswered.iter().map(|node| format!("node {} has not answered: {}", node.id, node.reason)).join("; ");
     if ends && !unanswered.is_empty() {
         let error = format!("{} ended, but {unanswered}", counted(answer.total, "connection"));
         return Err(CliError::new(error).next("run the command again when all nodes answer"));
@@ -86,7 +86,7 @@ pub fn run(command: &ConnectionCommand, output: &mut Output) -> Result<(), CliEr
         output.note(format!("and {} more; select fewer with the options", answer.total - answer.connections.len()));
     }
     if !unanswered.is_empty() {
-        output.note(format!("warning: {}", printable(&unanswered)));
+        output.warn(&unanswered);
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use millrace_cli_base::client::{Client, KafkaConnection};
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::error::DIFFERS;
 use millrace_cli_base::kafka::{Kafka, TIMEOUT_MS, check, named};
-use millrace_cli_base::output::{MOST_LISTED, Output, Paint, cell, counted, joined};
+use millrace_cli_base::output::{MOST_LISTED, Output, Paint, cell, counted, joined, or_dash};
 use millrace_cli_base::problems;
 use millrace_client::{ClientError, OffsetSpec, PartitionRef, topic_name};
 use millrace_cluster::VersionInfo;
@@ -343,7 +343,7 @@ fn show(status: &Status, output: &mut Output) {
         let rows = status.degraded.iter().take(MOST_LISTED).map(|one| {
             let name = format!("{}/{}", one.topic, one.partition);
             let lag = one.lag.iter().filter_map(|(node, lag)| Some(format!("{} on {node}", (*lag)?)));
-            let lag = cell(lag.reduce(|a, b| a + ", " + &b));
+            let lag = or_dash(joined(lag, ", "));
             vec![name, cell(one.leader), joined(&one.replicas, ","), joined(&one.in_sync_replicas, ","), lag]
         });
         output.table(&["partition", "leader", "replicas", "in sync", "lag"], rows);

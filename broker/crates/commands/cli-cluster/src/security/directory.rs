@@ -9,15 +9,17 @@
 
 use super::texts;
 use crate::access::{ClientConfigs, ClientSettings};
+use itertools::Itertools as _;
 use millrace_access::scram;
 use millrace_cli_base::error::CliError;
+use millrace_cli_base::private;
 use millrace_config::HostPort;
 use millrace_files::{NodeOptions, Overrides};
 use millrace_model::{SharedSort as _, SystemRandom};
 use millrace_tls::{Authority, Validity};
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -75,7 +77,7 @@ impl Directory {
         write(&path.join("ca.key"), directory.authority.key())?;
         write(&path.join("ca.pem"), directory.authority.certificate())?;
         let password = scram::random_text(&SystemRandom);
-        let bootstrap = Vec::from_iter(nodes.iter().map(|node| node.kafka.to_string())).join(",");
+        let bootstrap = nodes.iter().map(|node| node.kafka.to_string()).join(",");
         let http = nodes.first().map(|node| format!("https://{}", node.http)).unwrap_or_default();
         let settings =
             ClientSettings::secured(("admin", &password), bootstrap, http, directory.authority.certificate());
@@ -179,13 +181,11 @@ impl Directory {
     }
 }
 
-fn create_directory(path: &Path) -> Result<(), CliError> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| CliError::of_path(path, error))
-}
-
 /// Replaces a file at once, because a running node may read it. Only its owner can read it.
 fn write(path: &Path, text: &str) -> Result<(), CliError> {
-    path.parent().map_or(Ok(()), create_directory)?;
+    if let Some(dir) = path.parent() {
+        private::create_dir_all(dir).map_err(|error| CliError::of_path(dir, error))?;
+    }
     let part = path.with_extension("part");
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part);
     file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))

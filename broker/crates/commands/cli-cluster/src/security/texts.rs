@@ -2,6 +2,7 @@
 
 use super::directory::Addresses;
 use crate::access::password_line;
+use itertools::Itertools as _;
 use millrace_config::HostPort;
 
 /// Returns the file of a node.
@@ -20,7 +21,7 @@ pub(super) fn node(id: i32, node: &Addresses, seeds: &[HostPort]) -> String {
         true => "topics = \"topics\"                    # the first start creates the user admin\n",
         false => "",
     };
-    let seeds = Vec::from_iter(seeds.iter().map(|seed| format!("\"{seed}\""))).join(", ");
+    let seeds = seeds.iter().map(|seed| format!("\"{seed}\"")).join(", ");
     let in_sync = replicas.div_ceil(2);
     format!(
         r#"# Paths are relative to this file.

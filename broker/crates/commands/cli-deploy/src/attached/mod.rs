@@ -6,10 +6,11 @@ pub mod state;
 pub mod top;
 
 use clap::Args;
+use itertools::Itertools as _;
 use millrace_api::{AttachmentInfo, TopicInfo};
 use millrace_cli_base::client::{Client, Connection};
 use millrace_cli_base::error::CliError;
-use millrace_cli_base::steps::{FileStep, pipelines};
+use millrace_cli_base::steps::{FileStep, no_topic, pipelines};
 use millrace_metadata::{Follow, topic_of_file};
 
 /// A plugin at the follow stage.
@@ -33,7 +34,7 @@ impl FollowerName {
             (name, all) => all.iter().find(|follow| Some(&follow.name) == name.as_ref()),
         };
         found.cloned().ok_or_else(|| {
-            let names = all.iter().map(|follow| follow.name.as_str()).collect::<Vec<_>>().join(", ");
+            let names = all.iter().map(|follow| follow.name.as_str()).join(", ");
             let error = match &self.name {
                 Some(name) => format!("{topic} has no plugin {name} {kind}, only these: {names}"),
                 None => format!("{topic} has these plugins {kind}: {names}"),
@@ -81,10 +82,6 @@ impl FollowerName {
 pub fn find_topic(name: &str, connection: &Connection) -> Result<TopicInfo, CliError> {
     let topics = Client::new(connection)?.topics()?;
     topics.into_iter().find(|topic| topic.name == name).ok_or_else(|| no_topic(name))
-}
-
-fn no_topic(name: &str) -> CliError {
-    CliError::not_found(format!("there is no topic {name}")).next("list topics with `millrace topics`")
 }
 
 /// Returns the topic that stores the records of this one: itself, or the source of a view.

@@ -2,6 +2,7 @@
 
 use super::{FollowerName, find_topic};
 use clap::{Args, Subcommand};
+use itertools::Itertools as _;
 use millrace_api::{ErrorKind, PreviewRequest, TopicInfo};
 use millrace_cli_base::client::{Client, Connection};
 use millrace_cli_base::error::CliError;
@@ -115,7 +116,7 @@ fn note_other_steps(steps: &[FileStep], (topic, name): (&str, &str), output: &mu
     let is_it = |step: &FileStep| step.topic == topic && step.name() == Some(name);
     let pipeline = pipelines(steps, file).into_iter().find(|all| all.iter().any(is_it)).unwrap_or_default();
     if pipeline.iter().any(|step| is_merged(&step.topic)) {
-        let names = Vec::from_iter(pipeline.iter().filter_map(FileStep::name)).join(", ");
+        let names = pipeline.iter().filter_map(FileStep::name).join(", ");
         return output.note(format!("note: all steps of its pipeline start over, on all their inputs: {names}"));
     }
     let later = pipeline.iter().skip_while(|step| !is_it(step)).filter(|step| step.topic != topic && step.has_state());

@@ -1,13 +1,15 @@
 //! `millrace state` and `millrace lookup`: read the state of an aggregate, or a compacted topic, from a node's index.
 
-use super::{FollowerName, no_topic};
+use super::FollowerName;
 use clap::{Args, Subcommand};
+use itertools::Itertools as _;
 use millrace_api::{IndexProgress, KeysAnswer, StateAnswer, TopicInfo, from_hex};
 use millrace_cli_base::client::error_answer;
 use millrace_cli_base::client::{Client, Connection, KafkaConnection};
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::escape::{on_one_line, printable};
 use millrace_cli_base::output::Output;
+use millrace_cli_base::steps::no_topic;
 use millrace_config::client::path_segment;
 use millrace_metadata::topic_of_file;
 use millrace_model::SharedSort as _;
@@ -174,8 +176,7 @@ fn query(key: Option<&str>, range: &KeyRange, partition: Option<i32>, is_hex: bo
         ("partition", partition.as_deref()),
         ("hex", is_hex.then_some("true")),
     ];
-    let set = parameters.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", path_segment(value?))));
-    Vec::from_iter(set).join("&")
+    parameters.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", path_segment(value?)))).join("&")
 }
 
 /// Prints all pages, and returns true if they had a line. `read` returns the lines of a page and the token of the next.

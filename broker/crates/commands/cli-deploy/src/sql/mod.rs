@@ -155,7 +155,7 @@ impl QuerySession<'_> {
     fn print(&mut self, event: SqlEvent, elapsed: Duration, output: &mut Output) -> Result<(), CliError> {
         match event {
             SqlEvent::Plan(plan) => {
-                plan.warnings.iter().for_each(|warning| output.note(format!("warning: {}", printable(warning))));
+                plan.warnings.iter().for_each(|warning| output.warn(warning));
                 if self.options.explain {
                     return explain(&plan, output);
                 }
@@ -185,7 +185,7 @@ impl QuerySession<'_> {
     /// Reports the records that the result has left out since the last call.
     fn warn(&mut self, progress: SqlProgress, output: &mut Output) {
         for fault in progress.faults.iter().skip(self.known.faults.len()) {
-            output.note(format!("warning: {}", printable(fault)));
+            output.warn(fault);
         }
         if progress.dropped > self.known.dropped {
             output.note(format!("warning: the result leaves out {}", counted(progress.dropped, "faulty record")));

@@ -6,6 +6,7 @@ mod redrive;
 use crate::consume::record_as_json;
 use crate::typed::Reader;
 use clap::Subcommand;
+use itertools::Itertools as _;
 use letters::{DeadLetterTopic, partition_and_offset, record_at};
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::escape::on_one_line;
@@ -95,7 +96,7 @@ fn summary(dead_letter: &Record) -> String {
     let parts = [origin, of_query.sender().unwrap_or_else(|| plugin.to_owned()), reason.to_owned()];
     let parts =
         parts.into_iter().map(String::into_bytes).chain(dead_letter_rows(&headers, dead_letter.value.as_deref()));
-    Vec::from_iter(parts.map(|part| on_one_line(&part))).join("\t")
+    parts.map(|part| on_one_line(&part)).join("\t")
 }
 
 impl DeadLetterTopic {

@@ -265,7 +265,7 @@ async fn append(
     {
         return Err(CliError::new("only a broker can tell whether its transaction was committed"));
     }
-    let headers: Vec<_> = record.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
+    let headers = super::headers(&record);
     let batch =
         batch([(record.key.as_deref(), record.value.as_deref())], HeaderSource::Pairs(&headers), record.timestamp)?;
     kafka.produce(&topic, record.partition, &batch).await?;

@@ -106,7 +106,7 @@ pub(super) fn seek(options: &SeekOptions, output: &mut Output) -> Result<(), Cli
         vec![it.topic.clone(), it.partition.to_string(), cell(it.before), it.after.to_string(), repeated, skipped]
     });
     output.table(&["topic", "partition", "before", "after", "repeated", "skipped"], rows);
-    answer.warnings.iter().for_each(|warning| output.note(format!("warning: {}", printable(warning))));
+    answer.warnings.iter().for_each(|warning| output.warn(warning));
     let (repeated, skipped) =
         answer.partitions.iter().fold((0, 0), |sum, it| (sum.0 + it.repeated, sum.1 + it.skipped));
     let bound = |count: u64| if answer.exact || count == 0 { "" } else { "up to " };

@@ -9,7 +9,7 @@ use millrace_api::{Backlog, GroupMember, GroupPosition, GroupState, GroupSummary
 use millrace_cli_base::client::{self, KafkaConnection};
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::kafka::{Kafka, named};
-use millrace_cli_base::output::{MOST_LISTED, Output, Paint, cell, counted, printable};
+use millrace_cli_base::output::{MOST_LISTED, Output, Paint, cell, counted, joined, or_dash, printable};
 use millrace_client::{Client, ClientError};
 use millrace_config::client::path_segment;
 use millrace_config::units::show_age;
@@ -202,8 +202,8 @@ pub fn holds(connection: &KafkaConnection, group: &str, topic: &str) -> Vec<Hold
 /// Returns the number of records, the age of the oldest, and the reasons of the holds.
 fn cells(backlog: Option<&Backlog>) -> [String; 3] {
     let reasons = BTreeSet::from_iter(backlog.iter().flat_map(|it| &it.holds).map(Hold::reason));
-    let reasons = Some(Vec::from_iter(reasons).join(", ")).filter(|it| !it.is_empty());
-    [cell(backlog.map(Backlog::count)), cell(backlog.and_then(|it| it.oldest_ms).map(show_age)), cell(reasons)]
+    let reasons = or_dash(joined(reasons, ", "));
+    [cell(backlog.map(Backlog::count)), cell(backlog.and_then(|it| it.oldest_ms).map(show_age)), reasons]
 }
 
 async fn groups(kafka: &Kafka) -> Result<Vec<GroupState>, ClientError> {

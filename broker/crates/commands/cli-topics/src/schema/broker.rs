@@ -12,12 +12,12 @@ use millrace_registry::outside::{Document, Link, Reply, Rest, Transport};
 use millrace_schema::{CatalogError, Fetch};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
 /// The registry of a broker.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Display)]
+#[display("the broker")]
 pub(super) struct Registry(Arc<Client>);
 
 impl Registry {
@@ -75,12 +75,6 @@ impl Registry {
 
 pub(super) fn subject_path(subject: &str) -> String {
     format!("/subjects/{}", path_segment(subject))
-}
-
-impl fmt::Display for Registry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the broker")
-    }
 }
 
 impl Transport for Registry {

@@ -5,7 +5,7 @@ use clap::Args;
 use millrace_api::ErrorKind;
 use millrace_cli_base::client::Connection;
 use millrace_cli_base::error::CliError;
-use millrace_cli_base::output::{Output, cell, joined, printable};
+use millrace_cli_base::output::{Output, cell, indented, joined, printable};
 use millrace_config::client::path_segment;
 use millrace_config::registries::context_named;
 use millrace_registry::outside::Document;
@@ -152,33 +152,4 @@ pub(super) fn show(options: &ShowOptions, output: &mut Output) -> Result<(), Cli
     let text = if document.format() == Format::Protobuf.name() { document.schema } else { indented(&document.schema) };
     text.lines().for_each(|line| output.line(joined(line.split('\t').map(printable), "\t")));
     Ok(())
-}
-
-/// Returns JSON with a line for each value. Its keys keep their order and its numbers their digits, so it is the same schema for a registry.
-fn indented(json: &str) -> String {
-    let (mut text, mut depth, mut chars, mut is_quoted) = (String::new(), 0_usize, json.chars().peekable(), false);
-    let line = |depth: usize| format!("\n{}", "  ".repeat(depth));
-    while let Some(char) = chars.next() {
-        match char {
-            '\\' if is_quoted => text.extend([char].into_iter().chain(chars.next())),
-            // JSON allows some control characters in strings, and a terminal does not.
-            _ if is_quoted && char.is_control() => text.push_str(&format!("\\u{:04x}", u32::from(char))),
-            _ if is_quoted || char == '"' => {
-                is_quoted ^= char == '"';
-                text.push(char);
-            }
-            '{' | '[' if matches!(chars.peek(), Some('}' | ']')) => text.extend([char].into_iter().chain(chars.next())),
-            '{' | '[' | ',' => {
-                depth += usize::from(char != ',');
-                text.push_str(&format!("{char}{}", line(depth)));
-            }
-            '}' | ']' => {
-                depth = depth.saturating_sub(1);
-                text.push_str(&format!("{}{char}", line(depth)));
-            }
-            ':' => text.push_str(": "),
-            _ => text.push(char),
-        }
-    }
-    text
 }

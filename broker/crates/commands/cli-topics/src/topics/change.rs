@@ -7,7 +7,7 @@ use millrace_api::{
 };
 use millrace_cli_base::client::{Client, Connection};
 use millrace_cli_base::error::CliError;
-use millrace_cli_base::output::{Output, counted, printable};
+use millrace_cli_base::output::{Output, counted};
 use millrace_cli_base::time::moment;
 use millrace_config::client::path_segment;
 use millrace_model::IntoOrdered as _;
@@ -113,7 +113,7 @@ fn show(answer: &PlanAnswer, connection: &Connection, output: &mut Output) -> Re
     }
     output.differences(&answer.differences);
     millrace_cli_base::preview::warn(&answer.impacts, output);
-    answer.warnings.iter().for_each(|warning| output.note(format!("warning: {}", printable(warning))));
+    answer.warnings.iter().for_each(|warning| output.warn(warning));
     output.line(match answer.differences.len() {
         0 => "no differences".to_owned(),
         count if answer.applied => format!("done: {} changed", counted(count, "value")),
@@ -134,7 +134,7 @@ pub(super) fn trim(options: &TrimOptions, output: &mut Output) -> Result<(), Cli
         .iter()
         .map(|it| vec![it.partition.to_string(), it.before.to_string(), it.after.to_string(), it.records.to_string()]);
     output.table(&["partition", "first offset", "afterwards", "records"], rows);
-    answer.warnings.iter().for_each(|warning| output.note(format!("warning: {}", printable(warning))));
+    answer.warnings.iter().for_each(|warning| output.warn(warning));
     let records = counted(answer.partitions.iter().map(|it| it.records).sum::<u64>(), "record");
     let records = if answer.exact { records } else { format!("up to {records}") };
     output.line(match answer.applied {

@@ -1,5 +1,6 @@
 //! Shows where the data of a topic is, and until when.
 
+use itertools::Itertools as _;
 use millrace_api::{DataCopy, TopicCopies};
 use millrace_cli_base::client::{Client, Connection};
 use millrace_cli_base::error::CliError;
@@ -28,5 +29,5 @@ pub(super) fn copies(name: &str, connection: &Connection, output: &mut Output) -
 fn rounded_up(ms: u64) -> String {
     let minutes = ms.div_ceil(60_000).max(1);
     let parts = [(minutes / 1440, 'd'), (minutes / 60 % 24, 'h'), (minutes % 60, 'm')];
-    Vec::from_iter(parts.iter().filter(|(count, _)| *count > 0).map(|(count, unit)| format!("{count}{unit}"))).join(" ")
+    parts.iter().filter(|(count, _)| *count > 0).map(|(count, unit)| format!("{count}{unit}")).join(" ")
 }

@@ -2,6 +2,7 @@
 
 use super::TopicOptions;
 use crate::transactions;
+use itertools::Itertools as _;
 use millrace_api::{JoinInfo, PartitionInfo, QueryInfo, TopicDetail, TopicInfo, UsageAnswer};
 use millrace_cli_base::client::{Client, KafkaConnection};
 use millrace_cli_base::error::CliError;
@@ -190,7 +191,7 @@ fn head(topic: &TopicInfo, all: &[TopicInfo], output: &mut Output) {
 /// Returns what a join reads: its other inputs, and the topic of its file or the results of the step before it.
 fn inputs_of(join: &JoinInfo, steps: &[FileStep]) -> String {
     let broadcast = join.broadcast.iter().map(|input| format!("{input} (broadcast)"));
-    let others = Vec::from_iter(join.inputs.iter().cloned().chain(broadcast)).join(", ");
+    let others = join.inputs.iter().cloned().chain(broadcast).join(", ");
     let of_file = pipelines(steps, &join.topic).concat();
     match of_file.iter().find(|step| step.plugin.outputs.contains(&join.internal_topic)).and_then(FileStep::name) {
         Some(before) => format!("{others} and the results of {before}"),

@@ -255,7 +255,7 @@ fn warn_of_internal_topics(deleted: &[String], connection: &Connection, output: 
     let names = Vec::from_iter(topics.unwrap_or_default().into_iter().map(|topic| topic.name));
     for file in deleted {
         let left = names.iter().filter(|name| topic_of_file(name) == file.as_str() && !deleted.contains(name));
-        let left = Vec::from_iter(left.map(String::as_str)).join(" ");
+        let left = joined(left, " ");
         if !left.is_empty() {
             output.note(format!(
                 "warning: the internal topics of {file} remain, with their plugins; remove them with \

@@ -195,7 +195,7 @@ fn read_acls(root: &Section<'_, '_>, section: &Section<'_, '_>, principal: &str)
         consume: names("consume", ResourceType::Topic),
         groups: names("groups", ResourceType::Group),
         transactional_ids: names("transactional-ids", ResourceType::TransactionalId),
-        is_admin: section.flag("admin").is_some_and(|flag| flag.value),
+        is_admin: section.is_on("admin"),
     };
     let mut acls = rights.acls(principal);
     for (key, permission) in [("allow", Permission::Allow), ("deny", Permission::Deny)] {
@@ -215,7 +215,7 @@ fn read_rule(table: &Section<'_, '_>, principal: &str, permission: Permission, r
     let (mut resources, mut is_named) = (Vec::new(), false);
     for (key, kind) in rights::RESOURCE_TYPES {
         if kind == ResourceType::Cluster {
-            let is_meant = table.flag(key).is_some_and(|flag| flag.value);
+            let is_meant = table.is_on(key);
             resources.extend(is_meant.then(Resources::cluster));
             is_named |= is_meant;
         } else {

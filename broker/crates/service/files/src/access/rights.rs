@@ -1,5 +1,6 @@
 //! The notation of ACLs in access files and commands.
 
+use itertools::Itertools as _;
 use millrace_config::suggest::did_you_mean;
 use millrace_metadata::security::{Acl, Operation, Pattern, Permission, ResourceType, Rule};
 use millrace_model::IntoOrdered as _;
@@ -196,7 +197,7 @@ pub fn check_operations(operations: &[Operation], resources: &[Resources]) -> Re
     for kind in resources.iter().map(|it| it.kind).into_set() {
         let known = operations_of(kind);
         if let Some(other) = operations.iter().find(|it| **it != Operation::All && !known.contains(it)) {
-            let names = Vec::from_iter(known.iter().copied().map(operation_name)).join(", ");
+            let names = known.iter().copied().map(operation_name).join(", ");
             let (kind, other) = (type_name(kind), operation_name(*other));
             return Err(format!("a {kind} has no operation {other}; it has {names} and all"));
         }

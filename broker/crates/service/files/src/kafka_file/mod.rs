@@ -13,7 +13,10 @@ mod tests;
 use crate::environment::Variable;
 use crate::node::hint;
 use crate::{NodeOptions, Overrides};
-use millrace_config::kafka_keys::{BrokerKeys, Effect, Key, KeyError, Mechanism, TIERED_STORAGE, broker_key};
+use millrace_config::kafka_keys::{
+    BrokerKeys, Effect, Key, KeyError, Mechanism, TIERED_STORAGE, broker_key, list_items,
+};
+use millrace_config::listeners::listener_of;
 use millrace_config::properties::Properties;
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_model::SharedSort as _;
@@ -173,7 +176,7 @@ impl<'a> KafkaFile<'a> {
             "broker.rack" if is_in_cluster && !value.is_empty() => self.set(name, ("cluster", "rack"), value),
             "process.roles" if is_in_cluster => self.set(name, ("cluster", "roles"), value),
             "process.roles" => self.check_roles(name, value),
-            _ if QUORUM.contains(&name) && !is_in_cluster && items(value).count() > 1 => self.refuse(
+            _ if QUORUM.contains(&name) && !is_in_cluster && list_items(value).count() > 1 => self.refuse(
                 name,
                 "lists several controllers, but this node would form a cluster of its own; to join other nodes, set \
                  MILLRACE_CLUSTER_SEEDS and MILLRACE_CLUSTER_LISTEN, and to run a single node, remove this key",
@@ -189,7 +192,7 @@ impl<'a> KafkaFile<'a> {
 
     /// A single node has both roles.
     fn check_roles(&mut self, name: &str, value: &str) {
-        let has = |role: &str| items(value).any(|it| it == role);
+        let has = |role: &str| list_items(value).any(|it| it == role);
         match BrokerKeys::check(name, value) {
             Err(error) => self.refuse(name, &error.to_string()),
             Ok(_) if has("broker") && has("controller") => {}
@@ -221,9 +224,9 @@ impl<'a> KafkaFile<'a> {
     fn advertise(&mut self, host_name: &str) {
         let value = |key: &str| self.variables.iter().find(|it| it.key == key).map_or("", Variable::text);
         let name = |listener: &str| listener.split(':').next().unwrap_or_default().to_ascii_lowercase();
-        let mut listeners: Vec<_> = items(value(ADVERTISED)).collect();
-        let lacks_address = |listener: &&str| items(value(ADVERTISED)).all(|other| name(other) != name(listener));
-        listeners.extend(items(value(LISTENERS)).filter(lacks_address));
+        let mut listeners: Vec<_> = list_items(value(ADVERTISED)).collect();
+        let lacks_address = |listener: &&str| list_items(value(ADVERTISED)).all(|other| name(other) != name(listener));
+        listeners.extend(list_items(value(LISTENERS)).filter(lacks_address));
         listeners.retain(|listener| !self.is_of_controllers(&name(listener)));
         let is_replaced = self.overrides.environment.variables.iter().any(|it| it.key == ADVERTISED);
         if is_replaced || !listeners.iter().any(|listener| listener.contains("://:")) {
@@ -238,7 +241,7 @@ impl<'a> KafkaFile<'a> {
 
     fn is_of_controllers(&self, listener: &str) -> bool {
         let names = self.properties.values.get("controller.listener.names");
-        names.is_some_and(|names| items(names).any(|name| name.eq_ignore_ascii_case(listener)))
+        names.is_some_and(|names| list_items(names).any(|name| name.eq_ignore_ascii_case(listener)))
     }
 
     /// Sets a key of a table of the node file from the entry `name`, unless a variable sets it.
@@ -264,13 +267,4 @@ fn is_harmless(key: &Key, value: &str) -> bool {
     value.is_empty()
         || key.default.is_some_and(|default| default.eq_ignore_ascii_case(value))
         || HARMLESS.iter().any(|start| key.name.starts_with(start))
-}
-
-/// Returns the listener that the prefix of a key names.
-fn listener_of(name: &str) -> Option<&str> {
-    Some(name.strip_prefix("listener.name.")?.split_once('.')?.0)
-}
-
-fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }

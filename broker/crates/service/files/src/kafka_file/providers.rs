@@ -1,8 +1,8 @@
 //! The config providers that come with Kafka (KIP-421), whose references become those of a node file.
 
-use super::items;
 use crate::node::with_secrets;
 use millrace_config::Problem;
+use millrace_config::kafka_keys::list_items;
 use millrace_config::properties::Properties;
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ impl<'a> Providers<'a> {
     /// Fails if the file has a provider of another class.
     pub(super) fn of(properties: &'a Properties) -> Result<Self, Problem> {
         let mut providers = BTreeMap::new();
-        for name in items(properties.values.get(NAMES).map_or("", String::as_str)) {
+        for name in list_items(properties.values.get(NAMES).map_or("", String::as_str)) {
             let key = format!("{NAMES}.{name}.class");
             let missing = || properties.place(NAMES).problem(format!("{key} is missing"));
             let provider = match properties.values.get(&key).ok_or_else(missing)?.trim().strip_prefix(PACKAGE) {

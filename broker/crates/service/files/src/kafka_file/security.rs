@@ -3,12 +3,12 @@
 //!
 //! Source: Kafka's `JaasContext`, `PlainServerCallbackHandler` and `ChannelBuilders`.
 
-use super::{KafkaFile, listener_of};
+use super::KafkaFile;
 use crate::NodeOptions;
 use millrace_config::Problems;
 use millrace_config::jaas::Jaas;
 use millrace_config::kafka_keys::{ClientAuth, Mechanism};
-use millrace_config::listeners::Port;
+use millrace_config::listeners::{Port, listener_of};
 
 const JAAS: &str = "sasl.jaas.config";
 /// The package of Kafka's own login modules.

@@ -114,7 +114,7 @@ pub(super) fn component(place: FileLocation) -> Located<Component> {
 impl Query {
     fn read(text: Option<SqlText>, section: &Section<'_, '_>, is_own: impl Fn(&str) -> bool) -> Option<Self> {
         let (zone, mut keys) = (section.text("zone"), section.as_json());
-        let allows_tags_in_key = section.flag("allow-in-key").is_some_and(|flag| flag.value);
+        let allows_tags_in_key = section.is_on("allow-in-key");
         keys.retain(|key, _| is_own(key));
         Some(Self { text: text?, columns: None, zone, allows_tags_in_key, keys })
     }
@@ -156,8 +156,8 @@ pub(super) fn read_of_topic(root: &Section<'_, '_>, topic: &Section<'_, '_>) -> 
         let query = Query::read(topic.sql("query"), section, |key| !key.starts_with("owner"));
         let grace = section.quantity("grace", units::duration, ["0s", "3650d"]).map_or(GRACE, |it| it.value);
         let expiry = section.quantity("expire-after", units::duration, ["1s", "36500d"]).map(|it| it.value);
-        let repartitions = section.flag("repartition").is_some_and(|flag| flag.value);
-        let has_mini_batches = section.flag("mini-batch").is_some_and(|flag| flag.value);
+        let repartitions = section.is_on("repartition");
+        let has_mini_batches = section.is_on("mini-batch");
         let plugin = read_settings(section, topic.place_of("query"));
         Some(TopicQuery { query: query?, grace, expiry, repartitions, has_mini_batches, plugin })
     })
@@ -174,7 +174,7 @@ fn read_settings(section: &Section<'_, '_>, place: FileLocation) -> PluginUse {
         state: follow::size(section, "state").or(Some(Located { value: STATE, place: place.clone() })),
         partitions: section.integer("partitions", 1, 10_000),
         rate: section.count("rate"),
-        standby: section.flag("standby").is_some_and(|flag| flag.value),
+        standby: section.is_on("standby"),
         time: follow::time_options(section),
         ..FollowOptions::new(&place)
     };
