@@ -27,7 +27,7 @@ use futures::stream::{self, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
 use job::Shared;
 use millrace_metadata::{Change, Delta, Image};
-use millrace_model::{LeaderEpoch, Offset, TopicPartition};
+use millrace_model::{LeaderEpoch, Offset, TopicPartition, millis};
 use millrace_partition::PartitionHandle;
 use plan::Offsets;
 use schedule::{Schedule, Urgency};
@@ -168,8 +168,8 @@ impl Archiver {
             (backlog.bytes, backlog.partitions) = (backlog.bytes + bytes, backlog.partitions + 1);
             oldest = Some(oldest.map_or(since, |oldest: Instant| oldest.min(since)));
         }
-        let age_ms = |since: Instant| i64::try_from(since.elapsed().as_millis()).unwrap_or(i64::MAX);
-        status.set_backlog(Backlog { since: oldest.map(|since| clock.now().plus_ms(-age_ms(since))), ..backlog });
+        let since = oldest.map(|since| clock.now().plus_ms(-millis(since.elapsed())));
+        status.set_backlog(Backlog { since, ..backlog });
     }
 
     /// Takes the next image. Returns the partitions whose leader, configs or archive it has changed.

@@ -6,11 +6,11 @@ use millrace_cluster::ClusterHandle;
 use millrace_config::bucket::BucketOptions;
 use millrace_model::{Clock, Offload, Random};
 use millrace_partition::Partitions;
-use std::fmt;
 use std::sync::Arc;
 
 /// The bucket, and the subsystems of the node that writes to it. Clones share them.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Context({:?})", self.bucket.url())]
 pub struct Context {
     /// The table `[bucket]` of the node file.
     pub options: BucketOptions,
@@ -30,10 +30,4 @@ pub struct Context {
     pub offload: Arc<dyn Offload>,
     /// What the node shows of the bucket.
     pub status: Arc<Status>,
-}
-
-impl fmt::Debug for Context {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Context").field("bucket", &self.bucket.url()).finish_non_exhaustive()
-    }
 }

@@ -4,7 +4,7 @@
 //! *next* point. Otherwise the first mistake in a quiet cluster would also end the only point from before it.
 
 use millrace_bucket::{Head, PointRef};
-use millrace_model::Timestamp;
+use millrace_model::{Timestamp, millis};
 use std::time::Duration;
 
 /// The most points in a head.
@@ -47,7 +47,7 @@ impl Expiry {
 
     /// Returns the number of points before the one that had the state `age` ago.
     fn replaced(&self, points: &[PointRef], age: Duration) -> usize {
-        let horizon = self.earliest.plus_ms(-i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+        let horizon = self.earliest.plus_ms(-millis(age));
         // A time in the future comes from a wrong clock. Such a point expires with those after it.
         let old = points.iter().take_while(|point| point.time <= horizon || point.time > self.now);
         let replaces = |(before, point): (&PointRef, &PointRef)| {

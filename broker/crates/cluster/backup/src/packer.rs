@@ -15,7 +15,7 @@ use crate::archiver::must_rewrite;
 use crate::progress::{CopyProgress, LARGEST_BACKLOG, quota_note};
 use millrace_bucket::{Extent, PackBuilder, PackRef, Stream, StreamId, keys};
 use millrace_model::{IntoOrdered as _, Offset, TopicPartition, join_all};
-use millrace_partition::{Cut, PartitionHandle};
+use millrace_partition::Cut;
 use millrace_storage::io::bulk;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -64,11 +64,6 @@ pub(crate) struct Packer {
     progress: CopyProgress,
     /// The offsets at which partitions could not be read for a pack.
     unreadable: BTreeMap<TopicPartition, Offset>,
-}
-
-/// Returns the name of a partition for messages.
-pub(crate) fn name_of(partition: &PartitionHandle) -> String {
-    format!("{}-{}", partition.topic(), partition.index())
 }
 
 /// Returns the offset from which a restore point needs packs.
@@ -135,7 +130,7 @@ impl Packer {
         for (cut, position) in &unpacked {
             if must_rewrite(&cut.partition, *position) {
                 context.status.request_rewrite(cut.partition.id());
-                cleaned = Some(name_of(&cut.partition));
+                cleaned = Some(cut.partition.name());
             }
         }
         let quota = context.partitions.keys().copy_rate();
@@ -226,7 +221,7 @@ fn fill(unpacked: &mut VecDeque<(Cut, Offset)>) -> Result<PackBuilder, FailedRea
     while pack.bytes() < PACK_BYTES {
         let Some((cut, from)) = unpacked.pop_front() else { break };
         let next = add_batches(&mut pack, &cut, from).map_err(|why| {
-            let reason = format!("{} cannot be packed from offset {from}: {why}", name_of(&cut.partition));
+            let reason = format!("{} cannot be packed from offset {from}: {why}", cut.partition.name());
             FailedRead { at: cut.partition.id(), from, reason }
         })?;
         if next < cut.end {

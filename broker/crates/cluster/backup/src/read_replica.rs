@@ -104,7 +104,8 @@ pub struct SourceBucket {
 }
 
 /// Keeps the read replicas of a node up to date. Clones share the subsystems.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ReadReplicas({sources:?})")]
 pub struct ReadReplicas {
     /// The buckets.
     pub sources: Vec<SourceBucket>,
@@ -126,12 +127,6 @@ pub struct ReadReplicas {
     pub random: Arc<dyn Random>,
     /// Runs the appends.
     pub offload: Arc<dyn Offload>,
-}
-
-impl std::fmt::Debug for ReadReplicas {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ReadReplicas").field("sources", &self.sources).finish_non_exhaustive()
-    }
 }
 
 /// What a node knows and shows of one replica.

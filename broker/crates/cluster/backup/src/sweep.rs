@@ -8,10 +8,10 @@ mod judge;
 mod tests;
 
 use crate::Context;
+use crate::restore::open_image;
 use futures::{StreamExt, stream};
 use judge::{Fate, Judge, OldestPoint, oldest_points};
-use millrace_bucket::{Bucket, BucketError, Head, Listed, Manifest, PointRef, keys, section};
-use millrace_cluster::decode_image;
+use millrace_bucket::{Bucket, BucketError, Head, Listed, Manifest, PointRef, keys};
 use millrace_metadata::PartName;
 use millrace_model::{TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,8 +62,7 @@ async fn copies_in(context: &Context, point: &PointRef) -> Result<Vec<TopicId>, 
         let (sealed, seal, key) =
             (context.bucket.get(&point.image).await?.bytes, context.seal.clone(), point.image.clone());
         let read = move || -> Result<Vec<TopicId>, String> {
-            let json = section::unframe(&seal.open(&key, &sealed)?)?;
-            let image = decode_image(&json).map_err(|error| error.to_string())?;
+            let image = open_image(&seal, &key, &sealed)?;
             Ok(image.topics_being_restored().map(|(topic, _)| topic).collect())
         };
         let copies = context.offload.call(read).await.unwrap_or_else(|| Err("it was not read to its end".to_owned()));

@@ -215,9 +215,7 @@ impl ClusterHandle {
     }
 
     async fn report_of<T: DeserializeOwned>(&self, node: NodeId, request: &NodeRequest) -> Result<T, String> {
-        let (Some(quorum), Some(address)) = (self.quorum(), self.address_of(node)) else {
-            return Err("it has no address for other nodes".to_owned());
-        };
+        let (quorum, address) = self.route_to(node)?;
         quorum.proposals.ask((node, &address), request, REPORT_TIMEOUT).await.map_err(|error| error.to_string())
     }
 

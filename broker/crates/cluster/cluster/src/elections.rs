@@ -9,6 +9,7 @@ use super::contact::SILENCE;
 use super::messages::{Consent, NodeRequest, PreVote};
 use super::quorum::Quorum;
 use futures::stream::{FuturesUnordered, StreamExt};
+use itertools::Itertools as _;
 use millrace_model::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +59,7 @@ pub(super) async fn run(quorum: Arc<Quorum>) {
             PreVoteResult::NoMajority { missing } => {
                 if logged.elapsed() >= LOG_INTERVAL {
                     logged = Instant::now();
-                    let missing = missing.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+                    let missing = missing.iter().join(", ");
                     tracing::warn!(
                         missing,
                         "the cluster has no controller, because a majority of the voters does not answer"

@@ -243,6 +243,11 @@ impl ClusterHandle {
         self.inner.quorum.as_ref()?.address(node)
     }
 
+    /// Returns what a request to another node needs: the clients of this node, and the address of that one.
+    pub(super) fn route_to(&self, node: NodeId) -> Result<(&Arc<Quorum>, String), String> {
+        self.quorum().zip(self.address_of(node)).ok_or_else(|| "it has no address for other nodes".to_owned())
+    }
+
     pub(super) fn quorum(&self) -> Option<&Arc<Quorum>> {
         self.inner.quorum.as_ref()
     }

@@ -154,10 +154,7 @@ impl LogStore {
 
     /// Makes the node answer for a vote and for entries that it has forgotten, also after a restart.
     pub(super) async fn owe(&self, forgotten: Confirmed) -> io::Result<()> {
-        let turn = Arc::clone(&self.shared.turn).lock_owned().await;
-        let shared = Arc::clone(&self.shared);
-        let job = move |journal: &mut Journal| -> io::Result<()> {
-            let _turn = turn;
+        let job = move |shared: &Shared, journal: &mut Journal| -> io::Result<()> {
             let mut state = lock(&shared.state).clone();
             state.owe(&forgotten);
             journal.replace(&encode(&state.header())?)?;
@@ -165,7 +162,7 @@ impl LogStore {
             *lock(&shared.state) = state;
             Ok(())
         };
-        self.offload(job).await
+        self.offload_in_turn(job).await
     }
 
     /// Waits until the witness has to be synced.
@@ -182,11 +179,7 @@ impl LogStore {
 
     /// Writes the journal again if it is damaged. Returns true if it has done so.
     pub(super) async fn repair_journal(&self) -> io::Result<bool> {
-        // The job has the lock, so that it is held even if the caller is aborted.
-        let turn = Arc::clone(&self.shared.turn).lock_owned().await;
-        let shared = Arc::clone(&self.shared);
-        let job = move |journal: &mut Journal| -> io::Result<bool> {
-            let _turn = turn;
+        let job = |shared: &Shared, journal: &mut Journal| -> io::Result<bool> {
             if journal.is_intact()? {
                 return Ok(false);
             }
@@ -194,18 +187,12 @@ impl LogStore {
             journal.replace(&encode(&header)?)?;
             Ok(true)
         };
-        self.offload(job).await
+        self.offload_in_turn(job).await
     }
 
     /// Does the same for the witness.
     pub(super) async fn repair_witness(&self) -> io::Result<bool> {
-        let turn = Arc::clone(&self.shared.turn).lock_owned().await;
-        let shared = Arc::clone(&self.shared);
-        let job = move |_: &mut Journal| {
-            let _turn = turn;
-            shared.witness.repair()
-        };
-        self.offload(job).await
+        self.offload_in_turn(|shared, _| shared.witness.repair()).await
     }
 
     /// Waits for a write or a repair that is under way.
@@ -226,16 +213,29 @@ impl LogStore {
     /// Runs a job with the journal on a thread that may block.
     async fn offload<T: Send + 'static>(
         &self,
-        job: impl FnOnce(&mut Journal) -> io::Result<T> + Send + 'static,
+        job: impl FnOnce(&Shared, &mut Journal) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let shared = Arc::clone(&self.shared);
         let job = move || {
             let mut journal = lock(&shared.journal);
-            let outcome = job(&mut journal);
+            let outcome = job(&shared, &mut journal);
             shared.bytes.store(journal.len(), Ordering::Relaxed);
             outcome
         };
         self.shared.offload.call(job).await.unwrap_or_else(|| Err(io::Error::other("the job was dropped")))
+    }
+
+    /// Does the same in a turn of its own. The job has the lock, so that it is held even if the caller is aborted.
+    async fn offload_in_turn<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Shared, &mut Journal) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let turn = Arc::clone(&self.shared.turn).lock_owned().await;
+        let guarded = move |shared: &Shared, journal: &mut Journal| {
+            let _turn = turn;
+            job(shared, journal)
+        };
+        self.offload(guarded).await
     }
 
     /// Appends a record, syncs it, and applies it to the state. openraft stops for good after a failed write, but a full disk may be temporary. Therefore the write is
@@ -248,9 +248,8 @@ impl LogStore {
         let is_truncation = matches!(record, Record::Truncate { .. });
         loop {
             let bytes = Arc::clone(&frame);
-            let shared = Arc::clone(&self.shared);
             let confirmed = confirmed.clone();
-            let job = move |journal: &mut Journal| -> io::Result<()> {
+            let job = move |shared: &Shared, journal: &mut Journal| -> io::Result<()> {
                 shared.close_gap(journal)?;
                 if is_truncation {
                     // Otherwise a crash could leave a witness of entries that were removed on purpose.
@@ -352,8 +351,7 @@ impl RaftLogStorage<Types> for LogStore {
         };
         let replaced = async {
             let frame = encode(&header)?;
-            let shared = Arc::clone(&self.shared);
-            self.offload(move |journal| journal.replace(&frame).map(|()| shared.note(&confirmed))).await
+            self.offload(move |shared, journal| journal.replace(&frame).map(|()| shared.note(&confirmed))).await
         };
         // The old file is still valid, only larger than necessary. The next purge tries again, or the next append
         // if it would follow a gap.

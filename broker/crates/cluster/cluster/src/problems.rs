@@ -53,9 +53,7 @@ impl ClusterHandle {
     }
 
     async fn problems_of(&self, node: NodeId) -> Result<Vec<Problem>, String> {
-        let (Some(quorum), Some(address)) = (self.quorum(), self.address_of(node)) else {
-            return Err("it has no address for other nodes".to_owned());
-        };
+        let (quorum, address) = self.route_to(node)?;
         match quorum.proposals.ask((node, &address), &NodeRequest::Problems, LIMIT).await {
             // A node of an earlier release has no list.
             Err(CallError::Refused { error: RequestError::Invalid { .. }, .. }) => Ok(Vec::new()),

@@ -83,9 +83,7 @@ impl ClusterHandle {
         request: impl Serialize,
         limit: Duration,
     ) -> Result<Report, String> {
-        let (Some(quorum), Some(address)) = (self.quorum(), self.address_of(node)) else {
-            return Err("it has no address for other nodes".to_owned());
-        };
+        let (quorum, address) = self.route_to(node)?;
         let request = serde_json::to_value(request).map_err(|error| error.to_string())?;
         let (client, request) = match channel {
             Channel::Figures => (&quorum.proposals, NodeRequest::Report(request)),

@@ -18,20 +18,14 @@ use millrace_peer::{Introduction, Welcome};
 use openraft::RaftLogId;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::storage::Snapshot;
-use std::fmt;
 use std::io::Cursor;
 use std::sync::{Arc, Mutex, Weak};
 
 /// Answers the requests of other nodes. It exists before this node belongs to a cluster. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("NodeRequests")]
 pub struct NodeRequests {
     inner: Arc<RequestState>,
-}
-
-impl fmt::Debug for NodeRequests {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeRequests").finish_non_exhaustive()
-    }
 }
 
 #[derive(Debug)]

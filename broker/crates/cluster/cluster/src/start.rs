@@ -34,6 +34,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
+use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 /// The time for a response to Raft's AppendEntries, which the other node sends after it has synced the entries.
@@ -124,17 +125,16 @@ impl Cluster {
                 Arc::new(Quorum::new(options.node_id, others, (stored, marks), cluster, group, queue, random))
             });
             let mut tasks = Tasks::start(&group, quorum.as_ref(), options.others.as_ref(), waiting);
-            tasks.tasks.push(tokio::spawn(scrubber.clone().run().boxed()).abort_handle());
+            tasks.tasks.push(spawn(scrubber.clone().run()));
             if let Some(quorum) = quorum.as_ref().filter(|_| is_lacking) {
                 let cause = match &finding {
                     Finding::Repairable(cause) => cause.clone(),
                     _ => "the node had lost entries of the metadata".to_owned(),
                 };
-                let awaited = returning::await_entries(Arc::clone(quorum), cause);
-                tasks.tasks.push(tokio::spawn(awaited.boxed()).abort_handle());
+                tasks.tasks.push(spawn(returning::await_entries(Arc::clone(quorum), cause)));
             }
             if let Some(quorum) = &quorum {
-                tasks.tasks.push(tokio::spawn(rollback::run(Arc::clone(quorum), is_lacking).boxed()).abort_handle());
+                tasks.tasks.push(spawn(rollback::run(Arc::clone(quorum), is_lacking)));
             }
             let is_broker = options.broker.is_some();
             let handle = ClusterHandle::new(ClusterNode {
@@ -252,7 +252,7 @@ impl Tasks {
         waiting: mpsc::Receiver<PendingProposal>,
     ) -> Self {
         let proposer = Proposer { group: group.clone(), quorum: quorum.cloned() };
-        let proposer = tokio::spawn(proposer.run(waiting).boxed()).abort_handle();
+        let proposer = spawn(proposer.run(waiting));
         let (Some(quorum), Some(others)) = (quorum, others) else {
             // The proposer ends when the last handle is dropped.
             return Self { tasks: Vec::new(), requests: None };
@@ -260,13 +260,13 @@ impl Tasks {
         others.requests.serve(Arc::clone(quorum));
         let tasks = vec![
             proposer,
-            tokio::spawn(elections::run(Arc::clone(quorum)).boxed()).abort_handle(),
-            tokio::spawn(heartbeats::run(Arc::clone(quorum)).boxed()).abort_handle(),
-            tokio::spawn(probes::run(Arc::clone(quorum)).boxed()).abort_handle(),
-            tokio::spawn(marks::run(Arc::clone(quorum)).boxed()).abort_handle(),
-            tokio::spawn(lease::run(Arc::clone(quorum)).boxed()).abort_handle(),
-            tokio::spawn(controller::run(Arc::clone(quorum)).boxed()).abort_handle(),
-            tokio::spawn(founding::await_voters(Arc::clone(quorum)).boxed()).abort_handle(),
+            spawn(elections::run(Arc::clone(quorum))),
+            spawn(heartbeats::run(Arc::clone(quorum))),
+            spawn(probes::run(Arc::clone(quorum))),
+            spawn(marks::run(Arc::clone(quorum))),
+            spawn(lease::run(Arc::clone(quorum))),
+            spawn(controller::run(Arc::clone(quorum))),
+            spawn(founding::await_voters(Arc::clone(quorum))),
         ];
         Self { tasks, requests: Some(others.requests.clone()) }
     }
@@ -387,6 +387,10 @@ impl ClusterHandle {
             }
         }
     }
+}
+
+fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+    tokio::spawn(task.boxed()).abort_handle()
 }
 
 /// Returns connections for a node without other nodes: every attempt fails.

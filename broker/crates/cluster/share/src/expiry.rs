@@ -1,9 +1,9 @@
 //! Finds the records of a queue that have expired, by their header or by the setting of the queue.
 
+use crate::QueueError;
 use crate::deliveries::Deliveries;
 use crate::scan::scan;
 use crate::task::Task;
-use crate::{QueueContext, QueueError};
 use millrace_model::delivery::{deliver_at, expires_at};
 use millrace_model::record::{RecordView, Records};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
@@ -46,19 +46,7 @@ impl ExpiryRule {
     }
 
     /// Returns the wanted records of a batch that have expired.
-    pub async fn find(
-        self,
-        context: &QueueContext,
-        batch: Batch,
-        wanted: RangeSet<Offset>,
-    ) -> Result<RangeSet<Offset>, QueueError> {
-        if batch.header().attributes.codec() == 0 {
-            return Ok(self.expired(&batch, &wanted));
-        }
-        context.node.partitions.heavy().call(move || self.expired(&batch, &wanted)).await.ok_or(QueueError::NotLeader)
-    }
-
-    fn expired(self, batch: &Batch, wanted: &RangeSet<Offset>) -> RangeSet<Offset> {
+    pub fn expired(self, batch: &Batch, wanted: &RangeSet<Offset>) -> RangeSet<Offset> {
         let (header, mut expired) = (batch.header(), RangeSet::new());
         let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).unwrap_or_default();
         for record in Records::new(&plain, header.records_count).map_while(Result::ok) {

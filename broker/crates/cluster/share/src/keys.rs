@@ -36,7 +36,7 @@ pub(crate) async fn read_keys(task: &Task) -> Infallible {
 
 /// Returns the keys of some consecutive offsets from this one on.
 async fn read(task: &Task, from: Offset) -> Result<Vec<Run>, QueueError> {
-    let (queue, partitions) = (&task.queue, &task.queues.context().node.partitions);
+    let queue = &task.queue;
     let (log_start, upto) = (queue.source.log_start(), queue.source.high_watermark());
     if from < log_start {
         return Ok(vec![(from..log_start, None)]);
@@ -44,10 +44,8 @@ async fn read(task: &Task, from: Offset) -> Result<Vec<Run>, QueueError> {
         return Err(QueueError::Unreadable("they are not committed yet".to_owned()));
     }
     let chunk = LogChunk::read(queue, from..upto, BYTES, false).await?;
-    if chunk.batches.iter().all(|(batch, _)| batch.header().attributes.codec() == 0) {
-        return Ok(runs_of(&chunk, from));
-    }
-    partitions.heavy().call(move || runs_of(&chunk, from)).await.ok_or(QueueError::NotLeader)
+    let is_compressed = chunk.batches.iter().any(|(batch, _)| batch.header().attributes.codec() != 0);
+    task.queues.context().read_records(is_compressed, move || runs_of(&chunk, from)).await
 }
 
 /// Returns the runs of a chunk from an offset on. An offset without a readable record counts as one without a key.

@@ -82,7 +82,6 @@ use millrace_partition::PartitionHandle;
 use millrace_view::Views;
 use queue::Queue;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
 use tokio::task::JoinSet;
 
@@ -105,15 +104,24 @@ pub struct QueueContext {
     pub broker: Late<Weak<dyn LocalBroker>>,
 }
 
-/// The queues and the share sessions of a node. Clones refer to the same ones.
-#[derive(Clone)]
-pub struct Queues(Arc<QueueTable>);
-
-impl fmt::Debug for Queues {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Queues").finish_non_exhaustive()
+impl QueueContext {
+    /// Runs work that reads records. Compressed ones are read on a thread for heavy work, and others at once.
+    async fn read_records<T: Send + 'static>(
+        &self,
+        is_compressed: bool,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, QueueError> {
+        if !is_compressed {
+            return Ok(work());
+        }
+        self.node.partitions.heavy().call(work).await.ok_or(QueueError::NotLeader)
     }
 }
+
+/// The queues and the share sessions of a node. Clones refer to the same ones.
+#[derive(Clone, derive_more::Debug)]
+#[debug("Queues")]
+pub struct Queues(Arc<QueueTable>);
 
 #[derive(Debug)]
 struct QueueTable {

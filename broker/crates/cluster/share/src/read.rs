@@ -230,7 +230,10 @@ impl Reader<'_> {
         reading: Option<&Reading<'_>>,
     ) -> Result<(), QueueError> {
         if let Some(rule) = self.expiry {
-            let expired = rule.find(self.context, batch.clone(), self.wanted.clone()).await?;
+            let is_compressed = batch.header().attributes.codec() != 0;
+            let batch = batch.clone();
+            let wanted = self.wanted.clone();
+            let expired = self.context.read_records(is_compressed, move || rule.expired(&batch, &wanted)).await?;
             self.collected.expired.extend(expired);
         }
         let mut offsets = self.offsets(&batch).await?;
@@ -271,12 +274,9 @@ impl Reader<'_> {
         if shown.header() != stored.header() {
             let retention_ms = self.queue.retention_ms();
             let latest = latest_delivery(stored.header().max_timestamp, retention_ms, context.node.clock.now());
-            let (is_plain, copy) = (stored.header().attributes.codec() == 0, shown.clone());
-            let find = move || new_times(&stored, &copy, latest);
-            let timed = match is_plain {
-                true => find(),
-                false => context.node.partitions.heavy().call(find).await.ok_or(QueueError::NotLeader)?,
-            };
+            let is_compressed = stored.header().attributes.codec() != 0;
+            let copy = shown.clone();
+            let timed = context.read_records(is_compressed, move || new_times(&stored, &copy, latest)).await?;
             self.collected.timed.extend(timed.into_iter().filter(|(offset, _)| self.wanted.contains(offset)));
         }
         for offsets in &faulty {

@@ -5,7 +5,7 @@ use crate::Queues;
 use crate::inspect::count;
 use crate::queue::Queue;
 use millrace_coordinator::share_state::StateKey;
-use millrace_model::{LeaderEpoch, Offset, lock};
+use millrace_model::{LeaderEpoch, Offset, lock, millis};
 use millrace_partition::PartitionHandle;
 use millrace_protocol::queues::QueueCounts;
 use std::time::Duration;
@@ -78,7 +78,7 @@ impl RestingQueue {
             counts.available += now.high_watermark.since(then.high_watermark).max(0);
         }
         if counts.oldest_ms >= 0 {
-            counts.oldest_ms = counts.oldest_ms.saturating_add(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX));
+            counts.oldest_ms = counts.oldest_ms.saturating_add(millis(elapsed));
         }
         Some(counts)
     }

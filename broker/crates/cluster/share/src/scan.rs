@@ -101,15 +101,9 @@ pub(crate) async fn scan(
     }
     let expiry = ExpiryRule { age_ms: queue.look(|it| it.settings.expiry_ms).unwrap_or(0), now: node.clock.earliest() };
     let (end, removed) = (chunk.end, chunk.removed_batches(queue, from));
-    let scanned = match headers().any(|header| header.attributes.codec() != 0) {
-        true => node
-            .partitions
-            .heavy()
-            .call(move || Scanned::of(&chunk, from, retention_ms, now, expiry))
-            .await
-            .ok_or(QueueError::NotLeader)?,
-        false => Scanned::of(&chunk, from, retention_ms, now, expiry),
-    };
+    let is_compressed = headers().any(|header| header.attributes.codec() != 0);
+    let work = move || Scanned::of(&chunk, from, retention_ms, now, expiry);
+    let scanned = task.queues.context().read_records(is_compressed, work).await?;
     let next = scanned.next.unwrap_or(end);
     Ok((Scanned { removed, ..scanned }, next))
 }

@@ -59,19 +59,20 @@ impl FetchSize {
 }
 
 impl Session {
+    fn new(group: Arc<str>, member: &str, fetch_size: FetchSize, fetches: usize) -> Self {
+        let presence = Some(Arc::default());
+        let state = SessionState { epoch: 1, partitions: BTreeMap::new(), fetch_size, last: None, fetches, presence };
+        Self { group, member: member.into(), state: Mutex::new(state) }
+    }
+
     /// Returns a session that is in no table, and whose fetch gets as many records as it asks for. Its member keeps the
     /// records when it is dropped.
     pub(crate) fn of_one_fetch(group: &Arc<str>, member: &str, partitions: &[TopicPartition]) -> Self {
-        let state = SessionState {
-            epoch: 1,
-            partitions: partitions.iter().map(|at| (*at, None)).collect(),
-            fetch_size: FetchSize { ceiling: i64::MAX, quick: i32::MAX.into() },
-            last: None,
-            // The fetch then begins with the first partition.
-            fetches: usize::MAX,
-            presence: Some(Arc::default()),
-        };
-        Self { group: Arc::clone(group), member: member.into(), state: Mutex::new(state) }
+        let fetch_size = FetchSize { ceiling: i64::MAX, quick: i32::MAX.into() };
+        // With this number of fetches, the next one begins with the first partition.
+        let session = Self::new(Arc::clone(group), member, fetch_size, usize::MAX);
+        session.change(partitions.iter().copied(), []);
+        session
     }
 
     /// Returns its partitions.
@@ -183,15 +184,7 @@ impl Queues {
         let fetch_size = FetchSize { ceiling: INITIAL_FETCH_SIZE, quick: 0 };
         // Short sessions must not all begin with the same partition.
         let fetches = self.context().node.random.u64() as usize;
-        let state = SessionState {
-            epoch: 1,
-            partitions: BTreeMap::new(),
-            fetch_size,
-            last: None,
-            fetches,
-            presence: Some(Arc::default()),
-        };
-        let session = Arc::new(Session { group: group.into(), member: member.into(), state: Mutex::new(state) });
+        let session = Arc::new(Session::new(group.into(), member, fetch_size, fetches));
         let (mut sessions, key) = (lock(&self.0.sessions), (Arc::clone(&session.group), Arc::clone(&session.member)));
         if sessions.len() >= self.context().options.max_sessions && !sessions.contains_key(&key) {
             return Err(QueueError::SessionLimit);

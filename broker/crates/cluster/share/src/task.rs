@@ -7,7 +7,7 @@ use crate::{QueueError, Queues, dead_letters, expiry, keys, scan};
 use millrace_config::kafka_keys::{QueueSettings, QueueStart};
 use millrace_coordinator::share_state::{FROM_BEGINNING, Operation, ShareState, StateError};
 use millrace_metadata::{Image, MetadataVersion};
-use millrace_model::{Offset, lock};
+use millrace_model::{Offset, lock, millis};
 use millrace_partition::{OffsetQuery, Waiter};
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeMap;
@@ -183,7 +183,7 @@ impl Task {
             QueueStart::Earliest if self.queues.is_as_old_as_its_topic(&self.queue.key) => return Ok(Offset::ZERO),
             QueueStart::Earliest => return Ok(log_start),
             QueueStart::Latest => return Ok(end),
-            QueueStart::Before(age) => node.clock.now().plus_ms(-i64::try_from(age.as_millis()).unwrap_or(i64::MAX)),
+            QueueStart::Before(age) => node.clock.now().plus_ms(-millis(age)),
         };
         let found = source.find_offset(OffsetQuery::Since(since), end).await;
         Ok(found.map_err(|error| QueueError::Unreadable(error.to_string()))?.map_or(end, |found| found.offset))

@@ -21,27 +21,20 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 const DOWNLOADS: usize = 3;
 
 /// A kind of request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub enum Operation {
     /// Writes an object.
+    #[display("write")]
     Put,
     /// Reads an object.
+    #[display("read")]
     Get,
     /// Lists objects.
+    #[display("list")]
     List,
     /// Deletes an object.
+    #[display("delete")]
     Delete,
-}
-
-impl fmt::Display for Operation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Put => "write",
-            Self::Get => "read",
-            Self::List => "list",
-            Self::Delete => "delete",
-        })
-    }
 }
 
 /// Counters of requests. The node implements them with its metrics.
@@ -68,7 +61,8 @@ pub struct Failure {
 }
 
 /// A handle to a bucket. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Bucket({url:?})")]
 pub struct Bucket {
     store: Arc<dyn Store>,
     url: Arc<str>,
@@ -78,12 +72,6 @@ pub struct Bucket {
     has_versions: Arc<AtomicBool>,
     /// How long a request is repeated while the store is unavailable.
     patience: Duration,
-}
-
-impl fmt::Debug for Bucket {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Bucket").field("url", &self.url).finish_non_exhaustive()
-    }
 }
 
 impl Bucket {

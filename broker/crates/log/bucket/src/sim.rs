@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_model::{Random, lock};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -83,6 +82,8 @@ impl Counters {
 }
 
 /// A simulated store.
+#[derive(derive_more::Debug)]
+#[debug("SimStore")]
 pub struct SimStore {
     random: Arc<dyn Random>,
     state: Mutex<State>,
@@ -337,11 +338,5 @@ impl Store for SimStore {
 
     fn delete<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(async move { self.change(Operation::Delete, Change::Delete(key.to_owned())).await.map(drop) })
-    }
-}
-
-impl fmt::Debug for SimStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SimStore").finish_non_exhaustive()
     }
 }

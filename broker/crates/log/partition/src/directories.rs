@@ -197,8 +197,7 @@ impl Partitions {
         // A truncation goes on without its turn if its task was aborted.
         drop(partition.flusher.files().await);
         partition.lock().log()?;
-        let copy =
-            blocking(partition, move |it| Ok(it.options.dirs.get(to).create_copy(&it.topic, it.id.partition)?));
+        let copy = partition.blocking(move |it| Ok(it.options.dirs.get(to).create_copy(&it.topic, it.id.partition)?));
         let copy = copy.await?;
         let moved = match catch_up(partition, to, LogCopy::new(partition.reader(), copy.path().to_owned())).await {
             Ok(Some(files)) => self.switch(partition, to, files).await,
@@ -206,8 +205,8 @@ impl Partitions {
         };
         drop(turn);
         match moved {
-            Ok(Some(former)) => blocking(partition, |_| Ok(former.and_then(DeletedDir::remove))).await?,
-            other => other.and(blocking(partition, |_| Ok(copy.remove())).await)?,
+            Ok(Some(former)) => partition.blocking(|_| Ok(former.and_then(DeletedDir::remove))).await?,
+            other => other.and(partition.blocking(|_| Ok(copy.remove())).await)?,
         }
         .unwrap_or_else(|error| tracing::warn!(%error, "an unused copy of a log remains on the disk"));
         Ok(())
@@ -228,7 +227,7 @@ impl Partitions {
             _ => return Ok(None),
         }
         let partitions = self.clone();
-        let switched = blocking(partition, move |it| {
+        let switched = partition.blocking(move |it| {
             let (_files, dirs, from) = (files, &it.options.dirs, it.location().dir);
             partitions.write_checkpoints(to)?;
             let mut copy = copy;
@@ -261,7 +260,7 @@ async fn catch_up(partition: &Arc<Partition>, to: DirIndex, mut copy: LogCopy) -
             }
             Ok((copy.advance(step)?, copy))
         };
-        (bytes, copy) = blocking(partition, advance).await?;
+        (bytes, copy) = partition.blocking(advance).await?;
         partition.location().copied_bytes = copied + bytes;
         let due = Duration::from_millis(bytes.min(step) * 1000 / rate);
         partition.cleaning.pause(due.saturating_sub(began.elapsed())).await;
@@ -270,14 +269,6 @@ async fn catch_up(partition: &Arc<Partition>, to: DirIndex, mut copy: LogCopy) -
         }
     }
     Ok(None)
-}
-
-async fn blocking<T: Send + 'static>(
-    partition: &Arc<Partition>,
-    job: impl FnOnce(&Partition) -> Result<T, AppendError> + Send + 'static,
-) -> Result<T, AppendError> {
-    let owned = Arc::clone(partition);
-    partition.options.offload.call(move || job(&owned)).await.ok_or(AppendError::NotLeader)?
 }
 
 impl PartitionHandle {

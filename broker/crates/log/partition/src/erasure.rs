@@ -5,9 +5,8 @@
 //! can reach all of it, and a compacted log is cleaned if it has dirty records or tombstones that can go.
 
 use super::handle::PartitionHandle;
-use super::log_config::millis;
 use super::partitions::Partitions;
-use millrace_model::{Offset, Timestamp, lock};
+use millrace_model::{Offset, Timestamp, lock, millis};
 use millrace_storage::clean::KeptTombstones;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

@@ -26,25 +26,20 @@ use millrace_storage::io::handover;
 use millrace_storage::{ClosedLog, GenerationStart, Log, LogReader, ProducerFacts, StorageError};
 use std::fmt;
 use std::future::{self, Future};
-use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::{Arc, MutexGuard, TryLockError};
 use std::task::{Context, Poll};
 use tokio::sync::{Mutex, Notify, SemaphorePermit};
 
 /// A handle to a partition of this node. Clones refer to the same partition.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("PartitionHandle({:?})", self.id())]
 pub struct PartitionHandle(Arc<Partition>);
 
-impl fmt::Debug for PartitionHandle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PartitionHandle").field("id", &self.id()).finish_non_exhaustive()
-    }
-}
-
 /// A partition of this node.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Deref)]
 pub(super) struct Partition {
+    #[deref]
     state: PartitionState,
     /// Determines the order of producers' batches. It is fair, and must be locked before the log.
     order: Mutex<()>,
@@ -60,14 +55,6 @@ pub(super) struct Partition {
 
 /// The rules of the topic and the assignment, as of one image.
 type Reconfiguration = (Arc<TopicRules>, Assignment);
-
-impl Deref for Partition {
-    type Target = PartitionState;
-
-    fn deref(&self) -> &PartitionState {
-        &self.state
-    }
-}
 
 impl PartitionHandle {
     pub(super) fn new(options: Arc<Options>, start: Start, mut log: Log) -> Self {
@@ -95,6 +82,11 @@ impl PartitionHandle {
     /// Returns the topic's name.
     pub fn topic(&self) -> &Arc<str> {
         &self.0.topic
+    }
+
+    /// Returns the name of the partition, such as `topic-0`.
+    pub fn name(&self) -> &str {
+        &self.0.name
     }
 
     /// Returns the partition id.
@@ -542,6 +534,15 @@ impl Partition {
         done.map(drop)
     }
 
+    /// Runs a job on a thread that may block. Fails with `NotLeader` if the node stops.
+    pub(super) async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        job: impl FnOnce(&Self) -> Result<T, AppendError> + Send + 'static,
+    ) -> Result<T, AppendError> {
+        let partition = Arc::clone(self);
+        self.options.offload.call(move || job(&partition)).await.ok_or(AppendError::NotLeader)?
+    }
+
     /// Syncs the log in the background.
     pub(super) fn flush_behind(self: &Arc<Self>) {
         let (partition, end) = (Arc::clone(self), self.log_end());
@@ -569,21 +570,14 @@ impl Partition {
 
 /// An append whose place in the order is fixed. Later appends wait until it completes or is dropped. If it is dropped, the batch
 /// may or may not be appended.
+#[derive(derive_more::Debug)]
 #[must_use]
 pub enum Append {
     /// The result.
     Done(future::Ready<Result<Appended, AppendError>>),
     /// A future that waits for earlier batches, for the stage or for the disk.
+    #[debug("Pending")]
     Pending(BoxFuture<'static, Result<Appended, AppendError>>),
-}
-
-impl fmt::Debug for Append {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Done(outcome) => f.debug_tuple("Done").field(outcome).finish(),
-            Self::Pending(_) => f.write_str("Pending"),
-        }
-    }
 }
 
 impl Append {

@@ -6,7 +6,6 @@ use super::heavy::HeavyWork;
 use millrace_model::{IntoOrdered as _, Offload, lock};
 use millrace_storage::data_dir::{DataDirs, DirIndex};
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 
@@ -83,7 +82,8 @@ impl AllLanes {
 }
 
 /// Passes a limited number of jobs on at a time, in their order. Clones share the limit.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Lane")]
 struct Lane {
     offload: Arc<dyn Offload>,
     queue: Arc<Mutex<Queue>>,
@@ -103,12 +103,6 @@ impl Lane {
     fn start(&self, job: Job) {
         let mut slot = Slot { lane: self.clone(), has_begun: false };
         self.offload.run(Box::new(move || slot.run(job)));
-    }
-}
-
-impl fmt::Debug for Lane {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lane").finish_non_exhaustive()
     }
 }
 

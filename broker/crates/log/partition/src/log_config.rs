@@ -1,8 +1,8 @@
 //! Converts the settings of a topic to the config of its logs.
 
 use millrace_config::kafka_keys::TopicSettings;
+use millrace_model::millis;
 use millrace_storage::{Cleanup, Compaction, LogConfig};
-use std::time::Duration;
 
 /// Returns the config of the topic's logs.
 pub fn log_config(topic: &TopicSettings) -> LogConfig {
@@ -30,10 +30,6 @@ fn compaction(topic: &TopicSettings) -> Compaction {
         min_lag_ms: millis(topic.min_compaction_lag),
         delete_retention_ms: millis(topic.delete_retention),
     }
-}
-
-pub(crate) fn millis(duration: Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -173,7 +173,8 @@ impl Mending<'_> {
         Box::pin(async move {
             self.with_files(Partition::restore_directory).await?;
             for base in self.partition.reader().damage().suspects {
-                if let Some(examination) = self.run(move |partition| partition.examine_suspect(base)).await? {
+                let examined = self.partition.blocking(move |partition| partition.examine_suspect(base)).await?;
+                if let Some(examination) = examined {
                     self.mend(examination).await?;
                 }
             }
@@ -202,7 +203,7 @@ impl Mending<'_> {
     /// # Errors
     /// Fails if the disk fails or is full.
     pub fn push(&self, mut refill: Refill, batches: Vec<Batch>) -> BoxFuture<'_, Result<(Refill, bool), AppendError>> {
-        Box::pin(self.run(move |_| {
+        Box::pin(self.partition.blocking(move |_| {
             for batch in &batches {
                 if !refill.push(batch)? {
                     return Ok((refill, false));
@@ -253,19 +254,11 @@ impl Mending<'_> {
             partition.lock().log()?;
             job(partition)
         };
-        let result = self.run(guarded).await;
+        let result = self.partition.blocking(guarded).await;
         if self.partition.reader().active_base() != active {
             self.partition.flush_behind();
         }
         result
-    }
-
-    async fn run<T: Send + 'static>(
-        &self,
-        job: impl FnOnce(&Partition) -> Result<T, AppendError> + Send + 'static,
-    ) -> Result<T, AppendError> {
-        let partition = Arc::clone(self.partition);
-        self.partition.options.offload.call(move || job(&partition)).await.ok_or(AppendError::NotLeader)?
     }
 }
 

@@ -12,7 +12,6 @@ use super::lanes::AllLanes;
 use super::opening::{Openings, PartitionName};
 use super::parallel::in_parallel;
 use super::pause::PauseFlag;
-use super::removal::Removal;
 use super::replica::JoinRequests;
 use super::stage::{BatchStage, Generation, View};
 use super::state::{Start, TopicRules};
@@ -131,14 +130,9 @@ fn differences<'a, T: PartialEq>(
 }
 
 /// All partitions of this node. Clones refer to the same partitions.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Partitions")]
 pub struct Partitions(Arc<LocalPartitions>);
-
-impl fmt::Debug for Partitions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Partitions").finish_non_exhaustive()
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct LocalPartitions {
@@ -335,7 +329,7 @@ impl Partitions {
             let (names, lost) =
                 (deleted.iter().map(|topic| Arc::clone(&topic.name)).into_set(), self.0.lost(&delta.topics));
             // This comes first, because a new topic of the same name needs the names of the directories.
-            self.begin_removal(Removal { partitions: gone, topics: names, replicas: lost }, image.index());
+            self.begin_removal(gone, names, lost, image.index());
             self.open(missing);
             self.0.applied.reach(image.index());
         })

@@ -14,19 +14,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What an image takes from this node.
-pub(super) struct Removal {
-    /// The open partitions, which are no longer in the table.
-    pub(super) partitions: Vec<PartitionHandle>,
-    /// The names of the deleted topics.
-    pub(super) topics: BTreeSet<Arc<str>>,
-    /// All replicas, including those that are not open.
-    pub(super) replicas: Vec<TopicPartition>,
-}
-
 impl Partitions {
-    /// Begins the removal for the image with this index. The caller holds the turn.
-    pub(super) fn begin_removal(&self, Removal { partitions, mut topics, replicas }: Removal, index: u64) {
+    /// Begins to remove what the image with this index takes from this node: the open `partitions`, which are no longer
+    /// in the table, the deleted `topics`, and all `replicas`, open or not. The caller holds the turn.
+    pub(super) fn begin_removal(
+        &self,
+        partitions: Vec<PartitionHandle>,
+        mut topics: BTreeSet<Arc<str>>,
+        replicas: Vec<TopicPartition>,
+        index: u64,
+    ) {
         let open = partitions.iter().map(PartitionHandle::id).into_set();
         replicas.into_iter().filter(|at| !open.contains(at)).for_each(|at| self.options().dirs.forget(at));
         topics.extend(partitions.iter().map(|partition| Arc::clone(partition.topic())));

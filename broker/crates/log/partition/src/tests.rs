@@ -280,7 +280,7 @@ impl Bench {
 
 fn registered(name: &str) -> Plugin {
     let hash = ContentHash::of(name.as_bytes());
-    Plugin { name: name.to_owned(), version: "1.0.0".to_owned(), hash, size: 1 }
+    Plugin::new(name, "1.0.0", hash, 1)
 }
 
 fn attachment(name: &str) -> Attachment {

@@ -7,10 +7,10 @@
 //! bucket, this node has not found that emptied, and the archive has the record in a part that is not known to be damaged.
 
 use super::handle::{Partition, PartitionHandle};
-use super::log_config::{log_config, millis};
+use super::log_config::log_config;
 use super::state::PartitionState;
 use futures::future::BoxFuture;
-use millrace_model::{Offset, Timestamp};
+use millrace_model::{Offset, Timestamp, millis};
 use millrace_storage::{LocalRetention, Log, StartTask};
 use std::time::Duration;
 

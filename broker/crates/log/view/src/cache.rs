@@ -9,7 +9,6 @@ use futures::future::{BoxFuture, Either, Shared};
 use millrace_model::{BatchHeader, ContentHash, Offset, PartitionId, TopicId, lock};
 use millrace_partition::StageOutcome;
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -65,6 +64,8 @@ struct Entry {
 }
 
 /// The runs of all views. If they need too much memory, the oldest ones are removed, whichever shard has them.
+#[derive(derive_more::Debug)]
+#[debug("{} of {} bytes", self.size(), self.limit)]
 pub(super) struct Cache {
     limit: usize,
     /// The memory of all entries. It changes only under the lock of the shard whose entry changes.
@@ -114,12 +115,6 @@ impl Runs {
             outcome => **outcome == StageOutcome::Unchanged,
         };
         earlier.run.peek().filter(includes).cloned()
-    }
-}
-
-impl fmt::Debug for Cache {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {} bytes", self.size(), self.limit)
     }
 }
 

@@ -40,7 +40,6 @@ use futures::{StreamExt, TryFutureExt, stream};
 use hidden::HiddenOffsets;
 use millrace_model::{Batch, Clock, Offset, PartitionId};
 use millrace_partition::{RecordOffsets, StageContext, StageOutcome};
-use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
@@ -78,16 +77,12 @@ pub struct ShownBatches {
 }
 
 /// Runs the plugins of views, and keeps the results for other consumers.
+#[derive(derive_more::Debug)]
+#[debug("Views")]
 pub struct Views {
     clock: Arc<dyn Clock>,
     cache: Cache,
     hidden: HiddenOffsets,
-}
-
-impl fmt::Debug for Views {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Views").finish_non_exhaustive()
-    }
 }
 
 impl Views {

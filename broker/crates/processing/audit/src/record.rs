@@ -189,8 +189,7 @@ impl AuditRecord {
 
 /// Returns the beginning of a text, and says how much is left out.
 fn bounded(text: &str, most: usize) -> String {
-    let end = (0..=most.min(text.len())).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
-    match text.split_at(end) {
+    match text.split_at(text.floor_char_boundary(most)) {
         (all, "") => all.to_owned(),
         (beginning, rest) => format!("{beginning}… ({} more bytes)", rest.len()),
     }

@@ -5,6 +5,7 @@ use crate::moved_keys::MovedKeys;
 use crate::table_writers::TableWriters;
 use crate::timekeeper::SharedTime;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, Grants, StartAt, StepInput, is_merged};
+use millrace_metrics::PluginMetrics;
 use millrace_model::{LogLimiter, lock};
 use millrace_partition::BatchStage as _;
 use millrace_plugins::{Table, TopicStage};
@@ -139,6 +140,11 @@ impl Chain {
     /// Returns true if its results need stamps.
     pub fn writes_merged_topic(&self) -> bool {
         self.last.attachment.outputs.iter().any(|output| is_merged(output))
+    }
+
+    /// Returns the metrics of each step.
+    pub fn metrics(&self) -> impl Iterator<Item = &Arc<PluginMetrics>> {
+        self.steps.iter().filter_map(|step| step.stage.plugin_metrics())
     }
 
     /// Returns the first step whose owner lacks a right, with the reason.

@@ -8,7 +8,7 @@ use crate::error::FollowError;
 use crate::task::Task;
 use millrace_metadata::StepInput;
 use millrace_metrics::PartitionLag;
-use millrace_model::{Offset, Timestamp, TopicPartition, lock};
+use millrace_model::{Offset, Timestamp, TopicPartition, lock, millis};
 use millrace_problems::{Code, Probe, Slot};
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -90,7 +90,7 @@ impl LagWatch {
     pub fn note_failure(&self, error: &FollowError, interval: Duration) {
         // Only the refusal says from which input a record of a merged topic has come.
         let is_refusal = self.task.is_merged() && matches!(error, FollowError::Halted { record: Some(_), .. });
-        let began = self.task.io.clock.now().plus_ms(-i64::try_from(interval.as_millis()).unwrap_or(0));
+        let began = self.task.io.clock.now().plus_ms(-millis(interval));
         let error = self.reason(began).filter(|_| is_refusal).unwrap_or_else(|| error.to_string());
         let until = Instant::now() + 2 * interval + STANDSTILL.0;
         lock(&self.seen).failure = Some((error, until));

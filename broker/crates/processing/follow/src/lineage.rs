@@ -138,13 +138,12 @@ fn is_mixed(image: &Image, topic: &Topic) -> bool {
 
 /// Returns the aggregates that the records of an attachment reach.
 fn aggregates_after<'a>(image: &'a Image, topic: &'a Topic, follow: &Follow) -> Vec<&'a Follow> {
-    let own = topic.chain_of(&follow.name).into_iter().filter_map(|step| Some((step, step.follow.as_ref()?)));
-    let mut next = Vec::from_iter(own);
+    let mut next = topic.chain_of(&follow.name);
     let mut seen = BTreeSet::new();
     let mut found = Vec::new();
-    while let Some((attachment, _)) = next.pop() {
+    while let Some(attachment) = next.pop() {
         let outputs = attachment.outputs.iter().filter(|name| seen.insert(*name)).filter_map(|name| image.topic(name));
-        for reader @ (_, follow) in outputs.flat_map(|topic| topic.followers()) {
+        for (reader, follow) in outputs.flat_map(|topic| topic.followers()) {
             found.extend(follow.state_bytes.map(|_| follow));
             next.push(reader);
         }

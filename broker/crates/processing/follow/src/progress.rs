@@ -118,18 +118,7 @@ pub(crate) fn timestamps(records: &Batch) -> Result<Vec<i64>, FollowError> {
 impl fmt::Display for Progress {
     /// Writes each word after a space.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            lineage,
-            read,
-            written,
-            time,
-            sets_times,
-            waits,
-            has_open_windows,
-            stamps_windows,
-            stamp,
-            has_new_timestamps,
-        } = *self;
+        let Self { lineage, read, written, time, stamp, .. } = *self;
         if lineage == 0 {
             return Ok(());
         }
@@ -138,11 +127,11 @@ impl fmt::Display for Progress {
             write!(f, " stamp={stamp}")?;
         }
         let flags = [
-            (sets_times, " sets-times"),
-            (waits, " waits"),
-            (has_open_windows, " open-windows"),
-            (stamps_windows, " stamps-windows"),
-            (has_new_timestamps, " new-timestamps"),
+            (self.sets_times, " sets-times"),
+            (self.waits, " waits"),
+            (self.has_open_windows, " open-windows"),
+            (self.stamps_windows, " stamps-windows"),
+            (self.has_new_timestamps, " new-timestamps"),
         ];
         flags.into_iter().filter(|(is_set, _)| *is_set).try_for_each(|(_, word)| f.write_str(word))
     }

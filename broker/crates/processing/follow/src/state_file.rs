@@ -55,9 +55,7 @@ impl StateFiles {
 
     /// Moves a state to a file if it has become too large. Fails if its file has failed. Blocks.
     pub(crate) fn spill(&self, state: &KeyedStore) -> Result<(), FollowError> {
-        state
-            .spill(self.memory, || Ok(Box::new(self.create(self.memory).map_err(io::Error::other)?)))
-            .map_err(FollowError::State)
+        state.spill(self.memory, || self.create_for_table(self.memory)).map_err(FollowError::State)
     }
 
     fn create(&self, cache: u64) -> Result<StateFile, redb::Error> {

@@ -151,7 +151,7 @@ impl Task {
         let partition = self.io.partitions.get(self.at).ok_or(FollowError::NotOpen)?;
         self.check_epoch(&partition)?;
         let mut claim = self.keys.claim(&self.io).await?;
-        for metrics in self.chain.steps.iter().filter_map(|step| step.stage.plugin_metrics()) {
+        for metrics in self.chain.metrics() {
             metrics.settle(self.at.partition, claim.found);
         }
         let (mut offset, changelog) = match claim.found {
@@ -423,10 +423,11 @@ impl Task {
     async fn commit(&self, claim: &mut Claim, offset: Offset, balances: &[RecordBalance]) -> Result<(), FollowError> {
         let partition = self.at.partition;
         let committed = (offset, self.keys.main.epoch);
-        let metrics = || self.chain.steps.iter().filter_map(|step| step.stage.plugin_metrics());
-        metrics().zip(balances).for_each(|(metrics, balance)| metrics.committing(partition, committed, *balance));
+        for (metrics, balance) in self.chain.metrics().zip(balances) {
+            metrics.committing(partition, committed, *balance);
+        }
         self.keys.commit(claim, offset).await?;
-        metrics().for_each(|metrics| metrics.settle(partition, Some(committed)));
+        self.chain.metrics().for_each(|metrics| metrics.settle(partition, Some(committed)));
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use distant::{DistantSurveys, Overdue};
 use futures::FutureExt as _;
 use millrace_client::{OffsetSpec, PendingOffsets};
 use millrace_metadata::{Follow, Image};
-use millrace_model::{IntoOrdered as _, LeaderEpoch, PartitionId, Timestamp, TopicId};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, PartitionId, Timestamp, TopicId, duration_of};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
@@ -75,8 +75,7 @@ impl Survey {
     /// Returns the time of the slowest partition that has not been caught up for `idle`, and that of the slowest one that has.
     pub fn slowest(&self, idle: Duration) -> (Option<i64>, Option<i64>) {
         let is_idle = |it: &UpstreamPartition| {
-            let unchanged = Duration::from_millis(self.began_ms.since(it.unchanged_ms).max(0).unsigned_abs());
-            it.activity == Activity::CaughtUp && unchanged >= idle
+            it.activity == Activity::CaughtUp && duration_of(self.began_ms.since(it.unchanged_ms)) >= idle
         };
         let of = |wanted| self.partitions.values().filter(|it| is_idle(it) == wanted).map(|it| it.progress.time).min();
         (of(false), of(true))

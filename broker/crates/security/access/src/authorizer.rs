@@ -8,7 +8,6 @@ use crate::{Audit, Caller, Event, Identity, NoAudit, Operation, Proof, ResourceT
 use millrace_config::kafka_keys::{AuthorizerSettings, Enforcement};
 use millrace_metadata::Image;
 use millrace_metadata::security::{Pattern, Permission, Rule, Rules};
-use std::fmt;
 use std::sync::Arc;
 
 /// What an operation concerns.
@@ -41,15 +40,11 @@ impl<'a> Resource<'a> {
 }
 
 /// Decides by the ACLs of an image. The default one permits everything.
+#[derive(derive_more::Debug)]
+#[debug("Authorizer")]
 pub struct Authorizer {
     settings: AuthorizerSettings,
     audit: Arc<dyn Audit>,
-}
-
-impl fmt::Debug for Authorizer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Authorizer").finish_non_exhaustive()
-    }
 }
 
 impl Default for Authorizer {

@@ -4,11 +4,11 @@ use crate::{ANONYMOUS, Authorizer, Caller, Identity, Operation, Proof, Resource,
 use millrace_metadata::security::{Owner, Pattern, Rules, Security};
 use millrace_metadata::{Image, MetadataVersion};
 use millrace_model::lock;
-use std::fmt;
 use std::sync::Mutex;
 
 /// A right that a principal does not have.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{} lacks {}", self.principal.escape_debug(), self.right)]
 pub struct Denied {
     /// The principal.
     pub principal: String,
@@ -21,12 +21,6 @@ impl Denied {
     pub fn new(caller: &Caller, right: impl ToString) -> Self {
         let principal = caller.client().map_or(ANONYMOUS, |identity| &identity.principal);
         Self { principal: principal.to_owned(), right: right.to_string() }
-    }
-}
-
-impl fmt::Display for Denied {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} lacks {}", self.principal.escape_debug(), self.right)
     }
 }
 

@@ -8,10 +8,10 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper::header::{CONTENT_LENGTH, EXPECT, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
+use std::io;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use std::{fmt, io};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, timeout};
@@ -29,6 +29,8 @@ type Dial = dyn Fn() -> BoxFuture<'static, io::Result<Box<dyn Stream>>> + Send +
 /// A client of one server that blocks its caller. It keeps its connection for the next request.
 ///
 /// The requests run on a thread of the client, so the caller may be inside a runtime or outside.
+#[derive(derive_more::Debug)]
+#[debug("BlockingClient")]
 pub struct BlockingClient {
     server: Arc<Server>,
     handle: Handle,
@@ -76,12 +78,6 @@ impl Drop for BlockingClient {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
-    }
-}
-
-impl fmt::Debug for BlockingClient {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BlockingClient").finish_non_exhaustive()
     }
 }
 

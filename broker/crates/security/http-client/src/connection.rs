@@ -12,7 +12,6 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use std::fmt;
 use std::sync::{Mutex, PoisonError};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -30,6 +29,8 @@ pub fn full(bytes: Bytes) -> Body {
 }
 
 /// A connection, which takes one request after the other. It closes when it and its last response are dropped.
+#[derive(derive_more::Debug)]
+#[debug("Connection")]
 pub struct Connection {
     sender: SendRequest<Body>,
     /// The work of reading and writing. It starts once the first request is queued, so that this request gets the error
@@ -91,12 +92,6 @@ impl Connection {
                 SendError { error: failure.into_error().into(), unsent }
             })
         })
-    }
-}
-
-impl fmt::Debug for Connection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Connection").finish_non_exhaustive()
     }
 }
 

@@ -226,17 +226,13 @@ impl Drop for Presence {
 }
 
 /// The connections and sessions of a node.
+#[derive(derive_more::Debug)]
+#[debug("Connections")]
 pub struct Connections {
     images: watch::Receiver<Arc<Image>>,
     clock: Arc<dyn Clock>,
     next: AtomicU64,
     open: Mutex<BTreeMap<u64, Arc<Connection>>>,
-}
-
-impl std::fmt::Debug for Connections {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Connections")
-    }
 }
 
 impl Connections {

@@ -6,6 +6,7 @@ use crate::{Basis, Login, Refused, Verified, oauth};
 use futures::future::BoxFuture;
 use millrace_access::Identity;
 use millrace_config::kafka_keys::Mechanism;
+use millrace_model::duration_of;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -162,7 +163,7 @@ impl Login {
         self.record_login(&identity, mechanism.name());
         let now = self.environment.clock.now().get();
         // A lifetime of zero would tell the client that the session never ends.
-        let left = expires.map(|at| Duration::from_millis(at.saturating_sub(now).max(1).unsigned_abs()));
+        let left = expires.map(|at| duration_of(at.saturating_sub(now).max(1)));
         let most = self.settings.get(mechanism).and_then(|it| it.max_session);
         Admission { identity, mechanism, lifetime: left.into_iter().chain(most).min(), basis }
     }

@@ -45,7 +45,6 @@ use millrace_metadata::security::ScramMechanism;
 use millrace_model::{Clock, Offload, Random};
 use passwords::Passwords;
 use refused::Cause;
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -110,18 +109,14 @@ impl Environment {
 }
 
 /// Authenticates the clients of one port.
+#[derive(derive_more::Debug)]
+#[debug("Login")]
 pub struct Login {
     listener: String,
     settings: SaslSettings,
     environment: Environment,
     /// Present if the port has OAUTHBEARER.
     provider: Option<Provider>,
-}
-
-impl fmt::Debug for Login {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Login").finish_non_exhaustive()
-    }
 }
 
 /// A client whose credential is right.

@@ -3,7 +3,6 @@
 use millrace_model::lock;
 use ring::digest;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -14,6 +13,8 @@ const MOST_ENTRIES: usize = 50_000;
 pub(crate) type Fingerprint = [u8; digest::SHA256_OUTPUT_LEN];
 
 /// Hashes, each with the time at which it was added. By default they are kept for ten minutes.
+#[derive(derive_more::Debug)]
+#[debug("Remembered")]
 pub(crate) struct Remembered {
     lifetime: Duration,
     entries: Mutex<BTreeMap<Fingerprint, Instant>>,
@@ -22,12 +23,6 @@ pub(crate) struct Remembered {
 impl Default for Remembered {
     fn default() -> Self {
         Self::with_lifetime(Duration::from_secs(600))
-    }
-}
-
-impl fmt::Debug for Remembered {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Remembered")
     }
 }
 

@@ -10,7 +10,7 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use futures::future::BoxFuture;
 use millrace_access::{Event, Identity};
 use millrace_config::listeners::HTTP;
-use millrace_model::{NodeId, lock};
+use millrace_model::{NodeId, duration_of, lock};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Mutex;
@@ -121,7 +121,7 @@ impl Sessions {
     pub fn open(&self, Ticket { identity, mechanism, expires, basis }: Ticket) -> (String, Duration) {
         let Environment { authorizer, clock, random, connections, .. } = &self.environment;
         authorizer.audit().record(Event::Login { identity: &identity, listener: HTTP, mechanism });
-        let left = expires.map(|at| Duration::from_millis(at.saturating_sub(clock.now().get()).max(0).unsigned_abs()));
+        let left = expires.map(|at| duration_of(at.saturating_sub(clock.now().get())));
         let lifetime = left.unwrap_or(LIFETIME).min(LIFETIME);
         let mut secret = [0; 32];
         random.fill(&mut secret);

@@ -32,7 +32,8 @@ impl Validity {
 }
 
 /// A certificate and its private key, each as PEM.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Issued")]
 pub struct Issued {
     /// The certificate.
     pub certificate: String,
@@ -44,12 +45,6 @@ impl Issued {
     /// Returns the key and the certificate in one text, as `ssl.keystore.location` of Kafka and Millrace takes them.
     pub fn keystore(&self) -> String {
         format!("{}{}", self.key, self.certificate)
-    }
-}
-
-impl fmt::Debug for Issued {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Issued")
     }
 }
 

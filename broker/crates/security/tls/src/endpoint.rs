@@ -14,7 +14,6 @@ use crate::server::Server;
 use crate::socket::Socket;
 use crate::trust::Trust;
 use std::collections::BTreeSet;
-use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,16 +41,12 @@ pub enum Role {
 }
 
 /// The current configuration of a port.
+#[derive(derive_more::Debug)]
+#[debug("Endpoint({role:?})")]
 pub struct Endpoint {
     role: Role,
     current: watch::Sender<Arc<Loaded>>,
     has_revocation_lists: bool,
-}
-
-impl fmt::Debug for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Endpoint").field("role", &self.role).finish_non_exhaustive()
-    }
 }
 
 #[derive(Debug)]

@@ -9,23 +9,17 @@ use crate::rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 use crate::store::{self, Entries};
 use millrace_config::kafka_keys::{Store, TlsSettings};
 use millrace_model::SharedSort as _;
-use std::fmt;
 use std::sync::Arc;
 
 /// Settings with the bytes of their stores. Two values are equal if no file has changed between them.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("{settings:?}")]
 pub struct Material {
     pub(crate) settings: TlsSettings,
     keystore: Vec<u8>,
     private_key: Vec<u8>,
     truststore: Vec<u8>,
     revocation_lists: Vec<u8>,
-}
-
-impl fmt::Debug for Material {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.settings.fmt(f)
-    }
 }
 
 impl Material {

@@ -1,5 +1,6 @@
 //! Distinguished names as Java's `X500Principal.getName` prints them (RFC 2253), so that the principals and the ACLs of a Kafka cluster stay valid.
 
+use itertools::Itertools as _;
 use std::fmt::Write;
 use x509_parser::asn1_rs::{Any, Tag};
 use x509_parser::prelude::{AttributeTypeAndValue, X509Name};
@@ -19,7 +20,7 @@ const KEYWORDS: [(&str, &str); 9] = [
 
 /// Returns the parts of a name from the last to the first.
 pub(crate) fn rfc2253(name: &X509Name<'_>) -> String {
-    let parts = name.iter().map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+"));
+    let parts = name.iter().map(|part| part.iter().map(attribute).join("+"));
     let mut parts: Vec<_> = parts.collect();
     parts.reverse();
     parts.join(",")

@@ -1,7 +1,6 @@
 //! The stream below TLS.
 
 use bytes::{Buf, BytesMut};
-use std::fmt;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
@@ -23,13 +22,9 @@ pub struct Socket<S> {
 }
 
 /// Completes when the certificate of the other side is revoked. It is `None` from then on.
+#[derive(derive_more::Debug)]
+#[debug("Validity")]
 struct Validity(Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>);
-
-impl fmt::Debug for Validity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Validity")
-    }
-}
 
 impl<S: AsyncRead + Unpin> Socket<S> {
     /// Wraps a stream.

@@ -24,7 +24,7 @@ use millrace_config::bucket::BucketOptions;
 use millrace_files::NodeOptions;
 use millrace_metadata::{BucketAccess, Image, MetadataVersion};
 use millrace_metrics::{BucketRequests, BucketSample, Metrics};
-use millrace_model::{ContentHash, Offload, Timestamp, lock};
+use millrace_model::{ContentHash, Offload, Timestamp, duration_of, lock};
 use millrace_node_base::tasks::keep_running;
 use millrace_node_base::{Seams, StartError};
 use millrace_partition::{History, Partitions};
@@ -217,7 +217,7 @@ impl RunningBucket {
     }
 
     fn age(&self, time: Timestamp) -> Duration {
-        Duration::from_millis(self.context.clock.now().since(time).max(0).unsigned_abs())
+        duration_of(self.context.clock.now().since(time))
     }
 
     /// Returns the figures for the HTTP API.

@@ -5,7 +5,7 @@ use millrace_cluster::{ClusterHandle, ProposeError};
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_files::NodeOptions;
 use millrace_metadata::{Image, NO_LEADER, Partition};
-use millrace_model::{NodeId, Offset, TopicPartition};
+use millrace_model::{NodeId, Offset, TopicPartition, duration_of};
 use millrace_node_base::Seams;
 use millrace_partition::Partitions;
 use millrace_replication::report_lost_records;
@@ -89,7 +89,7 @@ pub fn remove_moved(dir: &DataDir, image: &Image, options: &NodeOptions, seams: 
 fn age(dir: &Path, seams: &Seams) -> Duration {
     let segments = seams.disk.list(dir).unwrap_or_default().into_iter().filter(|name| name.ends_with(".log"));
     let written = segments.filter_map(|name| seams.disk.stat(&dir.join(name)).ok()).map(|it| it.modified_ms).max();
-    Duration::from_millis(u64::try_from(seams.clock.now().get().saturating_sub(written.unwrap_or(0))).unwrap_or(0))
+    duration_of(seams.clock.now().get().saturating_sub(written.unwrap_or(0)))
 }
 
 /// Records that the logs were opened in this boot. The recovery points show which. A log that could not be opened, for example because the disk

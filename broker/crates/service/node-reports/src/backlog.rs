@@ -176,7 +176,7 @@ impl BacklogCounter {
             estimates.push(search.estimate_oldest());
         }
         join_all(estimates).await;
-        Vec::from_iter(searches.into_iter().map(|search| self.end(search?)))
+        searches.into_iter().map(|search| self.end(search?)).collect()
     }
 
     fn begin(&self, image: &Image, clients: &RecentClients, query: &BacklogQuery) -> Option<Search> {

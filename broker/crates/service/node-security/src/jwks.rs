@@ -16,7 +16,6 @@ type Failure = Box<dyn Error + Send + Sync>;
 const STOPS: &str = "the node stops";
 /// Kubernetes offers its keys only in the media type of RFC 7517, and most other providers only as plain JSON.
 const KEY_SET: &str = "application/jwk-set+json, application/json, */*;q=0.1";
-const JSON: &str = "application/json";
 const TOKEN_FILE: &str = "sasl.oauthbearer.jwks.endpoint.token.location (in [security.oidc]: token-file)";
 const OWN_CERTIFICATE: &str = "the option ssl.keystore.location in the sasl.jaas.config of OAUTHBEARER";
 
@@ -32,7 +31,7 @@ pub(crate) async fn fetch(settings: &OAuthSettings, offload: &dyn Offload) -> Re
         None => None,
     };
     let authorization = token.map(|token| format!("Bearer {}", String::from_utf8_lossy(&token.0)));
-    match exchange(ProviderRequest { url, form: None, authorization }, KEY_SET, &settings.access, offload).await? {
+    match send(ProviderRequest { url, form: None, authorization }, KEY_SET, &settings.access, offload).await? {
         (status, body) if status.is_success() => Ok(body),
         (status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN), _) => {
             Err(format!("the server answers {status}; it may need a token that it accepts in {TOKEN_FILE}").into())
@@ -41,16 +40,8 @@ pub(crate) async fn fetch(settings: &OAuthSettings, offload: &dyn Offload) -> Re
     }
 }
 
-/// Returns the status and the body of the response.
+/// Returns the status and the body of the response. `accepted` has the media types that it may have.
 pub(crate) async fn send(
-    request: ProviderRequest,
-    access: &ProviderAccess,
-    offload: &dyn Offload,
-) -> Result<(StatusCode, Vec<u8>), Failure> {
-    exchange(request, JSON, access, offload).await
-}
-
-async fn exchange(
     ProviderRequest { url, form, authorization }: ProviderRequest,
     accepted: &str,
     access: &ProviderAccess,

@@ -72,7 +72,8 @@ fn code_flow(client: OidcClient, login: Arc<Login>, offload: Arc<dyn Offload>) -
     Arc::new(CodeFlow::new(client, login, move |request| -> ProviderResponse {
         let (access, offload) = (access.clone(), Arc::clone(&offload));
         Box::pin(async move {
-            let (status, body) = jwks::send(request, &access, &*offload).await.map_err(|error| error.to_string())?;
+            let response = jwks::send(request, "application/json", &access, &*offload).await;
+            let (status, body) = response.map_err(|error| error.to_string())?;
             Ok((status.as_u16(), body))
         })
     }))

@@ -113,7 +113,7 @@ async fn a_change_is_in_force_when_the_logs_of_new_partitions_are_open_and_their
     let id = TopicId::new(uuid::Uuid::from_u128(5));
     let topic = topic(id);
     let PluginReference { name, version, hash } = topic.attachments[0].plugin.clone();
-    let plugin = Plugin { name, version, hash, size: 1 };
+    let plugin = Plugin::new(&name, &version, hash, 1);
     let register = Command::RegisterPlugin(plugin.clone());
     let change = Command::All(vec![register, Command::CreateTopics { topics: vec![topic] }]);
     let proposer = Arc::clone(&metadata);

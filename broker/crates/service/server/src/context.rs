@@ -16,7 +16,6 @@ use millrace_share::{QueueContext, Queues};
 use millrace_view::Views;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::ops::Deref;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -40,7 +39,10 @@ pub trait Metrics: Send + Sync + fmt::Debug {
 }
 
 /// The [`Subsystems`] and the state that all connections share.
+#[derive(derive_more::Debug, derive_more::Deref)]
+#[debug("Context")]
 pub struct Context {
+    #[deref]
     subsystems: Subsystems,
     /// Counts the fetch sessions.
     pub(super) sessions: Arc<Sessions>,
@@ -72,24 +74,11 @@ pub struct Context {
     pub(super) connection_rate_reported: Mutex<Option<Instant>>,
 }
 
-impl fmt::Debug for Context {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Context").finish_non_exhaustive()
-    }
-}
-
-impl Deref for Context {
-    type Target = Subsystems;
-
-    fn deref(&self) -> &Subsystems {
-        &self.subsystems
-    }
-}
-
 /// The parts of the node that request handlers use.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Deref)]
 pub struct Subsystems {
     /// The parts that the coordinators use, too.
+    #[deref]
     pub node_context: NodeContext,
     /// The group coordinator.
     pub groups: GroupCoordinator,
@@ -111,14 +100,6 @@ pub struct Subsystems {
     pub local_broker: Late<Weak<dyn LocalBroker>>,
     /// Makes a restore point before topics are deleted, if the node has a bucket.
     pub restore_points: Option<Arc<dyn crate::RestorePoints>>,
-}
-
-impl Deref for Subsystems {
-    type Target = NodeContext;
-
-    fn deref(&self) -> &NodeContext {
-        &self.node_context
-    }
 }
 
 impl Context {

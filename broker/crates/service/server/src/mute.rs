@@ -2,7 +2,6 @@
 
 use futures::future::BoxFuture;
 use millrace_model::lock;
-use std::fmt;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::Context;
@@ -10,7 +9,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The mute of a connection. Once the connection runs, only its own task uses this.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("Mute({:?})", self.remaining())]
 pub(super) struct Mute {
     /// True if there is a `period`, so that other connections take no lock.
     is_on: AtomicBool,
@@ -22,12 +22,6 @@ struct Period {
     until: Instant,
     /// Completes at that time, or when the reason has gone.
     end: BoxFuture<'static, ()>,
-}
-
-impl fmt::Debug for Mute {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Mute").field(&self.remaining()).finish()
-    }
 }
 
 impl Mute {

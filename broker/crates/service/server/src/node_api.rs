@@ -5,12 +5,11 @@
 
 use super::api::{KafkaApi, refuse};
 use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use millrace_access::Caller;
 use millrace_cluster::{Late, NodeRequests};
 use millrace_protocol::ApiKey;
 use millrace_protocol::node::{encode_response, split_request};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The service behind the node listener.
@@ -49,7 +48,7 @@ impl NodeApi {
     }
 
     fn node_request(&self, call: Call) -> Answer {
-        let Call { header, body, mut out, connection, .. } = call;
+        let Call { header, body, out, connection, .. } = call;
         let (text, data) = match split_request(body) {
             Ok(parts) => parts,
             Err(error) => return refuse(format!("a malformed request of a node: {error}")),
@@ -57,29 +56,22 @@ impl NodeApi {
         let correlation = header.correlation_id;
         if connection.other_node.get().is_none() {
             return match self.introduce(&connection, &text) {
-                Ok(response) => Answer::Now(reply(&mut out, correlation, &response)),
+                Ok(response) => Answer::Now(reply(out, correlation, &response)),
                 Err(reason) => refuse(reason),
             };
         }
-        Answer::Later(Box::pin(answer(connection, correlation, (text, data), out)))
+        Answer::Later(Box::pin(async move {
+            match connection.other_node.get() {
+                Some(other) => reply(out, correlation, &other.answer(&text, data).await),
+                None => Outcome::Close("the node has not introduced itself".to_owned()),
+            }
+        }))
     }
 }
 
-async fn answer(
-    connection: Arc<ConnectionInfo>,
-    correlation: i32,
-    (text, data): (Bytes, Bytes),
-    mut out: BytesMut,
-) -> Outcome {
-    match connection.other_node.get() {
-        Some(other) => reply(&mut out, correlation, &other.answer(&text, data).await),
-        None => Outcome::Close("the node has not introduced itself".to_owned()),
-    }
-}
-
-fn reply(out: &mut BytesMut, correlation: i32, text: &[u8]) -> Outcome {
-    encode_response(out, correlation, text);
-    Outcome::Reply(std::mem::take(out).into())
+fn reply(mut out: BytesMut, correlation: i32, text: &[u8]) -> Outcome {
+    encode_response(&mut out, correlation, text);
+    Outcome::Reply(out.into())
 }
 
 impl Service for NodeApi {

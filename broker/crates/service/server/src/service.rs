@@ -14,7 +14,6 @@ use millrace_protocol::{ApiKey, RequestHeader};
 use millrace_share::SessionGuard;
 use millrace_storage::FileSlice;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -183,12 +182,15 @@ pub enum Outcome {
 }
 
 /// The result of a request, or a future that produces it.
+#[derive(derive_more::Debug)]
 pub enum Answer {
     /// The result.
     Now(Outcome),
     /// A future of the result. The connection polls it once before it starts the next request.
+    #[debug("Later")]
     Later(BoxFuture<'static, Outcome>),
     /// A future of the result. The connection starts no other request until it completes.
+    #[debug("Alone")]
     Alone(BoxFuture<'static, Outcome>),
 }
 
@@ -198,16 +200,6 @@ impl Answer {
         match self {
             Self::Now(outcome) => outcome,
             Self::Later(outcome) | Self::Alone(outcome) => outcome.await,
-        }
-    }
-}
-
-impl fmt::Debug for Answer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Now(outcome) => f.debug_tuple("Now").field(outcome).finish(),
-            Self::Later(_) => f.write_str("Later"),
-            Self::Alone(_) => f.write_str("Alone"),
         }
     }
 }

@@ -53,8 +53,8 @@ fn imports_module(code: &str, interface: &str) -> bool {
 fn with_imports<'a>(text: &str, interfaces: impl Iterator<Item = &'a str>, version: &str) -> String {
     let code: String = text.lines().filter_map(|line| line.split("//").next()).collect();
     let missing = interfaces.filter(|name| !code.contains(&format!("millrace:plugin/{name}@")));
-    let imports: Vec<_> = missing.map(|name| format!(" import millrace:plugin/{name}@{version};")).collect();
-    let head = format!("{{{}", imports.concat());
+    let imports: String = missing.map(|name| format!(" import millrace:plugin/{name}@{version};")).collect();
+    let head = format!("{{{imports}");
     let extend = |line: &str| match line.trim_start().starts_with("world ") {
         true => line.replacen('{', &head, 1),
         false => line.to_owned(),

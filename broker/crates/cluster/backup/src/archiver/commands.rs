@@ -1,5 +1,6 @@
 //! Proposes the changes of archives. Those that arrive while a command is under way share the next one.
 
+use super::job::JobError;
 use crate::Context;
 use millrace_metadata::{ArchiveChange, BucketChange, Command, Response};
 use tokio::sync::{mpsc, oneshot};
@@ -7,18 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 /// The most changes in one command.
 const BATCH: usize = 1000;
 
-/// What has become of a change.
-#[derive(Clone, Debug)]
-pub(super) enum Verdict {
-    /// It is applied.
-    Applied,
-    /// The state machine has refused it, for this reason.
-    Refused(String),
-    /// It may have taken effect, or may still do so.
-    Unknown(String),
-}
-
-type Proposal = (ArchiveChange, oneshot::Sender<Verdict>);
+type Proposal = (ArchiveChange, oneshot::Sender<Result<(), JobError>>);
 
 /// The queue of changes. Each job waits for its change, so the jobs bound its length.
 #[derive(Debug)]
@@ -32,10 +22,10 @@ impl Commands {
     }
 
     /// Proposes a change. Unless their disks block, the partitions have the resulting image when this returns.
-    pub(super) async fn propose(&self, change: ArchiveChange) -> Verdict {
+    pub(super) async fn propose(&self, change: ArchiveChange) -> Result<(), JobError> {
         let (sender, verdict) = oneshot::channel();
         drop(self.0.send((change, sender)));
-        verdict.await.unwrap_or_else(|_| Verdict::Unknown("the command has no result for it".to_owned()))
+        verdict.await.unwrap_or_else(|_| Err(JobError::Unanswered("the command has no result for it".to_owned())))
     }
 }
 
@@ -45,11 +35,11 @@ async fn propose_all(context: Context, mut queue: mpsc::UnboundedReceiver<Propos
         let (changes, senders): (Vec<_>, Vec<_>) = batch.drain(..).unzip();
         let verdicts = match context.cluster.propose(Command::Bucket(BucketChange::Archives(changes))).await {
             Ok(Response::Archived(results)) => Vec::from_iter(results.into_iter().map(|result| match result {
-                Ok(_) => Verdict::Applied,
-                Err(error) => Verdict::Refused(error.to_string()),
+                Ok(_) => Ok(()),
+                Err(error) => Err(JobError::Refused(error.to_string())),
             })),
             Ok(_) => Vec::new(),
-            Err(error) => vec![Verdict::Unknown(error.to_string()); senders.len()],
+            Err(error) => vec![Err(JobError::Unanswered(error.to_string())); senders.len()],
         };
         let index = context.cluster.image().index();
         context.partitions.nearly_in_line_with(index).await;

@@ -3,7 +3,7 @@
 //! A job belongs to one leadership and to one version of the archive. Nothing cancels it: it ends by itself when it
 //! finds that either has changed, and the state machine refuses what it proposes too late.
 
-use super::commands::{Commands, Verdict};
+use super::commands::Commands;
 use crate::Context;
 use millrace_bucket::{BucketError, Manifest, keys};
 use millrace_metadata::{Archive, ArchiveChange, ArchiveStep};
@@ -26,7 +26,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
 /// Why a job has not reached its end.
-#[derive(Debug, Error)]
+#[derive(Clone, Debug, Error)]
 pub(crate) enum JobError {
     /// The next attempt begins from another state.
     #[error("the partition has changed meanwhile")]
@@ -181,11 +181,7 @@ impl Job {
 
     /// Changes the archive.
     pub(crate) async fn propose(&self, step: ArchiveStep) -> Result<(), JobError> {
-        match self.shared.commands.propose(ArchiveChange { at: self.at(), leader_epoch: self.epoch, step }).await {
-            Verdict::Applied => Ok(()),
-            Verdict::Refused(reason) => Err(JobError::Refused(reason)),
-            Verdict::Unknown(reason) => Err(JobError::Unanswered(reason)),
-        }
+        self.shared.commands.propose(ArchiveChange { at: self.at(), leader_epoch: self.epoch, step }).await
     }
 }
 

@@ -15,7 +15,6 @@ use super::job::{Job, JobError};
 use super::offsets_of;
 use super::upload::{self, PATIENCE, Stored};
 use crate::damage::{Content, Damage};
-use crate::packer::name_of;
 use millrace_bucket::{ArchiveRef, BuiltPart, Head, Manifest, Page, Part, PartBuilder, keys};
 use millrace_metadata::ManifestRef;
 use millrace_model::Offset;
@@ -60,7 +59,7 @@ pub(super) async fn run(job: &Job) -> Result<Option<Stored>, JobError> {
 
 /// Lists the repair of the parts with these offsets.
 pub(super) fn report(job: &Job, Range { start, end }: Range<Offset>, reason: &str) {
-    let name = name_of(&job.handle);
+    let name = job.handle.name();
     let cause = format!("the offsets {start} to {} of {name} were uploaded again: {reason}", end.plus(-1));
     job.context().cluster.problems().report_repair(Repaired::Object, format!("topic {}", job.handle.topic()), cause);
 }

@@ -10,7 +10,7 @@ use super::upload::{self, Stored};
 use super::{TICK, offsets_of};
 use crate::{Context, catch_up};
 use millrace_metadata::ArchiveStep;
-use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, Timestamp};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, Timestamp, duration_of};
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -260,7 +260,7 @@ impl Tracker {
     /// Lets the waits pass on a sandbox's clock too, because the bucket keeps deleted rows until they have ended.
     fn note_skipped_time(&mut self, now: Instant, time: Timestamp) -> [Duration; 3] {
         let (instant_before, time_before) = std::mem::replace(&mut self.looked, (now, time));
-        let passed = Duration::from_millis(u64::try_from(time.since(time_before)).unwrap_or(0));
+        let passed = duration_of(time.since(time_before));
         let jump = Some(passed.saturating_sub(now.duration_since(instant_before))).filter(|it| *it >= LEAST_JUMP);
         for (skipped, since) in
             self.skipped.iter_mut().zip([self.backlog_since, self.outdated_since, self.untrimmed_since])

@@ -6,7 +6,6 @@ use super::{PATIENCE, continue_at};
 use crate::archiver::{Job, JobError};
 use crate::load_head;
 use crate::packed::{PackCache, Tail, from_offset};
-use crate::packer::name_of;
 use millrace_config::units::timestamp_text;
 use millrace_metadata::{ArchiveStep, Recovery};
 use millrace_model::{BatchHeader, LeaderEpoch, Offset};
@@ -113,7 +112,7 @@ fn first_difference(handle: &PartitionHandle, mut batches: &[u8]) -> Option<Offs
 
 fn report(job: &Job, tail: Option<&Tail>, cause: Recovery, has_taken: bool) {
     let problems = job.context().cluster.problems();
-    let name = name_of(&job.handle);
+    let name = job.handle.name();
     let end = job.handle.log_end();
     let after = tail.and_then(|tail| tail.time).map(|time| format!(" after {}", timestamp_text(time.get())));
     let possible_loss =
@@ -140,7 +139,7 @@ fn report_lost_packs(job: &Job) {
     let loss = format!(
         "no replica of {} was known to be complete, and the bucket is lost or taken over; records from offset {} on \
          are lost, if any",
-        name_of(&job.handle),
+        job.handle.name(),
         job.handle.log_end(),
     );
     report_loss(job, 1, loss);
@@ -148,7 +147,7 @@ fn report_lost_packs(job: &Job) {
 
 fn report_loss(job: &Job, records: u64, loss: String) {
     let problems = job.context().cluster.problems();
-    let subject = format!("partition {}", name_of(&job.handle));
+    let subject = format!("partition {}", job.handle.name());
     let end = job.handle.log_end();
     let next_step = format!(
         "produce these records again; new records get their offsets, so move the groups that are beyond offset {end} back, \

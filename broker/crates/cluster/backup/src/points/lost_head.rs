@@ -7,9 +7,9 @@
 use super::Points;
 use crate::listing::{ListedPoint, list_points};
 use crate::owner::{has_used, load_head};
+use crate::restore::open_image;
 use millrace_bucket::keys::{self, Key};
 use millrace_bucket::{BucketError, Head, PointRef, Version, section};
-use millrace_cluster::decode_image;
 use millrace_metadata::Image;
 use millrace_model::lock;
 use millrace_problems::Repaired;
@@ -132,7 +132,7 @@ impl Points {
             Err(_) => return Ok(None),
         };
         let (seal, key) = (self.context.seal.clone(), key.to_owned());
-        let decode = move || decode_image(&section::unframe(&seal.open(&key, &sealed).ok()?).ok()?).ok();
+        let decode = move || open_image(&seal, &key, &sealed).ok();
         Ok(self.context.offload.call(decode).await.flatten())
     }
 

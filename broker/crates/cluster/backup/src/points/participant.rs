@@ -3,7 +3,7 @@
 use super::messages::{Answer, NodeCut, Request, Response};
 use super::{Points, cut, replica_records};
 use crate::owner;
-use crate::packer::{Basis, Packer, name_of};
+use crate::packer::{Basis, Packer};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_bucket::PartitionPoint;
@@ -143,7 +143,7 @@ impl Points {
             return Ok(None);
         }
         if let Some(cut) = recording.cuts.iter().find(|cut| !cut.is_complete) {
-            return Err(format!("the partition {} is not ready: {}", name_of(&cut.partition), why_incomplete(cut)));
+            return Err(format!("the partition {} is not ready: {}", cut.partition.name(), why_incomplete(cut)));
         }
         recording.cuts = self.without_excluded_records(std::mem::take(&mut recording.cuts));
         let entry = |cut: &Cut| {

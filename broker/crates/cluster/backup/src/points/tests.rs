@@ -121,7 +121,7 @@ async fn an_entry_of_the_metadata_log_that_changes_nothing_causes_no_request() {
 async fn a_component_is_written_once_and_encrypted_unless_it_is_built_in() {
     let (bench, points) = start().await;
     for (name, content) in [("own", COMPONENT), ("built-in", b"another".as_slice())] {
-        let plugin = Plugin { name: name.to_owned(), version: "1".to_owned(), hash: ContentHash::of(content), size: 0 };
+        let plugin = Plugin::new(name, "1", ContentHash::of(content), 0);
         bench.propose(Command::RegisterPlugin(plugin)).await;
         points.attempt().await.unwrap();
     }

@@ -5,6 +5,7 @@
 
 use super::{ReadReplicas, SourceBucket};
 use millrace_config::units::{show_age, timestamp_text};
+use millrace_model::millis;
 use millrace_problems::Code;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -19,7 +20,7 @@ impl ReadReplicas {
     pub(super) async fn show_ages(&self, source: &SourceBucket) {
         let slot = |name: &String| self.cluster.problems().slot(Code::ReadReplicaOld, format!("topic {name}"));
         let replicas: Vec<_> = source.options.topics.keys().map(|name| (name, slot(name))).collect();
-        let max_age = i64::try_from(source.options.max_age.as_millis()).unwrap_or(i64::MAX);
+        let max_age = millis(source.options.max_age);
         loop {
             self.points.retain_reached(|at| self.partitions.replica(at).is_some_and(|it| it.is_leader()));
             let now = self.clock.now();

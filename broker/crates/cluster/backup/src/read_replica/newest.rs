@@ -1,8 +1,8 @@
 //! Reads the newest restore point of another cluster, and its metadata if the node has the key.
 
 use super::{SourceBucket, Stoppage, text};
-use millrace_bucket::{Head, Point, PointRef, Seal, section};
-use millrace_cluster::decode_image;
+use crate::restore::open_image;
+use millrace_bucket::{Head, Point, PointRef};
 use millrace_metadata::{Image, MirrorSource};
 use millrace_model::{Offload, Offset, Timestamp, TopicPartition, lock};
 use std::collections::BTreeMap;
@@ -76,14 +76,10 @@ pub(super) async fn load(
         }
         let sealed = text(source.bucket.get(&reference.image).await)?.bytes;
         let (seal, key) = (seal.clone(), reference.image.clone());
-        let opened = offload.call(move || open_image(&seal, &key, &sealed)).await.ok_or("the node shuts down")?;
+        let opened =
+            offload.call(move || open_image(&seal, &key, &sealed).map(Arc::new)).await.ok_or("the node shuts down")?;
         image = Some(text(opened.map_err(|reason| source.bucket.damaged(&reference.image, reason)))?);
     }
     let point = text(reference.load(&source.bucket).await)?;
     Ok(Arc::clone(known.insert(Arc::new(NewestPoint { reference, point, image }))))
-}
-
-fn open_image(seal: &Seal, key: &str, sealed: &[u8]) -> Result<Arc<Image>, String> {
-    let json = section::unframe(&seal.open(key, sealed)?)?;
-    decode_image(&json).map(Arc::new).map_err(|error| error.to_string())
 }

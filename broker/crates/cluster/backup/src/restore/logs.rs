@@ -134,7 +134,7 @@ impl Backup {
             while let Some(pieces) = tails.next(self).await? {
                 logs.append(pieces).await?;
             }
-            logs.written.faults.extend(tails.unreadable().map(ToString::to_string));
+            logs.written.faults.extend(tails.unreadable.iter().map(ToString::to_string));
             logs.written.faults.extend(super::stale_partitions(&loaded.point));
             logs.complete(loaded, &stored, &compacted).await?;
             logs.check_histories().await?;

@@ -65,7 +65,7 @@ pub enum RestoreError {
     #[error("the key in [bucket] is not the one with which {0} was written")]
     WrongKey(String),
     /// The objects lack records.
-    #[error("the bucket lacks the offsets from {from} to {last} of {partition}{cause}")]
+    #[error("the bucket lacks the offsets from {from} to {last} of {partition}")]
     Gap {
         /// The partition, as `topic/number`.
         partition: String,
@@ -73,8 +73,6 @@ pub enum RestoreError {
         from: Offset,
         /// The last one.
         last: Offset,
-        /// The error of an object that may have them, after a colon, or nothing.
-        cause: String,
     },
     /// The objects of a partition contradict each other, or its log cannot be written.
     #[error("{partition}: {reason}")]
@@ -357,6 +355,12 @@ impl Backup {
         };
         millrace_bucket::until_intact(download).await
     }
+}
+
+/// Decrypts and decodes the image with this key. Blocks.
+pub(crate) fn open_image(seal: &Seal, key: &str, sealed: &[u8]) -> Result<Image, String> {
+    let json = section::unframe(&seal.open(key, sealed)?)?;
+    decode_image(&json).map_err(|error| error.to_string())
 }
 
 fn has_same_partitions(image: &Image, point: &Point) -> bool {

@@ -1,11 +1,10 @@
 //! What a restore point has of one partition, and whether a restore downloads all of it.
 
 use super::{RestoreError, fault};
-use millrace_bucket::{BucketError, Point, TopicPoint};
+use millrace_bucket::{Point, TopicPoint};
 use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
 use millrace_metadata::{Archive, InternalTopic, Topic};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, SharedSort as _, TopicPartition};
-use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -15,7 +14,8 @@ pub const DOWNLOAD_BYTES: u64 = 256 << 20;
 const BYTES_PER_PART: u64 = 64 << 10;
 
 /// A partition of a restore point.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Display)]
+#[display("{}/{}", self.topic, self.at.partition)]
 pub(super) struct Source {
     pub at: TopicPartition,
     pub topic: Arc<str>,
@@ -46,10 +46,9 @@ impl Source {
         sources.collect()
     }
 
-    /// Returns the error for missing records. `cause` is the error of an object that may have them.
-    pub fn gap(&self, from: Offset, upto: Offset, cause: Option<&BucketError>) -> RestoreError {
-        let cause = cause.map(|error| format!(": {error}")).unwrap_or_default();
-        RestoreError::Gap { partition: self.to_string(), from, last: upto.plus(-1), cause }
+    /// Returns the error for missing records.
+    pub fn gap(&self, from: Offset, upto: Offset) -> RestoreError {
+        RestoreError::Gap { partition: self.to_string(), from, last: upto.plus(-1) }
     }
 
     /// Checks that these offsets of consecutive parts are all those of its archive.
@@ -60,11 +59,11 @@ impl Source {
         let mut next = self.archive.start;
         for part in parts {
             if part.start > next {
-                return Err(self.gap(next, part.start, None));
+                return Err(self.gap(next, part.start));
             }
             next = next.max(part.end);
         }
-        if next < self.archive.end { Err(self.gap(next, self.archive.end, None)) } else { Ok(()) }
+        if next < self.archive.end { Err(self.gap(next, self.archive.end)) } else { Ok(()) }
     }
 
     /// Checks the offset after the last batch that was read.
@@ -73,12 +72,6 @@ impl Source {
             return Ok(());
         }
         Err(fault(self, format_args!("its batches end at offset {reached}, but the restore point has {}", self.end)))
-    }
-}
-
-impl fmt::Display for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.topic, self.at.partition)
     }
 }
 

@@ -6,8 +6,8 @@
 use super::salvage::Place;
 use super::{AT_ONCE, Backup, RestoreError, Source, in_order, unless_outage};
 use futures::StreamExt;
-use millrace_bucket::{BucketError, Extent, PackRef, Point, PointRef, StreamId, keys};
-use millrace_model::{LeaderEpoch, Offset, TopicPartition};
+use millrace_bucket::{Extent, PackRef, Point, PointRef, StreamId, keys};
+use millrace_model::{LeaderEpoch, Offset, TopicPartition, duration_of};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const POINTS_AT_ONCE: usize = 8;
 pub(super) type Damaged = BTreeMap<TopicPartition, Option<Duration>>;
 
 /// The copies of one partition besides the parts of its restore point.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Spares {
     /// Its committed records in the packs of all restore points.
     pub packed: Vec<Place>,
@@ -106,14 +106,13 @@ impl Backup {
         let mut search = Search::default();
         for other in &others {
             if let Some(Ok(loaded)) = loads.next().await.map(unless_outage).transpose()? {
-                let age = u64::try_from(chosen.time.since(other.time)).unwrap_or(0);
-                search.add(&loaded, Duration::from_millis(age), damaged);
+                search.add(&loaded, duration_of(chosen.time.since(other.time)), damaged);
             }
         }
         search.add(point, Duration::ZERO, damaged);
 
         let packs: Vec<(StreamId, PackRef)> = search.packs.iter().map(|((stream, _), pack)| (*stream, *pack)).collect();
-        let lists: Vec<_> = packs.iter().map(|(stream, pack)| self.extents_of(*stream, *pack)).collect();
+        let lists: Vec<_> = packs.iter().map(|(stream, pack)| pack.load_extents(&self.bucket, *stream)).collect();
         let mut lists = in_order(lists, AT_ONCE);
         for (stream, pack) in &packs {
             if let Some(Ok(extents)) = lists.next().await.map(unless_outage).transpose()? {
@@ -121,9 +120,5 @@ impl Backup {
             }
         }
         Ok(search.spares)
-    }
-
-    async fn extents_of(&self, stream: StreamId, pack: PackRef) -> Result<Vec<Extent>, BucketError> {
-        pack.load_extents(&self.bucket, stream).await
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the records of partitions that are in no part, by one pass over the packs of a restore point.
 
 use super::pieces::Piece;
-use super::{AT_ONCE, Backup, RestoreError, Source, all};
+use super::{AT_ONCE, Backup, Source, all};
 use millrace_bucket::{BucketError, Extent, PackRef, Point, StreamId, keys};
 use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
 use std::collections::{BTreeMap, VecDeque};
@@ -18,8 +18,8 @@ pub(super) struct Tails<'a> {
     packs: VecDeque<Pack>,
     /// The partitions that still lack records, each with its position among the sources and its next offset.
     lacking: BTreeMap<TopicPartition, (usize, Offset)>,
-    /// The errors of the packs whose lists are missing or damaged, each with its stream.
-    unreadable: Vec<(usize, BucketError)>,
+    /// The errors of the packs whose lists are missing or damaged.
+    pub unreadable: Vec<BucketError>,
 }
 
 impl<'a> Tails<'a> {
@@ -39,14 +39,15 @@ impl<'a> Tails<'a> {
         if packs.is_empty() {
             return Ok(None);
         }
-        let requests = Vec::from_iter(packs.iter().map(|pack| extents(backup, *pack)));
-        let (lists, mut pieces) = (all(requests).await, Vec::new());
+        let requests: Vec<_> = packs.iter().map(|(_, id, pack)| pack.load_extents(&backup.bucket, *id)).collect();
+        let lists = all(requests).await;
+        let mut pieces = Vec::new();
         for ((stream, id, pack), list) in packs.into_iter().zip(lists) {
             let key = Arc::<str>::from(keys::pack(id, pack.number));
             match list {
                 Ok(list) => pieces.extend(list.iter().filter_map(|extent| self.take(stream, &key, extent))),
                 Err(error) if error.is_outage() => return Err(error),
-                Err(error) => self.unreadable.push((stream, error)),
+                Err(error) => self.unreadable.push(error),
             }
         }
         Ok(Some(pieces))
@@ -68,21 +69,8 @@ impl<'a> Tails<'a> {
         Some(Piece { source: number, key: Arc::clone(key), chunk: extent.chunk, from, upto: source.end })
     }
 
-    /// Returns the errors of the packs that could not be listed.
-    pub fn unreadable(&self) -> impl Iterator<Item = &BucketError> {
-        self.unreadable.iter().map(|(_, error)| error)
+    /// Returns the positions of the sources that have records which no pack has had.
+    pub fn incomplete(&self) -> impl Iterator<Item = usize> {
+        self.lacking.values().map(|(number, _)| *number)
     }
-
-    /// Returns the records that no pack has had, each with the position of their partition among the sources.
-    pub fn gaps(&self) -> impl Iterator<Item = (usize, RestoreError)> {
-        self.lacking.values().filter_map(|(number, from)| {
-            let source = self.sources.get(*number)?;
-            let cause = self.unreadable.iter().find(|(stream, _)| *stream == source.stream);
-            Some((*number, source.gap(*from, source.end, cause.map(|(_, error)| error))))
-        })
-    }
-}
-
-async fn extents(backup: &Backup, (_, stream, pack): Pack) -> Result<Vec<Extent>, BucketError> {
-    pack.load_extents(&backup.bucket, stream).await
 }

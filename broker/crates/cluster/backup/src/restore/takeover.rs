@@ -6,7 +6,7 @@
 use super::{Backup, FoundHead, LoadedPoint, PointChoice, RestoreError, unless_outage};
 use futures::future::BoxFuture;
 use millrace_bucket::{Head, Point, PointRef, Version, section};
-use millrace_model::{Random, Timestamp};
+use millrace_model::{Random, Timestamp, duration_of};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -42,7 +42,7 @@ impl Backup {
     ) -> BoxFuture<'a, Result<Option<OwnerActivity>, RestoreError>> {
         Box::pin(async move {
             let Some(newest) = head.points.last() else { return Ok(None) };
-            let age = Duration::from_millis(u64::try_from(now.since(newest.time)).unwrap_or(0));
+            let age = duration_of(now.since(newest.time));
             let deadline = Instant::now() + interval.saturating_mul(3).saturating_sub(age).min(LONGEST_WATCH);
             loop {
                 let stored = unless_outage(Head::load(&self.bucket).await)?.ok().flatten();

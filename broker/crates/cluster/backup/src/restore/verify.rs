@@ -149,8 +149,8 @@ impl Check<'_> {
         while let Some(pieces) = tails.next(self.backup).await? {
             self.records(pieces).await?;
         }
-        self.faults.extend(tails.unreadable().map(ToString::to_string));
-        self.faulty.extend(tails.gaps().map(|(number, _)| number));
+        self.faults.extend(tails.unreadable.iter().map(ToString::to_string));
+        self.faulty.extend(tails.incomplete());
         Ok(())
     }
 
@@ -213,7 +213,7 @@ impl Check<'_> {
             let mut is_whole = true;
             while let Some(found) = salvage.next().await? {
                 if let Found::Lost(offsets) = found {
-                    self.faults.insert(source.gap(offsets.start, offsets.end, None).to_string());
+                    self.faults.insert(source.gap(offsets.start, offsets.end).to_string());
                     is_whole = false;
                 }
             }
@@ -236,7 +236,7 @@ impl Check<'_> {
                 continue;
             }
             let more = if *count > 1 { format!(", and has {} more gaps", count - 1) } else { String::new() };
-            let gap = source.gap(first.start, first.end, None);
+            let gap = source.gap(first.start, first.end);
             let text = format!(
                 "{gap}{more}; these records were lost before their upload, unless the topic was once compacted"
             );

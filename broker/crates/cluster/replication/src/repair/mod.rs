@@ -78,7 +78,7 @@ pub fn repair(cluster: ClusterHandle, partitions: Partitions) -> BoxFuture<'stat
 fn report_rebuilt(cluster: &ClusterHandle, handle: &PartitionHandle) {
     for file in handle.take_rebuilt_files() {
         let cause =
-            format!("the file {file} of {} was missing or damaged, and was rebuilt from the records", name(handle));
+            format!("the file {file} of {} was missing or damaged, and was rebuilt from the records", handle.name());
         cluster.problems().report_repair(Repaired::DerivedFile, subject(handle), cause);
     }
 }
@@ -88,7 +88,7 @@ pub(crate) fn report_truncated(cluster: &ClusterHandle, handle: &PartitionHandle
     let Some(first) = holes.iter().find(|hole| hole.start >= handle.log_end()) else { return };
     let cause = format!(
         "records of {} from offset {} on were missing or damaged on node {}, and are copied from the leader",
-        name(handle),
+        handle.name(),
         first.start,
         cluster.node_id(),
     );
@@ -230,7 +230,7 @@ impl Repair {
         self.handle.set_gives_way(true);
         let cause = format!(
             "the log of {} on node {} is damaged, and its repair has failed: {error}",
-            name(&self.handle),
+            self.handle.name(),
             self.cluster.node_id()
         );
         self.problems
@@ -275,12 +275,8 @@ impl Repair {
         if let Some((next, last)) = ranges.get(MAX_NAMED).zip(ranges.last()) {
             named.push(format!("some of {} to {}", next.start, last.end.plus(-1)));
         }
-        format!("the offsets {} of {}", named.join(" and "), name(&self.handle))
+        format!("the offsets {} of {}", named.join(" and "), self.handle.name())
     }
-}
-
-fn name(handle: &PartitionHandle) -> String {
-    format!("{}-{}", handle.topic(), handle.index())
 }
 
 fn subject(handle: &PartitionHandle) -> String {

@@ -12,7 +12,6 @@ use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, TopicPartition};
 use millrace_partition::{BucketCopy, OtherReplicas, PartitionHandle, Partitions, ReadRequest};
 use millrace_storage::ReadError;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -128,19 +127,12 @@ impl OtherReplicas for Peers {
 }
 
 /// A place that can have a copy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub(super) enum Source {
+    #[display("node {_0}")]
     Node(NodeId),
+    #[display("the bucket")]
     Bucket,
-}
-
-impl fmt::Display for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Node(node) => write!(f, "node {node}"),
-            Self::Bucket => f.write_str("the bucket"),
-        }
-    }
 }
 
 /// What a source has from an offset on.

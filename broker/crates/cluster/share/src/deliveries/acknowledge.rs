@@ -157,7 +157,11 @@ impl Deliveries {
     }
 
     /// Returns the held records for which `is_meant` is true, given the member and the end of the lock.
-    fn held(&self, within: &Range<Offset>, is_meant: impl Fn(&str, Tick) -> bool) -> Vec<(Range<Offset>, i16)> {
+    pub(super) fn held(
+        &self,
+        within: &Range<Offset>,
+        is_meant: impl Fn(&str, Tick) -> bool,
+    ) -> Vec<(Range<Offset>, i16)> {
         let held = self.open.overlapping(within).filter_map(|(range, state)| match state {
             State::Held { count, member, until } if is_meant(member, *until) => {
                 Some((super::common(range, within), *count))

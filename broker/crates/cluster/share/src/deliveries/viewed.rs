@@ -10,11 +10,8 @@ use std::ops::Range;
 impl Deliveries {
     /// Returns the records among these that a member holds, with the number of their deliveries before this one.
     fn unsent(&self, member: &str, offsets: &Range<Offset>) -> Vec<(Range<Offset>, i16)> {
-        let held = self.held_by(member, offsets).flat_map(|range| self.pieces(&range));
-        held.filter_map(
-            |(range, state)| if let State::Held { count, .. } = state { Some((range, count - 1)) } else { None },
-        )
-        .collect()
+        let held = self.held(offsets, |holder, _| holder == member);
+        held.into_iter().map(|(range, count)| (range, count - 1)).collect()
     }
 
     /// Gives up records that were acquired and cannot be sent.

@@ -25,7 +25,6 @@ use object_store::client::HttpClient;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectStore, PutMode, PutOptions, PutPayload, UpdateVersion};
-use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +48,9 @@ trait Service: ObjectStore + PaginatedListStore {}
 impl<S: ObjectStore + PaginatedListStore> Service for S {}
 
 /// The store.
+// `Debug` leaves out the service, which has the credentials.
+#[derive(derive_more::Debug)]
+#[debug("Cloud({prefix:?})")]
 pub(crate) struct Cloud {
     service: Box<dyn Service>,
     uploads: Arc<Uploads>,
@@ -216,12 +218,5 @@ impl Store for Cloud {
             let path = self.path(key)?;
             with_retries(|| self.delete_once(path.clone())).await
         })
-    }
-}
-
-/// Leaves out the service, which has the credentials.
-impl fmt::Debug for Cloud {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cloud").field("prefix", &self.prefix).finish_non_exhaustive()
     }
 }

@@ -14,7 +14,6 @@
 use super::{Disk, DiskFile, Lock, Mapping, Open, Stat};
 use millrace_model::{IntoOrdered as _, lock};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
@@ -68,16 +67,11 @@ type Hook = Arc<dyn Fn(&Operation<'_>) -> Verdict + Send + Sync>;
 type Wait = Arc<dyn Fn(&str, &Path) + Send + Sync>;
 
 /// A simulated file system. Clones share its files.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("SimDisk({generation:?})")]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
     generation: u64,
-}
-
-impl fmt::Debug for SimDisk {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SimDisk").field("generation", &self.generation).finish_non_exhaustive()
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -99,20 +99,16 @@ pub(super) struct IndexCopy {
 
 impl IndexCopy {
     pub fn new() -> Self {
-        // The limit of a store binds only guests.
-        let store = KeyedStore::new(0);
-        let partitions = BTreeMap::new();
-        let swept_at = Instant::now();
-        let delete_retention = Duration::MAX;
         Self {
-            store,
-            partitions,
+            // The limit of a store binds only guests.
+            store: KeyedStore::new(0),
+            partitions: BTreeMap::new(),
             rules: None,
             built_at: None,
             sweep_at: None,
             needs_sweep: false,
-            swept_at,
-            delete_retention,
+            swept_at: Instant::now(),
+            delete_retention: Duration::MAX,
             has_all_partitions: false,
         }
     }

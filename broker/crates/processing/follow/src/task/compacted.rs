@@ -11,14 +11,13 @@ use crate::stamp::Stamp;
 use millrace_metadata::StepInput;
 use millrace_metrics::RecordBalance;
 use millrace_model::record::OwnedRecord;
-use millrace_model::{IntoOrdered as _, Offset};
+use millrace_model::{IntoOrdered as _, Offset, duration_of};
 use millrace_partition::{PartitionHandle, RecordOffsets};
 use millrace_plugin_types::Effect;
 use millrace_problems::Code;
 use millrace_topic_io::TopicIo;
 use millrace_topic_io::chunk::{self, Chunk};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 /// A search for those of some records that are replaced, or no longer in the log.
 #[derive(Debug)]
@@ -160,14 +159,14 @@ impl Task {
     ) {
         let now = self.io.clock.now();
         let compacted = log.compactable_end();
-        let behind = now.since(*claim.ahead_of_cleaner.get_or_insert(now)).max(0).unsigned_abs();
+        let behind = duration_of(now.since(*claim.ahead_of_cleaner.get_or_insert(now)));
         let end = chunk.next.min(compacted);
         if end == compacted {
             claim.ahead_of_cleaner = Some(now);
         }
         let has_gaps =
             usize::try_from(end.since(offset)).is_ok_and(|all| chunk.offsets.partition_point(|it| *it < end) < all);
-        if !has_gaps || Duration::from_millis(behind) <= log.settings().delete_retention {
+        if !has_gaps || behind <= log.settings().delete_retention {
             return;
         }
         let subject = self.subject();

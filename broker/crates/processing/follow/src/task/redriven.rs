@@ -143,8 +143,7 @@ impl Task {
         claim.producer.add_offsets(&key.group, &[read]).await?;
         claim.progress.stamp = claim.progress.stamp.max(timekeeper.current().stamp);
         self.keys.commit(claim, offset).await?;
-        let metrics = self.chain.steps.iter().filter_map(|step| step.stage.plugin_metrics());
-        metrics.zip(balances).for_each(|(metrics, balance)| metrics.count(balance));
+        self.chain.metrics().zip(balances).for_each(|(metrics, balance)| metrics.count(balance));
         Ok(())
     }
 

@@ -60,7 +60,10 @@ impl Task {
         claim.cursor.scanned = claim.cursor.scanned.min(end);
         self.check_epoch(partition)?;
         if !claim.has_state {
-            return Ok((offset, self.begin_at(partition, claim, offset, attempt).await?));
+            // A new main step begins at the offset of its chain, with an empty state.
+            let changelog = self.restore(None, attempt).await?;
+            self.commit_first(partition, claim, offset, changelog.as_ref()).await?;
+            return Ok((offset, changelog));
         }
         self.record_version(partition, claim, offset);
         if offset < found {
@@ -103,18 +106,6 @@ impl Task {
         let topic = image.topic_by_id(self.at.topic).ok_or(TopicError::Deleted)?;
         let start = self.io.starts_in(topic, &[self.at.partition], from).await?.pop().ok_or(FollowError::NoStart)?;
         self.commit_first(partition, claim, start, changelog.as_ref()).await.map(|()| (start, changelog))
-    }
-
-    /// Lets a new main step begin at the offset of its chain. Returns the empty state.
-    async fn begin_at(
-        &self,
-        partition: &PartitionHandle,
-        claim: &mut Claim,
-        offset: Offset,
-        attempt: &mut Attempt,
-    ) -> Result<Option<Changelog>, FollowError> {
-        let changelog = self.restore(None, attempt).await?;
-        self.commit_first(partition, claim, offset, changelog.as_ref()).await.map(|()| changelog)
     }
 
     async fn commit_first(

@@ -16,7 +16,6 @@ use millrace_config::kafka_keys::{QuotaSettings, QuotaWindows};
 use millrace_metadata::security::{QuotaEntity, QuotaKey, QuotaName, Security};
 use millrace_metrics::AccessMetrics;
 use millrace_model::lock;
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -29,16 +28,12 @@ const LONGEST_DEBT: Duration = Duration::from_secs(30);
 pub const CONNECTION_RATE: &str = "max.connection.creation.rate";
 
 /// What the clients of a node have used of their quotas.
+#[derive(derive_more::Debug)]
+#[debug("Quotas")]
 pub struct Quotas {
     settings: QuotaSettings,
     metrics: AccessMetrics,
     buckets: Mutex<Buckets>,
-}
-
-impl fmt::Debug for Quotas {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Quotas").finish_non_exhaustive()
-    }
 }
 
 impl Quotas {

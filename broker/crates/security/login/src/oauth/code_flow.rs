@@ -20,7 +20,6 @@ use millrace_config::console::OidcClient;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use ring::{digest, hmac};
 use serde_json::Value;
-use std::fmt;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -66,6 +65,8 @@ struct Endpoints {
 }
 
 /// The logins of browsers on one port.
+#[derive(derive_more::Debug)]
+#[debug("CodeFlow({client:?})")]
 pub struct CodeFlow {
     client: OidcClient,
     login: Arc<Login>,
@@ -73,12 +74,6 @@ pub struct CodeFlow {
     send: Box<dyn Fn(ProviderRequest) -> ProviderResponse + Send + Sync>,
     /// The last result of the discovery, and the time until which it is used.
     discovered: Mutex<Option<(Result<Endpoints, String>, Instant)>>,
-}
-
-impl fmt::Debug for CodeFlow {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CodeFlow").field("client", &self.client).finish_non_exhaustive()
-    }
 }
 
 impl CodeFlow {

@@ -9,6 +9,7 @@ use crate::refused::{Cause, shortened};
 use jsonwebtoken::Algorithm;
 use millrace_access::{Identity, Proof};
 use millrace_config::kafka_keys::OAuthSettings;
+use millrace_model::millis;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -148,7 +149,7 @@ impl<'a> Token<'a> {
 
     /// Returns the time from which the token is refused.
     fn check_times(&self, settings: &OAuthSettings, now: i64) -> Result<i64, Cause> {
-        let skew = i64::try_from(settings.clock_skew.as_millis()).unwrap_or(i64::MAX);
+        let skew = millis(settings.clock_skew);
         let time = |claim: &str| {
             #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
             let ms = self.claim(claim).and_then(Value::as_f64).map(|seconds| (seconds * 1000.0) as i64);

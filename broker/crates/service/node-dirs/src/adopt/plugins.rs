@@ -26,5 +26,5 @@ fn attachment(plugin: PluginReference) -> Attachment {
 /// Returns the registration that an attachment needs. The size of the component is not known.
 pub(super) fn registration(plugin: &PluginReference) -> Plugin {
     let PluginReference { name, version, hash } = plugin.clone();
-    Plugin { name, version, hash, size: 0 }
+    Plugin::new(&name, &version, hash, 0)
 }

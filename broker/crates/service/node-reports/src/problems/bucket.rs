@@ -7,7 +7,7 @@ use millrace_bucket::{BucketError, StalePartition, StoreError};
 use millrace_cluster::ClusterHandle;
 use millrace_config::units::show_age;
 use millrace_metadata::{BucketAccess, ClusterBucket, Image};
-use millrace_model::NodeId;
+use millrace_model::{NodeId, millis};
 use millrace_node_bucket::RunningBucket;
 use millrace_problems::{Code, Problem};
 use std::collections::BTreeMap;
@@ -252,7 +252,7 @@ fn fenced(url: &str, obstacle: Option<&str>) -> Finding {
 }
 
 fn old_point((age, exists): (Duration, bool), obstacle: Option<&str>) -> Finding {
-    let age = show_age(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+    let age = show_age(millis(age));
     let state = match exists {
         true => format!("a restore would lose the last {age}, because no newer restore point was made"),
         false => format!("no restore point was made in the {age} since this node has started"),

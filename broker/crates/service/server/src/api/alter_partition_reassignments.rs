@@ -3,10 +3,10 @@
 //! The response is sent when the moves have begun. ListPartitionReassignments returns those that are under way. Version 1 adds the option to keep the
 //! replication factor (KIP-860).
 
-use super::{RequestContext, errors, text};
-use millrace_access::{Operation, Resource};
+use super::{RequestContext, errors, node_ids, text};
+use millrace_access::Operation;
 use millrace_metadata::{Command, Reassignment, Response};
-use millrace_model::{NodeId, PartitionId, TopicPartition};
+use millrace_model::{PartitionId, TopicPartition};
 use millrace_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
 use millrace_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -24,8 +24,8 @@ pub(super) async fn handle(
     let response = AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(request.allow_replication_factor_change)
         .with_error_message(None);
-    if !cx.allows(Operation::Alter, Resource::CLUSTER) {
-        let (code, reason) = (ErrorCode::ClusterAuthorizationFailed, text(errors::CLUSTER_AUTHORIZATION_FAILED));
+    if let Err((code, message)) = cx.check_cluster(Operation::Alter) {
+        let reason = text(message);
         let responses = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|partition| result(partition, Some((code, reason.clone()))));
             ReassignableTopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
@@ -44,11 +44,9 @@ pub(super) async fn handle(
         let topic = image.topic(topic).ok_or_else(|| format!("Unable to find a topic named {topic:.250}."))?;
         let index = PartitionId::new(partition.partition_index);
         let at = topic.partition(index).map(|_| TopicPartition { topic: topic.id, partition: index });
-        let replicas =
-            |ids: &Vec<_>| ids.iter().map(|id: &millrace_protocol::messages::BrokerId| NodeId::new(id.0)).collect();
         Ok(Reassignment {
             at: at.ok_or_else(|| format!("Unable to find partition {}:{index}.", topic.name))?,
-            replicas: partition.replicas.as_ref().map(replicas),
+            replicas: partition.replicas.as_deref().map(node_ids),
             keeps_factor,
         })
     };

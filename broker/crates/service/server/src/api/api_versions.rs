@@ -6,7 +6,7 @@
 //! on them (KAFKA-17492). In version 5 the client can name the cluster and the node that it expects, and is told to start
 //! again from its bootstrap servers if the address now belongs to another (KIP-1242).
 
-use super::{Context, RequestContext, TABLE, encode};
+use super::{RequestContext, TABLE, encode};
 use crate::service::{Answer, Call};
 use millrace_metadata::Feature;
 use millrace_model::SharedSort as _;
@@ -15,7 +15,6 @@ use millrace_protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use millrace_protocol::{ApiKey, ErrorCode, StrBytes};
-use std::sync::Arc;
 
 /// The features of Kafka 4.4 that always have their highest level, with their lowest and highest levels: eligible leader replicas
 /// (KIP-966), groups of the new protocol (KIP-848), voters that can change (KIP-853), transactions with an epoch each (KIP-890).
@@ -99,7 +98,7 @@ fn misdirected(cx: &RequestContext, request: &ApiVersionsRequest) -> Option<Erro
 }
 
 /// Responds to a request in an unsupported version.
-pub(super) fn unsupported(_context: &Arc<Context>, call: Call) -> Answer {
+pub(super) fn unsupported(call: Call) -> Answer {
     let response = ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UnsupportedVersion.code())
         .with_api_keys(vec![line(ApiKey::ApiVersions)]);

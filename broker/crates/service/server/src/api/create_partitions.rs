@@ -4,10 +4,9 @@
 //! the command is only checked against the current metadata.
 
 use super::once::first_of_each;
-use super::{RequestContext, errors, text};
+use super::{RequestContext, errors, node_ids, text};
 use millrace_access::{Operation, Resource};
 use millrace_metadata::{ApplyError, Command, CreatedTopic, Image, InternalTopic, NewPartitions, Response};
-use millrace_model::NodeId;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::CreatePartitionsRequest;
 use millrace_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -62,13 +61,7 @@ fn wanted(image: &Image, topic: &CreatePartitionsTopic, seed: u64) -> Result<New
             internal.refusal(&found.name, "it cannot get more partitions; the broker would not find its records again");
         return Err((ErrorCode::PolicyViolation, Some(reason)));
     }
-    let assignment = topic.assignments.as_ref().map(|assignments| {
-        let nodes =
-            |assignment: &millrace_protocol::messages::create_partitions_request::CreatePartitionsAssignment| {
-                assignment.broker_ids.iter().map(|id| NodeId::new(id.0)).collect()
-            };
-        assignments.iter().map(nodes).collect()
-    });
+    let assignment = topic.assignments.as_ref().map(|all| all.iter().map(|it| node_ids(&it.broker_ids)).collect());
     Ok(NewPartitions { topic: found.id, total: topic.count, assignment, seed })
 }
 

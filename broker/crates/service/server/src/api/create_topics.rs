@@ -7,11 +7,11 @@
 
 use super::errors::{self, Failure};
 use super::once::first_of_each;
-use super::{Context, RequestContext, text};
+use super::{Context, RequestContext, node_ids, text};
 use millrace_access::{Operation, Resource};
 use millrace_config::kafka_keys::{KeyError, describe_topic, validate_tiering, validate_topic};
 use millrace_metadata::{ApplyError, Command, CreatedTopic, InternalTopic, NewTopic, Placement, Response};
-use millrace_model::{IntoOrdered as _, NodeId, PartitionId, TopicId};
+use millrace_model::{IntoOrdered as _, PartitionId, TopicId};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use millrace_protocol::messages::create_topics_response::{
@@ -113,7 +113,7 @@ fn new_topic(context: &Context, requested: &CreatableTopic) -> Result<NewTopic, 
     }
     let mut assigned = BTreeMap::new();
     for partition in &requested.assignments {
-        let nodes = partition.broker_ids.iter().map(|id| NodeId::new(id.0)).collect();
+        let nodes = node_ids(&partition.broker_ids);
         if assigned.insert(PartitionId::new(partition.partition_index), nodes).is_some() {
             let reason =
                 format!("Found multiple manual partition assignments for partition {}", partition.partition_index);

@@ -8,7 +8,7 @@ use super::{RequestContext, errors};
 use millrace_access::{Operation, Resource};
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::{ArchiveChange, ArchiveStep, BucketChange, Command, Image, InternalTopic};
-use millrace_model::{LeaderEpoch, Offset, PartitionId};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, duration_of};
 use millrace_partition::{DeleteRecordsError, PartitionHandle};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::delete_records_request::DeleteRecordsTopic;
@@ -17,7 +17,6 @@ use millrace_protocol::messages::delete_records_response::{
 };
 use millrace_protocol::messages::{DeleteRecordsRequest, TopicName};
 use std::collections::BTreeMap;
-use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// The most trims in one command.
@@ -61,7 +60,7 @@ pub(super) async fn handle(cx: RequestContext, request: DeleteRecordsRequest) ->
     }
     let results = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     let results = results.filter(|result| result.error_code == ErrorCode::None.code());
-    let until = Instant::now() + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let until = Instant::now() + duration_of(request.timeout_ms);
     let mut deletions = Vec::with_capacity(found.len());
     let leaderships = Vec::from_iter(found.iter().map(|(partition, _)| (partition.clone(), partition.leader_epoch())));
     let deleted = cx.server.partitions.delete_records(found).await;

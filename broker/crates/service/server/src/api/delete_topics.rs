@@ -8,7 +8,7 @@ use super::once::first_of_each;
 use super::{RequestContext, last_point, text};
 use millrace_access::{Operation, Resource};
 use millrace_metadata::{Command, Image, MetadataVersion, Response};
-use millrace_model::{IntoOrdered as _, TopicId};
+use millrace_model::{IntoOrdered as _, TopicId, duration_of};
 use millrace_protocol::messages::TopicName;
 use millrace_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use millrace_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
@@ -47,8 +47,7 @@ pub(super) async fn handle(cx: RequestContext, request: DeleteTopicsRequest) -> 
         let admit = |id| cx.admit_mutation(|| Command::DeleteTopics { topics: vec![id] }).map(|()| id);
         one.outcome = one.outcome.clone().and_then(admit);
     }
-    let timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
-    let mut deleted = delete(&cx, ids(&given), timeout).await.into_iter();
+    let mut deleted = delete(&cx, ids(&given), duration_of(request.timeout_ms)).await.into_iter();
     let results = given.into_iter().map(|given| {
         let outcome = given.outcome.and_then(|id| match deleted.next() {
             Some(Ok(name)) => Ok((id, name)),
@@ -118,7 +117,7 @@ fn named(cx: &RequestContext, image: &Image, name: &TopicName) -> Given {
         _ if !may(cx, Operation::Describe, name) => unauthorized(),
         Some(topic) if may(cx, Operation::Delete, name) => Ok(topic.id),
         Some(_) => unauthorized(),
-        None => Err((ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.".to_owned())),
+        None => Err((ErrorCode::UnknownTopicOrPartition, errors::UNKNOWN_TOPIC_OR_PARTITION.to_owned())),
     };
     Given { name: Some(name.clone()), id: Uuid::nil(), outcome }
 }

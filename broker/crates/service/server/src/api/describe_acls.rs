@@ -3,19 +3,19 @@
 //! Without an authorizer the error is SECURITY_DISABLED. Tools distinguish it from a broker that does not know the request: MirrorMaker then
 //! copies no rules and logs that once, instead of failing repeatedly.
 
-use super::{RequestContext, acl_wire, errors, text};
-use millrace_access::{Operation, Resource};
+use super::{RequestContext, acl_wire, text};
+use millrace_access::Operation;
 use millrace_metadata::security::Acl;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use millrace_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 
 pub(super) async fn handle(cx: RequestContext, request: DescribeAclsRequest) -> DescribeAclsResponse {
-    let failed = |code: ErrorCode, message| {
+    let failed = |code: ErrorCode, message: &str| {
         DescribeAclsResponse::default().with_error_code(code.code()).with_error_message(Some(text(message)))
     };
-    if !cx.allows(Operation::Describe, Resource::CLUSTER) {
-        return failed(ErrorCode::ClusterAuthorizationFailed, errors::CLUSTER_AUTHORIZATION_FAILED);
+    if let Err((code, message)) = cx.check_cluster(Operation::Describe) {
+        return failed(code, &message);
     }
     if !cx.server.authorizer.is_on() {
         return failed(ErrorCode::SecurityDisabled, "No Authorizer is configured on the broker");

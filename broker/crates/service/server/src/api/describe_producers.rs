@@ -17,7 +17,7 @@ pub(super) async fn handle(cx: RequestContext, request: DescribeProducersRequest
         let is_allowed = cx.allows(Operation::Read, Resource::topic(&name));
         let message = match cx.server.cluster.image().topic(&name) {
             _ if !is_allowed => Some(text(errors::TOPIC_AUTHORIZATION_FAILED)),
-            None => Some(text("This server does not host this topic-partition.")),
+            None => Some(text(errors::UNKNOWN_TOPIC_OR_PARTITION)),
             Some(_) => None,
         };
         let mut partitions = Vec::with_capacity(indexes.len());

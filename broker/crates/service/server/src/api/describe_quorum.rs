@@ -3,8 +3,8 @@
 //! Only the controller knows how far the others are, so every other broker asks it. Version 1 adds the times of the replicas (KIP-836), version 2 their
 //! directories and addresses (KIP-853). Nodes without a vote are observers.
 
-use super::{RequestContext, errors, text};
-use millrace_access::{Operation, Resource};
+use super::{RequestContext, text};
+use millrace_access::Operation;
 use millrace_cluster::{QuorumStatus, ReplicaStatus};
 use millrace_config::HostPort;
 use millrace_model::Timestamp;
@@ -23,10 +23,8 @@ pub(super) const LISTENER: &str = "CONTROLLER";
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn handle(cx: RequestContext, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
-    if !cx.allows(Operation::Describe, Resource::CLUSTER) {
-        return DescribeQuorumResponse::default()
-            .with_error_code(ErrorCode::ClusterAuthorizationFailed.code())
-            .with_error_message(Some(text(errors::CLUSTER_AUTHORIZATION_FAILED)));
+    if let Err((code, message)) = cx.check_cluster(Operation::Describe) {
+        return DescribeQuorumResponse::default().with_error_code(code.code()).with_error_message(Some(text(message)));
     }
     if !is_about_metadata(&request) {
         return unknown(&request);

@@ -4,7 +4,7 @@
 //! If there are more, `next_cursor` is the beginning of the next page.
 
 use super::metadata::NOT_ASKED;
-use super::{RequestContext, text};
+use super::{RequestContext, broker_ids, text};
 use millrace_access::{Operation, Resource};
 use millrace_metadata::{Image, Partition, Topic};
 use millrace_model::{IntoOrdered as _, NodeId, PartitionId};
@@ -89,7 +89,6 @@ fn refused(name: &str, error: ErrorCode, operations: i32) -> DescribeTopicPartit
 }
 
 fn describe(image: &Image, topic: &Topic, page: &[(PartitionId, &Partition)]) -> DescribeTopicPartitionsResponseTopic {
-    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| BrokerId(node.get())).collect::<Vec<_>>();
     let partitions = page.iter().map(|(index, partition)| {
         let offline = |node: &NodeId| !image.is_online(partition, *node);
         let led = !offline(&partition.leader);
@@ -104,11 +103,11 @@ fn describe(image: &Image, topic: &Topic, page: &[(PartitionId, &Partition)]) ->
             .with_partition_index(index.get())
             .with_leader_id(BrokerId(if led { partition.leader.get() } else { -1 }))
             .with_leader_epoch(partition.leader_epoch.get())
-            .with_replica_nodes(ids(&partition.replicas))
-            .with_isr_nodes(ids(isr))
-            .with_eligible_leader_replicas(Some(ids(&[last, &partition.elr].concat())))
-            .with_last_known_elr(Some(ids(&Vec::from_iter(last_known.copied()))))
-            .with_offline_replicas(ids(&gone))
+            .with_replica_nodes(broker_ids(&partition.replicas))
+            .with_isr_nodes(broker_ids(isr))
+            .with_eligible_leader_replicas(Some(broker_ids(&[last, &partition.elr].concat())))
+            .with_last_known_elr(Some(broker_ids(&Vec::from_iter(last_known.copied()))))
+            .with_offline_replicas(broker_ids(&gone))
     });
     DescribeTopicPartitionsResponseTopic::default()
         .with_name(Some(TopicName(text(&topic.name))))

@@ -3,7 +3,7 @@
 //! It needs DESCRIBE on the cluster. A request without users asks for all.
 
 use super::{RequestContext, text};
-use millrace_access::{Operation, Resource};
+use millrace_access::Operation;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
@@ -21,9 +21,8 @@ pub(super) fn handle(
         result.with_error_code(error.code()).with_error_message(Some(text(message)))
     };
     let response = DescribeUserScramCredentialsResponse::default();
-    if !cx.allows(Operation::Describe, Resource::CLUSTER) {
-        let (error, message) = (ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.");
-        let results = asked.iter().map(|_| failure("", error, message.to_owned())).collect();
+    if let Err((error, message)) = cx.check_cluster(Operation::Describe) {
+        let results = asked.iter().map(|_| failure("", error, message.clone())).collect();
         return response.with_error_code(error.code()).with_error_message(Some(text(message))).with_results(results);
     }
     let users = &image.security().users;

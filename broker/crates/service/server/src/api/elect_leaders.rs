@@ -5,7 +5,7 @@
 
 use super::once::each_topic_once;
 use super::{RequestContext, errors, text};
-use millrace_access::{Operation, Resource};
+use millrace_access::Operation;
 use millrace_metadata::{Command, ElectionKind, Image, Response};
 use millrace_model::{IntoOrdered as _, PartitionId, TopicPartition};
 use millrace_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
@@ -31,8 +31,8 @@ pub(super) async fn handle(cx: RequestContext, request: ElectLeadersRequest) -> 
         let named = topics.into_iter().map(|topic| (topic.topic, topic.partitions));
         each_topic_once(named)
     });
-    if !cx.allows(Operation::Alter, Resource::CLUSTER) {
-        return refuse(cx.version, wanted, ErrorCode::ClusterAuthorizationFailed, errors::CLUSTER_AUTHORIZATION_FAILED);
+    if let Err((code, message)) = cx.check_cluster(Operation::Alter) {
+        return refuse(cx.version, wanted, code, &message);
     }
     let kind = match request.election_type {
         PREFERRED => ElectionKind::Preferred,

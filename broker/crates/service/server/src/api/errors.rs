@@ -5,12 +5,15 @@ use millrace_metadata::ApplyError;
 use millrace_model::BatchError;
 use millrace_model::codec::CodecError;
 use millrace_partition::AppendError;
-use millrace_protocol::ErrorCode;
+use millrace_protocol::{ErrorCode, StrBytes};
 use millrace_storage::{ProducerError, ReadError, StorageError};
 
 /// Kafka's default message for INVALID_REQUEST.
 pub(super) const INVALID_REQUEST: &str = "This most likely occurs because of a request being malformed by the client library or the message was sent to an \
      incompatible broker. See the broker logs for more details.";
+
+/// Kafka's default message for UNKNOWN_TOPIC_OR_PARTITION.
+pub(super) const UNKNOWN_TOPIC_OR_PARTITION: &str = "This server does not host this topic-partition.";
 
 /// Kafka's default message for TOPIC_AUTHORIZATION_FAILED.
 pub(super) const TOPIC_AUTHORIZATION_FAILED: &str = "Topic authorization failed.";
@@ -21,6 +24,9 @@ pub(super) const CLUSTER_AUTHORIZATION_FAILED: &str = "Cluster authorization fai
 
 /// An error code and its message.
 pub(super) type Failure = (ErrorCode, String);
+
+/// An error code, and a message if there is one.
+pub(super) type Refusal = (ErrorCode, Option<StrBytes>);
 
 /// Returns the error code of a batch that was not appended.
 pub(super) fn append(error: &AppendError) -> ErrorCode {

@@ -33,7 +33,7 @@ use futures::future::OptionFuture;
 use history::{Downloads, HistoryPass, HistoryReads};
 use millrace_access::{Caller, Operation, Resource};
 use millrace_metadata::{BrokerEpoch, FollowerFetch};
-use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition, lock};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition, duration_of, lock};
 use millrace_partition::{
     Batches, PartitionHandle, Partitions, PendingRead, Read, ReadRequest, TopicPartitions, Waiter,
 };
@@ -135,6 +135,7 @@ impl PartitionResult {
 }
 
 /// The results of all partitions, in the order of the session.
+#[derive(Default)]
 struct FetchResults {
     partitions: Vec<PartitionResult>,
     bytes: u64,
@@ -170,12 +171,12 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
         Ok(request) => request,
         Err(error) => return refuse(format!("Fetch version {version}: {error}")),
     };
-    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(LONGEST_WAIT);
+    let wait = duration_of(request.max_wait_ms).min(LONGEST_WAIT);
     let (session, incremental) = match session(context, &connection, version, &request) {
         Ok(found) => found,
         Err(error) => {
             let answer = FetchResponse::<Region>::begin(out, version, header.correlation_id, error, 0, 0);
-            return Answer::Now(Outcome::Reply(Reply { bytes: answer.finish(&[]).bytes, regions: Vec::new() }));
+            return Answer::Now(Outcome::Reply(answer.finish(&[]).bytes.into()));
         }
     };
     let limit = context.settings.fetch_max_bytes.min(allowance.unwrap_or(0));
@@ -356,16 +357,8 @@ impl FetchOperation {
 
     /// Reads all partitions once. Without `may_wait`, the future is ready at its first poll.
     async fn read(&self, may_wait: bool) -> FetchResults {
-        let mut results = FetchResults {
-            partitions: Vec::with_capacity(self.session.entries.len()),
-            bytes: 0,
-            useful_bytes: 0,
-            urgent: false,
-            is_early: false,
-            deferred: Vec::new(),
-            history: HistoryPass::default(),
-            views: Vec::new(),
-        };
+        let mut results =
+            FetchResults { partitions: Vec::with_capacity(self.session.entries.len()), ..FetchResults::default() };
         let mut topic: Option<Arc<TopicPartitions>> = None;
         let mut refusal = None;
         let mut left = self.max_bytes;

@@ -13,7 +13,7 @@ use super::RequestContext;
 use super::errors::ReadFailure;
 use millrace_access::{Operation, Resource};
 use millrace_model::batch::HEADER_LEN;
-use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicPartition, join_all};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicPartition, duration_of, join_all};
 use millrace_partition::{FoundOffset, OffsetQuery, PartitionHandle, ReadRequest, View};
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use millrace_protocol::messages::list_offsets_response::{
@@ -212,7 +212,7 @@ async fn lookup(
 
 /// Returns how long a search by timestamp can take if it may have to wait for the bucket (KIP-1075).
 fn search_limit(handle: &PartitionHandle, request: &ListOffsetsRequest) -> Option<Duration> {
-    let asked = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
+    let asked = (request.timeout_ms > 0).then(|| duration_of(request.timeout_ms));
     handle.archive().has_history.then(|| asked.unwrap_or_else(|| handle.settings().remote_search_timeout))
 }
 

@@ -3,26 +3,23 @@
 //! Topics and partitions that do not exist or do not move are left out of the response. Without a list of topics, all moves are returned.
 
 use super::once::each_topic_once;
-use super::{RequestContext, errors, text};
-use millrace_access::{Operation, Resource};
+use super::{RequestContext, broker_ids, text};
+use millrace_access::Operation;
 use millrace_metadata::{Partition, Topic};
-use millrace_model::{NodeId, PartitionId};
-use millrace_protocol::ErrorCode;
+use millrace_model::PartitionId;
 use millrace_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use millrace_protocol::messages::{
-    BrokerId, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
-};
+use millrace_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName};
 
 pub(super) fn handle(
     cx: RequestContext,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
-    if !cx.allows(Operation::Describe, Resource::CLUSTER) {
+    if let Err((code, message)) = cx.check_cluster(Operation::Describe) {
         return ListPartitionReassignmentsResponse::default()
-            .with_error_code(ErrorCode::ClusterAuthorizationFailed.code())
-            .with_error_message(Some(text(errors::CLUSTER_AUTHORIZATION_FAILED)));
+            .with_error_code(code.code())
+            .with_error_message(Some(text(message)));
     }
     let image = cx.server.cluster.image();
     let topics = match request.topics {
@@ -45,13 +42,12 @@ fn moves<'a>(
     topic: &Topic,
     partitions: impl Iterator<Item = (PartitionId, &'a Partition)>,
 ) -> Option<OngoingTopicReassignment> {
-    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| BrokerId(node.get())).collect();
     let moving = partitions.filter(|(_, partition)| partition.is_reassigned()).map(|(index, partition)| {
         OngoingPartitionReassignment::default()
             .with_partition_index(index.get())
-            .with_replicas(ids(&partition.replicas))
-            .with_adding_replicas(ids(&partition.adding))
-            .with_removing_replicas(ids(&partition.removing))
+            .with_replicas(broker_ids(&partition.replicas))
+            .with_adding_replicas(broker_ids(&partition.adding))
+            .with_removing_replicas(broker_ids(&partition.removing))
     });
     let moving: Vec<_> = moving.collect();
     let topic = OngoingTopicReassignment::default().with_name(TopicName(text(&topic.name)));

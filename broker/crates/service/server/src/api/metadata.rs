@@ -10,7 +10,7 @@
 //! be stored without them.
 
 use super::create_topics::default_topic;
-use super::{Context, RequestContext, text};
+use super::{Context, RequestContext, broker_ids, text};
 use futures::FutureExt as _;
 use millrace_access::{Operation, Resource};
 use millrace_metadata::{
@@ -155,7 +155,6 @@ fn one(cx: &RequestContext, image: &Image, asked: &MetadataRequestTopic, creates
 }
 
 fn describe(image: &Image, topic: &Topic) -> MetadataResponseTopic {
-    let ids = |nodes: &[millrace_model::NodeId]| nodes.iter().map(|node| BrokerId(node.get())).collect();
     let partitions = image.source(topic).numbered().map(|(index, partition)| {
         let led = image.broker(partition.leader).is_some_and(|broker| !broker.fenced);
         let error = if led { ErrorCode::None } else { ErrorCode::LeaderNotAvailable };
@@ -166,9 +165,9 @@ fn describe(image: &Image, topic: &Topic) -> MetadataResponseTopic {
             .with_partition_index(index.get())
             .with_leader_id(BrokerId(if led { partition.leader.get() } else { -1 }))
             .with_leader_epoch(partition.leader_epoch.get())
-            .with_replica_nodes(ids(&partition.replicas))
-            .with_isr_nodes(ids(&partition.isr))
-            .with_offline_replicas(ids(&offline))
+            .with_replica_nodes(broker_ids(&partition.replicas))
+            .with_isr_nodes(broker_ids(&partition.isr))
+            .with_offline_replicas(broker_ids(&offline))
     });
     MetadataResponseTopic::default()
         .with_name(Some(TopicName(text(&topic.name))))

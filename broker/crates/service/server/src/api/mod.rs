@@ -99,7 +99,9 @@ use super::stalls::Writes;
 use bytes::{Bytes, BytesMut};
 use millrace_access::Caller;
 use millrace_metadata::{Command, Feature, MetadataVersion, Response};
-use millrace_protocol::{ApiKey, DecodeError, EncodeError, RequestHeader, Served, StrBytes, decode};
+use millrace_model::NodeId;
+use millrace_protocol::messages::BrokerId;
+use millrace_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode, RequestHeader, Served, StrBytes, decode};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -150,7 +152,7 @@ impl Service for KafkaApi {
         let version = call.header.version;
         if !api.key.understood().contains(version) {
             return match key {
-                ApiKey::ApiVersions => api_versions::unsupported(&self.0, call),
+                ApiKey::ApiVersions => api_versions::unsupported(call),
                 _ => refuse(format!("{key} version {version} is not served")),
             };
         }
@@ -255,14 +257,15 @@ impl RequestContext {
         self.server.cluster.propose(command).await.map_err(|error| (errors::propose(&error), error.to_string()))
     }
 
-    /// Fails with the message for the client if a feature is off.
-    fn require(&self, feature: Feature) -> Result<(), String> {
+    /// Fails if a feature is off.
+    fn require(&self, feature: Feature) -> Result<(), errors::Refusal> {
         let (image, name) = (self.server.cluster.image(), feature.name());
-        match image.level(feature) {
-            1.. => Ok(()),
-            _ if image.version() < MetadataVersion::V11 => Err(needs_upgrade(name, image.version())),
-            _ => Err(format!("{name} has the level 0. Raise it with `kafka-features.sh upgrade`.")),
-        }
+        let message = match image.level(feature) {
+            1.. => return Ok(()),
+            _ if image.version() < MetadataVersion::V11 => needs_upgrade(name, image.version()),
+            _ => format!("{name} has the level 0. Raise it with `kafka-features.sh upgrade`."),
+        };
+        Err((ErrorCode::UnsupportedVersion, Some(text(message))))
     }
 }
 
@@ -333,4 +336,14 @@ fn reply_or_close(out: BytesMut, encoded: Result<(), EncodeError>) -> Outcome {
 /// Converts text for a response struct.
 pub(super) fn text(text: impl AsRef<str>) -> StrBytes {
     StrBytes::from_string(text.as_ref().to_owned())
+}
+
+/// Converts the ids of nodes for a response struct.
+fn broker_ids(nodes: &[NodeId]) -> Vec<BrokerId> {
+    nodes.iter().map(|node| BrokerId(node.get())).collect()
+}
+
+/// Converts the ids of brokers in a request.
+fn node_ids(brokers: &[BrokerId]) -> Vec<NodeId> {
+    brokers.iter().map(|broker| NodeId::new(broker.0)).collect()
 }

@@ -6,6 +6,7 @@
 use super::{Context, encode, refuse, text};
 use crate::service::{Answer, Call, Outcome};
 use millrace_login::Refused;
+use millrace_model::millis;
 use millrace_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use millrace_protocol::{ErrorCode, decode};
 use std::sync::Arc;
@@ -23,9 +24,9 @@ pub(super) fn handle(_: &Arc<Context>, call: Call) -> Answer {
         };
         let response = SaslAuthenticateResponse::default().with_error_message(None);
         let response = match stepped {
-            Some(Ok((reply, lifetime))) => response
-                .with_auth_bytes(reply.into())
-                .with_session_lifetime_ms(lifetime.map_or(0, |it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX))),
+            Some(Ok((reply, lifetime))) => {
+                response.with_auth_bytes(reply.into()).with_session_lifetime_ms(lifetime.map_or(0, millis))
+            }
             Some(Err(Refused::Unavailable(reason))) => return Outcome::Close(reason),
             Some(Err(Refused::Invalid(message))) => response
                 .with_error_code(ErrorCode::SaslAuthenticationFailed.code())

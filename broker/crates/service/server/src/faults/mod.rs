@@ -14,6 +14,7 @@ mod topics;
 pub use service::FaultyApi;
 
 use crate::api::Api;
+use itertools::Itertools as _;
 use millrace_model::lock;
 use millrace_protocol::{ApiKey, ErrorCode};
 use service::Connections;
@@ -69,7 +70,7 @@ pub enum FaultError {
 }
 
 fn names(keys: &[ApiKey]) -> String {
-    Vec::from_iter(keys.iter().map(|key| key.name())).join(", ")
+    keys.iter().map(|key| key.name()).join(", ")
 }
 
 /// The faults that wait for requests. All nodes of a sandbox share them.

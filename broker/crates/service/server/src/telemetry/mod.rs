@@ -10,7 +10,7 @@ pub(crate) use subscription::{ClientFacts, Subscription, check_patterns};
 use bytes::Bytes;
 use millrace_metadata::Image;
 use millrace_model::batch::Attributes;
-use millrace_model::{Compression, codec, lock};
+use millrace_model::{Compression, codec, duration_of, lock};
 use millrace_protocol::ErrorCode;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -51,7 +51,7 @@ struct Instance {
 
 impl Instance {
     fn interval(&self) -> Duration {
-        Duration::from_millis(u64::try_from(self.subscription.interval_ms).unwrap_or(0))
+        duration_of(self.subscription.interval_ms)
     }
 }
 

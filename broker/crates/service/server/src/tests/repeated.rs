@@ -96,7 +96,7 @@ async fn a_deleted_topic_with_plugins_is_not_created_because_a_client_asks_for_i
     let node = Node::start().await;
     let mut client = node.client().await;
     let hash = ContentHash::of(b"mask");
-    let plugin = Plugin { name: "mask".to_owned(), version: "1.0.0".to_owned(), hash, size: 1 };
+    let plugin = Plugin::new("mask", "1.0.0", hash, 1);
     let topic = NewTopic {
         id: TopicId::new(Uuid::from_u128(7)),
         name: "masked".to_owned(),

@@ -29,8 +29,8 @@ impl Libraries {
     ) -> Result<Self, BuildError> {
         let requirements = requirements(sources)?;
         let dependencies = dependencies(sources, venv)?;
-        let listed: Vec<_> = requirements.lines().chain(dependencies.lines()).map(str::trim).collect();
-        let listed: Vec<_> = listed.into_iter().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+        let lines = requirements.lines().chain(dependencies.lines()).map(str::trim);
+        let listed: Vec<_> = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
         let work = absolute(&sources.path("target/millrace-python"))?;
         let libraries = Self { packages: work.join("packages"), work, are_listed: !listed.is_empty() };
         let stamp = libraries.work.join("installed.txt");

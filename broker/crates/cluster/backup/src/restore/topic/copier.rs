@@ -8,7 +8,7 @@ use crate::restore::spares::Spares;
 use crate::restore::transactions::{Commits, Transactions};
 use crate::restore::{Backup, Depth, LostRange, RestoreError, Source, fault};
 use futures::StreamExt;
-use millrace_bucket::{BucketError, Manifest, PartBuilder, keys};
+use millrace_bucket::{Manifest, PartBuilder, keys};
 use millrace_metadata::{Archive, ManifestRef, PartName};
 use millrace_model::batch::ASSIGNED_LEN;
 use millrace_model::control::Marker;
@@ -108,7 +108,8 @@ impl<'a> Copier<'a> {
     ) -> Result<(), RestoreError> {
         let Self { backup, copy, source, .. } = *self;
         *self = Self { transactions: Transactions::new(Offset::ZERO), ..Self::new(backup, copy, source) };
-        let mut salvage = begin_salvage(backup, source, spares, is_compacted).await?;
+        let mut salvage =
+            Salvage::begin(backup, source, source.archive.start, spares.clone(), is_compacted, Depth::Full).await?;
         while let Some(found) = salvage.next().await? {
             match found {
                 Found::Batches(batches) => batches.iter().for_each(|batch| self.transactions.add(batch)),
@@ -135,7 +136,8 @@ impl<'a> Copier<'a> {
     /// Copies all that [`Self::survey`] has found. Afterwards no batch is in memory.
     pub async fn copy_salvaged(&mut self, spares: &Spares, is_compacted: bool) -> Result<(), RestoreError> {
         let Self { backup, source, .. } = *self;
-        let mut salvage = begin_salvage(backup, source, spares, is_compacted).await?;
+        let mut salvage =
+            Salvage::begin(backup, source, source.archive.start, spares.clone(), is_compacted, Depth::Full).await?;
         let mut lost = Vec::new();
         while let Some(found) = salvage.next().await? {
             match found {
@@ -253,14 +255,4 @@ impl<'a> Copier<'a> {
             ..Archive::EMPTY
         })
     }
-}
-
-async fn begin_salvage<'a>(
-    backup: &'a Backup,
-    source: &'a Source,
-    spares: &Spares,
-    is_compacted: bool,
-) -> Result<Salvage<'a>, BucketError> {
-    let spares = Spares { packed: spares.packed.clone(), other: spares.other.clone() };
-    Salvage::begin(backup, source, source.archive.start, spares, is_compacted, Depth::Full).await
 }

@@ -3,6 +3,7 @@
 use super::{BatchState, Failure, Production, TopicBatches};
 use crate::api::Context;
 use crate::stalls::{Hindrance, Obstacle, Writes};
+use itertools::Itertools as _;
 use millrace_metadata::{NO_LEADER, Partition, Stage};
 use millrace_model::{NodeId, PartitionId};
 use millrace_partition::{AppendError, PartitionHandle};
@@ -89,5 +90,5 @@ fn uncommitted(in_sync: &[NodeId]) -> String {
 }
 
 fn nodes(ids: &[NodeId]) -> String {
-    ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    ids.iter().join(", ")
 }

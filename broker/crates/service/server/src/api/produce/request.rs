@@ -6,14 +6,13 @@ use crate::service::{Answer, Call};
 use bytes::Bytes;
 use millrace_access::{Operation, Proof, Resource};
 use millrace_metadata::{InternalTopic, may_write_results};
-use millrace_model::{Batch, Offset, PartitionId, TopicId};
+use millrace_model::{Batch, Offset, PartitionId, TopicId, duration_of};
 use millrace_partition::{Admission, PartitionHandle, RefusalReason, TopicPartitions};
 use millrace_protocol::messages::produce_request::TopicProduceData;
 use millrace_protocol::messages::{ProduceRequest, TransactionalId};
 use millrace_protocol::node::MIRROR_END_TAG;
 use millrace_protocol::{ErrorCode, decode};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The number of zstd among the compression codecs.
 const ZSTD: i16 = 4;
@@ -94,7 +93,7 @@ pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Op
         version,
         correlation: header.correlation_id,
         acks: request.acks,
-        timeout: Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0)),
+        timeout: duration_of(request.timeout_ms),
     };
     super::closed::refuse(&mut production);
     // Plugins and connectors have counters of their own.

@@ -2,8 +2,9 @@
 //!
 //! The response is sent when the acknowledgements are stored. Version 2 adds renewals of locks (KIP-1222).
 
-use super::wire::{self, CLOSE, OPEN, Refusal, refusal};
+use super::wire::{self, CLOSE, OPEN, refusal};
 use crate::api::RequestContext;
+use crate::api::errors::Refusal;
 use crate::api::leaders::CurrentLeaders;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::share_acknowledge_response::{PartitionData, ShareAcknowledgeTopicResponse};

@@ -1,6 +1,6 @@
 //! AlterShareGroupOffsets (91), version 0: makes a share group without members begin anew at these offsets.
 
-use super::wire::Refusal;
+use crate::api::errors::{self, Refusal};
 use crate::api::group_wire::explained;
 use crate::api::once::merge_topics;
 use crate::api::{RequestContext, text};
@@ -42,10 +42,8 @@ async fn alter(cx: &RequestContext, request: AlterShareGroupOffsetsRequest) -> R
                     starts.insert(topic.at(index), Offset::new(wanted.start_offset));
                     return result;
                 }
-                None if is_allowed => {
-                    (ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
-                }
-                None => (ErrorCode::TopicAuthorizationFailed, crate::api::errors::TOPIC_AUTHORIZATION_FAILED),
+                None if is_allowed => (ErrorCode::UnknownTopicOrPartition, errors::UNKNOWN_TOPIC_OR_PARTITION),
+                None => (ErrorCode::TopicAuthorizationFailed, errors::TOPIC_AUTHORIZATION_FAILED),
             };
             result.with_error_code(code.code()).with_error_message(Some(text(message)))
         });

@@ -1,9 +1,9 @@
 //! DeleteShareGroupOffsets (92), version 0: makes a share group without members forget topics.
 
-use super::wire::Refusal;
+use crate::api::errors::{self, Refusal};
 use crate::api::group_wire::explained;
 use crate::api::once::once;
-use crate::api::{RequestContext, errors, text};
+use crate::api::{RequestContext, text};
 use millrace_access::{Operation, Resource};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as Topic;
@@ -28,7 +28,7 @@ async fn delete(cx: &RequestContext, request: DeleteShareGroupOffsetsRequest) ->
             true => image
                 .topic(&name)
                 .map(|topic| topic.id)
-                .ok_or((ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")),
+                .ok_or((ErrorCode::UnknownTopicOrPartition, errors::UNKNOWN_TOPIC_OR_PARTITION)),
             false => Err((ErrorCode::TopicAuthorizationFailed, errors::TOPIC_AUTHORIZATION_FAILED)),
         };
         (name, id)

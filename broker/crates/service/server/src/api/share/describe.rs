@@ -1,6 +1,6 @@
 //! ShareGroupDescribe (77), version 1: share groups with their members.
 
-use super::wire::Refusal;
+use crate::api::errors::Refusal;
 use crate::api::group_wire::explained;
 use crate::api::once::once;
 use crate::api::{RequestContext, text};

@@ -2,10 +2,10 @@
 //!
 //! The leader of each partition counts its records. A tagged field has these counts for `millrace group describe`.
 
-use super::wire::Refusal;
+use crate::api::errors::{self, Refusal};
 use crate::api::group_wire::explained;
 use crate::api::once::{each_topic_once, first_of_each};
-use crate::api::{RequestContext, errors, text};
+use crate::api::{RequestContext, text};
 use millrace_access::{Operation, Resource};
 use millrace_coordinator::group::{GroupError, SharePartitions};
 use millrace_coordinator::groups::a_few_at_a_time;

@@ -7,12 +7,13 @@
 //!   the exact one. All clients drop the records of a batch that are not acquired.
 //! - `batch_size` is a hint on how Kafka stores its locks. It has no effect here.
 
-use super::wire::{self, CLOSE, OPEN, Refusal, invalid, refusal};
+use super::wire::{self, CLOSE, OPEN, invalid, refusal};
+use crate::api::errors::Refusal;
 use crate::api::leaders::CurrentLeaders;
 use crate::api::{RequestContext, answer};
 use crate::context::Context;
 use crate::service::{Answer, Call};
-use millrace_model::{TopicPartition, lock};
+use millrace_model::{TopicPartition, duration_of, lock};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::share_fetch_request::FetchTopic;
 use millrace_protocol::messages::share_fetch_response::{PartitionData, ShareFetchableTopicResponse};
@@ -87,7 +88,7 @@ fn limits(cx: &RequestContext, request: &ShareFetchRequest, allowance: Option<u3
     let positive = |number: i32| u32::try_from(number).unwrap_or(0);
     let max_bytes = positive(request.max_bytes).min(cx.server.settings.fetch_max_bytes).min(allowance.unwrap_or(0));
     FetchLimits {
-        max_wait: Duration::from_millis(positive(request.max_wait_ms).into()).min(LONGEST_WAIT),
+        max_wait: duration_of(request.max_wait_ms).min(LONGEST_WAIT),
         min_bytes: positive(request.min_bytes).min(max_bytes),
         max_bytes,
         max_records: positive(request.max_records),

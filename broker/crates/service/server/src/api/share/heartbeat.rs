@@ -1,6 +1,6 @@
 //! ShareGroupHeartbeat (76), version 1: a member joins a share group, stays in it or leaves it, and gets its partitions.
 
-use super::wire::Refusal;
+use crate::api::errors::Refusal;
 use crate::api::group_wire::{client_host, explained, optional};
 use crate::api::{RequestContext, text};
 use millrace_access::{Operation, Resource};

@@ -1,17 +1,17 @@
 //! Millrace's own request to the leader of partitions: takes, awaits or acknowledges jobs for a worker of an HTTP port.
 //! Only nodes get it served, and its caller is the worker.
 
-use super::wire::{self, Refusal, invalid, refusal};
+use super::wire::{self, invalid, refusal};
 use crate::api::RequestContext;
+use crate::api::errors::Refusal;
 use futures::future::join_all;
 use millrace_access::Operation;
-use millrace_model::{Offset, TopicId, TopicPartition};
+use millrace_model::{Offset, TopicId, TopicPartition, duration_of};
 use millrace_protocol::jobs::{JobAction, JobRecords, JobsRequest, JobsResponse, ReceiptError};
 use millrace_protocol::{ErrorCode, StrBytes};
 use millrace_share::{Delivered, JobVerdict, QueueError, StateKey};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 pub(in crate::api) async fn handle(cx: RequestContext, request: JobsRequest) -> JobsResponse {
     let response = JobsResponse::default();
@@ -98,7 +98,7 @@ async fn watch(
     request: &JobsRequest,
     queues: (&Arc<str>, &[TopicPartition]),
 ) -> Result<JobsResponse, Refusal> {
-    let max_wait = Duration::from_millis(u64::try_from(request.time_ms).unwrap_or(0));
+    let max_wait = duration_of(request.time_ms);
     let pause = cx.server.charge_jobs(&cx.caller, &request.client_id, 0);
     if pause.is_zero() {
         cx.server.queues.await_jobs(queues, &cx.caller, max_wait).await.map_err(refusal)?;

@@ -3,12 +3,12 @@
 //!
 //! Nodes send them. Each partition succeeds or fails by itself.
 
-use super::wire::{self, Refusal};
-use crate::api::{RequestContext, errors, text};
-use millrace_access::{Operation as Right, Resource};
+use super::wire;
+use crate::api::errors::Refusal;
+use crate::api::{RequestContext, text};
+use millrace_access::Operation as Right;
 use millrace_coordinator::share_state::{Operation, ShareState, StateKey};
 use millrace_metadata::Feature;
-use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::*;
 use uuid::Uuid;
 
@@ -25,11 +25,9 @@ struct Runner<'a> {
 
 impl<'a> Runner<'a> {
     fn new(cx: &'a RequestContext, group: &'a str) -> Self {
-        let refusal = match cx.allows(Right::ClusterAction, Resource::CLUSTER) {
-            true => {
-                cx.require(Feature::Share).err().map(|message| (ErrorCode::UnsupportedVersion, Some(text(message))))
-            }
-            false => Some((ErrorCode::ClusterAuthorizationFailed, Some(text(errors::CLUSTER_AUTHORIZATION_FAILED)))),
+        let refusal = match cx.check_cluster(Right::ClusterAction) {
+            Ok(()) => cx.require(Feature::Share).err(),
+            Err((code, message)) => Some((code, Some(text(message)))),
         };
         Self { cx, group, refusal }
     }

@@ -1,7 +1,8 @@
 //! Shared by the requests of share groups: who may send them, their acknowledgements, and their errors.
 
+use crate::api::errors::{self, Refusal};
 use crate::api::leaders::CurrentLeaders;
-use crate::api::{RequestContext, errors, text};
+use crate::api::{RequestContext, text};
 use futures::future::join_all;
 use millrace_access::{Operation, Resource};
 use millrace_metadata::{Feature, Image};
@@ -17,9 +18,6 @@ use uuid::Uuid;
 /// The epochs with which a request opens and closes its session.
 pub(super) const OPEN: i32 = 0;
 pub(super) const CLOSE: i32 = -1;
-
-/// An error code, and a message if there is one.
-pub(super) type Refusal = (ErrorCode, Option<StrBytes>);
 
 pub(super) fn refusal(error: QueueError) -> Refusal {
     let code = match error {
@@ -55,7 +53,7 @@ pub(super) fn acquired(Acquired { offsets, count }: Acquired) -> AcquiredRecords
 impl RequestContext {
     /// Fails unless the cluster has share groups and the caller may do this with the group.
     pub(super) fn admit_to_share_group(&self, operation: Operation, group: &str) -> Result<(), Refusal> {
-        self.require(Feature::Share).map_err(|message| (ErrorCode::UnsupportedVersion, Some(text(message))))?;
+        self.require(Feature::Share)?;
         self.allows(operation, Resource::group(group)).then_some(()).ok_or((ErrorCode::GroupAuthorizationFailed, None))
     }
 

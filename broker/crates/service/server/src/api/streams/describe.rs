@@ -2,7 +2,7 @@
 //!
 //! Version 1 adds the assignor and the graph of the processors, which is never stored.
 
-use super::Refusal;
+use crate::api::errors::Refusal;
 use crate::api::group_wire::explained;
 use crate::api::once::once;
 use crate::api::{RequestContext, text};

@@ -3,7 +3,7 @@
 //! The internal topics that the topology lacks are created with the rights and the quota of the member. Version 1 adds the status for
 //! missing tags, and the lag at which a warm-up task has caught up.
 
-use super::Refusal;
+use crate::api::errors::Refusal;
 use crate::api::group_wire::{client_host, explained};
 use crate::api::{RequestContext, answer, create_topics, text};
 use crate::context::Context;
