@@ -19,7 +19,7 @@ const MAX_AUTOMATON_BYTES: usize = 1 << 20;
 const VISITED_BYTES: usize = 1 << 20;
 /// The Pike VM keeps two offsets for each group and state, twice. This many take 4 MiB.
 const MAX_OFFSETS: usize = 1 << 19;
-const TOO_LARGE: &str = "the pattern is too large; split it into several, or use smaller counts in {}";
+const TOO_LARGE: &str = "the pattern is too large; capture fewer fields, or write + instead of a large count in {}";
 
 pub struct Grok {
     patterns: Vec<Pattern>,
@@ -63,7 +63,7 @@ impl Pattern {
         }
         // A dot must match line ends, or GREEDYDATA would lose all but the first line of a stack trace.
         let nfa = NFA::compiler()
-            .syntax(syntax::Config::new().dot_matches_new_line(true))
+            .syntax(syntax::Config::new().dot_matches_new_line(true).multi_line(true).crlf(true))
             .configure(NFA::config().nfa_size_limit(Some(MAX_AUTOMATON_BYTES)))
             .build(&regex)
             .map_err(describe)?;
@@ -97,5 +97,6 @@ fn describe(error: BuildError) -> String {
     // The lines before the last one show the expanded pattern, which the user has never seen.
     let message = error.source().map_or_else(|| error.to_string(), ToString::to_string);
     let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
-    format!("invalid regular expression: {reason}")
+    let advice = if reason == "unclosed character class" { r"; add ], or write \[ for a bracket" } else { "" };
+    format!("invalid regular expression: {reason}{advice}")
 }

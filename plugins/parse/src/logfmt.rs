@@ -5,6 +5,7 @@ use crate::object::{Object, json_string};
 use toolkit::Json;
 
 const BLANKS: [char; 2] = [' ', '\t'];
+const UNKNOWN_ESCAPE: &str = "the quoted value has an unknown escape";
 
 pub fn parse(line: &str) -> Result<Vec<u8>, ParseError> {
     let error = |rest: &str, reason: &str| ParseError::malformed_at("logfmt", line.len() - rest.len(), reason);
@@ -45,22 +46,59 @@ fn read_value(text: &str) -> Result<(Vec<u8>, &str), &'static str> {
         let (value, rest) = split_before(text, |next| next.is_ascii_whitespace());
         return Ok((json_string(value), rest));
     };
-    // A quoted value is a JSON string, except that it may have control characters without escapes.
+    // A quoted value is a JSON string, except that it may have control characters and the escapes of Go.
     let mut json = vec![b'"'];
-    let mut is_escaped = false;
-    for (offset, byte) in content.bytes().enumerate() {
-        if byte < b' ' && !is_escaped {
-            json.extend(format!("\\u{byte:04x}").bytes());
-        } else {
-            json.push(byte);
-        }
-        if byte == b'"' && !is_escaped {
-            Json::parse(&json).map_err(|_| "the quoted value has an unknown escape")?;
-            return Ok((json, &content[offset + 1..]));
-        }
-        is_escaped = byte == b'\\' && !is_escaped;
+    let mut rest = content.as_bytes();
+    loop {
+        rest = match rest {
+            [] => return Err("the quote is never closed"),
+            [b'"', after @ ..] => {
+                json.push(b'"');
+                str::from_utf8(&json).map_err(|_| "the escapes of the quoted value are not UTF-8")?;
+                Json::parse(&json).map_err(|_| UNKNOWN_ESCAPE)?;
+                return Ok((json, &content[content.len() - after.len()..]));
+            }
+            [b'\\', escape @ ..] if !escape.is_empty() => push_escape(&mut json, escape).ok_or(UNKNOWN_ESCAPE)?,
+            [byte, after @ ..] => {
+                push_byte(&mut json, *byte);
+                after
+            }
+        };
     }
-    Err("the quote is never closed")
+}
+
+/// Adds the escape after a backslash to a JSON string, and returns the rest. Those of JSON are checked later.
+fn push_escape<'a>(json: &mut Vec<u8>, escape: &'a [u8]) -> Option<&'a [u8]> {
+    let number = |digits: &'a [u8], count: usize, radix: u32| {
+        let (digits, rest) = digits.split_at_checked(count)?;
+        let value = digits.iter().try_fold(0, |sum, digit| Some(sum * radix + char::from(*digit).to_digit(radix)?))?;
+        Some((value, rest))
+    };
+    let (byte, rest) = match escape.split_first()? {
+        (b'a', rest) => (0x07, rest),
+        (b'v', rest) => (0x0b, rest),
+        (b'x', digits) => number(digits, 2, 16)?,
+        (b'0'..=b'7', _) => number(escape, 3, 8)?,
+        (b'U', digits) => {
+            let (code, rest) = number(digits, 8, 16)?;
+            char::from_u32(code)?.encode_utf8(&mut [0; 4]).bytes().for_each(|byte| push_byte(json, byte));
+            return Some(rest);
+        }
+        (other, rest) => {
+            json.extend([b'\\', *other]);
+            return Some(rest);
+        }
+    };
+    push_byte(json, u8::try_from(byte).ok()?);
+    Some(rest)
+}
+
+fn push_byte(json: &mut Vec<u8>, byte: u8) {
+    match byte {
+        ..b' ' => json.extend(format!("\\u{byte:04x}").bytes()),
+        b'"' | b'\\' => json.extend([b'\\', byte]),
+        _ => json.push(byte),
+    }
 }
 
 fn split_before(text: &str, is_end: fn(char) -> bool) -> (&str, &str) {

@@ -105,3 +105,21 @@ fn a_parsed_field_loses_its_type_for_later_plugins() {
     let result = Tested(parse).run_typed("{ format = 'json', field = 'a' }", types, r#"{"a":"1","b":2}"#);
     assert!(result.contains("date") && !result.contains("bytes"), "{result}");
 }
+
+#[test]
+fn logfmt_has_the_escapes_of_go() {
+    let config = "{ format = 'logfmt' }";
+    let result = run(config, r#"a="\x1b\a\v\033\U0001f600\xc3\xa9\x22\134\\x41\ud83d\ude00""#);
+    let result: serde_json::Value = serde_json::from_str(&result).unwrap();
+    assert_eq!(result["a"], "\x1b\x07\x0b\x1b😀é\"\\\\x41😀");
+    for escape in [r"\xff", r"\x1", r"\x+1", r"\400", r"\U00110000", r"\q"] {
+        assert!(run(config, &format!("a=\"{escape}\"")).starts_with("rejected: the value is not logfmt"), "{escape}");
+    }
+}
+
+#[test]
+fn a_bracket_in_the_url_of_a_doctype_is_no_declaration() {
+    let config = "{ format = 'xml' }";
+    assert_eq!(run(config, r#"<!DOCTYPE a SYSTEM "it's[1].dtd"><a/>"#), r#"{"a":""}"#);
+    assert!(run(config, r#"<!DOCTYPE a SYSTEM '"' [<!ENTITY e "x">]><a/>"#).ends_with("with declarations"));
+}

@@ -41,7 +41,7 @@ impl Xml {
                 Event::CData(text) => document.add_text(&text.xml10_content())?,
                 Event::GeneralRef(reference) => document.add_reference(&reference)?,
                 // Declarations can define entities and default attributes, so the result would lack them.
-                Event::DocType(doctype) if doctype.xml10_content().contains('[') => {
+                Event::DocType(doctype) if has_declarations(&doctype.xml10_content()) => {
                     return Err(document.unsupported("a DOCTYPE with declarations"));
                 }
                 Event::Eof => return document.finish(),
@@ -172,6 +172,20 @@ impl Document<'_> {
     fn unsupported(&self, feature: &str) -> ParseError {
         ParseError::Unsupported(format!("has unsupported XML at byte {}: {feature}", self.offset))
     }
+}
+
+/// Returns true if a DOCTYPE has a `[` outside its quoted identifiers.
+fn has_declarations(doctype: &str) -> bool {
+    let mut quote = None;
+    for next in doctype.chars() {
+        match (quote, next) {
+            (None, '[') => return true,
+            (None, '"' | '\'') => quote = Some(next),
+            _ if quote == Some(next) => quote = None,
+            _ => {}
+        }
+    }
+    false
 }
 
 /// The reader accepts any name, also one that would collide with the fields for attributes and text.

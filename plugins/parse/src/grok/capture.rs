@@ -16,6 +16,8 @@ pub struct Capture {
     pub conversion: Conversion,
     /// True if it must neither begin nor end inside a number.
     pub is_whole_number: bool,
+    /// The character, escape or class before it in the pattern. A separator written there is no part of a number.
+    pub preceding: String,
 }
 
 #[derive(Clone, Copy)]
@@ -97,7 +99,7 @@ impl Capture {
                 self.field, range.start
             ))
         };
-        if self.is_whole_number && cuts_number(text.as_bytes(), &range) {
+        if self.is_whole_number && cuts_number(text, &range, &self.preceding) {
             return Err(error("is only a part of a number"));
         }
         let captured = &text[range.clone()];
@@ -112,19 +114,22 @@ impl Capture {
     }
 }
 
-/// Returns true if a capture leaves out digits or the sign of a number at one of its ends.
-fn cuts_number(text: &[u8], range: &Range<usize>) -> bool {
+/// Returns true if a capture leaves out a part of a number at one of its ends.
+fn cuts_number(text: &str, range: &Range<usize>, preceding: &str) -> bool {
     let captured = &text[range.clone()];
-    let cuts_start = match (&text[..range.start], captured) {
-        ([.., b'0'..=b'9'], [b'0'..=b'9' | b'.', ..]) | ([.., b'0'..=b'9', b'.'], [b'0'..=b'9', ..]) => true,
+    // Addresses and times have no sign and no exponent.
+    let is_number = || json_number(captured).is_some();
+    let cuts_start = match (&text.as_bytes()[..range.start], captured.as_bytes()) {
+        ([.., b'0'..=b'9'], [b'0'..=b'9' | b'.', ..]) => true,
+        ([.., separator], _) if preceding.as_bytes().contains(separator) => false,
+        ([.., b'0'..=b'9', b'.'], [b'0'..=b'9', ..]) => !captured.contains(':'),
+        ([.., b'0'..=b'9', b'e' | b'E'] | [.., b'0'..=b'9', b'e' | b'E', b'+' | b'-'], _) => is_number(),
         // A minus after a word or a number is a hyphen.
-        ([before @ .., b'-'], [b'0'..=b'9', ..]) => {
-            matches!(before, [] | [.., b' ' | b'\t' | b'=' | b':' | b',' | b'('])
-        }
+        ([b'-'] | [.., b' ' | b'\t' | b'=' | b':' | b',' | b'(', b'-'], [b'0'..=b'9', ..]) => is_number(),
         _ => false,
     };
-    let cuts_end = matches!((captured, &text[range.end..]), ([.., b'0'..=b'9'], [b'0'..=b'9', ..]));
-    cuts_start || cuts_end
+    let is_digit = |next: char| next.is_ascii_digit();
+    cuts_start || (captured.ends_with(is_digit) && text[range.end..].starts_with(is_digit))
 }
 
 /// Returns a number as JSON spells it. It works on the digits, so nothing is rounded.

@@ -16,6 +16,11 @@ const MAX_NESTING: usize = 32;
 const WHOLE_NUMBERS: [&str; 7] = ["NUMBER", "BASE10NUM", "IP", "IPV4", "IPORHOST", "SYSLOGHOST", "TIME"];
 /// The beginnings of look-around and of atomic groups.
 const BACKTRACKING_GROUPS: [&str; 5] = ["(?=", "(?!", "(?<=", "(?<!", "(?>"];
+/// The characters of `\w`: whole scripts, without their common punctuation. Unicode's exact class has hundreds of
+/// ranges, and the automaton has a copy of them for each repetition.
+const WORD_CHARACTERS: &str = "0-9A-Za-z_ªµºÀ-ÖØ-öø-\u{5ff}\u{620}-\u{6d3}\u{6d5}-\u{963}\u{966}-\u{1fff}\u{200c}\u{200d}\
+    \u{2c00}-\u{2dff}\u{3005}-\u{3007}\u{3040}-\u{30fa}\u{30fc}-\u{d7ff}\u{f900}-\u{fdff}\u{fe70}-\u{fefc}\
+    \u{ff10}-\u{ff19}\u{ff21}-\u{ff3a}\u{ff41}-\u{ff5a}\u{ff66}-\u{ffdc}\u{10000}-\u{1efff}\u{20000}-\u{3ffff}";
 
 /// The definitions of a config. They take precedence over the standard ones.
 pub struct Definitions(BTreeMap<String, String>);
@@ -34,8 +39,14 @@ impl Definitions {
 
     /// Returns the regular expression and its captures. The group of each is named after its position in the list.
     pub fn expand(&self, pattern: &str) -> Result<(String, Vec<Capture>), String> {
-        let mut expansion =
-            Expansion { definitions: self, regex: String::new(), captures: Vec::new(), open: Vec::new() };
+        let mut expansion = Expansion {
+            definitions: self,
+            regex: String::new(),
+            captures: Vec::new(),
+            open: Vec::new(),
+            class_depth: 0,
+            preceding: String::new(),
+        };
         expansion.add_pattern(pattern)?;
         Ok((expansion.regex, expansion.captures))
     }
@@ -52,6 +63,10 @@ struct Expansion<'a> {
     captures: Vec<Capture>,
     /// The names of the definitions that are being expanded.
     open: Vec<&'a str>,
+    /// The number of character classes that have begun and not ended.
+    class_depth: usize,
+    /// The last character, escape or class, apart from the syntax of groups.
+    preceding: String,
 }
 
 impl<'a> Expansion<'a> {
@@ -59,6 +74,10 @@ impl<'a> Expansion<'a> {
         while !rest.is_empty() {
             if self.regex.len() > MAX_REGEX_BYTES {
                 return Err(TOO_LARGE.to_owned());
+            }
+            if self.class_depth > 0 && !rest.starts_with("%{") {
+                rest = self.add_token(rest);
+                continue;
             }
             if let Some(group) = BACKTRACKING_GROUPS.iter().find(|group| rest.starts_with(**group)) {
                 return Err(format!("{group} is not supported; remove the group, or use \\b or (?: instead"));
@@ -72,7 +91,7 @@ impl<'a> Expansion<'a> {
                 self.open_group(label, false)?;
                 after
             } else {
-                self.add_character(rest)
+                self.add_token(rest)
             };
         }
         Ok(())
@@ -107,30 +126,70 @@ impl<'a> Expansion<'a> {
     fn open_group(&mut self, label: &str, is_whole_number: bool) -> Result<(), String> {
         let (field, conversion) = match label.split_once(':') {
             None => (label, Conversion::None),
-            Some((field, "int")) => (field, Conversion::Int),
-            Some((field, "float")) => (field, Conversion::Float),
+            Some((field, "int" | "long")) => (field, Conversion::Int),
+            Some((field, "float" | "double")) => (field, Conversion::Float),
             Some((field, other)) => return Err(format!("{field} has the unknown type {other}; use int or float")),
         };
         self.regex.push_str(&format!("(?<{}>", group_name(self.captures.len())));
-        self.captures.push(Capture { field: field.to_owned(), conversion, is_whole_number });
+        let preceding = self.preceding.clone();
+        self.captures.push(Capture { field: field.to_owned(), conversion, is_whole_number, preceding });
         Ok(())
     }
 
-    /// Adds the first character, with the next one if it is a backslash. Returns the rest.
-    fn add_character(&mut self, text: &'a str) -> &'a str {
-        let mut characters = text.chars();
-        match characters.next() {
-            Some('\\') => match characters.next() {
-                // In grok these are the signs themselves. The engine would take them for the borders of words.
-                Some(sign @ ('<' | '>')) => self.regex.push_str(&format!("\\x{:X}", u32::from(sign))),
-                escaped => {
-                    self.regex.push('\\');
-                    self.regex.extend(escaped);
-                }
-            },
-            plain => self.regex.extend(plain),
+    /// Adds the first token in the syntax of the engine. Returns the rest.
+    fn add_token(&mut self, text: &'a str) -> &'a str {
+        let is_in_class = self.class_depth > 0;
+        let (token, rest) = text.split_at(token_length(text, is_in_class));
+        if is_in_class {
+            self.preceding.push_str(token);
+        } else if !matches!(token, "(" | "(?:" | ")" | "?") {
+            token.clone_into(&mut self.preceding);
         }
-        characters.as_str()
+        match token {
+            // In grok these are the signs themselves. The engine would take them for the borders of words.
+            r"\<" => self.regex.push_str(r"\x3C"),
+            r"\>" => self.regex.push_str(r"\x3E"),
+            r"\h" => self.regex.push_str("[[:xdigit:]]"),
+            // The class has both cases already, and folding it for `(?i)` would be slow.
+            r"\w" if !is_in_class => self.regex.extend(["(?-i:[", WORD_CHARACTERS, "])"]),
+            r"\w" => self.regex.extend(["[", WORD_CHARACTERS, "]"]),
+            r"\W" => self.regex.extend(["[^", WORD_CHARACTERS, "]"]),
+            // A brace that begins no count and a bracket that begins no class stand for themselves.
+            "{" => self.regex.push_str(r"\{"),
+            "[" if is_in_class && rest.starts_with(']') => self.regex.push_str(r"\["),
+            _ if token.starts_with("{,") => self.regex.extend(["{0", &token[1..]]),
+            _ => {
+                if token.starts_with('[') {
+                    self.class_depth += 1;
+                } else if token == "]" && is_in_class {
+                    self.class_depth -= 1;
+                }
+                self.regex.push_str(token);
+            }
+        }
+        rest
+    }
+}
+
+/// Returns the length of the escape, count, beginning of a class or group, or character with which a text begins.
+fn token_length(text: &str, is_in_class: bool) -> usize {
+    let characters = |count: usize| text.chars().take(count).map(char::len_utf8).sum();
+    // The length up to the closing brace, if the bytes from `start` to there are allowed and not only a comma.
+    let braces = |start: usize, is_allowed: fn(&u8) -> bool| {
+        let end = start + text.bytes().skip(start).take_while(is_allowed).count();
+        (text[end..].starts_with('}') && !matches!(&text[start..end], "" | ",")).then_some(end + 1)
+    };
+    match text.as_bytes() {
+        [b'\\', b'p' | b'P' | b'x' | b'u' | b'U' | b'b', b'{', ..] => {
+            braces(3, |byte| byte.is_ascii_alphanumeric() || b"-_=:!^ ".contains(byte)).unwrap_or(2)
+        }
+        [b'\\', ..] => characters(2),
+        _ if is_in_class => characters(1),
+        [b'{', ..] => braces(1, |byte| byte.is_ascii_digit() || *byte == b',').unwrap_or(1),
+        // A bracket at the beginning of a class does not end it.
+        [b'[', b'^', b']', ..] | [b'(', b'?', b':', ..] => 3,
+        [b'[', b']', ..] => 2,
+        _ => characters(1),
     }
 }
 

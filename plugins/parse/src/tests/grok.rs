@@ -90,3 +90,106 @@ fn numbers_are_spelled_as_json_or_rejected() {
         assert!(grok("%{NOTSPACE:n:float}", text).ends_with("is not a number"), "{text}");
     }
 }
+
+/// Checks what the field `x` captures, for each pattern and line.
+fn check_captures(cases: &[(&str, &str, &str)]) {
+    for (pattern, line, expected) in cases {
+        assert_eq!(fields(pattern, line)["x"], *expected, "{pattern} on {line}");
+    }
+}
+
+#[test]
+fn a_number_keeps_its_exponent() {
+    assert_eq!(grok("v=%{NUMBER:v:float}", "v=1.5e-7"), r#"{"v":1.5e-7}"#);
+    check_captures(&[("%{NUMBER:x}", "12em", "12"), ("%{NUMBER}e%{NUMBER:x}", "1e7", "7")]);
+    for line in ["1e7", "1.5e-7", "1E+7"] {
+        assert!(grok("%{GREEDYDATA}%{NUMBER:n}", line).ends_with("is only a part of a number"), "{line}");
+    }
+}
+
+#[test]
+fn a_host_can_have_underscores_or_brackets() {
+    for (name, text) in [
+        ("SYSLOGHOST", "UNKNOWN_HOSTNAME"),
+        ("URI", "http://my_host.example.com/a"),
+        ("URI", "http://[::1]:80/a"),
+        ("HOSTPORT", "[2600:1f18:1dbc:a802:7226::1]:9200"),
+    ] {
+        assert_eq!(fields(&format!("%{{{name}:x}}"), text)["x"], text);
+    }
+}
+
+#[test]
+fn an_access_log_can_have_any_user_and_a_prefix() {
+    for prefix in ["", "example.com:80 ", "web nginx - - - "] {
+        for user in ["-", "ann", "\"\"", "jörg", "john doe", "john van doe", r"CORP\\bob"] {
+            let line = format!(r#"{prefix}my_host.org - {user} [29/Feb/2024:08:00:01 +0100] "GET / HTTP/1.1" 200 1"#);
+            let fields = fields("%{COMMONAPACHELOG}", &line);
+            assert_eq!([&fields["clientip"], &fields["ident"], &fields["auth"]], ["my_host.org", "-", user]);
+        }
+    }
+}
+
+#[test]
+fn an_address_is_told_from_a_name() {
+    check_captures(&[
+        ("%{IP:x}", "std::vector failed for 10.0.0.7", "10.0.0.7"),
+        ("%{IP:x}", "Foo::Bad and d::vector from ::1", "::1"),
+        ("%{IP:x}", "peer_2001:db8::1_up", "2001:db8::1"),
+        ("from %{IPORHOST:x}", "Connection from 10.0.0.1.", "10.0.0.1"),
+        ("%{IPORHOST:x}-%{GREEDYDATA:rest}", "10.0.0.1-user-bob", "10.0.0.1"),
+        ("%{IPORHOST:x}", "10.0.0.1a.example.org", "10.0.0.1a.example.org"),
+    ]);
+}
+
+#[test]
+fn a_separator_is_not_a_part_of_a_number() {
+    check_captures(&[
+        (r"%{IP:ip}\.%{NUMBER:x}", "10.0.0.1.443", "443"),
+        ("%{IP:ip}[.:](?:%{NUMBER:x})", "10.0.0.1.443", "443"),
+        (r"%{DATE_EU:d}\.%{TIME:x}", "01.02.2024.12:00:00", "12:00:00"),
+        ("%{WORD:a} -%{TIME:x}", "x -12:00:00", "12:00:00"),
+        ("%{WORD:a} -%{NUMBER:x}", "x -5", "5"),
+        ("%{TIME:t} -%{IP:x}-", "12:00:00 -10.0.0.1-", "10.0.0.1"),
+        ("%{IP:x}", "a -10.0.0.1", "10.0.0.1"),
+    ]);
+}
+
+#[test]
+fn a_short_log_level_is_not_found_inside_a_word() {
+    check_captures(&[
+        ("%{LOGLEVEL:x}", "2020 INF no error here", "INF"),
+        ("%{LOGLEVEL:x}", "software of Terry: WAR", "WAR"),
+        ("%{LOGLEVEL:x}", "script [CRI]", "CRI"),
+        ("LOG_%{LOGLEVEL:x}", "LOG_ERR", "ERR"),
+    ]);
+}
+
+#[test]
+fn anchors_match_at_line_ends() {
+    check_captures(&[
+        ("^Caused by: %{JAVACLASS:x}$", "failed\r\nCaused by: a.B\r\n\tat c", "a.B"),
+        (r"\A%{DATA:x}\z", "a\nb", "a\nb"),
+    ]);
+}
+
+#[test]
+fn many_word_characters_fit_into_a_pattern() {
+    assert_eq!(fields(&"%{WORD:x} ".repeat(30), &"é ".repeat(30))["x"][29], "é");
+    check_captures(&[
+        (r"(?<x>[\w.-]{1,100})", "«jörg.m»", "jörg.m"),
+        (r"\w{1,64}\W(?<x>\w{1,64})", "да—中文。", "中文"),
+    ]);
+}
+
+#[test]
+fn the_syntax_of_logstash_and_elasticsearch_is_accepted() {
+    check_captures(&[
+        ("{%{DATA:x}}", "a {b}", "b"),
+        ("(?<x>[^[]+)", "ab[", "ab"),
+        (r"\[(?<x>[^][]+)\]", "a [b]", "b"),
+        (r"(?<x>[a-c[0-9]]{,2}\p{Lu}{2})", "a1ÄB", "a1ÄB"),
+        (r"(?<x>[(?={]+\h+)", "({=fg", "({=f"),
+    ]);
+    assert_eq!(grok("%{INT:a:long} %{NUMBER:b:double}", "1 2.5"), r#"{"a":1,"b":2.5}"#);
+}
