@@ -115,3 +115,11 @@ fn a_config_can_name_a_class_that_a_pushed_connector_declares() {
     let (is_pushed, printed) = command(http, &["push", file.path().to_str().unwrap(), "--name", "second"]);
     assert!(!is_pushed && printed.contains(&format!("other-sink@1.0.0 already stands for {class}")), "{printed}");
 }
+
+#[test]
+fn a_connector_may_import_a_function_that_the_broker_lacks() {
+    let broker = Broker::start();
+    // `report` is the function of the interface `waiting`.
+    push(broker.http(), "later", &guests::replaced(&guests::plugin("file-source"), "report", "inform"));
+    assert_eq!(errors(broker.http(), "later", "topic=t file=/var/log/app.log grants.read=/var/log"), [""; 0]);
+}

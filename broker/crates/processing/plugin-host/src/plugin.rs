@@ -170,7 +170,7 @@ impl Plugin {
         let imports: Vec<String> = ty.imports(engine).map(|(name, _)| name.to_owned()).collect();
         let exports = |prefix: &str| ty.exports(engine).any(|(name, _)| name.starts_with(prefix));
         if direction.is_some() {
-            let pre = linker::link(engine)?.instantiate_pre(component);
+            let pre = linker::link(component)?.instantiate_pre(component);
             let linked = Linked::Connector(pre.map_err(|error| LoadError::Link(format!("{error:#}")))?);
             let compiled = Compiled {
                 hash,

@@ -49,7 +49,7 @@ impl Granted {
         // SAFETY: this process has just serialized the code, and the engine checks that its options are compatible.
         #[expect(unsafe_code, reason = "compiling the component again would take seconds")]
         let component = unsafe { Component::deserialize(&host.engine, code) }.map_err(|error| failed(&error))?;
-        let linker = link(&host.engine).map_err(|error| failed(&error))?;
+        let linker = link(&component).map_err(|error| failed(&error))?;
         let pre = linker.instantiate_pre(&component).map_err(|error| failed(&error))?;
         Ok(Self { host, pre, grants, services: None })
     }

@@ -6,10 +6,11 @@
 use super::descriptors::has_spare_descriptors;
 use super::store::ConnectorState;
 use crate::error::LoadError;
-use crate::imports::{OURS, define_ours};
+use crate::imports::{OURS, define_ours, is_our_version};
 use millrace_plugin_types::Address;
-use wasmtime::component::{Linker, Resource};
-use wasmtime::{Engine, Result, StoreContextMut, ensure};
+use wasmtime::component::types::ComponentItem;
+use wasmtime::component::{Component, Linker, Resource};
+use wasmtime::{Result, StoreContextMut, bail, ensure};
 use wasmtime_wasi::WasiView as _;
 use wasmtime_wasi::filesystem::WasiFilesystemView as _;
 use wasmtime_wasi::p2::bindings::filesystem::types::{
@@ -35,24 +36,41 @@ const NAME: usize = 1024;
 
 type Store<'a> = StoreContextMut<'a, ConnectorState>;
 
-/// Returns a linker with all interfaces for connectors.
-pub(crate) fn link(engine: &Engine) -> Result<Linker<ConnectorState>, LoadError> {
+/// Returns a linker with the interfaces that a connector may import.
+pub(crate) fn link(component: &Component) -> Result<Linker<ConnectorState>, LoadError> {
+    let engine = component.engine();
     let define = |linker: &mut Linker<ConnectorState>| {
         wasmtime_wasi::p2::add_to_linker_async(linker)?;
         wasmtime_wasi_http::p2::add_only_http_to_linker_async(linker)?;
         restrict(linker.allow_shadowing(true))?;
-        super::sessions::define(&mut linker.instance("millrace:plugin/tls@0.1.0")?)?;
-        super::services::define(&mut linker.instance("millrace:plugin/http@0.1.0")?)?;
         // wasmtime matches compatible versions, but a draft has none.
         for version in ["", "@0.1.0-draft", "@0.1.0"] {
             crate::wasi::define_logging(&mut linker.instance(&format!("wasi:logging/logging{version}"))?)?;
         }
-        OURS.into_iter()
-            .try_for_each(|name| define_ours(name, &mut linker.instance(&format!("millrace:plugin/{name}@0.1.0"))?))
+        component.component_type().imports(engine).try_for_each(|(name, item)| define_own(linker, name, &item.ty))
     };
     let mut linker = Linker::new(engine);
     define(&mut linker).map_err(|error: wasmtime::Error| LoadError::Link(error.to_string()))?;
     Ok(linker)
+}
+
+/// Defines an import if it is one of our interfaces. The functions that a later version has added to it trap.
+fn define_own(linker: &mut Linker<ConnectorState>, name: &str, import: &ComponentItem) -> Result<()> {
+    let own = name.strip_prefix("millrace:plugin/").and_then(|name| name.split_once('@'));
+    let own = own.filter(|(interface, version)| OURS.contains(interface) && is_our_version(version));
+    let (Some((interface, _)), ComponentItem::ComponentInstance(imported)) = (own, import) else { return Ok(()) };
+    let engine = linker.engine().clone();
+    let mut instance = linker.instance(name)?;
+    // The functions that this broker has replace their traps below.
+    for (function, _) in imported.exports(&engine).filter(|(_, it)| matches!(it.ty, ComponentItem::ComponentFunc(_))) {
+        let missing = format!("this broker lacks the function {function} of {name}; upgrade it");
+        instance.func_new(function, move |_, _, _, _| bail!("{missing}"))?;
+    }
+    match interface {
+        "tls" => super::sessions::define(&mut instance),
+        "http" => super::services::define(&mut instance),
+        _ => define_ours(interface, &mut instance),
+    }
 }
 
 fn check_descriptors() -> Result<()> {
