@@ -74,6 +74,28 @@ fn a_source_writes_where_its_routers_say_and_its_letters_follow() {
 }
 
 #[test]
+fn a_chosen_topic_is_neither_that_of_the_dead_letters_nor_one_that_collides() {
+    let broker = broker();
+    let (http, bootstrap) = (broker.http(), broker.bootstrap());
+    let mut config = json!({
+        "count": 4, "transforms": "choose,0,1,2", "transforms.choose.type": "add-headers", "transforms.choose.fields": r#"{"millrace.output": "n"}"#,
+        "routed.topics.regex": ".*", "errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead",
+    });
+    for (number, topic) in ["a.b", "a_b", "dead"].into_iter().enumerate() {
+        for (key, text) in [("type", "RegexRouter"), ("regex", &number.to_string()), ("replacement", topic)] {
+            config[format!("transforms.{number}.{key}")] = text.into();
+        }
+    }
+    deploy(http, "colliding", source(config));
+    let reasons = Vec::from_iter(stored(&bootstrap, "dead", 2).iter().map(|it| header(it, "exception.message")));
+    assert!(
+        reasons[0].contains("collides with the topic a.b") && reasons[1].contains("has the dead letters"),
+        "{reasons:?}"
+    );
+    assert_eq!([numbers(&stored(&bootstrap, "a.b", 1), 0), numbers(&stored(&bootstrap, "3", 1), 0)], [[0], [3]]);
+}
+
+#[test]
 fn a_transform_chooses_topics_within_the_grant_and_the_limit() {
     let broker = broker();
     let (http, bootstrap) = (broker.http(), broker.bootstrap());

@@ -2,7 +2,10 @@
 
 use millrace::describe::{Action, Description, Field, Help, Property};
 use millrace::{Change, NewRecord, Record};
-use toolkit::{Fallbacks, Json, Kind, Path, Table};
+use toolkit::{Fallbacks, Json, Kind, Path, Table, unavailable};
+
+/// The header that names the topic of a record.
+const OUTPUT: &str = "millrace.output";
 
 /// What a header says about the caller.
 #[derive(Clone, Copy)]
@@ -76,6 +79,10 @@ fn add_headers(record: &Record, config: &Config) -> Change {
     if change == Change::Keep { config.headers(record, None) } else { change }
 }
 
+fn is_change_event(record: &Record) -> bool {
+    unavailable::is_meant(record.value().unwrap_or_default(), &mut record.headers().map(|header| header.name))
+}
+
 impl Config {
     fn headers(&self, record: &Record, object: Option<Json>) -> Change {
         let (mut new, mut is_changed) = (NewRecord::new().without_headers(), !self.texts.is_empty());
@@ -91,6 +98,9 @@ impl Config {
         }
         for (name, path) in &self.fields {
             let Some(value) = object.and_then(|object| path.find(object)) else { continue };
+            if name == OUTPUT && value.is_unavailable() && is_change_event(record) {
+                return Change::Reject(path.rejects(unavailable::REASON).to_string());
+            }
             new = new.header(name, (value.kind != Kind::Null).then_some(value.content().as_bytes()));
             is_changed = true;
         }

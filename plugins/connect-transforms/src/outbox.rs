@@ -5,12 +5,20 @@ use crate::data::{Data, Object};
 use crate::keys::{Keys, choose};
 use crate::pattern::Pattern;
 use crate::unwrap::event;
+use base64::Engine as _;
 use millrace::{Change, Level, NewRecord, Record};
+use std::ops::Range;
 use toolkit::{Json, Kind};
 
 /// The header from which a source connector takes the topic.
 const TOPIC: &str = "millrace.output";
 const UPDATED: &str = "a row of the outbox was updated, and only a new row is an event";
+/// The header with which postgres-cdc marks the rows of a table that it reads again. Some of them can be new, so none is dropped.
+const AGAIN: &str = "__millrace.again";
+const READ_AGAIN: &str =
+    "the outbox is read again, so its events repeat with the same id; set snapshot.mode to no_data";
+/// The numbers that are times from 1973 on if they count milliseconds. Those of our time in other units are outside.
+const MILLISECONDS: Range<i64> = 100_000_000_000..100_000_000_000_000;
 
 /// Where a further column goes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,6 +51,7 @@ pub struct Outbox {
     expands_payload: bool,
     makes_tombstones: bool,
     quotes_keys: bool,
+    has_binary_payload: bool,
     /// The level at which an update is logged. `None` rejects it.
     of_updates: Option<Level>,
 }
@@ -89,6 +98,7 @@ impl Outbox {
             expands_payload: keys.flag("table.expand.json.payload")?.unwrap_or(false),
             makes_tombstones: keys.flag("route.tombstone.on.empty.payload")?.unwrap_or(false),
             quotes_keys: keys.flag("quoted.keys")?.unwrap_or(false),
+            has_binary_payload: keys.flag("binary.payload")?.unwrap_or(false),
             of_updates: keys.choice("table.op.invalid.behavior", &levels)?.unwrap_or(Some(Level::Warn)),
         })
     }
@@ -97,7 +107,12 @@ impl Outbox {
         let Some(value) = Data::read(record.value())? else { return Ok(Change::Drop) };
         let Some(event) = event(&value) else { return Ok(Change::Keep) };
         match event.get("op").map(|op| op.json().content()).as_deref() {
-            Some("c" | "r") => self.route(record, &event, format).map(Change::Record),
+            Some("c" | "r") => {
+                if record.header(AGAIN).is_some() {
+                    millrace::log(Level::Warn, &format!("EventRouter: {READ_AGAIN}"));
+                }
+                self.route(record, &event, format).map(Change::Record)
+            }
             Some("u") => {
                 millrace::log(self.of_updates.ok_or(UPDATED)?, &format!("EventRouter: {UPDATED}"));
                 Ok(Change::Drop)
@@ -114,9 +129,11 @@ impl Outbox {
             return Err(format!("the column {} is null, so the event has no topic", self.columns.route));
         }
         let key = column(&row, &self.columns.key, "table.field.event.key")?.clone();
+        let value = self.value(&row)?;
+        let bytes = if self.has_binary_payload { bytes_of(&value) } else { None };
         let mut new = NewRecord::new()
             .key(key.write(Format { quotes_strings: self.quotes_keys, ..format }))
-            .value(self.value(&row)?.write(format))
+            .value(bytes.or_else(|| value.write(format)))
             .timestamp(self.timestamp(event, &row)?.unwrap_or(record.timestamp()));
 
         // The marks of postgres-cdc describe the changes of the table, and are wrong in a topic with only some of them.
@@ -167,7 +184,9 @@ impl Outbox {
         if time.is_null() {
             return Ok(of_event);
         }
-        milliseconds(time).map(Some).ok_or_else(|| format!("the column {name} is no timestamp"))
+        milliseconds(time)
+            .map(Some)
+            .ok_or_else(|| format!("the column {name} is neither a timestamp nor a time in milliseconds"))
     }
 }
 
@@ -189,12 +208,26 @@ fn expanded(payload: &Data) -> Result<Data, String> {
     Ok(payload.with(json.text))
 }
 
+/// Returns the content of a column of bytes. It is Base64 beside a schema, and otherwise PostgreSQL's `\x` with hexadecimal digits.
+fn bytes_of(payload: &Data) -> Option<Vec<u8>> {
+    let text = Some(payload.json()).filter(|json| json.kind == Kind::String)?.content();
+    if let Some(primitive) = payload.described("type") {
+        return base64::engine::general_purpose::STANDARD.decode(&*text).ok().filter(|_| primitive == "bytes");
+    }
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
+    text.strip_prefix("\\x")?.as_bytes().chunks(2).map(byte).collect()
+}
+
 fn milliseconds(time: &Data) -> Option<i64> {
     let text = time.json().content();
     if time.json().kind == Kind::String {
         return Pattern::parse_iso(&text);
     }
-    let per_millisecond = match time.described("name")?.rsplit('.').next()? {
+    let Some(name) = time.described("name") else {
+        return text.parse().ok().filter(|number| MILLISECONDS.contains(number));
+    };
+    let per_millisecond = match name.rsplit('.').next()? {
         "Timestamp" => 1,
         "MicroTimestamp" => 1_000,
         "NanoTimestamp" => 1_000_000,

@@ -2,9 +2,10 @@
 
 use super::server::{PASSWORD, Postgres};
 use crate::runtime::stored;
-use crate::support::command;
+use crate::support::{command, rest};
 use millrace_tests::broker::Broker;
 use millrace_tests::paths;
+use serde_json::json;
 use std::fs;
 
 const ROWS_PER_KILL: usize = 300;
@@ -18,12 +19,32 @@ fn block(language: &str) -> String {
     section.split("```").find_map(|block| block.strip_prefix(language)).unwrap().to_owned()
 }
 
+/// Deploys the connector of the manual, and waits until it streams. `settings` replace its list of transforms, unless they are empty.
+fn deploy(server: &Postgres, broker: &Broker, settings: &str) {
+    let file = block("toml")
+        .replace("localhost", "127.0.0.1")
+        .replace("5432", &server.port().to_string())
+        .replace("\"millrace\"", "\"owner\"")
+        .replace("\"secret\"", &format!("{PASSWORD:?}"))
+        .replace("dbname\" = \"shop\"", "dbname\" = \"a\"")
+        .replace("transforms = \"outbox\"", if settings.is_empty() { "transforms = \"outbox\"" } else { settings });
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("outbox.toml");
+    fs::write(&path, file).unwrap();
+    let (is_applied, printed) = command(broker.http(), &["connector", "apply", path.to_str().unwrap()]);
+    assert!(is_applied, "{printed}");
+    server.wait_for(
+        "a",
+        "SELECT count(*) FROM pg_replication_slots WHERE active AND NOT temporary AND confirmed_flush_lsn IS NOT NULL",
+        "1",
+    );
+}
+
 #[needs(postgres)]
 #[test]
 fn each_row_becomes_one_event_in_the_topic_of_its_column_through_kills() {
-    let (server, mut broker, dir) = (Postgres::start(), Broker::start(), tempfile::tempdir().unwrap());
+    let (server, mut broker) = (Postgres::start(), Broker::start());
     server.sql("a", &block("sql"));
-    // The ids ascend, because the snapshot reads the first rows in the order of the primary key.
     let insert = |round: usize| {
         let (first, last) = (round * ROWS_PER_KILL, (round + 1) * ROWS_PER_KILL - 1);
         let row = format!(
@@ -32,18 +53,8 @@ fn each_row_becomes_one_event_in_the_topic_of_its_column_through_kills() {
         );
         server.sql("a", &format!("INSERT INTO outbox SELECT {row} FROM generate_series({first}, {last}) n"));
     };
+    deploy(&server, &broker, "");
     insert(0);
-
-    let file = block("toml")
-        .replace("localhost", "127.0.0.1")
-        .replace("5432", &server.port().to_string())
-        .replace("\"millrace\"", "\"owner\"")
-        .replace("\"secret\"", &format!("{PASSWORD:?}"))
-        .replace("dbname\" = \"shop\"", "dbname\" = \"a\"");
-    let path = dir.path().join("outbox.toml");
-    fs::write(&path, file).unwrap();
-    let (is_applied, printed) = command(broker.http(), &["connector", "apply", path.to_str().unwrap()]);
-    assert!(is_applied, "{printed}");
     stored(&broker.bootstrap(), "outbox.event.order", ROWS_PER_KILL / 3);
     for round in 1..=KILLS {
         insert(round);
@@ -63,5 +74,35 @@ fn each_row_becomes_one_event_in_the_topic_of_its_column_through_kills() {
             let names = Vec::from_iter(event.record.headers.iter().map(|(name, _)| name.as_str()));
             assert_eq!(names, ["id"]);
         }
+    }
+}
+
+#[needs(postgres)]
+#[test]
+fn bytes_and_times_of_a_table_without_a_key_reach_the_partitions_of_their_keys_in_a_renamed_topic() {
+    let (server, broker) = (Postgres::start(), Broker::start());
+    server.sql("a", "CREATE TABLE outbox (id int, aggregatetype text, aggregateid text, payload bytea, at bigint)");
+    server.sql("a", "ALTER TABLE outbox REPLICA IDENTITY FULL");
+    let (status, answer) =
+        rest(broker.http(), "POST", "/v1/topics", Some(json!({"name": "prod.order", "partitions": 4})));
+    assert!(status < 300, "{answer}");
+    let settings = r#"
+        transforms = "outbox,rename"
+        "transforms.outbox.table.field.event.timestamp" = "at"
+        "transforms.rename.type" = "RegexRouter"
+        "transforms.rename.regex" = 'outbox\.event\.(.*)'
+        "transforms.rename.replacement" = "prod.$1"
+        "key.converter" = "StringConverter"
+        "value.converter" = "io.debezium.converters.BinaryDataConverter"
+    "#;
+    deploy(&server, &broker, settings);
+    server.sql(
+        "a",
+        r"INSERT INTO outbox SELECT n, 'order', 'k' || n, '\x0001ff', 1556890294344 FROM generate_series(0, 7) n",
+    );
+    for event in stored(&broker.bootstrap(), "prod.order", 8) {
+        assert_eq!(event.record.value.as_deref(), Some(&[0, 1, 255][..]));
+        assert_eq!(event.record.timestamp, 1_556_890_294_344);
+        assert_eq!(event.record.partition, millrace_model::partition_of_key(event.record.key.as_ref().unwrap(), 4));
     }
 }

@@ -83,7 +83,9 @@ impl Reader<'_> {
         let envelope = self.flag(&format!("{key}.schemas.enable")).unwrap_or(true);
         let Some(class) = self.text(&key) else { return (Converter::Bytes, None, Typing::ByTopic) };
         let format = match class.rsplit('.').next().unwrap_or(class).trim_end_matches("Converter") {
-            "ByteArray" | "String" | "bytes" | "string" => return (Converter::Bytes, None, Typing::Never),
+            "ByteArray" | "BinaryData" | "String" | "bytes" | "string" => {
+                return (Converter::Bytes, None, Typing::Never);
+            }
             "Json" | "json" => {
                 return (Converter::Json { envelope, scalars: self.makes_scalars(part) }, None, Typing::Never);
             }

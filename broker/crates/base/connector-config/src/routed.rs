@@ -1,7 +1,7 @@
 //! The topics that the transforms of a source may choose for single records.
 
 use super::classes::is_outbox_router;
-use super::{Reader, Router, Topics, Transform, whole_names};
+use super::{Action, Reader, Router, Topics, Transform, whole_names};
 use itertools::Itertools as _;
 use millrace_metadata::{ConnectorKind, MOST_CONNECTOR_TOPICS};
 
@@ -25,7 +25,13 @@ impl Reader<'_> {
         if kind == ConnectorKind::Sink {
             return None;
         }
-        let routers = transforms.iter().flat_map(Transform::steps).filter_map(|step| step.router.as_ref());
+        // An outbox router grants its topics, and what later routers make of them.
+        let is_outbox = |it: &Transform| it.steps().any(|step| step.router.is_some());
+        let routers = transforms.iter().skip_while(|it| !is_outbox(it)).filter_map(|it| match &it.action {
+            Action::Plugin(step) => step.router.as_ref(),
+            Action::Route(router) => Some(router),
+            Action::Drop => None,
+        });
         let of_routers = routers.map(Router::pattern_of_results).join("|");
         let pattern = match self.parsed(ROUTED_TOPICS, whole_names) {
             Some(pattern) => pattern,

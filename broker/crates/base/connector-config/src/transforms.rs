@@ -250,6 +250,9 @@ impl<'a> Reader<'a> {
         if router.is_some() {
             config.retain(|key, _| !["route.topic.regex", "route.topic.replacement"].contains(&key.as_str()));
             config.entry("quoted.keys".to_owned()).or_insert(is_key_json.to_string());
+            let converter = self.text("value.converter").unwrap_or_default().trim_end_matches("Converter");
+            let is_binary = ["ByteArray", "BinaryData", "bytes"].iter().any(|name| converter.ends_with(name));
+            config.entry("binary.payload".to_owned()).or_insert(is_binary.to_string());
         }
         let has = |key: &str| self.text(&format!("{prefix}{key}")).is_some();
         let reads_place = ["topic.field", "partition.field", "offset.field"].into_iter().any(has);

@@ -4,7 +4,7 @@
 use crate::error::TaskError;
 use crate::rows::Rows;
 use millrace_connector_config::{MOST_ROUTED_TOPICS, ROUTED_TOPICS, RoutedTopics, Router};
-use millrace_metadata::{OUTPUT_HEADER, check_topic_name};
+use millrace_metadata::{Image, OUTPUT_HEADER, check_topic_name};
 use millrace_model::record::NewRecord;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Offset, PartitionId};
@@ -103,18 +103,38 @@ impl Routing {
         Ok((with_headers(&results, &headers)?, divided))
     }
 
+    /// Returns true if a plugin has chosen the topic of a record.
+    pub fn is_chosen(&self, source: usize) -> bool {
+        self.chosen.contains(&source)
+    }
+
     /// Returns why records may not go to the topics that plugins have chosen. `used` are the topics that the connector has so far.
-    pub fn refusals(&self, rows: &Rows, routed: &RoutedTopics, used: &BTreeSet<String>) -> BTreeMap<usize, String> {
-        let mut admitted: BTreeSet<_> =
-            used.iter().map(String::as_str).filter(|it| routed.granted.contains(it)).collect();
+    pub fn refusals(
+        &self,
+        rows: &Rows,
+        routed: &RoutedTopics,
+        used: &BTreeSet<String>,
+        dead_letter_topic: Option<&str>,
+        image: &Image,
+    ) -> BTreeMap<usize, String> {
+        let is_routed = |name: &&str| routed.granted.contains(name) && Some(*name) != dead_letter_topic;
+        let mut admitted: BTreeSet<_> = used.iter().map(String::as_str).filter(is_routed).collect();
         let mut refusals = BTreeMap::new();
         for source in rows.sources.iter().filter(|source| self.chosen.contains(source)) {
             let Some(name) = self.topic(*source).filter(|name| !admitted.contains(name)) else { continue };
+            // Kafka allows only one of the names that differ in dots and underscores.
+            let existing = image.colliding_topic(name).map(|topic| topic.name.as_str());
+            let mut others = admitted.iter().copied().chain(existing).chain(dead_letter_topic);
+            let colliding = others.find(|other| *other != name && other.replace('.', "_") == name.replace('.', "_"));
             let reason = if check_topic_name(name).is_err() {
                 "is no valid name; correct the field that names it, or replace its characters with a RegexRouter"
                     .to_owned()
             } else if !routed.granted.contains(name) {
                 format!("is not granted; widen {ROUTED_TOPICS} if it is intended")
+            } else if Some(name) == dead_letter_topic {
+                "has the dead letters of this connector".to_owned()
+            } else if let Some(other) = colliding {
+                format!("collides with the topic {other}; rename one of them with a RegexRouter")
             } else if admitted.len() >= routed.most {
                 format!("would be one more than {} topics; raise {MOST_ROUTED_TOPICS} if it is intended", routed.most)
             } else {

@@ -399,6 +399,8 @@ impl SourceTask<'_> {
             let mut batches = Batches::new(codec);
             let mut changed = transformed.iter().flat_map(Rows::iter).peekable();
             for (at, (topic, partition, record)) in round.records().enumerate() {
+                // The source has chosen the partition for another topic.
+                let partition = if routing.is_chosen(at) { RoutePartition::ByKey } else { partition };
                 let mut append = |record| {
                     let output = outputs.get(routing.topic(at).unwrap_or(topic)).ok_or(TaskError::UnknownOutput)?;
                     let appended = batches.append(output, (home, partition), record, at.try_into().unwrap_or(i32::MAX));

@@ -64,7 +64,7 @@ pub(crate) struct Transforms {
     chain: Vec<Transform<Started>>,
     uses_topics: bool,
     routed_topics: Option<RoutedTopics>,
-    has_dead_letters: bool,
+    dead_letter_topic: Option<String>,
 }
 
 impl Transforms {
@@ -102,7 +102,7 @@ impl Transforms {
             chain,
             uses_topics: settings.routed_topics.is_some() || settings.transforms.iter().any(Transform::uses_topic),
             routed_topics: settings.routed_topics.clone(),
-            has_dead_letters: settings.dead_letter_topic.is_some(),
+            dead_letter_topic: settings.dead_letter_topic.clone(),
         }
     }
 
@@ -155,7 +155,8 @@ impl Transforms {
             let image = self.io.cluster.image();
             let connector =
                 image.connector(&self.name).ok_or_else(|| TaskError::ConnectorDeleted(self.name.clone()))?;
-            let refusals = routing.refusals(&rows, routed, &connector.topics);
+            let refusals =
+                routing.refusals(&rows, routed, &connector.topics, self.dead_letter_topic.as_deref(), &image);
             rows = refuse(rows, refusals, &mut effects)?;
         }
         if !self.converts_first && !is_source {
@@ -300,7 +301,7 @@ impl Transforms {
             dead_letters.map(|it| Refused { source: source(it.index), stage: TRANSFORMATION, reason: it.reason });
         effects.refused.extend(refused);
         effects.rest = processed.deferred.and_then(|at| rows.sources.get(at).copied()).or(effects.rest);
-        let by_settings = |balance: RecordBalance| match self.has_dead_letters {
+        let by_settings = |balance: RecordBalance| match self.dead_letter_topic.is_some() {
             true => balance,
             false => RecordBalance { dead_letters: 0, dropped: balance.dead_letters, ..balance },
         };
