@@ -25,6 +25,7 @@ use millrace_partition::{StageContext, StageOutcome};
 use millrace_plugin_host::{OsThreads, RuntimeOptions};
 use millrace_plugin_types::{Effect, ShadowReport};
 use millrace_storage::io::OsDisk;
+use std::fmt;
 use std::sync::OnceLock;
 use tempfile::TempDir;
 
