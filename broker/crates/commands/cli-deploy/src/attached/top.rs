@@ -5,6 +5,7 @@ use millrace_api::{TopicInfo, UsageAnswer};
 use millrace_cli_base::client::{Client, Connection};
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::{Output, cell};
+use millrace_cli_base::runtime::in_runtime;
 use millrace_config::units::show_bytes;
 use millrace_metadata::topic_of_file;
 use millrace_metrics::{PluginUsage, RecordBalance};
@@ -52,7 +53,10 @@ pub fn run(options: &TopOptions, output: &mut Output) -> Result<(), CliError> {
         if !options.follow || !output.write(b"\n") {
             return Ok(());
         }
-        std::thread::sleep(INTERVAL);
+        in_runtime(async {
+            tokio::time::sleep(INTERVAL).await;
+            Ok(())
+        })?;
     }
 }
 
