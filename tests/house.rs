@@ -349,7 +349,7 @@ fn the_broker_knows_no_plugin_by_name() {
                 (false, false) => line.contains(&format!("\"{name}\"")),
                 (false, true) => line.contains(&format!("name == \"{name}\"")),
             };
-            names.iter().any(is_named)
+            names.iter().any(|name| is_named(name) || line.contains(&format!("\"{name}@")))
         };
         naming.extend(lines.filter(|line| names_one(line)).map(|_| short.to_owned()));
     }
