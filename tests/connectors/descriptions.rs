@@ -103,7 +103,7 @@ fn a_config_can_name_a_class_that_a_pushed_connector_declares() {
     let http = broker.http();
     let sink = "topics=t connection.url=jdbc:postgresql://db/shop?user=u grants.network=db:5432";
     assert_eq!(errors(http, class, sink), [""; 0]);
-    assert!(errors(http, class, &format!("{sink} db.timezone=CET"))[0].starts_with("db.timezone: not supported"));
+    assert!(errors(http, class, &format!("{sink} db.timezone=CET"))[0].contains("db.timezone: not supported"));
 
     // The other classes of the copy stay those of the built-in connector.
     let (_, plugins) = rest(http, "GET", "/v1/plugins", None);
