@@ -272,7 +272,7 @@ pub fn main() -> ExitCode {
 fn precompile() -> Option<ExitCode> {
     std::env::args_os().nth(1).filter(|argument| argument == "precompile-plugins")?;
     let entries = Precompiled::compile(builtins().iter().map(|builtin| builtin.component));
-    let written = entries.and_then(|entries| std::io::stdout().write_all(&entries).map_err(|error| error.to_string()));
+    let written = entries.map_err(std::io::Error::other).and_then(|entries| std::io::stdout().write_all(&entries));
     // If this fails too, the exit code remains.
     let failed = |reason| drop(writeln!(std::io::stderr(), "the built-in plugins cannot be compiled: {reason}"));
     Some(written.map_err(failed).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS))

@@ -107,7 +107,7 @@ pub use index::{IndexEntry, IndexError, IndexKind, IndexPage, IndexQuery, Indexe
 pub use progress::committed_time;
 pub use stamp::origin_in_header;
 pub use state_file::StateFiles;
-pub use task_starts::TaskStarts;
+pub use task_starts::{StartTimeout, TaskStarts};
 pub use tombstones::check_tombstones;
 pub use upstream::SURVEY_DELAY;
 

@@ -20,6 +20,11 @@ struct Progress {
     next: u64,
 }
 
+/// The tasks of a topic have not started in time.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("its plugins at the follow stage have not started within {} s; the broker tries it again", TIMEOUT.as_secs())]
+pub struct StartTimeout;
+
 /// The progress of the tasks of this node. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct TaskStarts(Arc<watch::Sender<Progress>>);
@@ -29,18 +34,15 @@ impl TaskStarts {
     /// They process every record that is produced later. Metadata up to this index is taken into account.
     ///
     /// # Errors
-    /// Fails with the reason if that takes too long.
-    pub fn ready(&self, topic: TopicId, index: u64) -> BoxFuture<'_, Result<(), String>> {
+    /// Fails if that takes too long.
+    pub fn ready(&self, topic: TopicId, index: u64) -> BoxFuture<'_, Result<(), StartTimeout>> {
         Box::pin(async move {
             let mut progress = self.0.subscribe();
             let is_ready = |progress: &Progress| {
                 progress.index >= index && !progress.starting.iter().any(|(starting, _)| *starting == topic)
             };
             let waited = tokio::time::timeout(TIMEOUT, progress.wait_for(is_ready)).await;
-            waited.map(drop).map_err(|_| {
-                let limit = TIMEOUT.as_secs();
-                format!("its plugins at the follow stage have not started within {limit} s; the broker tries it again")
-            })
+            waited.map(drop).map_err(|_| StartTimeout)
         })
     }
 

@@ -115,4 +115,4 @@ pub use records::{Records, RecordsError};
 pub use runtime::{Interruption, Runtime, RuntimeOptions};
 pub use threads::{CallerThread, GuestThreads, Job, Lane, OsThreads};
 pub use values::{StoredValue, Values};
-pub use windows::{longest_period, zone_rules};
+pub use windows::{UnknownZone, longest_period, zone_rules};

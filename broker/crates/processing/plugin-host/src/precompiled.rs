@@ -4,6 +4,7 @@
 //! build wasmtime a second time. Each entry is the hash of a component, the length of its code (4 bytes, little-endian), and the code in zstd.
 
 use crate::cache::Cache;
+use crate::error::LoadError;
 use crate::layout::Layout;
 use millrace_model::ContentHash;
 use std::sync::OnceLock;
@@ -25,7 +26,7 @@ impl Precompiled {
     ///
     /// # Errors
     /// Fails if a component does not compile.
-    pub fn compile<'a>(components: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<u8>, String> {
+    pub fn compile<'a>(components: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<u8>, LoadError> {
         let compile = || -> wasmtime::Result<Vec<u8>> {
             let engine = portable_engine()?;
             let mut entries = Vec::new();
@@ -37,7 +38,7 @@ impl Precompiled {
             }
             Ok(entries)
         };
-        compile().map_err(|error| format!("{error:#}"))
+        compile().map_err(|error| LoadError::Compile(format!("{error:#}")))
     }
 
     /// Takes the result of [`Self::compile`]. It is run without checks, so it must be a part of the binary, and never come from a user.

@@ -25,8 +25,8 @@ mod zones;
 pub(crate) use addition::Addition;
 pub use config::longest_period;
 pub(crate) use table::Grouping;
-pub use zones::zone_rules;
 pub(crate) use zones::zones_for_guest;
+pub use zones::{UnknownZone, zone_rules};
 
 use crate::imports::{define_function, state};
 use crate::keyed::{Entries, KeyedStore};

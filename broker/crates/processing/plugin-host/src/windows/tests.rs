@@ -138,9 +138,9 @@ fn an_unknown_zone_gets_a_similar_one_as_its_example() {
     for (name, example) in [("Asia/Tokio", "Asia/Tokyo"), ("new york", "America/New_York"), ("GMT+1", "Europe/Berlin")]
     {
         let expected = format!("unknown time zone `{name}`; write a name of the IANA database, such as {example}");
-        assert_eq!(zone_rules(name), Err(expected));
+        assert_eq!(zone_rules(name).unwrap_err().to_string(), expected);
     }
-    assert!(zone_rules(&"x".repeat(10_000)).unwrap_err().len() < 200);
+    assert!(zone_rules(&"x".repeat(10_000)).unwrap_err().to_string().len() < 200);
 }
 
 #[test]
@@ -148,5 +148,5 @@ fn a_guest_gets_the_zones_beside_a_calendar_anywhere_in_its_config() {
     let config = r#"{"zone":"Japan","a":[{"calendar":"day","zone":"utc"}],"b":{"calendar":"day","zone":"x"}}"#;
     let [known, unknown] = <[(String, String); 2]>::try_from(zones_for_guest(config)).unwrap();
     assert!(known.0 == "zone:utc" && known.1.starts_with("545a6966"), "{known:?}");
-    assert_eq!(unknown, ("unknown-zone:x".to_owned(), zone_rules("x").unwrap_err()));
+    assert_eq!(unknown, ("unknown-zone:x".to_owned(), zone_rules("x").unwrap_err().to_string()));
 }
