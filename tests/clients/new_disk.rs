@@ -10,7 +10,9 @@ use std::fs;
 /// Creates a topic with one partition on these nodes, and writes a record to it.
 fn create(cluster: &Cluster, name: &str, replicas: &[usize]) {
     let file = cluster.file(1).with_file_name(format!("{name}.toml"));
-    fs::write(&file, format!("[topic]\nname = '{name}'\nreplica-assignment = [{replicas:?}]\n")).unwrap();
+    // Otherwise, as in Kafka, the last replica could not raise a high watermark that it has not learned from the former leader.
+    let config = "[topic.config]\n'min.insync.replicas' = 1\n";
+    fs::write(&file, format!("[topic]\nname = '{name}'\nreplica-assignment = [{replicas:?}]\n{config}")).unwrap();
     run(cluster, 1, &["apply", file.to_str().unwrap()]);
     run(cluster, 1, &["produce", name, "kept"]);
 }
