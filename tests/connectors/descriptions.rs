@@ -99,6 +99,7 @@ fn a_config_can_name_a_class_that_a_pushed_connector_declares() {
     assert!(status == 400 && answer.to_string().contains("Java classes cannot run here"), "{answer}");
 
     push(broker.http(), "other-sink", &component);
+    broker.kill();
     broker.restart();
     let http = broker.http();
     let sink = "topics=t connection.url=jdbc:postgresql://db/shop?user=u grants.network=db:5432";
