@@ -1,16 +1,16 @@
 //! Turns the changes of one table into events.
 
-use crate::columns::lacks_chosen_key;
 use crate::definition::Drift;
 use crate::domain::Domains;
-use crate::event::{Cell, Event, NoRow, Operation};
+use crate::event::{Cell, Event, NoRow};
 use crate::format::TableFormat;
 use crate::order::KeyOrder;
-use crate::outbox::Header;
 use crate::progress::{Lsn, TableOffset};
-use crate::table::{Column, Oid, TableName};
+use crate::table::{Column, Oid, TableName, lacks_chosen_key};
 use crate::types::ColumnType;
 use crate::{Capture, drift};
+use change_events::Operation;
+use change_events::outbox::Header;
 use millrace::connector::{Error, Polled};
 use pg_walstream::{ColumnData, ColumnInfo, TupleData};
 use postgres_client::{Connection, PostgresError, Row, sql};

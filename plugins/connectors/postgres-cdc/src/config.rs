@@ -1,11 +1,10 @@
 //! The settings.
 
-use crate::columns::{ColumnRules, KeyColumns};
-use crate::event::Operation;
 use crate::table::TableName;
+use change_events::columns::{ColumnRules, KeyColumns};
+use change_events::{Operation, Patterns, is_topic_character};
 use millrace::connector::{Field, Problem};
 use postgres_client::{Options, RECORD_SCHEMAS, TlsSettings, sql, tls};
-use regex_lite::{Regex, RegexBuilder};
 use serde::Deserialize;
 use std::time::Duration;
 
@@ -97,36 +96,6 @@ pub enum SnapshotMode {
     NoData,
 }
 
-/// Regular expressions for whole names.
-#[derive(Debug, Default, Deserialize)]
-#[serde(try_from = "Vec<String>")]
-pub struct Patterns(Vec<Regex>);
-
-impl Patterns {
-    pub fn matches(&self, name: &str) -> bool {
-        self.0.iter().any(|pattern| pattern.is_match(name))
-    }
-
-    /// Returns true if a name passes two lists. An empty one includes all names.
-    pub fn admit(name: &str, included: &Self, excluded: &Self) -> bool {
-        (included.0.is_empty() || included.matches(name)) && !excluded.matches(name)
-    }
-}
-
-impl TryFrom<Vec<String>> for Patterns {
-    type Error = String;
-
-    fn try_from(patterns: Vec<String>) -> Result<Self, String> {
-        let compile = |pattern: &String| {
-            let regex = RegexBuilder::new(&format!("^(?:{pattern})$")).case_insensitive(true).build();
-            regex.map_err(|error| {
-                format!("`{pattern}` is no regular expression ({error}); write one like public.orders")
-            })
-        };
-        patterns.iter().map(compile).collect::<Result<_, _>>().map(Self)
-    }
-}
-
 #[derive(Deserialize)]
 pub struct Config {
     database_hostname: String,
@@ -161,11 +130,6 @@ pub struct Config {
     /// The parts that the broker stores with a schema: `key`, `value` or both.
     #[serde(default)]
     pub record_schemas: Vec<String>,
-}
-
-/// Returns true if the name of a topic may contain the character, apart from the dot.
-pub fn is_topic_character(character: char) -> bool {
-    character.is_ascii_alphanumeric() || matches!(character, '_' | '-')
 }
 
 impl Config {
@@ -222,7 +186,7 @@ impl Config {
 
     /// Returns true if the config says which tables or schemas it wants.
     pub fn names_tables(&self) -> bool {
-        !self.table_include_list.0.is_empty() || !self.schema_include_list.0.is_empty()
+        !self.table_include_list.is_empty() || !self.schema_include_list.is_empty()
     }
 
     pub const fn has_schemas(&self) -> bool {

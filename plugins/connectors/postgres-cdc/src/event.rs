@@ -1,8 +1,10 @@
 //! Writes Debezium's change events. The buffers are reused.
 
 use crate::format::{ColumnFormat, TableFormat};
-use crate::outbox::{Header, Outbox};
 use crate::progress::Lsn;
+use crate::table::Oid;
+use change_events::Operation;
+use change_events::outbox::{Header, Outbox};
 use millrace::connector::{Polled, SourceRecord};
 use std::time::Duration;
 
@@ -11,27 +13,6 @@ const LITERAL: Header<'static> = ("__millrace.literal", Some(b"true"));
 /// How the values begin that are written like a placeholder: as text, in Base64, as bytes, as a UUID, and as numbers.
 const LIKE_PLACEHOLDER: [&str; 5] =
     ["__debezium_unavailable_value", "X19kZWJleml1bV91", "5f5f646562657a69756d", "b68a35a7-17ad", "95,95,100,101"];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
-    Read,
-    Create,
-    Update,
-    Delete,
-    Truncate,
-}
-
-impl Operation {
-    pub const fn code(self) -> &'static str {
-        match self {
-            Self::Read => "r",
-            Self::Create => "c",
-            Self::Update => "u",
-            Self::Delete => "d",
-            Self::Truncate => "t",
-        }
-    }
-}
 
 /// The value of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +85,7 @@ pub struct EventWriter {
     /// The times of the origin and of the poll, in milliseconds.
     times: [i64; 2],
     is_after_truncation: bool,
-    pub outbox: Outbox,
+    pub outbox: Outbox<Oid>,
 }
 
 impl EventWriter {

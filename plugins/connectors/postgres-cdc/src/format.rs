@@ -1,12 +1,14 @@
 //! Writes rows as JSON. All that is constant for a table is prepared once.
 
-use crate::columns::Concealment;
 use crate::config::{Config, DecimalMode};
 use crate::domain::Domains;
 use crate::event::Cell;
 use crate::schema;
 use crate::table::{Column, TableName};
 use crate::types::{ColumnType, Scalar};
+use change_events::columns::Concealment;
+use change_events::outbox::{Destination, Schemas};
+use change_events::write_string;
 use millrace::connector::Error;
 use postgres_client::UNAVAILABLE_VALUE;
 use serde_json::json;
@@ -67,18 +69,6 @@ pub fn write_float(text: &[u8], json: &mut Vec<u8>) {
     Notation::Float.write(text, json);
 }
 
-pub fn write_string(text: &[u8], json: &mut Vec<u8>) {
-    let is_plain = |byte: &u8| (b' '..=b'~').contains(byte) & (*byte != b'"') & (*byte != b'\\');
-    if text.iter().all(is_plain) {
-        json.push(b'"');
-        json.extend_from_slice(text);
-        json.push(b'"');
-    } else {
-        // Writing a string to a vector cannot fail.
-        drop(serde_json::to_writer(json, &String::from_utf8_lossy(text)));
-    }
-}
-
 #[derive(Debug)]
 pub struct ColumnFormat {
     name: String,
@@ -126,9 +116,6 @@ impl ColumnFormat {
     }
 }
 
-/// The schemas of the keys and of the values of a table. A part without one has `null`.
-pub type Schemas = Rc<[String; 2]>;
-
 /// The constant parts of the events of a table.
 #[derive(Debug)]
 pub struct TableFormat {
@@ -154,8 +141,13 @@ impl TableFormat {
         domains: &Domains,
         types: Vec<ColumnType>,
     ) -> Result<Self, Error> {
+        let names: Vec<_> = columns.iter().map(|column| column.name.as_str()).collect();
+        let chosen_key = config.message_key_columns.choose(name, &names)?.unwrap_or_default();
         let mut columns = columns.to_vec();
-        let has_chosen_key = config.message_key_columns.apply(name, &mut columns)?;
+        let mut has_chosen_key = false;
+        for (column, is_key) in columns.iter_mut().zip(chosen_key) {
+            has_chosen_key |= std::mem::replace(&mut column.is_key, is_key) != is_key;
+        }
         let notation = |column: &Column| Notation::configured(config, name, column, domains.base(column.type_id));
         if let Some(column) = columns.iter().find(|it| it.is_key && matches!(notation(it), Notation::Concealed(_))) {
             let advice = "choose another key with `message.key.columns`, or use the transform hash-fields";
@@ -193,7 +185,7 @@ impl TableFormat {
         })
     }
 
-    pub fn schemas(&self) -> Schemas {
+    fn current_schemas(&self) -> Schemas {
         let columns = |wanted: fn(&ColumnFormat) -> bool| {
             self.columns.iter().filter(move |it| wanted(it)).filter_map(|it| Some((&*it.name, it.typed.as_ref()?)))
         };
@@ -245,6 +237,16 @@ impl TableFormat {
         }
         json.push(b'}');
         misfit
+    }
+}
+
+impl Destination for TableFormat {
+    fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    fn schemas(&self) -> Option<Schemas> {
+        self.is_typed.contains(&true).then(|| self.current_schemas())
     }
 }
 

@@ -14,7 +14,6 @@
 
 mod catalog;
 mod change;
-mod columns;
 mod config;
 mod debezium;
 mod definition;
@@ -26,7 +25,6 @@ mod format;
 mod membership;
 mod omission;
 mod order;
-mod outbox;
 mod progress;
 mod publication;
 mod relation;

@@ -3,9 +3,9 @@
 use crate::catalog::{Relation, Relations};
 use crate::config::{Config, PublicationMode};
 use crate::definition::hash;
-use crate::event::Operation;
 use crate::setup::gap;
 use crate::table::Oid;
+use change_events::Operation;
 use millrace::connector::Error;
 use postgres_client::{Connection, PostgresError, Row, sql};
 use serde::{Deserialize, Serialize};

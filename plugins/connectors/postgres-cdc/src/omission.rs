@@ -3,9 +3,9 @@
 use crate::catalog::{Catalog, Relation};
 use crate::config::{Config, SnapshotMode};
 use crate::description::Table;
-use crate::event::Operation;
 use crate::progress::Progress;
 use crate::table::{Oid, TableName};
+use change_events::Operation;
 use millrace::connector::Error;
 use postgres_client::sql;
 use std::collections::BTreeMap;

@@ -7,9 +7,9 @@ use crate::change::StreamedTable;
 use crate::config::SnapshotMode;
 use crate::definition::{Definition, Drift};
 use crate::domain::Domains;
-use crate::event::Operation;
 use crate::table::{Oid, TableName};
 use crate::{Capture, drift, watch};
+use change_events::Operation;
 use millrace::connector::Error;
 use pg_walstream::ColumnInfo;
 

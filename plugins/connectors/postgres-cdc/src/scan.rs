@@ -3,16 +3,16 @@
 //! The last record of a table is marked as such. So a row is sent only when another has arrived, or all ranges have ended.
 
 use crate::Capture;
-use crate::columns::lacks_chosen_key;
 use crate::description::Table;
 use crate::domain::Domains;
-use crate::event::{Cell, Event, Operation};
+use crate::event::{Cell, Event};
 use crate::format::TableFormat;
 use crate::order::KeyOrder;
-use crate::outbox::{Cause, RESENT};
 use crate::progress::{KeyRange, TableOffset};
-use crate::table::TableName;
+use crate::table::{Oid, TableName, lacks_chosen_key};
 use crate::types::ColumnType;
+use change_events::Operation;
+use change_events::outbox::{AGAIN, Cause, RESENT};
 use millrace::connector::{Error, Polled};
 use postgres_client::{Cells, Connection, Message, PostgresError, sql};
 use std::time::Instant;
@@ -23,9 +23,6 @@ const PAGES_PER_RANGE: u64 = 64;
 const SAMPLED_PAGES: f64 = 200.0;
 /// The rows that a reader delivers before the next one has its turn.
 const ROWS_PER_TURN: usize = 256;
-
-/// The header of a row that a consumer may have already. One that appends rows would double it.
-const AGAIN: &[(&str, Option<&[u8]>)] = &[("__millrace.again", Some(b"true"))];
 
 /// The query of a reader.
 struct Cursor {
@@ -238,7 +235,7 @@ impl Scan {
     fn send(
         &mut self,
         row: Option<&Message>,
-        cause: Cause,
+        cause: Cause<Oid>,
         capture: &mut Capture,
         polled: &mut Polled,
     ) -> Result<(), Error> {

@@ -1,13 +1,14 @@
 //! Follows the log: keeps the position, leaves out what is stored already, and decides which changes become events.
 
 use crate::domain::Domains;
-use crate::event::{Operation, Origin};
-use crate::outbox::{Cause, NOT_RENAMED, RESENT};
+use crate::event::Origin;
 use crate::progress::{LogPosition, Lsn};
 use crate::relation::Relation;
 use crate::replication::{POSTGRES_EPOCH, Received, Replication};
 use crate::table::{Oid, TableName};
 use crate::{Capture, drift, setup, watch};
+use change_events::Operation;
+use change_events::outbox::{Cause, NOT_RENAMED, RESENT};
 use millrace::connector::{Error, Polled};
 use pg_walstream::LogicalReplicationMessage as Output;
 use postgres_client::PostgresError;

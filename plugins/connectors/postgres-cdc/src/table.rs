@@ -1,6 +1,7 @@
 //! The names and the columns of tables.
 
-use crate::config::is_topic_character;
+use change_events::is_topic_character;
+use millrace::connector::Error;
 use postgres_client::sql;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -59,6 +60,14 @@ impl fmt::Display for TableName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.schema, self.table)
     }
+}
+
+/// Returns the error for a table whose updates and deletions do not tell the key of their records.
+pub fn lacks_chosen_key(table: &TableName) -> Error {
+    Error::fatal(format!(
+        "{table} needs REPLICA IDENTITY FULL, because `message.key.columns` gives it another key; if its rows never change, \
+         add u and d to `skipped.operations` instead"
+    ))
 }
 
 #[derive(Clone, Debug)]

@@ -1,9 +1,10 @@
 //! Turns PostgreSQL's text into the JSON of Debezium's types. Only a decimal differs: it is a string of its digits.
 
-use crate::format::{write_float, write_string};
+use crate::format::write_float;
 use crate::types::{ColumnType, Scalar, UUID, Unit};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use change_events::write_string;
 use postgres_client::UNAVAILABLE_VALUE;
 
 /// Why a value does not fit its type, with the way out.

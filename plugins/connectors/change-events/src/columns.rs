@@ -1,10 +1,10 @@
 //! Debezium's settings for single columns: which of them events have, which are masked, and which are the key of the record.
 
-use crate::config::Patterns;
-use crate::table::{Column, TableName};
+use crate::Patterns;
 use millrace::connector::Error;
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 /// The longest mask. A record has it once for each masked column.
 const LONGEST_MASK: usize = 1000;
@@ -25,14 +25,6 @@ impl Concealment {
             Self::Truncate(length) => String::from_utf8_lossy(text).chars().take(length).collect(),
         }
     }
-}
-
-/// Returns the error for a table whose updates and deletions do not tell the key of their records.
-pub fn lacks_chosen_key(table: &TableName) -> Error {
-    Error::fatal(format!(
-        "{table} needs REPLICA IDENTITY FULL, because `message.key.columns` gives it another key; if its rows never change, \
-         add u and d to `skipped.operations` instead"
-    ))
 }
 
 /// The settings `column.*`. Their patterns are for `schema.table.column`.
@@ -72,11 +64,11 @@ impl TryFrom<BTreeMap<String, Vec<String>>> for ColumnRules {
 
 impl ColumnRules {
     /// Returns true if the rows of events have the column. The key of a record has its columns in any case.
-    pub fn includes(&self, table: &TableName, column: &str) -> bool {
+    pub fn includes(&self, table: &dyn Display, column: &str) -> bool {
         Patterns::admit(&format!("{table}.{column}"), &self.included, &self.excluded)
     }
 
-    pub fn concealment(&self, table: &TableName, column: &str) -> Option<Concealment> {
+    pub fn concealment(&self, table: &dyn Display, column: &str) -> Option<Concealment> {
         let name = format!("{table}.{column}");
         self.concealed.iter().find(|(_, patterns)| patterns.matches(&name)).map(|(concealment, _)| *concealment)
     }
@@ -102,28 +94,23 @@ impl TryFrom<String> for KeyColumns {
 }
 
 impl KeyColumns {
-    pub fn covers(&self, table: &TableName) -> bool {
+    pub fn covers(&self, table: &dyn Display) -> bool {
         self.0.iter().any(|(tables, _)| tables.matches(&table.to_string()))
     }
 
-    /// Makes the columns that the setting names the key of the records. Returns true if that is another key than the table's.
-    pub fn apply(&self, table: &TableName, columns: &mut [Column]) -> Result<bool, Error> {
+    /// Returns for each column whether the setting puts it into the key, or `None` if the table keeps its own key.
+    pub fn choose(&self, table: &dyn Display, columns: &[&str]) -> Result<Option<Vec<bool>>, Error> {
         let name = table.to_string();
-        let mut is_changed = false;
-        let wanted = Vec::from_iter(self.0.iter().filter(|(tables, _)| tables.matches(&name)).flat_map(|it| &it.1));
-        let found = wanted.iter().filter(|it| columns.iter().any(|column| it.matches(&column.name))).count();
+        let wanted: Vec<_> = self.0.iter().filter(|(tables, _)| tables.matches(&name)).flat_map(|it| &it.1).collect();
+        let found = wanted.iter().filter(|it| columns.iter().any(|column| it.matches(column))).count();
         // As in Debezium, a pattern may cover tables that have none of the columns.
         if found == 0 {
-            return Ok(false);
+            return Ok(None);
         } else if found < wanted.len() {
             return Err(Error::fatal(format!(
                 "`message.key.columns` names a column that the table {table} does not have; correct that setting"
             )));
         }
-        for column in columns {
-            let is_key = wanted.iter().any(|it| it.matches(&column.name));
-            is_changed |= std::mem::replace(&mut column.is_key, is_key) != is_key;
-        }
-        Ok(is_changed)
+        Ok(Some(columns.iter().map(|column| wanted.iter().any(|it| it.matches(column))).collect()))
     }
 }

@@ -1,16 +1,27 @@
 //! Passes records to the broker, and marks each one that is not the last of its transaction in its topic.
 //!
 //! Only the next change of a table, or the commit, shows whether a change was its last. So the records of one change wait for
-//! each table. The offset lists these changes, and a new stream takes them from the server again.
+//! each table. The offset must not pass these changes, so that a new stream takes them from the server again.
 
-use crate::format::{Schemas, TableFormat};
-use crate::table::Oid;
 use millrace::connector::{Polled, SourceRecord};
-use postgres_client::{KEY_SCHEMA, VALUE_SCHEMA};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 pub type Header<'a> = (&'a str, Option<&'a [u8]>);
+
+/// The schemas of the keys and of the values of a table. A part without one has `null`.
+pub type Schemas = Rc<[String; 2]>;
+
+/// The topic of a table.
+pub trait Destination {
+    fn topic(&self) -> &str;
+
+    /// Returns `None` if neither keys nor values have a schema. The broker gets the schemas again when the `Rc` is another one.
+    fn schemas(&self) -> Option<Schemas>;
+}
+
+const KEY_SCHEMA: &str = "__connect.key.schema";
+const VALUE_SCHEMA: &str = "__connect.value.schema";
 
 const UNFINISHED: &str = "__millrace.unfinished";
 const IN_TRANSACTION: Header<'static> = (UNFINISHED, Some(b"transaction"));
@@ -22,15 +33,18 @@ const IN_SNAPSHOT: Header<'static> = (UNFINISHED, Some(b"snapshot"));
 pub const NOT_RENAMED: Header<'static> = ("__millrace.columns", Some(b"not-renamed"));
 pub const RESENT: Header<'static> = ("__millrace.columns", Some(b"resent"));
 
-/// What the next records belong to.
+/// The header of a row that a consumer may have already. One that appends rows would double it.
+pub const AGAIN: &[Header<'static>] = &[("__millrace.again", Some(b"true"))];
+
+/// What the next records belong to. `T` identifies a table within a transaction.
 #[derive(Clone, Copy, Debug, Default)]
-pub enum Cause {
+pub enum Cause<T> {
     /// A snapshot that has further records for the table.
     Snapshot,
     #[default]
     EndOfSnapshot,
     Change {
-        table: Oid,
+        table: T,
         /// Its number in its transaction.
         number: u64,
         is_being_read: bool,
@@ -74,18 +88,18 @@ enum Ending {
 }
 
 #[derive(Debug, Default)]
-pub struct Outbox {
-    pub cause: Cause,
+pub struct Outbox<T> {
+    pub cause: Cause<T>,
     /// What the next events with a schema say about their columns.
     pub columns: Option<Header<'static>>,
     /// For the tables that are being read, the last record if it can be repeated.
     endings: BTreeMap<String, Ending>,
-    held: BTreeMap<Oid, HeldChange>,
+    held: BTreeMap<T, HeldChange>,
     /// The schemas that the broker knows for the topics of this poll.
     announced: BTreeMap<String, Schemas>,
 }
 
-impl Outbox {
+impl<T: Copy + Ord> Outbox<T> {
     pub fn begin_poll(&mut self) {
         self.announced.clear();
     }
@@ -96,34 +110,34 @@ impl Outbox {
     }
 
     /// Returns true if the records of this change wait.
-    pub fn holds(&self, table: Oid, number: u64) -> bool {
+    pub fn holds(&self, table: T, number: u64) -> bool {
         self.held.get(&table).is_some_and(|change| change.number == number)
     }
 
     pub fn push(
         &mut self,
-        format: &TableFormat,
+        format: &impl Destination,
         record: SourceRecord<'_>,
         misfit: Option<String>,
         polled: &mut Polled,
     ) {
-        let schemas = (record.value.is_some() && format.is_typed.contains(&true)).then(|| format.schemas());
-        self.endings.remove(&format.topic);
+        let schemas = record.value.and_then(|_| format.schemas());
+        self.endings.remove(format.topic());
         if let (Cause::Change { is_being_read: true, .. }, Some(key), None) = (self.cause, record.key, record.value) {
-            self.endings.insert(format.topic.clone(), Ending::Tombstone(key.to_vec()));
+            self.endings.insert(format.topic().to_owned(), Ending::Tombstone(key.to_vec()));
         }
         let with_columns = self.columns.filter(|_| schemas.is_some()).map(|it| [record.headers, &[it]].concat());
         let record = SourceRecord { headers: with_columns.as_deref().unwrap_or(record.headers), ..record };
         let Cause::Change { table, number, is_being_read } = self.cause else {
             let mark = matches!(self.cause, Cause::Snapshot).then_some(IN_SNAPSHOT);
             let (schemas, misfit) = (schemas.as_ref(), misfit.as_deref());
-            return self.send(Addressed { topic: &format.topic, record, schemas, misfit }, mark, polled);
+            return self.send(Addressed { topic: format.topic(), record, schemas, misfit }, mark, polled);
         };
         if !self.holds(table, number) {
-            let change = HeldChange { number, is_being_read, topic: format.topic.clone(), records: Vec::new() };
+            let change = HeldChange { number, is_being_read, topic: format.topic().to_owned(), records: Vec::new() };
             if let Some(earlier) = self.held.insert(table, change) {
                 // A renamed table continues in another topic.
-                self.release(&earlier, earlier.topic != format.topic, polled);
+                self.release(&earlier, earlier.topic != format.topic(), polled);
             }
         }
         let owned = |(name, value): &Header<'_>| ((*name).to_owned(), value.map(<[u8]>::to_vec));
@@ -141,21 +155,21 @@ impl Outbox {
     }
 
     /// Notes that the last record for a table is a truncation.
-    pub fn note_truncation(&mut self, format: &TableFormat) {
+    pub fn note_truncation(&mut self, format: &impl Destination) {
         if matches!(self.cause, Cause::Change { is_being_read: true, .. }) {
-            self.endings.insert(format.topic.clone(), Ending::Truncation);
+            self.endings.insert(format.topic().to_owned(), Ending::Truncation);
         }
     }
 
     /// Ends a snapshot that has found no row, although the stream has sent records for it, by repeating the last of those.
     /// Returns true if the caller must do that, because it is a truncation.
-    pub fn repeat_last_record(&mut self, format: &TableFormat, polled: &mut Polled) -> bool {
-        let ending = self.endings.remove(&format.topic);
+    pub fn repeat_last_record(&mut self, format: &impl Destination, polled: &mut Polled) -> bool {
+        let ending = self.endings.remove(format.topic());
         if let Some(Ending::Tombstone(key)) = &ending {
-            let schemas = format.is_typed.contains(&true).then(|| format.schemas());
+            let schemas = format.schemas();
             let record = SourceRecord { key: Some(key), ..SourceRecord::default() };
             self.send(
-                Addressed { topic: &format.topic, record, schemas: schemas.as_ref(), misfit: None },
+                Addressed { topic: format.topic(), record, schemas: schemas.as_ref(), misfit: None },
                 None,
                 polled,
             );
