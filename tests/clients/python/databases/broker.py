@@ -6,6 +6,7 @@ import uuid
 from pathlib import Path
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
+
 from harness.cluster import PIPELINE_TABLES, Cluster
 from harness.processes import program
 from harness.waiting import until
@@ -17,7 +18,7 @@ def cases(default):
 
 
 def seed():
-    return int(os.environ.get("MILLRACE_SEED", 1))
+    return int(os.environ.get("MILLRACE_SEED", "1"))
 
 
 def encoded(value):

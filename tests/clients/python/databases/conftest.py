@@ -1,6 +1,7 @@
 """The fixtures that the tests of all optional connectors share. README.md says how to run them."""
 
 import pytest
+
 from harness.processes import workspace
 
 from .broker import Broker
