@@ -1,0 +1,183 @@
+//! Captures the changes of MongoDB collections. The README states the guarantee and explains the rounds of a snapshot.
+//!
+//! ```text
+//!            a collection is unread                the stream is at T
+//! Streaming ───────────────────────▶ CatchingUp ──────────────────────▶ Reading ──▶ Streaming
+//! ```
+//!
+//! Invariants:
+//! - A poll that returns events also returns the offsets after them.
+//! - While a round reads the state at T, the topics have all changes up to T, and no later one.
+
+mod change;
+mod config;
+mod debezium;
+mod event;
+mod exclusion;
+mod history;
+mod progress;
+mod schema;
+mod selection;
+mod snapshot;
+mod stream;
+mod topics;
+
+use bson::Timestamp;
+use config::{Config, SnapshotMode};
+use millrace::connector::{Description, Error, Field, Offsets, Polled, Problem, Source, Task, Translation};
+use mongodb_client::{Connection, ConnectionString, MongoError};
+use progress::{Progress, State, StreamOffset};
+use selection::Selection;
+use snapshot::Round;
+use std::time::{Duration, Instant};
+use stream::Stream;
+use topics::Topics;
+
+const MAX_WAIT: Duration = Duration::from_secs(1);
+/// A stream stays open on a member that has stepped down, and is silent if that member is cut off.
+const PRIMARY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The state that all phases share.
+struct Capture {
+    config: Config,
+    connection: Connection,
+    progress: Progress,
+    topics: Topics,
+}
+
+impl Capture {
+    /// Returns the time of the primary's last write.
+    fn primary_time(&mut self) -> Result<Timestamp, MongoError> {
+        let hello = self.connection.hello()?;
+        if !hello.get_bool("isWritablePrimary")? {
+            return Err(Error::retriable("it is no longer the primary").into());
+        }
+        // A `mongos` has no writes of its own, but knows the latest time that it has seen.
+        let time = match self.connection.is_router() {
+            true => hello.get_document("$clusterTime")?.get_timestamp("clusterTime")?,
+            false => hello.get_timestamp("operationTime")?,
+        };
+        Ok(time)
+    }
+
+    /// Plans to read the collections that the selection has gained. At the first start, it has gained all.
+    fn plan_snapshot(&mut self, earlier: Option<&Selection>) -> Result<(), MongoError> {
+        if self.config.snapshot_mode == SnapshotMode::NoData {
+            return Ok(());
+        }
+        let earlier = earlier.map(Selection::compile).transpose().map_err(Error::from)?;
+        for name in snapshot::collections(&mut self.connection, self.topics.filter())? {
+            if !earlier.as_ref().is_some_and(|filter| filter.includes(&name)) {
+                let is_known = self.progress.state(&name).is_some_and(|state| *state != State::Unread);
+                self.progress.update(&name).state = if is_known { State::Again } else { State::Unread };
+            }
+        }
+        Ok(())
+    }
+}
+
+enum Phase {
+    Streaming(Stream),
+    CatchingUp(Stream, Timestamp),
+    Reading(Round),
+}
+
+impl Phase {
+    /// Does the work of one poll, and returns the phase for the next.
+    fn poll(self, capture: &mut Capture, wait: Duration, polled: &mut Polled) -> Result<Self, MongoError> {
+        Ok(match self {
+            Self::Streaming(stream) if capture.progress.next_unread(capture.topics.filter()).is_some() => {
+                Self::CatchingUp(stream, capture.primary_time()?)
+            }
+            Self::Streaming(mut stream) => {
+                stream.poll(capture, None, wait, polled)?;
+                // This tells the broker that the source has caught up.
+                if polled.is_empty() {
+                    polled.idle(Duration::from_millis(1));
+                }
+                Self::Streaming(stream)
+            }
+            Self::CatchingUp(mut stream, time) => {
+                if !stream.poll(capture, Some(time), wait, polled)? {
+                    return Ok(Self::CatchingUp(stream, time));
+                }
+                stream.close(&mut capture.connection)?;
+                Self::Reading(Round::new(time))
+            }
+            Self::Reading(mut round) => {
+                if !round.poll(capture, polled)? {
+                    return Ok(Self::Reading(round));
+                }
+                round.close(&mut capture.connection)?;
+                Self::Streaming(Stream::default())
+            }
+        })
+    }
+}
+
+struct MongoCdc {
+    capture: Capture,
+    phase: Phase,
+    last_primary_check: Instant,
+}
+
+impl Source for MongoCdc {
+    type Config = Config;
+    const FIELDS: &[Field] = config::FIELDS;
+    const JAVA_CLASSES: &[&str] = &["io.debezium.connector.mongodb.MongoDbConnector"];
+
+    fn translate(config: &mut Translation) {
+        debezium::translate(config);
+    }
+
+    fn describe(description: &mut Description) {
+        description.has_structs = true;
+        ConnectionString::describe(description, "mongodb.connection.string");
+        description.needs_tls_files(&["mongodb.ssl.truststore", "mongodb.ssl.keystore"]);
+    }
+
+    fn validate(config: &Config) -> Vec<Problem> {
+        config.problems()
+    }
+
+    fn open(config: Config, _: &Task, saved: &Offsets) -> Result<Self, Error> {
+        let mut connection = mongodb_client::connect(&config.connection_string()?, &config.stores())?;
+        let selection = config.selection()?;
+        let earlier = StreamOffset::load(&config.topic_prefix, saved)?;
+        let offset = history::starting_point(&mut connection, &selection, earlier.clone());
+        let offset = offset.map_err(|error| connection.explain(error))?;
+        let progress = Progress::load(&config, offset, saved)?;
+        let mut capture = Capture { topics: Topics::new(&config)?, config, connection, progress };
+
+        // The collections are listed after the start of the stream is fixed, so each is in the list or new to the stream.
+        let earlier = earlier.map(|offset| offset.selection);
+        if earlier.as_ref() != Some(&selection) {
+            capture.plan_snapshot(earlier.as_ref()).map_err(|error| capture.connection.explain(error))?;
+        }
+        Ok(Self { capture, phase: Phase::Streaming(Stream::default()), last_primary_check: Instant::now() })
+    }
+
+    fn poll(&mut self, wait: Duration, polled: &mut Polled) -> Result<(), Error> {
+        let capture = &mut self.capture;
+        if self.last_primary_check.elapsed() >= PRIMARY_CHECK_INTERVAL {
+            capture.primary_time().map_err(|error| capture.connection.explain(error))?;
+            self.last_primary_check = Instant::now();
+        }
+        capture.topics.begin_poll();
+        let phase = std::mem::replace(&mut self.phase, Phase::Streaming(Stream::default()));
+        let next = phase.poll(capture, wait.min(MAX_WAIT), polled);
+        self.phase = next.map_err(|error| capture.connection.explain(error))?;
+        capture.progress.save(polled);
+        Ok(())
+    }
+
+    fn close(mut self, _: bool) {
+        // If this fails, the server frees the cursor after its timeout.
+        drop(match self.phase {
+            Phase::Streaming(stream) | Phase::CatchingUp(stream, _) => stream.close(&mut self.capture.connection),
+            Phase::Reading(round) => round.close(&mut self.capture.connection),
+        });
+    }
+}
+
+millrace::source!(MongoCdc);

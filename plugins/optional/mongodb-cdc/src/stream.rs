@@ -1,0 +1,126 @@
+//! Reads the change stream.
+
+use crate::Capture;
+use crate::change::{self, Change};
+use crate::config::{DocumentFormat, FullUpdate};
+use crate::history::{self, BEGIN_AGAIN, HISTORY_LOST};
+use bson::raw::cstr;
+use bson::{RawBson, Timestamp, rawbson, rawdoc};
+use millrace::connector::{Error, Polled};
+use mongodb_client::{Connection, Cursor, MongoError};
+use std::time::Duration;
+
+/// The broker stores a poll as a whole. So a poll goes on to the end of a transaction, unless it has read more than this.
+const MAX_POLL_BYTES: usize = 4 << 20;
+
+/// InvalidResumeToken and ChangeStreamFatalError.
+const UNRESUMABLE: [i64; 2] = [260, 280];
+const TOO_LARGE: i64 = 10334;
+/// BadValue, FailedToParse, TypeMismatch, IllegalOperation, and two for stages that are malformed or unknown.
+const INVALID_PIPELINE: [i64; 6] = [2, 9, 14, 20, 40323, 40324];
+
+/// A stream that opens its cursor when it needs one.
+#[derive(Default)]
+pub struct Stream {
+    cursor: Option<Cursor>,
+}
+
+impl Stream {
+    /// Adds the next changes, but none after the time `end`. Returns true if it has added all up to that time.
+    pub fn poll(
+        &mut self,
+        capture: &mut Capture,
+        end: Option<Timestamp>,
+        wait: Duration,
+        polled: &mut Polled,
+    ) -> Result<bool, MongoError> {
+        // The server closes the stream of a database or a collection when that is dropped or renamed.
+        let usable = self.cursor.take().filter(|cursor| !cursor.is_closed() || cursor.peek().is_some());
+        let cursor = self.cursor.insert(usable.map_or_else(|| open(capture), Ok).map_err(explained)?);
+        let mut bytes = 0;
+        // The time of the last change of this poll, if that is in a transaction.
+        let mut transaction = None;
+        loop {
+            if cursor.peek().is_none() {
+                let wait = if transaction.is_some() { Duration::ZERO } else { wait };
+                cursor.fetch(&mut capture.connection, Some(wait)).map_err(explained)?;
+            }
+            let is_empty = cursor.peek().is_none();
+            while let Some(event) = cursor.peek() {
+                let change = Change::read(event)?;
+                if end.is_some_and(|end| change.time > end) {
+                    return Ok(true);
+                }
+                if bytes > MAX_POLL_BYTES || polled.is_full() && transaction != Some(change.time) {
+                    return Ok(false);
+                }
+                change::apply(&change, capture, polled)?;
+                bytes += event.as_bytes().len();
+                transaction = change.is_in_transaction().then_some(change.time);
+                cursor.advance();
+            }
+
+            let token = cursor.resume_token()?;
+            token.clone_into(&mut capture.progress.stream.resume_token);
+            // Another shard can still have a change with the time of the token.
+            let has_all_of_its_time = is_empty && !capture.connection.is_router();
+            let time = history::time_of(token)?;
+            let is_at_end = end.is_some_and(|end| time > end || time == end && has_all_of_its_time);
+            if is_at_end || is_empty || transaction.is_none() || cursor.is_closed() {
+                return Ok(is_at_end);
+            }
+        }
+    }
+
+    pub fn close(self, connection: &mut Connection) -> Result<(), MongoError> {
+        self.cursor.map_or(Ok(()), |cursor| cursor.close(connection))
+    }
+}
+
+fn open(capture: &mut Capture) -> Result<Cursor, MongoError> {
+    let Capture { config, progress, connection, .. } = capture;
+    let token = progress.stream.resume_token.as_str();
+    let mut options = rawdoc! { "startAfter": { "_data": token } };
+    match config.full_update() {
+        Some(FullUpdate::Lookup) => options.append(cstr!("fullDocument"), "updateLookup"),
+        Some(FullUpdate::PostImage) => options.append(cstr!("fullDocument"), "whenAvailable"),
+        None => {}
+    }
+    if config.has_pre_images() {
+        options.append(cstr!("fullDocumentBeforeChange"), "whenAvailable");
+    }
+
+    // The server must find the change of the token, even if its collection is no longer included.
+    let selection = &progress.stream.selection;
+    let mut stages = vec![rawbson!({ "$match": { "$or": [
+        { "$expr": selection.expression() },
+        { "operationType": { "$in": ["rename", "invalidate"] } },
+        { "_id._data": token },
+    ] } })];
+    for stage in &config.pipeline().map_err(Error::from)? {
+        stages.push(RawBson::from(stage?));
+    }
+    if config.document_format == DocumentFormat::Object {
+        stages.push(rawbson!({ "$unset": "updateDescription" }));
+    }
+    let (database, command) = selection.watch(options, stages, 0);
+    Cursor::open(connection, database, command)
+}
+
+/// Makes the errors fatal that another attempt would have too.
+fn explained(error: MongoError) -> MongoError {
+    let advice = match error.code() {
+        Some(HISTORY_LOST) => {
+            format!("the oplog has dropped changes that were not delivered, so enlarge it; {BEGIN_AGAIN}")
+        }
+        Some(code) if UNRESUMABLE.contains(&code) => format!("undo any change of cursor.pipeline, or, {BEGIN_AGAIN}"),
+        Some(TOO_LARGE) => {
+            "a change has more than 16 MiB; choose a capture.mode without pre-images, or $unset a large \
+                            field or updateDescription in cursor.pipeline"
+                .to_owned()
+        }
+        Some(code) if INVALID_PIPELINE.contains(&code) => "correct cursor.pipeline or the lists".to_owned(),
+        _ => return error,
+    };
+    Error::fatal(format!("the change stream cannot continue: {error}; {advice}")).into()
+}

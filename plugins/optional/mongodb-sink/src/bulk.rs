@@ -1,0 +1,124 @@
+//! Sends writes in their order, with as few commands as possible.
+
+use crate::config::TopicConfig;
+use crate::write::{Command, Write};
+use bson::raw::cstr;
+use bson::{RawDocument, rawdoc};
+use mongodb_client::{Connection, ConnectionString, Cursor, MongoError, ServerError};
+
+const MAX_WRITES: usize = 2000;
+const MAX_COMMAND_BYTES: usize = 4 << 20;
+
+const DUPLICATE_KEY: i64 = 11000;
+
+/// Returns true if a write error is about its document, and not about the state of the server.
+fn is_about_document(code: i64) -> bool {
+    match code {
+        // Invalid values, types, names and paths, a changed id or shard key, a failed validation, and parallel arrays.
+        2 | 9 | 14 | 15 | 22 | 28 | 40 | 52..=57 | 61 | 66 | 121 | 171 => true,
+        // Elections, shutdowns, stale routing, a full disk, and operations in the background.
+        10107 | 11600..=11602 | 12586 | 12587 | 13388 | 13435 | 13436 | 14031 | 46841 => false,
+        // The others from here on are assertions about values, such as those of unique and geospatial indexes.
+        _ => code >= 10000,
+    }
+}
+
+pub struct Bulk<'a> {
+    pub connection: &'a mut Connection,
+    pub uri: &'a ConnectionString,
+    pub topic: &'a TopicConfig,
+}
+
+impl Bulk<'_> {
+    /// Takes writes with the indexes of their records. Returns those that the server refuses, with its reasons.
+    pub fn send(mut self, mut writes: &[(usize, Write)]) -> Result<Vec<(usize, String)>, MongoError> {
+        let max_writes =
+            if self.topic.max_batch_size == 0 { MAX_WRITES } else { self.topic.max_batch_size.min(MAX_WRITES) };
+        let mut limit = max_writes;
+        let mut refused = Vec::new();
+        while let Some((_, first)) = writes.first() {
+            let statements = next_statements(writes, first.command, limit);
+            let is_last = statements.len() == writes.len();
+            let Some((at, error)) = self.run(first.command, &statements, is_last)? else {
+                writes = &writes[statements.len()..];
+                limit = max_writes.min(limit * 2);
+                continue;
+            };
+            let Some(((index, write), rest)) = writes.get(at..).and_then(<[_]>::split_first) else {
+                return Err(MongoError::Malformed("a write error is for no write".to_owned()));
+            };
+            if !is_about_document(error.code) {
+                return Err(error.into());
+            }
+            if !(error.code == DUPLICATE_KEY && write.command == Command::Insert && self.contains(&write.statement)?) {
+                refused.push((*index, error.to_string()));
+            }
+            // The server has ignored the rest of the command. If many writes fail, it should not get them all each time.
+            writes = rest;
+            limit = at + 1;
+        }
+        Ok(refused)
+    }
+
+    /// Returns the position and the error of the statement at which the command has stopped.
+    fn run(
+        &mut self,
+        command: Command,
+        statements: &[&RawDocument],
+        is_last: bool,
+    ) -> Result<Option<(usize, ServerError)>, MongoError> {
+        let (name, sequence) = match command {
+            Command::Insert => (cstr!("insert"), "documents"),
+            Command::Update => (cstr!("update"), "updates"),
+            Command::Delete => (cstr!("delete"), "deletes"),
+        };
+        // Members apply the oplog in order, and a rollback closes the connection. So the last wait covers all earlier
+        // commands, except across shards.
+        let concern = if is_last || self.connection.is_router() {
+            self.uri.write_concern()
+        } else {
+            rawdoc! { "w": 1 }
+        };
+        let body = rawdoc! {
+            (name): self.topic.collection.as_str(),
+            "ordered": true,
+            "writeConcern": concern,
+            // A command must not go on after the sink has given up on it, because it could overwrite later writes.
+            "maxTimeMS": (self.uri.socket_timeout * 3 / 4).as_millis() as i64,
+        };
+        let reply = self.connection.run_with(&self.topic.database, body, Some((sequence, statements)))?;
+        if let Ok(error) = reply.get_document("writeConcernError") {
+            return Err(ServerError::read(error).into());
+        }
+        let Ok(error) = reply.get_array("writeErrors").and_then(|errors| errors.get_document(0)) else {
+            return Ok(None);
+        };
+        Ok(Some((error.get_i32("index")? as usize, ServerError::read(error))))
+    }
+
+    /// Returns true if the collection has exactly this document, as it does if an earlier attempt has inserted it.
+    fn contains(&mut self, document: &RawDocument) -> Result<bool, MongoError> {
+        let Some(id) = document.get("_id")? else { return Ok(false) };
+        let find = rawdoc! {
+            "find": self.topic.collection.as_str(),
+            "filter": { "_id": { "$eq": id } },
+            "singleBatch": true,
+        };
+        let found = Cursor::open(self.connection, &self.topic.database, find)?;
+        Ok(found.peek().is_some_and(|found| found.as_bytes() == document.as_bytes()))
+    }
+}
+
+/// Returns the statements at the beginning that one command can have. There is at least one.
+fn next_statements(writes: &[(usize, Write)], command: Command, limit: usize) -> Vec<&RawDocument> {
+    let mut statements = Vec::new();
+    let mut bytes = 0;
+    for (_, write) in writes.iter().take(limit) {
+        if write.command != command || bytes >= MAX_COMMAND_BYTES {
+            break;
+        }
+        bytes += write.statement.as_bytes().len();
+        statements.push(&*write.statement);
+    }
+    statements
+}
