@@ -1,0 +1,111 @@
+//! Statements over the HTTP interface of ClickHouse.
+
+use crate::config::Config;
+use http_client::{Headers, Url, describe, is_transient, percent_encoded, tls};
+use millrace::connector::http::{Request, Response};
+use millrace::connector::{Error, Problem};
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+/// The settings of all statements.
+pub const SETTINGS: &[(&str, &str)] = &[
+    // Otherwise an error can follow the status 200.
+    ("wait_end_of_query", "1"),
+    // The sink makes its own blocks, and must know when they are stored.
+    ("async_insert", "0"),
+];
+
+const MAX_RESPONSE_BYTES: usize = 8 << 20;
+
+/// The codes of the errors that no repetition ends, and what to do.
+const FATAL: &[(&[&str], &str)] = &[
+    // UNKNOWN_USER, WRONG_PASSWORD, REQUIRED_PASSWORD, AUTHENTICATION_FAILED
+    (&["192", "193", "194", "516"], "check `connection.user` and `connection.password`"),
+    // ACCESS_DENIED
+    (&["497"], "grant that right, and restart the connector"),
+    // UNKNOWN_SETTING, SETTING_CONSTRAINT_VIOLATION
+    (&["115", "452"], "check `clickhouse.settings` and the profile of the user"),
+    // VIOLATED_CONSTRAINT
+    (&["469"], "drop the constraint or add a filter for such records, and restart the connector"),
+];
+
+pub struct Client {
+    url: Url,
+    headers: Headers,
+    timeout: Duration,
+    pub database: String,
+}
+
+impl Client {
+    pub fn new(config: &Config) -> Result<Self, Problem> {
+        let url = Url::parse(&config.connection_url).map_err(|reason| Problem::new("connection.url", reason))?;
+        config.tls.check(&url)?;
+        let database = config.database.clone();
+        Ok(Self { url, headers: config.client.headers()?, timeout: config.client.timeout()?, database })
+    }
+
+    /// Returns the name of a table of the database for a statement.
+    pub fn qualified(&self, table: &str) -> String {
+        format!("{}.{}", quoted(&self.database), quoted(table))
+    }
+
+    /// Runs a statement without a result. `data` has the rows of an `INSERT`.
+    pub fn execute(&self, statement: &str, settings: &[(&str, &str)], data: &[u8]) -> Result<(), Error> {
+        let response = self.send(statement, settings, data)?;
+        if response.body.is_empty() { Ok(()) } else { Err(self.unexpected(&response)) }
+    }
+
+    /// Runs a query, in which `{database:String}` is the database and `{name:String}` is `name`.
+    pub fn select<T: DeserializeOwned>(&self, query: &str, name: &str) -> Result<Vec<T>, Error> {
+        let settings = [
+            ("param_database", &*escaped(&self.database)),
+            ("param_name", &*escaped(name)),
+            ("output_format_json_quote_64bit_integers", "0"),
+            // A replica must not answer from before the last insert.
+            ("select_sequential_consistency", "1"),
+        ];
+        let response = self.send(&format!("{query} FORMAT JSONEachRow"), &settings, b"")?;
+        let rows = serde_json::Deserializer::from_slice(&response.body).into_iter();
+        rows.collect::<Result<_, _>>().map_err(|_| self.unexpected(&response))
+    }
+
+    fn send(&self, statement: &str, settings: &[(&str, &str)], body: &[u8]) -> Result<Response, Error> {
+        let mut url = format!("{}?query={}", self.url, percent_encoded(statement));
+        for (name, value) in SETTINGS.iter().chain(settings) {
+            url += &format!("&{}={}", percent_encoded(name), percent_encoded(value));
+        }
+        let Self { headers, timeout, .. } = self;
+        let request =
+            Request { method: "POST", url: &url, headers, body, timeout: *timeout, most_bytes: MAX_RESPONSE_BYTES };
+        let response = tls::send(&request).map_err(|error| Error::from(error).about(&self.url))?;
+
+        let Some(code) = response.header("x-clickhouse-exception-code") else {
+            return match response.status {
+                200 => Ok(response),
+                _ => Err(Error { reason: describe(&response), retriable: is_transient(&response) }.about(&self.url)),
+            };
+        };
+        let message =
+            format!("{:.1000}", String::from_utf8_lossy(&response.body).trim().replace(char::is_control, " "));
+        Err(match FATAL.iter().find(|(codes, _)| codes.contains(&code)) {
+            Some((_, advice)) => Error::fatal(format!("{message}; {advice}")),
+            None => Error::retriable(message),
+        })
+    }
+
+    fn unexpected(&self, response: &Response) -> Error {
+        let start = http_client::excerpt(&response.body);
+        Error::retriable(format!("the response is not what ClickHouse sends ({start}); check `connection.url`"))
+            .about(&self.url)
+    }
+}
+
+/// Returns a name as an identifier.
+pub fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('\\', "\\\\").replace('`', "\\`"))
+}
+
+/// The server reads a parameter like a field of the format `TabSeparated`.
+fn escaped(text: &str) -> String {
+    text.replace('\\', "\\\\").replace('\t', "\\t").replace('\n', "\\n")
+}

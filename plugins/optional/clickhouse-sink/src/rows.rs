@@ -1,0 +1,165 @@
+//! Turns the records of a call into rows. Each column of a row is 1 for its default, or 0 and a value.
+
+use crate::config::Config;
+use crate::table::Table;
+use crate::types::ColumnType;
+use crate::value::Encoder;
+use json_scan::{Json, Kind, unavailable};
+use millrace::Record;
+use millrace::connector::SinkRecords;
+use sink_records::{Change, Operation, Reader, Rejection, Schema};
+
+/// The columns of a `ReplacingMergeTree` that a change event sets. The Java connector has the same names.
+const VERSION: &str = "_version";
+const IS_DELETED: &str = "is_deleted";
+
+/// The rows for the first records of a call.
+#[derive(Default)]
+pub struct Rows {
+    pub data: Vec<u8>,
+    /// The offset of each row, and its start in `data`.
+    starts: Vec<(i64, usize)>,
+    /// The number of the records.
+    pub taken: usize,
+    pub rejected: Vec<(usize, Rejection)>,
+    /// Whether the only record is a truncation.
+    pub is_truncation: bool,
+    /// Whether a field was left out because it has no column.
+    pub has_skipped_fields: bool,
+}
+
+impl Rows {
+    /// Splits the data before the first row with at least this offset.
+    pub fn split_at(&self, offset: i64) -> (&[u8], &[u8]) {
+        let later = self.starts.iter().find(|(of_row, _)| *of_row >= offset);
+        self.data.split_at(later.map_or(self.data.len(), |(_, start)| *start))
+    }
+}
+
+pub struct Converter<'c> {
+    pub config: &'c Config,
+    pub table: &'c Table,
+    pub max_bytes: usize,
+    /// Whether a truncation is possible.
+    pub truncation: &'c dyn Fn() -> Result<(), Rejection>,
+    /// The `_version` of the last row.
+    pub version: &'c mut u64,
+}
+
+impl Converter<'_> {
+    pub fn convert(&mut self, records: SinkRecords<'_>) -> Rows {
+        let mut reader = Reader::new(self.config.value_format);
+        let mut rows = Rows::default();
+        for (position, (offset, record)) in records.iter().enumerate() {
+            // The records that a transform has made from one must be in one block.
+            if rows.data.len() > self.max_bytes && records.offsets[position - 1] != offset {
+                break;
+            }
+            let start = rows.data.len();
+            let outcome = reader.read(record).and_then(|change| match change.operation {
+                Operation::Tombstone | Operation::Message => Ok(false),
+                Operation::Truncate if !self.config.truncate_enabled => Ok(false),
+                Operation::Truncate => (self.truncation)().map(|()| true),
+                _ => self.write_row(&mut rows, &change, record).map(|()| false),
+            });
+            match outcome {
+                // A truncation has a call of its own, so that it is in no block.
+                Ok(true) if position > 0 => break,
+                Ok(true) => return Rows { taken: 1, is_truncation: true, ..rows },
+                Ok(false) => rows.starts.push((offset, start)),
+                Err(rejection) => {
+                    rows.data.truncate(start);
+                    rows.rejected.push((position, rejection));
+                }
+            }
+            rows.taken += 1;
+        }
+        rows
+    }
+
+    fn write_row(&mut self, rows: &mut Rows, change: &Change<'_>, record: Record<'_>) -> Result<(), Rejection> {
+        let Self { config, table, .. } = *self;
+        let is_deletion = change.operation == Operation::Delete;
+        let version;
+        let mut values = self.arrange(rows, change, record)?;
+        if change.source.is_some() {
+            *self.version += 1;
+            version = self.version.to_string();
+            let mut set = |name, text| {
+                let position = table.position(name, 0)?;
+                Some(values[position].replace((Json { kind: Kind::Number, text }, None)).is_none())
+            };
+            let is_free = [set(VERSION, version.as_bytes()), set(IS_DELETED, if is_deletion { b"1" } else { b"0" })];
+            if is_free.contains(&Some(false)) {
+                return Err("the row has a field _version or is_deleted, which the sink sets itself; rename it".into());
+            }
+            if is_deletion && is_free[1].is_none() {
+                return Err("a deletion needs a ReplacingMergeTree(_version, is_deleted) with these columns".into());
+            }
+            if is_deletion && change.row.is_empty() {
+                return Err("the event of the deletion has no row in the field before".into());
+            }
+        }
+
+        let mut encoder = Encoder {
+            out: &mut rows.data,
+            may_round: config.rounding_enabled,
+            skips_unknown_fields: config.skip_unknown_fields,
+            has_unknown_encodings: change.has_unknown_encodings(),
+        };
+        // The event of a deletion often has only the key, and nulls in the other fields.
+        let defaults_nulls = config.null_as_default || is_deletion;
+        for (column, value) in table.columns.iter().zip(values) {
+            let takes_null = !defaults_nulls || matches!(column.of, ColumnType::Nullable(_));
+            let value = value.filter(|(value, _)| value.kind != Kind::Null || takes_null);
+            encoder.out.push(u8::from(value.is_none()));
+            if let Some((value, schema)) = value {
+                encoder.write(&column.of, value, schema).map_err(|rejection| {
+                    rejection.about(format_args!("the column {} of the type {:.200}", column.name, column.type_name))
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the value for each column, with its schema.
+    fn arrange<'a>(
+        &self,
+        rows: &mut Rows,
+        change: &'a Change<'_>,
+        record: Record<'_>,
+    ) -> Result<Vec<Option<(Json<'a>, Option<&'a Schema>)>>, Rejection> {
+        let may_lack_values = change.first_unavailable(record).is_some();
+        let schema = change.schema();
+        let mut values = vec![None; self.table.columns.len()];
+        let mut hint = 0;
+        for (place, field) in change.row.iter().enumerate() {
+            let name = field.name();
+            match self.table.position(name, hint) {
+                Some(_) if may_lack_values && field.value.is_unavailable() => {
+                    if change.operation != Operation::Delete {
+                        return Err(Rejection::new(format_args!(
+                            "the value of the column {name} {}",
+                            unavailable::REASON
+                        )));
+                    }
+                }
+                Some(position) => {
+                    values[position] = Some((field.value, schema.and_then(|schema| schema.field(name, place))));
+                    hint = position + 1;
+                }
+                None if field.value.kind == Kind::Null || self.table.computed.iter().any(|it| it == name) => {}
+                None if self.config.skip_unknown_fields => rows.has_skipped_fields = true,
+                None => {
+                    let advice = "add it, or set `skip.unknown.fields`";
+                    return Err(Rejection::new(format_args!("it has no column {name:.100}; {advice}")));
+                }
+            }
+        }
+        // The row would be only defaults, for example that of a change event which is kept whole.
+        if !change.row.is_empty() && values.iter().all(Option::is_none) {
+            return Err("it has no column for any field of the record; check the table and `value.format`".into());
+        }
+        Ok(values)
+    }
+}

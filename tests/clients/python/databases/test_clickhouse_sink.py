@@ -1,0 +1,354 @@
+"""clickhouse-sink against ClickHouse's engine. A link in a test is a report about the Java connector."""
+
+import contextlib
+import datetime
+import json
+import random
+import struct
+import threading
+import uuid
+from decimal import Decimal
+from urllib.parse import unquote
+
+import pytest
+
+from harness.web import Refused
+
+from .broker import Broker, cases, decoded, seed
+from .clickhouse import PASSWORD, USER, ClickHouse
+from .http_sinks import (
+    PLACEHOLDER,
+    Gateway,
+    Reply,
+    avro_order,
+    await_problem,
+    await_saved,
+    dead_letters,
+    decimal_field,
+    event,
+    field,
+    kill_in_turn,
+    load,
+    make_certificate,
+    new_topic,
+    tolerant,
+    unscaled,
+    with_schema,
+)
+
+JAVA = "com.clickhouse.kafka.connect.ClickHouseSinkConnector"
+UUID = "61f0c404-5cb3-11e7-907b-a6006ad3dba0"
+
+# For each type: values with the text that the server gives for them, and values that it cannot hold.
+TYPES = {
+    "Bool": ([(True, "true"), (0, "false")], [2, "yes", None]),
+    # clickhouse-kafka-connect/issues/633 and 442
+    "Int8": ([(-128, "-128"), (True, "1"), ("12", "12"), (1e2, "100")], [128, 1.5, "x", "", [1]]),
+    "UInt64": ([(2**64 - 1, str(2**64 - 1))], [2**64, -1]),
+    "Int256": ([(-(2**255), str(-(2**255))), (2**255 - 1, str(2**255 - 1))], [2**255, -(2**255) - 1]),
+    "UInt256": ([(2**256 - 1, str(2**256 - 1))], [2**256]),
+    "Float32": ([(0.1, "0.1"), ("NaN", "nan")], [16777217, 1e39]),
+    "Float64": ([(5e-324, "5e-324"), (0.1 + 0.2, "0.30000000000000004"), ("-Infinity", "-inf")], [2**53 + 1]),
+    # clickhouse-kafka-connect/issues/448 and 143, and pull/276
+    "Decimal(28, 18)": ([(100.0, "100"), ("-0.000000000000000001", "-0.000000000000000001")], [10**10, 1e-19]),
+    "Decimal(38, 0)": ([(10**21 + 1, str(10**21 + 1))], [10**38]),
+    "Nullable(Decimal(5, 2))": ([(None, None), (999.99, "999.99")], [1000, 1.234]),
+    "String": ([("é\0'\n", "é\0'\n"), ({"a": 1}, '{"a": 1}'), ("x" * 200, "x" * 200)], [None]),
+    "LowCardinality(Nullable(String))": ([("a", "a"), (None, None)], []),
+    "FixedString(2)": ([("é", "é")], ["éa"]),
+    "UUID": ([(UUID, UUID)], [UUID[1:], "+" + UUID[1:]]),
+    "IPv4": ([("10.0.0.1", "10.0.0.1")], ["10.0.0.256"]),
+    "IPv6": ([("2001:db8::1", "2001:db8::1"), ("10.0.0.1", "::ffff:10.0.0.1")], [1]),
+    r"Enum16('a, \'b)' = -300, '1' = 2)": ([("a, 'b)", "a, 'b)"), ("1", "1"), (2, "1")], ["c", 1]),
+    "Date": ([("2149-06-06", "2149-06-06"), (1, "1970-01-02")], ["2149-06-07", "1969-12-31", "2024-01-01T01:00Z"]),
+    "Date32": ([("1900-01-01", "1900-01-01"), ("2299-12-31", "2299-12-31")], ["1899-12-31", "2300-01-01"]),
+    "DateTime": ([("2024-01-01 01:00:00+01", "2024-01-01 00:00:00"), (1, "1970-01-01 00:00:01")], [2**32, -1, 1.5]),
+    "DateTime('Asia/Tokyo')": ([("2024-01-01T00:00:00Z", "2024-01-01 09:00:00")], ["2024-01-01 00:00:00"]),
+    "DateTime64(3)": ([(1500, "1970-01-01 00:00:01.500"), (-1.5, "1969-12-31 23:59:58.500")], [10**15, "12:00:00"]),
+    # clickhouse-kafka-connect/issues/406
+    "DateTime64(9)": ([("2024-04-02 03:59:00.072229523", "2024-04-02 03:59:00.072229523")], ["2263-01-01"]),
+    "Array(Array(Nullable(Int8)))": ([([[1, None], []], "[[1,NULL],[]]")], [[1], [[200]], None]),
+    "Map(UInt8, Nullable(String))": ([({"1": "a", "2": None}, "{1:'a',2:NULL}")], [{"x": "a"}]),
+    "Tuple(a Int8, `b c` Nullable(String))": ([({"b c": "x", "a": 1}, "(1,'x')"), ([1, None], "(1,NULL)")], [{}, [1]]),
+    "SimpleAggregateFunction(max, Int8)": ([(1, "1")], []),
+    "Nullable(JSON)": ([({"a": {"b": 1}}, '{"a":{"b":1}}'), ('{"a":"x"}', '{"a":"x"}'), (None, None)], [[1], "{"]),
+    "Variant(Int8, String)": ([], [1]),
+}
+
+
+@pytest.fixture(scope="module")
+def shared_server(processes):
+    return ClickHouse(processes)
+
+
+@pytest.fixture
+def server(shared_server):
+    shared_server.start()
+    return shared_server
+
+
+@pytest.fixture
+def gateway(server):
+    with Gateway(server.address) as gateway:
+        yield gateway
+
+
+@pytest.fixture
+def topic(broker):
+    return new_topic(broker)
+
+
+def deploy(broker, server, topic, config=()):
+    """Starts a connector with the name of its topic."""
+    broker.add("clickhouse-sink")
+    own = {"connector.class": "clickhouse-sink", "topics": topic, "database": "shop", "linger.ms": 0}
+    own |= {"connection.url": f"http://{server.address}", "grants.network": server.address}
+    broker.deploy(topic, own | {"connection.user": USER, "connection.password": PASSWORD} | dict(config))
+
+
+def deploy_java(broker, server, topic, config=()):
+    broker.add("clickhouse-sink")
+    host, port = server.address.split(":")
+    own = {"connector.class": JAVA, "topics": topic, "hostname": host, "port": port, "database": "shop", "ssl": False}
+    own |= {"username": USER, "password": PASSWORD, "grants.network": server.address}
+    broker.deploy(topic, own | dict(config))
+
+
+def produce(broker, topic, values):
+    broker.produce(topic, [(None, value) for value in values])
+
+
+def copy(broker, server, topic, values, config=()):
+    produce(broker, topic, values)
+    deploy(broker, server, topic, config)
+    await_saved(broker, topic, len(values))
+
+
+def numbers(server, topic):
+    return [number for (number,) in server.rows(f"SELECT n FROM shop.{topic} ORDER BY n")]
+
+
+def inserts_rows(request):
+    return "RowBinary" in request.path and "INSERT" in request.path
+
+
+def test_each_value_is_stored_exactly_or_rejected_with_its_column(broker, server, topic):
+    # clickhouse-kafka-connect/issues/590: only the bad records are dead letters.
+    server.create(topic, "n Int32, " + ", ".join(f"c{place} {name}" for place, name in enumerate(TYPES)))
+    good = [(f"c{place}", *pair) for place, (pairs, _) in enumerate(TYPES.values()) for pair in pairs]
+    bad = [(f"c{place}", value) for place, (_, values) in enumerate(TYPES.values()) for value in values]
+    copy(broker, server, topic, [{"n": n, it[0]: it[1]} for n, it in enumerate(good + bad)], tolerant(topic))
+
+    reasons = dead_letters(broker, topic, len(bad))
+    assert numbers(server, topic) == list(range(len(good))), reasons
+    for n, (column, value, text) in enumerate(good):
+        assert server.rows(f"SELECT toString({column}) FROM shop.{topic} WHERE n = {n}") == [[text]], value
+    for n, (column, _) in enumerate(bad, len(good)):
+        assert f"the column {column} of the type" in reasons[n]
+
+
+def test_generated_values_come_back_as_they_were(broker, server, topic):
+    chance = random.Random(seed())
+    columns = "n Int32, i Int128, u UInt256, f Float64, d Decimal(76, 30), t DateTime64(6), id UUID"
+    server.create(topic, columns)
+    rows = []
+    for n in range(50 * cases(20)):
+        time = datetime.datetime(1900, 1, 1, tzinfo=datetime.UTC) + chance.random() * datetime.timedelta(days=146_000)
+        row = {"n": n, "i": chance.getrandbits(chance.randrange(128)) * chance.choice([1, -1])}
+        row |= {"u": chance.getrandbits(chance.randrange(257)), "t": time.strftime("%Y-%m-%d %H:%M:%S.%f")}
+        row |= {"f": struct.unpack("d", struct.pack("Q", chance.randrange(0x7FF << 52)))[0]}
+        row |= {"d": f"{chance.randrange(-(10**46), 10**46)}e-{chance.randrange(31)}"}
+        rows.append(row | {"id": str(uuid.UUID(int=chance.getrandbits(128)))})
+    copy(broker, server, topic, rows, {"buffer.bytes": 20_000})
+    stored = server.rows(f"SELECT n, toString(i), toString(u), f, toString(d), t, id FROM shop.{topic} ORDER BY n")
+    expected = [[it["n"], str(it["i"]), str(it["u"]), it["f"], Decimal(it["d"]), it["t"], it["id"]] for it in rows]
+    assert [[*it[:3], float(it[3]), Decimal(it[4]), *it[5:]] for it in stored] == expected
+
+
+def test_a_schema_tells_how_values_are_encoded(broker, server, topic):
+    # clickhouse-kafka-connect/issues/163 and 599
+    server.create(topic, "d Decimal(38, 3), v Float64, t DateTime64(9), day Date32, b String")
+    fields = [decimal_field("d", 2), field("v", "struct", "io.debezium.data.VariableScaleDecimal"), field("b", "bytes")]
+    fields += [field("t", "int64", "io.debezium.time.Timestamp"), field("day", "int32", "io.debezium.time.Date")]
+    row = {"d": unscaled(-(10**30) - 1), "v": {"scale": 1, "value": unscaled(15)}, "b": "AP8=", "t": 1500, "day": -1}
+    copy(broker, server, topic, [with_schema(fields, row)], {"value.converter": "JsonConverter"})
+    expected = [f"-{10**28}.01", 1.5, "1970-01-01 00:00:01.500000000", "1969-12-31", "00FF"]
+    assert server.rows(f"SELECT toString(d), v, t, day, hex(b) FROM shop.{topic}") == [expected]
+
+
+def test_avro_records_have_their_types(broker, server, topic):
+    server.create(topic, "id Int32, total Decimal(9, 2), at DateTime64(6)")
+    copy(broker, server, topic, [avro_order(broker, topic)], {"value.converter": "AvroConverter"})
+    assert server.rows(f"SELECT * FROM shop.{topic}") == [[7, -12.34, "1970-01-01 00:00:01.500000"]]
+
+
+def test_missing_fields_get_defaults_and_unknown_ones_are_rejected(broker, server, topic):
+    table = "odd `.\\'name"
+    columns = r"n Int8, `a\`b` Int8 DEFAULT n + 1, m Int8 MATERIALIZED n * 2, e Int8 EPHEMERAL, f Int8 DEFAULT e"
+    server.create(table.replace("\\", "\\\\").replace("`", "\\`"), columns)
+    values = [{"n": 1, "m": 9, "e": 4, "nothing": None}, None, {"n": 2, "a`b": 7}, {"n": 3, "x) VALUES": 1}, "[]"]
+    copy(broker, server, topic, values, {"topic.table.map": f"{topic}={table}", **tolerant(topic)})
+    rows = server.rows(r"SELECT n, `a\`b`, m, f FROM shop.`odd \`.\\'name` ORDER BY n")
+    assert rows == [[1, 2, 2, 4], [2, 7, 4, 0]]
+    reasons = dead_letters(broker, topic, 2)
+    assert "no column x) VALUES" in reasons[3]
+    assert "no JSON object" in reasons[4]
+
+
+def test_change_events_give_the_rows_of_their_table(broker, server, topic):
+    columns = "id Int32, note String, at DateTime, _version UInt64, is_deleted UInt8"
+    server.create(topic, columns, "ReplacingMergeTree(_version, is_deleted) ORDER BY id")
+    values = [event("r", after={"id": 9}), event("t"), *[event("c", after={"id": n, "note": "a"}) for n in (1, 2, 3)]]
+    values += [event("u", after={"id": 1, "note": "b"}), event("d", before={"id": 2, "note": None}), None]
+    values += [event("d", before={"id": 3}), event("c", after={"id": 3, "note": "c"})]
+    values += [event("u", after={"id": 1, "note": PLACEHOLDER}), event("c", after={"id": 4, "at": 1}, version="3.0")]
+    copy(broker, server, topic, values, tolerant(topic))
+    assert server.rows(f"SELECT id, note FROM shop.{topic} FINAL ORDER BY id") == [[1, "b"], [3, "c"]]
+    reasons = dead_letters(broker, topic, 2)
+    assert "column note is the placeholder" in reasons[10]
+    assert "only a schema tells" in reasons[11]
+
+
+@pytest.mark.parametrize("is_old_server", [False, True])
+def test_an_altered_table_gets_the_right_values(broker, server, gateway, topic, is_old_server):
+    # clickhouse-kafka-connect/pull/680
+    if is_old_server:
+        gateway.handle = lambda it: Reply(200) if "system.formats" in it.path else gateway.forward(it)
+    server.create(topic, "n Int32, x Int32")
+    copy(broker, gateway, topic, [{"n": 1, "x": 1}], {"skip.unknown.fields": True})
+    server.run(f"ALTER TABLE shop.{topic} ADD COLUMN added String")
+    produce(broker, topic, [{"n": 2, "x": 2, "added": "a"}])
+    await_saved(broker, topic, 2)
+    server.run(f"ALTER TABLE shop.{topic} MODIFY COLUMN x Float32")
+    produce(broker, topic, [{"n": 3, "x": 3}])
+    await_saved(broker, topic, 3)
+    assert server.rows(f"SELECT * FROM shop.{topic} ORDER BY n") == [[1, 1, ""], [2, 2, "a"], [3, 3, ""]]
+
+
+def test_a_missing_table_is_a_problem_and_one_without_deduplication_is_refused(broker, server, topic):
+    produce(broker, topic, [{"n": 1}])
+    deploy(broker, server, topic)
+    await_problem(broker, topic, "does not exist")
+    server.run(f"CREATE TABLE shop.{topic} (n Int32) ENGINE = MergeTree ORDER BY n")
+    server.run(broker.await_state(topic, "FAILED")["trace"].split('"')[1])
+    broker.request("POST", f"/connectors/{topic}/tasks/0/restart")
+    await_saved(broker, topic, 1)
+    assert numbers(server, topic) == [1]
+
+
+@pytest.mark.parametrize("has_arrived", [False, True])
+def test_an_interrupted_block_is_repeated_with_the_same_records(broker, server, gateway, topic, has_arrived):
+    server.create(topic, "n Int32", "MergeTree PARTITION BY n % 3 ORDER BY n")
+    held = []
+
+    def interrupt(request):
+        if not inserts_rows(request):
+            return gateway.forward(request)
+        held.append(request)
+        return gateway.forward(request) and None if has_arrived else None
+
+    gateway.handle = interrupt
+    copy_of = [{"n": n} for n in range(200)]
+    produce(broker, topic, copy_of[:100])
+    deploy(broker, gateway, topic)
+    await_problem(broker, topic, "inserting the offsets 0 to 99")
+    # The next task gets more records, and in smaller parts.
+    produce(broker, topic, copy_of[100:])
+    deploy(broker, gateway, topic, {"buffer.bytes": 64})
+    count = len(held)
+    broker.until("further attempts", lambda: len(held) > count + 1)
+    gateway.handle = gateway.forward
+    await_saved(broker, topic, 200)
+    assert gateway.forward(held[0]).status == 200
+    assert numbers(server, topic) == list(range(200))
+
+
+def test_a_task_that_was_replaced_inserts_nothing(processes, broker, server, gateway, topic):
+    # clickhouse-kafka-connect/issues/24. The successor runs in a second cluster, so that the old task goes on.
+    server.create(topic, "n Int32")
+    is_waiting = threading.Event()
+    may_continue = threading.Event()
+
+    def delay_note(request):
+        if b'"is_claim":false' in request.body and not is_waiting.is_set():
+            is_waiting.set()
+            may_continue.wait()
+        return gateway.forward(request)
+
+    gateway.handle = delay_note
+    produce(broker, topic, [{"n": 0}])
+    deploy(broker, gateway, topic, {"errors.retry.timeout": 0})
+    with contextlib.ExitStack() as stack:
+        stack.callback(may_continue.set)
+        assert is_waiting.wait(processes.patience)
+        other = stack.enter_context(Broker(processes, name="other"))
+        other.start()
+        other.create(topic)
+        copy(other, server, topic, [{"n": 0}, {"n": 1}])
+    assert "lacks the claims" in broker.await_state(topic, "FAILED")["trace"]
+    assert numbers(server, topic) == [0, 1]
+
+
+def test_a_topic_is_read_again_only_after_its_offsets_are_deleted(broker, server, topic):
+    # clickhouse-kafka-connect/issues/161: equal blocks are not taken for repetitions.
+    server.create(topic, "n Int32")
+    copy(broker, server, topic, [{"n": 1}])
+    produce(broker, topic, [{"n": 1}])
+    await_saved(broker, topic, 2)
+    broker.request("PUT", f"/connectors/{topic}/stop")
+    broker.until("the reset", lambda: broker.request("DELETE", f"/connectors/{topic}/offsets"))
+    broker.request("PUT", f"/connectors/{topic}/resume")
+    assert "has stored the offset 2" in broker.await_state(topic, "FAILED")["trace"]
+    server.run(f"DELETE FROM shop.millrace_offsets WHERE connector = '{topic}'")
+    broker.request("POST", f"/connectors/{topic}/tasks/0/restart")
+    await_saved(broker, topic, 2)
+    assert numbers(server, topic) == [1] * 4
+
+
+def test_a_config_for_the_java_connector_works_over_tls(broker, server, topic, tmp_path):
+    server.create(f"{topic}.x", "n Int32, at DateTime, note String DEFAULT 'none'")
+    certificate = make_certificate(tmp_path)
+    sent = []
+    with Gateway(server.address, certificate) as gateway:
+
+        def lose_first_response(request):
+            reply = gateway.forward(request)
+            sent.extend([unquote(request.path)] * inserts_rows(request))
+            return None if inserts_rows(request) and len(sent) == 1 else reply
+
+        gateway.handle = lose_first_response
+        config = {"ssl": True, "jdbcConnectionProperties": f"?sslmode=STRICT&sslrootcert={certificate}"}
+        config |= {"grants.read": str(tmp_path), "topic2TableMap": f"{topic}={topic}.x", "exactlyOnce": False}
+        config |= {"clickhouseSettings": "async_insert=1,max_threads=1", "value.converter.schemas.enable": False}
+        config |= {"value.converter": "org.apache.kafka.connect.json.JsonConverter", "timeoutSeconds": 30}
+        produce(broker, topic, [{"n": 1, "at": "2024-01-01T00:00:00.5Z", "note": None, "other": 1}])
+        deploy_java(broker, gateway, topic, config | {"password": "wrong"})
+        assert "AUTHENTICATION_FAILED" in broker.await_state(topic, "FAILED")["trace"]
+        deploy_java(broker, gateway, topic, config)
+        await_saved(broker, topic, 1)
+    assert server.rows(f"SELECT * FROM shop.`{topic}.x`") == [[1, "2024-01-01 00:00:00", "none"]]
+    assert ["max_threads=1" in it and "async_insert=1" not in it for it in sent] == [True, True]
+    assert PASSWORD not in json.dumps(broker.request("GET", f"/connectors/{topic}/config"))
+
+
+def test_unsupported_keys_are_named(broker, server, topic):
+    unsupported = {"auto.evolve": True, "dateTimeFormats": "a=yyyy", "jdbcConnectionProperties": "?sslmode=none"}
+    for key, value in (unsupported | {"clickhouseSettings": "input_format_allow_errors_num=1"}).items():
+        with pytest.raises(Refused, match=key):
+            deploy_java(broker, server, topic, {key: value})
+
+
+def test_a_table_equals_its_topic_through_kills(processes, server):
+    with Broker(processes, size=3, name="killed") as cluster:
+        cluster.start()
+        topic = new_topic(cluster, partitions=3)
+        server.create(topic, "n Int32", "MergeTree PARTITION BY n % 2 ORDER BY n")
+        deploy(cluster, server, topic, {"tasks.max": 2, "linger.ms": 100, **tolerant(topic)})
+        with load(cluster, [topic], lambda n: (str(n), {"n": n if n % 500 else f"bad {n}"})):
+            kill_in_turn(cluster, server, [topic], cases(4), server_share=2)
+        values = [decoded(it.value())["n"] for it in cluster.committed(topic)]
+        await_saved(cluster, topic, len(values))
+        print(f"{len(values)} records")
+        assert numbers(server, topic) == sorted(it for it in values if isinstance(it, int))
+        rejected = {decoded(it.value())["n"] for it in cluster.committed(f"{topic}-dead")}
+        assert rejected == {it for it in values if isinstance(it, str)}
