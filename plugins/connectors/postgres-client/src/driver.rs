@@ -84,6 +84,11 @@ impl<'a> Url<'a> {
     }
 }
 
+/// Returns true if [`translate_url`] can read a URL.
+pub fn is_url(text: &str) -> bool {
+    Url::parse(text).is_some()
+}
+
 /// A property of the driver.
 struct Property {
     name: String,

@@ -11,11 +11,13 @@ mod scram;
 mod session;
 pub mod sql;
 pub mod tls;
+mod url;
 
 pub use connection::{Connection, Options, Protocol, Response, Row};
 pub use error::PostgresError;
 pub use message::{Cells, Message};
 pub use tls::TlsSettings;
+pub use url::Url;
 
 /// The text that stands for a large value that an update has not changed, as in Debezium.
 pub const UNAVAILABLE_VALUE: &str = "__debezium_unavailable_value";

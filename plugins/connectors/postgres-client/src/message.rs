@@ -36,6 +36,8 @@ impl Message {
     pub const PARAMETER_STATUS: u8 = b'S';
     /// The tag of `ReadyForQuery`.
     pub const READY: u8 = b'Z';
+    /// The tag of `RowDescription`.
+    pub const ROW_DESCRIPTION: u8 = b'T';
 
     /// Returns the number at the end of a `CommandComplete` such as `INSERT 0 7`, or 0.
     pub(crate) fn row_count(&self) -> u64 {

@@ -3,13 +3,13 @@
 use crate::column::Column;
 use crate::config::Config;
 use crate::evolution::NO_KEY;
-use crate::json::{Fields, Json, field};
-use crate::record::{Key, Operation, Parsed};
-use crate::schema::Schema;
 use crate::table::Table;
 use crate::value::Reading;
 use std::borrow::Cow;
 use std::ops::Range;
+use table_records::json::{Fields, Json, field};
+use table_records::record::{Key, Operation, Parsed};
+use table_records::schema::Schema;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {

@@ -1,11 +1,12 @@
 //! The settings.
 
-use crate::record::Parsed;
 use millrace::connector::{Field, Problem};
-use postgres_client::{Options, RECORD_SCHEMAS, TlsSettings, sql, tls};
+use postgres_client::{Options, RECORD_SCHEMAS, TlsSettings, Url, sql, tls};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use table_records::record::Parsed;
+use table_records::settings::{InsertMode, KeyMode, ValueEncoding, ValueFormat};
 
 pub const FIELDS: &[Field] = &[
     Field::text("connection.url", "The server and the database: postgresql://HOST:PORT/DATABASE.").required(),
@@ -44,68 +45,6 @@ pub const FIELDS: &[Field] = &[
     RECORD_SCHEMAS,
 ];
 const MODE: &str = "record_key or record_value: the key of a row comes from the value, or else from the record's key. With record_key, the two must agree. With none, each record is a new row.";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum KeyMode {
-    None,
-    RecordKey,
-    RecordValue,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ValueFormat {
-    Auto,
-    Plain,
-    Debezium,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum InsertMode {
-    Insert,
-    Upsert,
-    Update,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ValueEncoding {
-    Auto,
-    Text,
-    Debezium,
-}
-
-#[derive(Debug, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
-struct Url {
-    host: String,
-    port: u16,
-    database: String,
-}
-
-impl TryFrom<String> for Url {
-    type Error = &'static str;
-
-    fn try_from(url: String) -> Result<Self, Self::Error> {
-        Self::parse(&url).ok_or("write postgresql://HOST:PORT/DATABASE, without a user, a password or parameters")
-    }
-}
-
-impl Url {
-    fn parse(url: &str) -> Option<Self> {
-        let (scheme, rest) = url.strip_prefix("jdbc:").unwrap_or(url).split_once("://")?;
-        let (address, database) = rest.split_once('/')?;
-        let (host, port) = match address.rsplit_once(':') {
-            Some((host, port)) if !port.ends_with(']') => (host, port.parse().ok()?),
-            _ => (address, 5432),
-        };
-        let is_plain = !rest.contains(['@', '?', '\0']) && !host.is_empty() && !database.is_empty();
-        let (host, database) = (host.trim_matches(['[', ']']).to_owned(), database.to_owned());
-        (is_plain && matches!(scheme, "postgresql" | "postgres")).then_some(Self { host, port, database })
-    }
-}
 
 #[derive(Deserialize)]
 pub struct Config {
@@ -232,21 +171,5 @@ mod tests {
         assert_eq!(table("${topic.schema}.\"${topic.table}", "a.b.c").unwrap(), r#""b"."""c""#);
         assert_eq!(table("${topic}", &"x".repeat(64)), None);
         assert_eq!(table("${table}", "a"), None);
-    }
-
-    #[test]
-    fn a_url_has_no_secrets_and_no_parameters() {
-        let url = |host: &str, port| Some(Url { host: host.into(), port, database: "d".into() });
-        assert_eq!(Url::parse("jdbc:postgresql://h:1/d"), url("h", 1));
-        assert_eq!(Url::parse("postgres://[::1]/d"), url("::1", 5432));
-        for bad in [
-            "postgres://u:p@h:1/d",
-            "postgres://h/d?sslmode=require",
-            "mysql://h/d",
-            "postgres://h",
-            "postgres://h:x/d",
-        ] {
-            assert_eq!(Url::parse(bad), None, "{bad}");
-        }
     }
 }

@@ -1,16 +1,17 @@
 //! Collects the changes of a batch, and adapts the table to them.
 
 use crate::change::{Action, Builder, Changes};
-use crate::config::{Config, ValueEncoding};
+use crate::config::Config;
 use crate::evolution::Evolution;
 use crate::overlap::{KeyEvent, Movement, NEW_KEY, OLD_KEY};
-use crate::record::{Key, Operation, Parsed};
 use crate::table::Table;
 use crate::transaction::{Transaction, WriteError};
 use crate::value::{Dialect, Reading};
 use millrace::Record;
 use millrace::connector::{Error, SinkRecords};
 use postgres_client::PostgresError;
+use table_records::record::{Key, Operation, Parsed};
+use table_records::settings::ValueEncoding;
 
 /// The header of a row that postgres-cdc reads again without a truncation before it.
 const AGAIN: &str = "__millrace.again";

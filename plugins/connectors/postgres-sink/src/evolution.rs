@@ -5,15 +5,16 @@
 
 use crate::column::{Kind, derivation_mark, inference_mark};
 use crate::config::Config;
-use crate::json::{Fields, Json};
-use crate::record::{Key, Parsed};
-use crate::rounding::is_padded;
-use crate::schema::Schema;
 use crate::table::Table;
 use crate::transaction::{Transaction, WriteError};
+use crate::types;
 use crate::value::Dialect;
 use millrace::connector::Error;
 use postgres_client::sql;
+use table_records::json::{Fields, Json, field};
+use table_records::number::is_padded;
+use table_records::record::{Key, Parsed};
+use table_records::schema::Schema;
 
 /// The reason why a row that is meant to replace another cannot be written.
 pub const NO_KEY: &str = "a row cannot replace an earlier one in a table without a key; name the column of the key in `pk.fields`, \
@@ -132,7 +133,7 @@ impl<'e> Evolution<'e, '_> {
             let schema = || row.and_then(|row| row.field(name, hint));
             let wider = match table.find(name, hint).and_then(|index| table.columns.get(index)) {
                 Some(column) if column.is_derived && self.config.auto_evolve => {
-                    Some(covering_type(&column.full_type, schema()?.announced_type.as_deref()?)?)
+                    Some(covering_type(&column.full_type, types::announced_type(schema()?)?)?)
                 }
                 Some(column) if !column.is_inferred || value.is_null() => return None,
                 Some(column) => {
@@ -168,16 +169,15 @@ impl<'e> Evolution<'e, '_> {
         let is_inferred =
             table.find(need.name, 0).and_then(|at| table.columns.get(at)).is_some_and(|it| it.is_inferred);
         let comment = |mark: &str| format!("; COMMENT ON COLUMN {}.{name} IS {mark}", table.name);
-        if let Some(announced) = need.schema.and_then(|schema| schema.announced_type.as_ref()).filter(|_| !is_inferred)
-        {
-            let column_type = need.wider.as_ref().unwrap_or(announced);
+        if let Some(announced) = need.schema.and_then(types::announced_type).filter(|_| !is_inferred) {
+            let column_type = need.wider.as_deref().unwrap_or(announced);
             let mark = is_number(column_type).then(|| sql::literal(&derivation_mark(column_type)));
             marks.push(comment(mark.as_deref().unwrap_or("NULL")));
-            return Ok((name, column_type.clone()));
+            return Ok((name, column_type.into()));
         }
         let column_type = match (need.wider.as_deref(), need.schema) {
             (Some(wider), _) => wider,
-            (None, Some(schema)) => return Ok((name, schema.column_type())),
+            (None, Some(schema)) => return Ok((name, types::column_type(schema))),
             (None, None) if self.dialect.is_debezium() => {
                 return Err(WriteError::Rejected(format!(
                     "without a schema, the field {name} of Debezium may be a date, a decimal or bytes, so no column is created for it; \
@@ -234,7 +234,7 @@ impl<'e> Evolution<'e, '_> {
                     Key::Scalar(_, schema) => schema.as_deref(),
                     Key::Text(_) | Key::Absent => None,
                 };
-                needs.push(Need { name, value: crate::json::field(key_fields, name), schema, wider: None });
+                needs.push(Need { name, value: field(key_fields, name), schema, wider: None });
             }
         }
         let (mut definitions, mut marks) = (Vec::new(), Vec::new());

@@ -1,95 +1,28 @@
-//! The keys of the JDBC sinks of Debezium and Confluent.
+//! The keys of the JDBC sinks of Debezium and Confluent that concern PostgreSQL.
 
 use millrace::connector::{Limit, Translation};
 use postgres_client::driver;
 
-const NAMES: &[(&str, &str)] = &[
-    ("connection.username", "connection.user"),
-    ("collection.name.format", "table.name.format"),
-    ("primary.key.mode", "pk.mode"),
-    ("primary.key.fields", "pk.fields"),
-    ("fields.whitelist", "field.include.list"),
-    ("hibernate.default_schema", "connection.search.path"),
-];
-
-const DEFAULTS: &[(&str, &str)] = &[
-    ("insert.mode", "insert"),
-    ("pk.mode", "none"),
-    ("delete.enabled", "false"),
-    ("truncate.enabled", "false"),
-    ("connection.sslmode", "prefer"),
-];
-
-const UTC: &[&str] = &["UTC", "Etc/UTC", "GMT", "Z"];
 const IN_UTC: &str = "times are written in UTC; remove the key, and use columns of the type timestamptz";
-const TABLES: &str = "remove the key, and choose the table with table.name.format or RegexRouter";
 const ONLY_POSTGRES: &str = "this sink writes only to PostgreSQL; remove the key";
 
 const LIMITS: &[Limit] = &[
-    ("collection.naming.strategy", &["io.debezium.sink.naming.DefaultCollectionNamingStrategy"], TABLES),
-    ("table.naming.strategy", &["io.debezium.connector.jdbc.naming.DefaultTableNamingStrategy"], TABLES),
-    ("collection.table.format", &["${table}"], TABLES),
-    ("table.name.normalize", &["false"], TABLES),
-    ("topics.to.tables.mapping", &[], TABLES),
-    ("hibernate.physical_naming_strategy", &[], TABLES),
-    (
-        "column.naming.strategy",
-        &["io.debezium.connector.jdbc.naming.DefaultColumnNamingStrategy"],
-        "remove the key, and rename fields with ReplaceField",
-    ),
-    ("use.time.zone", UTC, IN_UTC),
-    ("database.time_zone", UTC, IN_UTC),
-    ("db.timezone", UTC, IN_UTC),
-    ("hibernate.jdbc.time_zone", UTC, IN_UTC),
-    ("timestamp.fields.list", &[], "remove the key, and convert each field with TimestampConverter"),
-    ("string.output.value.column.name", &[], "each value must be a JSON object; remove the key"),
-    ("replace.null.with.default", &["false"], "a null is written as null; remove the key"),
     ("dialect.name", &["PostgreSqlDatabaseDialect"], ONLY_POSTGRES),
     ("hibernate.dialect", &["org.hibernate.dialect.PostgreSQLDialect"], ONLY_POSTGRES),
-    (
-        "jdbc.credentials.provider.class",
-        &["io.confluent.connect.jdbc.util.DefaultJdbcCredentialsProvider"],
-        "remove the key; connection.password can refer to a secret",
-    ),
 ];
 
 pub fn translate(config: &mut Translation) {
-    config.rename(NAMES);
-    driver::translate_keys(config, &["connection.", "hibernate.connection."], "connection.");
-    driver::translate_url(config);
-    config.lower_case(&["insert.mode", "pk.mode", "delete.enabled", "connection.sslmode"]);
-    config.limit(LIMITS);
-    translate_choice(config, "schema.evolution", &["auto.create", "auto.evolve"], ["none", "basic"]);
-    translate_choice(config, "quote.sql.identifiers", &["quote.identifiers"], ["never", "always"]);
-    translate_choice(config, "sql.quote.identifiers", &["quote.identifiers"], ["false", "true"]);
-    if config.get("pk.mode") == Some("kafka") {
-        let way_out =
-            "add topic, partition and offset with InsertField, and name them in pk.fields with pk.mode=record_value";
-        config.refuse("pk.mode", format!("not supported: {way_out}"));
-    }
-
-    let Some(class) = config.java_class.clone() else { return };
-    config.add_defaults(DEFAULTS);
-    if class.starts_with("io.debezium.") {
-        config.add_defaults(&[("quote.identifiers", "false")]);
-    } else {
-        // Confluent's sink keeps the dots of a topic, so they separate a schema from a table.
-        let format = config.get("table.name.format").unwrap_or("${topic}").replace("${topic}", "${topic.name}");
-        config.set("table.name.format", &format);
-    }
-    if config.get("pk.mode") == Some("record_value") && config.get("pk.fields").is_none() {
-        config.refuse("pk.mode", "a key of all fields is not supported; name its fields in pk.fields");
-    }
+    table_records::jdbc::translate(config, translate_driver, IN_UTC);
 }
 
-/// Replaces a key that has one of two words by keys that are `false` for the first and `true` for the second.
-fn translate_choice(config: &mut Translation, key: &str, flags: &[&str], [no, yes]: [&str; 2]) {
-    let Some(word) = config.take(key).map(|word| word.trim().to_lowercase()) else { return };
-    if word != no && word != yes {
-        return config.refuse(key, format!("must be {no} or {yes}"));
-    }
-    for flag in flags {
-        config.derive(flag, &(word == yes).to_string(), key);
+fn translate_driver(config: &mut Translation) {
+    config.rename(&[("hibernate.default_schema", "connection.search.path")]);
+    driver::translate_keys(config, &["connection.", "hibernate.connection."], "connection.");
+    driver::translate_url(config);
+    config.lower_case(&["connection.sslmode"]);
+    config.limit(LIMITS);
+    if config.java_class.is_some() {
+        config.add_defaults(&[("connection.sslmode", "prefer")]);
     }
 }
 

@@ -7,22 +7,19 @@ mod change;
 mod column;
 mod config;
 mod decoder;
-mod encoding;
 mod evolution;
 mod guard;
 mod history;
 mod jdbc;
-mod json;
 mod mapping;
 mod overlap;
-mod record;
 mod rounding;
 mod run;
-mod schema;
 mod script;
 mod statement;
 mod table;
 mod transaction;
+mod types;
 mod value;
 mod writer;
 
@@ -55,11 +52,7 @@ struct PostgresSink {
 impl Sink for PostgresSink {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
-    const JAVA_CLASSES: &[&str] = &[
-        "io.debezium.connector.jdbc.JdbcSinkConnector",
-        "io.confluent.connect.jdbc.JdbcSinkConnector",
-        "io.aiven.connect.jdbc.JdbcSinkConnector",
-    ];
+    const JAVA_CLASSES: &[&str] = table_records::jdbc::CLASSES;
 
     fn translate(config: &mut Translation) {
         jdbc::translate(config);

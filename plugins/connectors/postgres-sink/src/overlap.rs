@@ -7,8 +7,8 @@
 //! An arrival also replaces a row when Debezium repeats it after a crash. Its place in the log tells that, and it leaves no note.
 
 use crate::history::{History, Place, digest};
-use crate::json::{Json, field};
 use std::collections::{BTreeMap, BTreeSet};
+use table_records::json::{Json, field};
 
 /// The headers of the deletion and of the creation that a changed key gives.
 pub const NEW_KEY: &str = "__debezium.newkey";

@@ -129,8 +129,8 @@ mod tests {
     use super::*;
     use crate::change::Builder;
     use crate::config::{Config, FIELDS};
-    use crate::record::Parsed;
     use crate::value::Reading;
+    use table_records::record::Parsed;
 
     #[test]
     fn a_run_ends_where_the_columns_or_the_kind_of_statement_change() {

@@ -6,6 +6,7 @@ use crate::transaction::Transaction;
 use crate::value::Dialect;
 use millrace::connector::Error;
 use postgres_client::sql;
+use table_records::encoding;
 
 /// What keeps two rows from having the same key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -134,7 +135,7 @@ impl Table {
     }
 
     fn load_relation(&mut self, key: &[String], transaction: &mut Transaction) -> Result<(), Error> {
-        let key = format!("{{{}}}", sql::list(key.iter().map(|name| crate::encoding::quoted(name))));
+        let key = format!("{{{}}}", sql::list(key.iter().map(|name| encoding::quoted(name))));
         let row = transaction.connection.query(RELATION, &[&self.name, &key])?.first();
         (self.is_partitioned, self.is_intercepted) = (row.is_true(1), row.is_true(3));
         (self.has_policies, self.has_cascade) = (row.is_true(4), row.is_true(5));

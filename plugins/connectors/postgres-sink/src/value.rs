@@ -1,12 +1,12 @@
 //! Turns a field into the text for its column, or tells why its meaning is unknown or would be lost.
 
 use crate::column::{Column, Kind};
-use crate::encoding::{self, Encoding, Unit};
-use crate::json::Json;
 use crate::rounding;
-use crate::schema::Schema;
 use std::borrow::Cow;
-use std::ops::Range;
+use table_records::encoding::{self, Encoding, Unit, decoded_json};
+use table_records::json::Json;
+use table_records::number::is_padded;
+use table_records::schema::Schema;
 
 /// What is known about the values for which there is no schema.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,13 +54,9 @@ fn ambiguous(what: &str) -> String {
     )
 }
 
-/// Fails if a timestamp is of this century in another of Debezium's units, as the milliseconds of `ts_ms` are for a column with
-/// microseconds. In the unit of its column, it is then in early 1970 or after the year 30,000.
+/// Fails if a timestamp probably has another of Debezium's units.
 fn check_unit(json: Json<'_>, unit: Unit) -> Result<(), String> {
-    const CENTURY: Range<i64> = 946_684_800_000..4_102_444_800_000;
-    let count = json.raw().parse::<i64>().unwrap_or_default();
-    let units = [(Unit::Milli, 1), (Unit::Micro, 1000), (Unit::Nano, 1_000_000)];
-    if units.iter().all(|(other, per_milli)| *other == unit || !CENTURY.contains(&(count / per_milli))) {
+    if !encoding::suits_other_unit(json, unit) {
         return Ok(());
     }
     let time = Encoding::Timestamp(unit).decode(json)?;
@@ -118,7 +114,7 @@ impl Reading {
     /// Fails if the column would not keep a text as it is.
     pub fn check(self, text: &str, is_string: bool, column: &Column) -> Result<(), String> {
         let is_for_numbers = column.kind == Kind::Integer || column.base_type == "numeric";
-        if is_string && !self.may_unpad && is_for_numbers && rounding::is_padded(text) {
+        if is_string && !self.may_unpad && is_for_numbers && is_padded(text) {
             return Err(format!(
                 "it is a string with leading zeros, a sign or spaces, which the type {} would lose; change the column to text, \
                  or make the field a number with cast-fields",
@@ -259,28 +255,6 @@ fn has_bytes(schema: Option<&Schema>) -> bool {
 fn utf8(json: Json<'_>) -> Result<String, String> {
     let text = String::from_utf8(encoding::bytes(json)?).ok().filter(|text| !text.contains('\0'));
     text.ok_or_else(|| "it has bytes that are no text, so it needs a column of the type bytea".into())
-}
-
-/// Returns JSON in which each encoded part is decoded. Bytes stay Base64, as is usual in JSON. The depth of the schema bounds the recursion.
-fn decoded_json(json: Json<'_>, schema: Option<&Schema>) -> Result<String, String> {
-    let Some(schema) = schema.filter(|schema| schema.has_encodings()) else { return Ok(json.raw().into()) };
-    let string = |text: &str| serde_json::Value::from(text).to_string();
-    match schema.encoding().filter(|encoding| encoding.fits(json)) {
-        Some(Encoding::Bytes | Encoding::Iso | Encoding::Point | Encoding::Geometry) => Ok(json.raw().into()),
-        Some(encoding @ (Encoding::Decimal(_) | Encoding::VariableDecimal)) => encoding.decode(json),
-        Some(encoding) => Ok(string(&encoding.decode(json)?)),
-        None if json.is_array() => {
-            let elements = json.elements()?.map(|element| decoded_json(element, schema.items()));
-            Ok(format!("[{}]", elements.collect::<Result<Vec<_>, _>>()?.join(",")))
-        }
-        None if json.is_object() => {
-            let fields = json.fields()?.into_iter().enumerate().map(|(hint, (name, value))| {
-                Ok(format!("{}:{}", string(&name), decoded_json(value, schema.field(&name, hint))?))
-            });
-            Ok(format!("{{{}}}", fields.collect::<Result<Vec<_>, String>>()?.join(",")))
-        }
-        None => Ok(json.raw().into()),
-    }
 }
 
 #[cfg(test)]

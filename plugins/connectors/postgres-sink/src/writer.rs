@@ -7,13 +7,13 @@ use crate::change::{Action, Change, Changes};
 use crate::config::Config;
 use crate::history::Journal;
 use crate::overlap::Watch;
-use crate::record::{Key, Parsed};
 use crate::run::Run;
 use crate::script::Script;
 use crate::statement::{Proof, Statements};
 use crate::table::Table;
 use crate::transaction::{Transaction, WriteError};
 use millrace::connector::{Error, SinkRecords};
+use table_records::record::{Key, Parsed};
 
 /// The header with which postgres-cdc says that a later event gives or deletes the row if the copy lacks it.
 const PROVISIONAL: &str = "__millrace.provisional";

@@ -1,11 +1,14 @@
-//! Turns the encodings of Debezium and of Connect's `JsonConverter` into PostgreSQL's text.
+//! Turns the encodings of Debezium and of Connect's `JsonConverter` into the text of SQL. Where the standard has no form, as for
+//! bytes and infinite times, it is that of PostgreSQL.
 
 use crate::json::{Json, field};
+use crate::schema::Schema;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use chrono::{Datelike as _, NaiveDate};
 use num_bigint::BigInt;
 use std::fmt::Write as _;
+use std::ops::Range;
 
 /// A fraction of a second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -205,6 +208,37 @@ fn hstore(object: &str) -> Result<String, String> {
     };
     let fields = Json::parse(object).ok_or("it is no JSON object")?.fields()?;
     Ok(fields.into_iter().map(pair).collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
+/// Returns JSON in which each encoded part is decoded. Bytes stay Base64, as is usual in JSON. The depth of the schema bounds the recursion.
+pub fn decoded_json(json: Json<'_>, schema: Option<&Schema>) -> Result<String, String> {
+    let Some(schema) = schema.filter(|schema| schema.has_encodings()) else { return Ok(json.raw().into()) };
+    let string = |text: &str| serde_json::Value::from(text).to_string();
+    match schema.encoding().filter(|encoding| encoding.fits(json)) {
+        Some(Encoding::Bytes | Encoding::Iso | Encoding::Point | Encoding::Geometry) => Ok(json.raw().into()),
+        Some(encoding @ (Encoding::Decimal(_) | Encoding::VariableDecimal)) => encoding.decode(json),
+        Some(encoding) => Ok(string(&encoding.decode(json)?)),
+        None if json.is_array() => {
+            let elements = json.elements()?.map(|element| decoded_json(element, schema.items()));
+            Ok(format!("[{}]", elements.collect::<Result<Vec<_>, _>>()?.join(",")))
+        }
+        None if json.is_object() => {
+            let fields = json.fields()?.into_iter().enumerate().map(|(hint, (name, value))| {
+                Ok(format!("{}:{}", string(&name), decoded_json(value, schema.field(&name, hint))?))
+            });
+            Ok(format!("{{{}}}", fields.collect::<Result<Vec<_>, String>>()?.join(",")))
+        }
+        None => Ok(json.raw().into()),
+    }
+}
+
+/// Returns true if a count is a time of this century in another unit than `unit`, as the milliseconds of `ts_ms` are if they are read as
+/// microseconds. In `unit`, it is then in early 1970 or after the year 30,000.
+pub fn suits_other_unit(json: Json<'_>, unit: Unit) -> bool {
+    const CENTURY: Range<i64> = 946_684_800_000..4_102_444_800_000;
+    let count = json.raw().parse::<i64>().unwrap_or_default();
+    let units = [(Unit::Milli, 1), (Unit::Micro, 1000), (Unit::Nano, 1_000_000)];
+    units.iter().any(|(other, per_milli)| *other != unit && CENTURY.contains(&(count / per_milli)))
 }
 
 #[cfg(test)]

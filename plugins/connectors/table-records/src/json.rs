@@ -25,6 +25,7 @@ impl<'a> Json<'a> {
         self.0
     }
 
+    #[inline]
     pub fn is_null(self) -> bool {
         self.0 == "null"
     }
@@ -50,16 +51,25 @@ impl<'a> Json<'a> {
     }
 
     /// Returns the content of a string, and any other value as it was written.
-    pub fn content(self) -> Result<Cow<'a, str>, String> {
-        let text = match self.0.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
-            Some(content) if !content.contains('\\') => return Ok(content.into()),
-            Some(_) => serde_json::from_str::<Text<'_>>(self.0).map_err(invalid)?.0,
-            None => return Ok(self.0.into()),
-        };
-        if text.contains('\0') {
-            return Err("it has the character U+0000, which PostgreSQL cannot store".into());
+    #[inline]
+    pub fn text(self) -> Result<Cow<'a, str>, String> {
+        match self.0.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+            Some(content) if !content.contains('\\') => Ok(content.into()),
+            Some(_) => Ok(serde_json::from_str::<Text<'_>>(self.0).map_err(invalid)?.0),
+            None => Ok(self.0.into()),
         }
-        Ok(text)
+    }
+
+    /// Like [`Self::text`], but fails if it has the character U+0000.
+    #[inline]
+    pub fn content(self) -> Result<Cow<'a, str>, String> {
+        match self.text()? {
+            // JSON has this character only as an escape, and a text with escapes is copied.
+            Cow::Owned(text) if text.contains('\0') => {
+                Err("it has the character U+0000, which PostgreSQL cannot store".into())
+            }
+            text => Ok(text),
+        }
     }
 
     pub fn elements(self) -> Result<impl Iterator<Item = Self>, String> {
@@ -75,12 +85,13 @@ impl<'a> Json<'a> {
     }
 
     /// Returns true if it stands for a large value that an update has not changed.
+    #[inline]
     pub fn is_unavailable(self) -> bool {
         /// The points that stand for a geometry and a geography of PostGIS, in Base64.
         const POINTS: [&str; 2] =
             ["\"AQEAACDmEAAAAAAA/IPXl8EAAAD8g9eXwQ==\"", "\"AQEAACDmEAAADCHn/f9/ZkAYQs77/39WQA==\""];
         let kind = match self.0.as_bytes() {
-            short if short.len() < postgres_client::UNAVAILABLE_VALUE.len() => return false,
+            short if short.len() < "__debezium_unavailable_value".len() => return false,
             [b'"', ..] => json_scan::Kind::String,
             [b'[', ..] => json_scan::Kind::Array,
             [b'{', ..] => json_scan::Kind::Object,

@@ -1,11 +1,14 @@
 //! Takes a record apart: the envelope with its schema, the change event, and the key. The fields borrow from the record.
 
-use crate::config::ValueFormat;
 use crate::json::{Fields, Json, field, parse_row};
 use crate::schema::Schema;
+use crate::settings::ValueFormat;
 use millrace::Record;
-use postgres_client::{KEY_SCHEMA, VALUE_SCHEMA};
 use std::rc::Rc;
+
+// The headers in which the broker announces schemas.
+const KEY_SCHEMA: &str = "__connect.key.schema";
+const VALUE_SCHEMA: &str = "__connect.value.schema";
 
 /// What a record asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,6 +4,7 @@
 use crate::encoding::{Encoding, Unit};
 use crate::json::Json;
 use serde::Deserialize;
+use std::cell::OnceCell;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -31,9 +32,12 @@ pub struct Schema {
     /// The schema of the elements of an array, or of the values of a map.
     #[serde(alias = "values")]
     items: Option<Box<Self>>,
-    /// The type for its column, if the broker has announced it. A decimal is then its digits.
+    /// Whether the broker has announced it. A decimal is then its digits.
     #[serde(skip)]
-    pub announced_type: Option<String>,
+    pub is_announced: bool,
+    /// The place in which a sink can keep the type for its column.
+    #[serde(skip)]
+    pub column_type: OnceCell<String>,
 }
 
 /// Connect writes the numbers in parameters as strings.
@@ -58,17 +62,27 @@ impl Schema {
 
     fn mark_announced(&mut self) {
         self.fields.iter_mut().chain(self.items.as_deref_mut()).for_each(Self::mark_announced);
-        let parameter =
-            |of: fn(&Parameters) -> Option<&serde_json::Value>| number(self.parameters.as_ref().and_then(of));
-        let is_instant = self.parameters.as_ref().is_some_and(|it| it.utc.is_some());
-        let limits = (parameter(|it| it.precision.as_ref()), parameter(|it| it.scale.as_ref()));
-        self.announced_type = Some(match (self.column_type().as_str(), limits) {
-            ("numeric", (Some(precision @ 1..=1000), Some(scale @ 0..))) if scale <= precision => {
-                format!("numeric({precision},{scale})")
-            }
-            ("timestamp", _) if is_instant => "timestamptz".into(),
-            (other, _) => other.into(),
-        });
+        self.is_announced = true;
+    }
+
+    /// Returns the type of Kafka Connect, such as `int32`.
+    pub fn kind(&self) -> &str {
+        &self.kind
+    }
+
+    /// Returns the number of a decimal's digits.
+    pub fn precision(&self) -> Option<i32> {
+        number(self.parameters.as_ref()?.precision.as_ref())
+    }
+
+    /// Returns the number of a decimal's digits after the point.
+    pub fn scale(&self) -> Option<i32> {
+        number(self.parameters.as_ref()?.scale.as_ref())
+    }
+
+    /// Returns true if a timestamp is an instant, and no local time.
+    pub fn is_instant(&self) -> bool {
+        self.parameters.as_ref().is_some_and(|it| it.utc.is_some())
     }
 
     pub fn is_text(&self) -> bool {
@@ -96,7 +110,8 @@ impl Schema {
         self.items.as_deref()
     }
 
-    fn logical_name(&self) -> &str {
+    /// Returns the name of the logical type without its package, or the empty text if it is none of Connect or Debezium.
+    pub fn logical_name(&self) -> &str {
         let name = self.name.as_deref().unwrap_or_default();
         let prefixes = ["org.apache.kafka.connect.data.", "io.debezium.time.", "io.debezium.data."];
         prefixes.iter().find_map(|prefix| name.strip_prefix(prefix)).unwrap_or_default()
@@ -104,7 +119,6 @@ impl Schema {
 
     /// Returns `None` if the JSON is the value itself.
     pub fn encoding(&self) -> Option<Encoding> {
-        let parameters = self.parameters.as_ref();
         Some(match self.logical_name() {
             "Date" => Encoding::Days,
             "Time" => Encoding::Duration(Unit::Milli),
@@ -114,8 +128,8 @@ impl Schema {
             "MicroTimestamp" => Encoding::Timestamp(Unit::Micro),
             "NanoTimestamp" => Encoding::Timestamp(Unit::Nano),
             "ZonedTimestamp" | "IsoTimestamp" | "IsoDate" => Encoding::Iso,
-            "Decimal" if self.announced_type.is_some() => return None,
-            "Decimal" => Encoding::Decimal(parameters.and_then(|it| number(it.scale.as_ref()))),
+            "Decimal" if self.is_announced => return None,
+            "Decimal" => Encoding::Decimal(self.scale()),
             "VariableScaleDecimal" => Encoding::VariableDecimal,
             "Bits" => Encoding::Bits(self.bits()),
             "geometry.Point" => Encoding::Point,
@@ -126,7 +140,7 @@ impl Schema {
     }
 
     /// Returns the length of a string of bits, unless it has no limit.
-    fn bits(&self) -> Option<usize> {
+    pub fn bits(&self) -> Option<usize> {
         const MOST_BITS: usize = 83_886_080;
         number(self.parameters.as_ref()?.length.as_ref())?.try_into().ok().filter(|bits| *bits <= MOST_BITS)
     }
@@ -134,41 +148,5 @@ impl Schema {
     /// Returns true if it or one of its parts has an encoding.
     pub fn has_encodings(&self) -> bool {
         self.encoding().is_some() || self.fields.iter().chain(self.items()).any(Self::has_encodings)
-    }
-
-    /// Returns the type for a column that is created for it.
-    pub fn column_type(&self) -> String {
-        if let Some(announced) = &self.announced_type {
-            return announced.clone();
-        }
-        match (self.logical_name(), self.kind.as_str()) {
-            ("Date" | "IsoDate", _) => "date",
-            ("Time" | "MicroTime" | "NanoTime" | "IsoTime", _) => "time",
-            ("ZonedTime", _) => "timetz",
-            ("Timestamp" | "MicroTimestamp" | "NanoTimestamp" | "IsoTimestamp", _) => "timestamp",
-            ("ZonedTimestamp", _) => "timestamptz",
-            ("MicroDuration" | "NanoDuration" | "Interval", _) => "interval",
-            ("Decimal" | "VariableScaleDecimal", _) => "numeric",
-            ("Bits", _) => return self.bits().map_or_else(|| "varbit".into(), |bits| format!("bit({bits})")),
-            ("Uuid", _) => "uuid",
-            ("Json", _) => "json",
-            ("geometry.Point", _) => "point",
-            ("geometry.Geometry", _) => "geometry",
-            ("geometry.Geography", _) => "geography",
-            (_, "boolean") => "boolean",
-            (_, "int8" | "int16") => "smallint",
-            (_, "int32") => "integer",
-            (_, "int64") => "bigint",
-            (_, "float") => "real",
-            (_, "double") => "double precision",
-            (_, "string") => "text",
-            (_, "bytes") => "bytea",
-            (_, "array") => match self.items().map(Self::column_type) {
-                Some(element) if element != "jsonb" && !element.ends_with("[]") => return element + "[]",
-                _ => "jsonb",
-            },
-            _ => "jsonb",
-        }
-        .into()
     }
 }
