@@ -64,34 +64,36 @@ impl Buffer {
         self.blocks.insert(partition, [Block::new(span, State::Refilling)].into());
     }
 
-    /// Adds the rows for a range of offsets. `token` returns one for a new block.
+    pub fn is_refilling(&self, partition: &Partition) -> bool {
+        self.blocks.get(partition).and_then(VecDeque::back).is_some_and(|block| block.state == State::Refilling)
+    }
+
+    /// Adds the rows with a range of offsets. The token is for a new block.
     pub fn add(
         &mut self,
-        partition: Partition,
+        partition: &Partition,
         mut offsets: Range<i64>,
         (table, rows): (&Rc<Table>, &Rows),
-        token: &dyn Fn() -> String,
+        token: String,
     ) -> Result<(), Error> {
         self.since.get_or_insert_with(Instant::now);
-        let blocks = self.blocks.entry(partition).or_default();
-        let mut data = rows.data.as_slice();
+        let blocks = self.blocks.entry(partition.clone()).or_default();
         if let Some(block) = blocks.back_mut().filter(|block| block.state == State::Refilling) {
             let end = block.span.next_offset;
-            let (repeated, later) = rows.split_at(end);
-            block.append(table, self.format, repeated)?;
+            block.append(table, self.format, rows.between(offsets.start..end))?;
             if offsets.end >= end {
                 block.state = State::Refilled;
             }
             offsets.start = offsets.start.max(end);
-            data = later;
         }
 
+        let data = rows.between(offsets.clone());
         let is_open = blocks.back().is_some_and(|block| block.state == State::Open);
         if !is_open && !data.is_empty() {
-            let span = Span { first_offset: offsets.start, token: token(), ..Span::default() };
+            let span = Span { first_offset: offsets.start, token, ..Span::default() };
             blocks.push_back(Block::new(span, State::Open));
         }
-        if let Some(block) = blocks.back_mut().filter(|block| block.state == State::Open && !rows.is_truncation) {
+        if let Some(block) = blocks.back_mut().filter(|block| block.state == State::Open) {
             block.span.next_offset = offsets.end;
             block.append(table, self.format, data)?;
         }

@@ -25,9 +25,38 @@ const FATAL: &[(&[&str], &str)] = &[
     (&["497"], "grant that right, and restart the connector"),
     // UNKNOWN_SETTING, SETTING_CONSTRAINT_VIOLATION
     (&["115", "452"], "check `clickhouse.settings` and the profile of the user"),
-    // VIOLATED_CONSTRAINT
-    (&["469"], "drop the constraint or add a filter for such records, and restart the connector"),
 ];
+
+/// The codes with which the server refuses a whole block for a value in it, before it writes any part.
+const OF_VALUES: &[&str] = &[
+    "469", // VIOLATED_CONSTRAINT
+    "190", // SIZES_OF_ARRAYS_DONT_MATCH, in the columns of a Nested
+    "117", "53", // INCORRECT_DATA and TYPE_MISMATCH, in JSON
+    "6", "27", "38", "41", "72", "376", "675", "676", // CANNOT_PARSE_…, in the expression of a column
+    "70", "153", "349", "395", "407", // CANNOT_CONVERT_TYPE, and what functions throw in such an expression
+];
+
+/// The reason why a statement has failed.
+pub enum Failure {
+    /// The table has none of the rows, because of at least one of them.
+    Refused(String),
+    Other(Error),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Refused(reason) => Self::retriable(reason),
+            Failure::Other(error) => error,
+        }
+    }
+}
 
 pub struct Client {
     url: Url,
@@ -50,9 +79,9 @@ impl Client {
     }
 
     /// Runs a statement without a result. `data` has the rows of an `INSERT`.
-    pub fn execute(&self, statement: &str, settings: &[(&str, &str)], data: &[u8]) -> Result<(), Error> {
+    pub fn execute(&self, statement: &str, settings: &[(&str, &str)], data: &[u8]) -> Result<(), Failure> {
         let response = self.send(statement, settings, data)?;
-        if response.body.is_empty() { Ok(()) } else { Err(self.unexpected(&response)) }
+        if response.body.is_empty() { Ok(()) } else { Err(self.unexpected(&response).into()) }
     }
 
     /// Runs a query, in which `{database:String}` is the database and `{name:String}` is `name`.
@@ -69,7 +98,7 @@ impl Client {
         rows.collect::<Result<_, _>>().map_err(|_| self.unexpected(&response))
     }
 
-    fn send(&self, statement: &str, settings: &[(&str, &str)], body: &[u8]) -> Result<Response, Error> {
+    fn send(&self, statement: &str, settings: &[(&str, &str)], body: &[u8]) -> Result<Response, Failure> {
         let mut url = format!("{}?query={}", self.url, percent_encoded(statement));
         for (name, value) in SETTINGS.iter().chain(settings) {
             url += &format!("&{}={}", percent_encoded(name), percent_encoded(value));
@@ -82,14 +111,18 @@ impl Client {
         let Some(code) = response.header("x-clickhouse-exception-code") else {
             return match response.status {
                 200 => Ok(response),
-                _ => Err(Error { reason: describe(&response), retriable: is_transient(&response) }.about(&self.url)),
+                _ => Err(Error { reason: describe(&response), retriable: is_transient(&response) }
+                    .about(&self.url)
+                    .into()),
             };
         };
-        let message =
-            format!("{:.1000}", String::from_utf8_lossy(&response.body).trim().replace(char::is_control, " "));
+        let text = String::from_utf8_lossy(&response.body);
+        let message = format!("{:.1000}", text.trim().replace(char::is_control, " "));
         Err(match FATAL.iter().find(|(codes, _)| codes.contains(&code)) {
-            Some((_, advice)) => Error::fatal(format!("{message}; {advice}")),
-            None => Error::retriable(message),
+            Some((_, advice)) => Error::fatal(format!("{message}; {advice}")).into(),
+            // When a materialized view fails, its source table can have the rows.
+            None if OF_VALUES.contains(&code) && !text.contains("while pushing to view") => Failure::Refused(message),
+            None => Error::retriable(message).into(),
         })
     }
 

@@ -92,7 +92,7 @@ impl Journal {
              ENGINE = ReplacingMergeTree(version) ORDER BY (connector, topic, partition, is_claim)",
             self.table
         );
-        client.execute(&statement, &[], b"")
+        Ok(client.execute(&statement, &[], b"")?)
     }
 
     /// Returns the entries of the task's partitions.
@@ -125,7 +125,7 @@ impl Journal {
         if data.is_empty() {
             return Ok(());
         }
-        client.execute(&format!("INSERT INTO {} FORMAT JSONEachRow", self.table), &[], &data)
+        Ok(client.execute(&format!("INSERT INTO {} FORMAT JSONEachRow", self.table), &[], &data)?)
     }
 
     /// Makes these the last blocks of their partitions.

@@ -1,7 +1,7 @@
 //! Inserts JSON objects and change events into tables of ClickHouse. The README states the guarantee.
 //!
-//! `put` only collects rows, and a later call inserts them. The broker has stored the dead letters of the rejected
-//! records by then, so no block passes a record that is in neither place.
+//! `put` collects rows, and a later call inserts them. The broker has stored the dead letters of the rejected records by
+//! then, so no block passes a record that is in neither place. Only [`probe`] inserts rows in the call that brings them.
 
 mod buffer;
 mod client;
@@ -9,38 +9,36 @@ mod config;
 mod java;
 mod journal;
 mod number;
+mod probe;
 mod rows;
 mod table;
+mod time;
 mod types;
 mod value;
+mod writer;
 
-use buffer::{Block, Buffer};
 use client::Client;
 use config::Config;
-use journal::{Journal, Partition};
+use journal::Partition;
 use millrace::connector::{
     Description, Error, Field, Position, Problem, Sink, SinkRecords, Task, Translation, Unconfirmed,
 };
+use probe::Probe;
 use rows::{Converter, Rows};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::{Duration, SystemTime};
-use table::{Format, Table};
+use table::Table;
+use writer::Writer;
 
 struct ClickHouseSink {
-    config: Config,
+    config: Rc<Config>,
     task: Task,
     assigned: Vec<Position>,
-    client: Client,
-    format: Format,
-    /// It is missing without `exactly.once`.
-    journal: Option<Journal>,
     /// The offsets that are further than those of the broker.
     stored: Vec<Position>,
     tables: BTreeMap<String, Rc<Table>>,
-    buffer: Buffer,
-    /// The `_version` of the last row. It follows the clock in nanoseconds, and never goes back.
-    row_version: u64,
+    probes: BTreeMap<Partition, Probe>,
+    writer: Writer,
 }
 
 impl Sink for ClickHouseSink {
@@ -66,24 +64,18 @@ impl Sink for ClickHouseSink {
     fn open(config: Config, task: &Task, assigned: &[Position]) -> Result<Self, Error> {
         config.check()?;
         config.tls.install()?;
-        let client = Client::new(&config)?;
-        let format = Format::of_server(&client)?;
-        let mut sink = Self {
+        let config = Rc::new(config);
+        let mut writer = Writer::open(Rc::clone(&config), &task.connector)?;
+        let stored = if config.exactly_once { writer.recover(assigned) } else { Ok(Vec::new()) };
+        Ok(Self {
             config,
             task: task.clone(),
             assigned: assigned.to_vec(),
-            client,
-            format,
-            journal: None,
-            stored: Vec::new(),
+            stored: stored.map_err(|error| error.about("the table of the offsets (`offsets.table`)"))?,
             tables: BTreeMap::new(),
-            buffer: Buffer::new(format),
-            row_version: 0,
-        };
-        if sink.config.exactly_once {
-            sink.recover().map_err(|error| error.about("the table of the offsets (`offsets.table`)"))?;
-        }
-        Ok(sink)
+            probes: BTreeMap::new(),
+            writer,
+        })
     }
 
     fn positions(&self) -> Vec<Position> {
@@ -91,140 +83,88 @@ impl Sink for ClickHouseSink {
     }
 
     fn put(&mut self, records: SinkRecords<'_>, unconfirmed: &mut Unconfirmed) -> Result<(), Error> {
-        if self.buffer.bytes() >= self.config.max_bytes()? {
-            self.insert_all()?;
+        if self.is_full()? {
+            self.writer.insert_all()?;
         }
         let name = self.config.table(records.topic);
         let subject = format!("the table {name}");
-        let rows = self.collect(&name, records).map_err(|error| error.about(&subject))?;
-        for (position, rejection) in rows.rejected {
-            unconfirmed.reject(position, rejection.about(&subject));
+        let (table, mut rows) = self.read(&name, records).map_err(|error| error.about(&subject))?;
+        let taken = self.write(&table, records, &mut rows)?;
+
+        let mut rejected = rows.rejected.into_iter().peekable();
+        for position in 0..records.offsets.len() {
+            match rejected.next_if(|(of_rejected, _)| *of_rejected == position) {
+                Some((_, rejection)) => unconfirmed.reject(position, rejection.about(&subject)),
+                None if position >= taken => unconfirmed.retry([position], "earlier records come first"),
+                None => {}
+            }
         }
-        unconfirmed.retry(rows.taken..records.offsets.len(), "earlier records come first");
         Ok(())
     }
 
     fn flush(&mut self, force: bool) -> Result<Vec<Position>, Error> {
         let linger = self.config.linger()?;
-        let is_due = self.buffer.since.is_some_and(|since| since.elapsed() >= linger);
-        if force || is_due || self.buffer.bytes() >= self.config.max_bytes()? {
-            self.insert_all()?;
+        let is_due = self.writer.buffer.since.is_some_and(|since| since.elapsed() >= linger);
+        if force || is_due || self.is_full()? {
+            self.writer.insert_all()?;
         }
-        Ok(self.buffer.positions())
+        Ok(self.writer.buffer.positions())
     }
 }
 
 impl ClickHouseSink {
-    /// Continues after the last block of each partition, or with it if it may be missing.
-    fn recover(&mut self) -> Result<(), Error> {
-        let Self { client, config, task, assigned, .. } = self;
-        let micros = now().as_micros() as u64;
-        let (journal, mut spans) = Journal::open(client, &config.offsets_table, &task.connector, assigned, micros)?;
-        self.journal = Some(journal);
-        for saved in &self.assigned {
-            let partition = (saved.topic.clone(), saved.partition);
-            let Some(span) = spans.remove(&partition) else { continue };
-            self.row_version = self.row_version.max(span.row_version);
-            // Without a saved offset, the block may be from an earlier topic of this name. The broker then stops.
-            let is_repeated = !span.is_done && (0..span.next_offset).contains(&saved.offset);
-            let offset = if is_repeated { span.first_offset } else { span.next_offset };
-            if offset > saved.offset {
-                self.stored.push(Position { offset, ..saved.clone() });
-            }
-            if is_repeated {
-                self.buffer.repeat(partition, span);
-            }
-        }
-        Ok(())
+    fn is_full(&self) -> Result<bool, Error> {
+        Ok(self.writer.buffer.bytes() >= self.config.max_bytes()?)
     }
 
-    /// Adds the rows for the first records of a call to the buffer.
-    fn collect(&mut self, name: &str, records: SinkRecords<'_>) -> Result<Rows, Error> {
-        let known = self.tables.get(name).cloned();
-        let mut table = match &known {
-            Some(table) => Rc::clone(table),
-            None => self.load(name)?,
-        };
-        let mut rows = self.convert(&table, records)?;
-        // The table may have been altered for just these records.
-        if known.is_some() && (rows.has_skipped_fields || !rows.rejected.is_empty()) {
-            let current = Table::load(&self.client, name)?;
-            if current != *table {
-                self.insert_all()?;
-                table = Rc::new(current);
-                rows = self.convert(&table, records)?;
+    /// Returns the table, and the rows for the first records of a call.
+    fn read(&mut self, name: &str, records: SinkRecords<'_>) -> Result<(Rc<Table>, Rows), Error> {
+        if let Some(known) = self.tables.get(name).cloned() {
+            let rows = self.convert(&known, records)?;
+            // The table may have been altered for just these records.
+            let fits = rows.rejected.is_empty() && !rows.has_skipped_fields;
+            if fits || Table::load(&self.writer.client, name)? == *known {
+                return Ok((known, rows));
             }
+            self.writer.insert_all()?;
         }
-        self.tables.insert(name.to_owned(), Rc::clone(&table));
-
-        let SinkRecords { topic, partition, offsets, .. } = records;
-        let offsets = offsets[0]..offsets[rows.taken - 1] + 1;
-        // The same offsets are new rows after a reset, so a token also has the time.
-        let token = || format!("{}/{topic}/{partition}/{}/{}", self.task.connector, offsets.start, now().as_micros());
-        self.buffer.add((topic.to_owned(), partition), offsets.clone(), (&table, &rows), &token)?;
-        if rows.is_truncation {
-            self.insert_all()?;
-            self.journal.iter().try_for_each(|journal| journal.check_claims(&self.client))?;
-            self.client.execute(&format!("TRUNCATE TABLE {}", self.client.qualified(name)), &[], b"")?;
-        }
-        Ok(rows)
-    }
-
-    fn load(&self, name: &str) -> Result<Rc<Table>, Error> {
         if self.config.exactly_once {
-            table::check_deduplication(&self.client, name)?;
+            table::check_deduplication(&self.writer.client, name)?;
         }
-        Table::load(&self.client, name).map(Rc::new)
+        let table = Rc::new(Table::load(&self.writer.client, name)?);
+        self.tables.insert(name.to_owned(), Rc::clone(&table));
+        let rows = self.convert(&table, records)?;
+        Ok((table, rows))
     }
 
     fn convert(&mut self, table: &Table, records: SinkRecords<'_>) -> Result<Rows, Error> {
-        let Self { config, task, assigned, row_version: version, .. } = self;
-        *version = (*version).max(now().as_nanos() as u64);
+        let Self { config, task, assigned, writer, .. } = self;
+        let version = &mut writer.row_version;
+        *version = (*version).max(writer::now().as_nanos() as u64);
         let truncation = &|| sink_records::check_truncation(task, assigned, &|topic| config.table(topic) == table.name);
         Ok(Converter { config, table, max_bytes: config.max_bytes()?, truncation, version }.convert(records))
     }
 
-    /// Inserts the blocks that wait for no further records.
-    fn insert_all(&mut self) -> Result<(), Error> {
-        loop {
-            let mut blocks = self.buffer.take_ready();
-            if blocks.is_empty() {
-                return Ok(());
-            }
-            self.note(&mut blocks, false)?;
-            self.journal.iter().try_for_each(|journal| journal.check_claims(&self.client))?;
-            for (partition, block) in &blocks {
-                self.insert(partition, block)?;
-            }
-            self.note(&mut blocks, true)?;
+    /// Buffers or inserts rows. Returns the number of the first records that need no further call.
+    fn write(&mut self, table: &Rc<Table>, records: SinkRecords<'_>, rows: &mut Rows) -> Result<usize, Error> {
+        let partition = (records.topic.to_owned(), records.partition);
+        let first = records.offsets[0];
+        if rows.is_truncation {
+            // This completes a block that is repeated.
+            self.writer.add(&partition, first..first, (table, rows))?;
+            self.writer.truncate(&table.name)?;
+            return Ok(1);
         }
-    }
-
-    fn note(&mut self, blocks: &mut [(Partition, Block)], is_done: bool) -> Result<(), Error> {
-        let Some(journal) = &mut self.journal else { return Ok(()) };
-        for (_, block) in blocks.iter_mut() {
-            block.span.is_done = is_done;
-            block.span.row_version = self.row_version;
+        let end = records.offsets[rows.taken - 1] + 1;
+        if !self.writer.buffer.is_refilling(&partition) {
+            let probe = self.probes.entry(partition.clone()).or_insert(Probe::new(end));
+            if probe.covers(first) {
+                return probe.insert(&mut self.writer, &partition, records.offsets, (table, rows));
+            }
         }
-        journal.note(&self.client, &mut blocks.iter().map(|(partition, block)| (partition, &block.span)))
+        self.writer.add(&partition, first..end, (table, rows))?;
+        Ok(rows.taken)
     }
-
-    fn insert(&self, (topic, partition): &Partition, block: &Block) -> Result<(), Error> {
-        let Block { span, table: Some(table), data, .. } = block else { return Ok(()) };
-        let attempt = || table.insert(&self.client, &self.config, self.format, &span.token, data);
-        // Without the journal, only this task knows the token, which keeps a lost response from giving duplicates.
-        let result =
-            attempt().or_else(|error| if error.retriable && self.journal.is_none() { attempt() } else { Err(error) });
-        result.map_err(|error| {
-            let offsets =
-                format!("the offsets {} to {} of {topic}-{partition}", span.first_offset, span.next_offset - 1);
-            error.about(format_args!("inserting {offsets} into the table {}", table.name))
-        })
-    }
-}
-
-fn now() -> Duration {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 millrace::sink!(ClickHouseSink);

@@ -8,6 +8,7 @@ use json_scan::{Json, Kind, unavailable};
 use millrace::Record;
 use millrace::connector::SinkRecords;
 use sink_records::{Change, Operation, Reader, Rejection, Schema};
+use std::ops::Range;
 
 /// The columns of a `ReplacingMergeTree` that a change event sets. The Java connector has the same names.
 const VERSION: &str = "_version";
@@ -16,7 +17,7 @@ const IS_DELETED: &str = "is_deleted";
 /// The rows for the first records of a call.
 #[derive(Default)]
 pub struct Rows {
-    pub data: Vec<u8>,
+    data: Vec<u8>,
     /// The offset of each row, and its start in `data`.
     starts: Vec<(i64, usize)>,
     /// The number of the records.
@@ -29,10 +30,13 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// Splits the data before the first row with at least this offset.
-    pub fn split_at(&self, offset: i64) -> (&[u8], &[u8]) {
-        let later = self.starts.iter().find(|(of_row, _)| *of_row >= offset);
-        self.data.split_at(later.map_or(self.data.len(), |(_, start)| *start))
+    /// Returns the rows with these offsets.
+    pub fn between(&self, offsets: Range<i64>) -> &[u8] {
+        let start = |offset: i64| {
+            let later = self.starts.partition_point(|(of_row, _)| *of_row < offset);
+            self.starts.get(later).map_or(self.data.len(), |(_, start)| *start)
+        };
+        self.data.get(start(offsets.start)..start(offsets.end)).unwrap_or_default()
     }
 }
 

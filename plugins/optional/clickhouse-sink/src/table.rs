@@ -1,6 +1,6 @@
 //! The tables for rows, and the statements on them.
 
-use crate::client::{Client, quoted};
+use crate::client::{Client, Failure, quoted};
 use crate::config::Config;
 use crate::types::ColumnType;
 use crate::value::{write_length, write_string};
@@ -86,12 +86,9 @@ impl Table {
         format: Format,
         token: &str,
         data: &[u8],
-    ) -> Result<(), Error> {
+    ) -> Result<(), Failure> {
         if format == Format::Unchecked {
-            let current = Self::load(client, &self.name)?;
-            if !self.columns.iter().all(|column| current.columns.contains(column)) {
-                return Err(changed());
-            }
+            self.check_columns(client)?;
         }
         let names: Vec<_> = self.columns.iter().map(|column| quoted(&column.name)).collect();
         let format = if format == Format::Checked { CHECKED_FORMAT } else { "RowBinaryWithDefaults" };
@@ -109,7 +106,17 @@ impl Table {
         if self.columns.iter().any(|column| column.type_name.contains("JSON")) {
             set("input_format_binary_read_json_as_string", "1");
         }
-        client.execute(&statement, &settings, data)
+        let result = client.execute(&statement, &settings, data);
+        // A changed type gives the same error as a wrong value.
+        if matches!(result, Err(Failure::Refused(_))) {
+            self.check_columns(client)?;
+        }
+        result
+    }
+
+    fn check_columns(&self, client: &Client) -> Result<(), Error> {
+        let current = Self::load(client, &self.name)?;
+        if self.columns.iter().all(|column| current.columns.contains(column)) { Ok(()) } else { Err(changed()) }
     }
 }
 

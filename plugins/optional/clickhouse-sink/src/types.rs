@@ -27,7 +27,7 @@ pub enum ColumnType {
     /// `DateTime` has no precision, and `DateTime64` has one.
     DateTime {
         precision: Option<u32>,
-        is_utc: bool,
+        zone: String,
     },
     Json,
     Nullable(Box<Self>),
@@ -51,7 +51,7 @@ impl ColumnType {
             None => (name, Vec::new()),
         };
         let nested = |name: &str| Box::new(Self::parse(name, zone));
-        let is_utc = |named: &[&str]| is_utc(named.first().map_or(zone, |named| named.trim_matches('\'')));
+        let own_zone = |named: &[&str]| named.first().map_or(zone, |named| named.trim_matches('\'')).to_owned();
         let tuple = |elements: &[&str]| Self::Tuple(elements.iter().map(|it| Self::element(it, zone)).collect());
         Some(match (family, arguments.as_slice()) {
             ("Bool", []) => Self::Bool,
@@ -71,9 +71,9 @@ impl ColumnType {
             }
             ("Date", []) => Self::Date,
             ("Date32", []) => Self::Date32,
-            ("DateTime", named) => Self::DateTime { precision: None, is_utc: is_utc(named) },
+            ("DateTime", named) => Self::DateTime { precision: None, zone: own_zone(named) },
             ("DateTime64", [precision, named @ ..]) => {
-                Self::DateTime { precision: Some(precision.parse().ok().filter(|it| *it <= 9)?), is_utc: is_utc(named) }
+                Self::DateTime { precision: Some(precision.parse().ok().filter(|it| *it <= 9)?), zone: own_zone(named) }
             }
             ("JSON", _) => Self::Json,
             ("Nullable", [inner]) => Self::Nullable(nested(inner)),
@@ -100,10 +100,6 @@ impl ColumnType {
         let (name, rest) = unquote(text).or_else(bare).unwrap_or((String::new(), text));
         (name, Self::parse(rest.trim(), zone))
     }
-}
-
-fn is_utc(zone: &str) -> bool {
-    matches!(zone.trim_start_matches("Etc/"), "UTC" | "UCT" | "GMT" | "Universal" | "Zulu")
 }
 
 /// Reads `'name' = 1`.
@@ -175,8 +171,8 @@ mod tests {
     #[test]
     fn a_time_has_the_zone_of_the_server_unless_it_names_one() {
         let parse = |name| ColumnType::parse(name, "Europe/Berlin");
-        assert_eq!(parse("DateTime"), ColumnType::DateTime { precision: None, is_utc: false });
-        assert_eq!(parse("DateTime64(3, 'UTC')"), ColumnType::DateTime { precision: Some(3), is_utc: true });
+        assert_eq!(parse("DateTime"), ColumnType::DateTime { precision: None, zone: "Europe/Berlin".into() });
+        assert_eq!(parse("DateTime64(3, 'UTC')"), ColumnType::DateTime { precision: Some(3), zone: "UTC".into() });
     }
 
     #[test]

@@ -2,19 +2,14 @@
 
 use crate::number::{self, OUT_OF_RANGE, Scaled, TOO_PRECISE, write_integer};
 use crate::types::ColumnType;
-use json_scan::iso::Iso;
-use json_scan::time::{self, DAY};
 use json_scan::types::Type;
 use json_scan::{Json, Kind};
 use sink_records::{Rejection, Schema, elements, member, members};
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr};
-use std::ops::Range;
 
 const NULL: Json<'static> = Json { kind: Kind::Null, text: b"null" };
-/// The days from 1900 to 2299, which `Date32` and `DateTime64` have.
-const WIDE_DAYS: Range<i128> = -25_567..120_530;
-const UNKNOWN_ENCODING: &str =
+pub const UNKNOWN_ENCODING: &str =
     "only a schema tells how Debezium has encoded it; give the source a converter with schemas";
 
 pub struct Encoder<'o> {
@@ -90,8 +85,8 @@ impl Encoder<'_> {
             }
             ColumnType::Date => write_integer(self.out, self.days(value, schema)?, 2, false)?,
             ColumnType::Date32 => write_integer(self.out, self.days(value, schema)?, 4, true)?,
-            ColumnType::DateTime { precision, is_utc } => {
-                let ticks = self.ticks(value, schema, precision.unwrap_or(0), *is_utc)?;
+            ColumnType::DateTime { precision, zone } => {
+                let ticks = self.ticks(value, schema, precision.unwrap_or(0), zone)?;
                 write_integer(self.out, ticks, if precision.is_some() { 8 } else { 4 }, precision.is_some())?;
             }
             ColumnType::Json => {
@@ -173,51 +168,8 @@ impl Encoder<'_> {
         number.write(self.out, bytes, true)
     }
 
-    fn check_cut(&self, is_cut: bool) -> Result<(), Rejection> {
+    pub fn check_cut(&self, is_cut: bool) -> Result<(), Rejection> {
         if is_cut && !self.may_round { Err(TOO_PRECISE.into()) } else { Ok(()) }
-    }
-
-    /// Returns the days since 1970. A number without a schema is that already.
-    fn days(&self, value: Json<'_>, schema: Option<&Schema>) -> Result<i128, Rejection> {
-        let time = match (typed_time(value, schema), integer(value)) {
-            (Some(time), _) => time,
-            (None, Some(days)) => i128::from(days) * DAY,
-            (None, None) => {
-                Iso::parse(&value.content_bytes()).and_then(Iso::local).ok_or("it is no date of ISO 8601")?
-            }
-        };
-        self.whole_units(time, DAY)
-    }
-
-    /// Returns the time since 1970 in the unit of a precision. An integer without a schema is that already.
-    fn ticks(&self, value: Json<'_>, schema: Option<&Schema>, precision: u32, is_utc: bool) -> Result<i128, Rejection> {
-        let unit = 10_i128.pow(9 - precision);
-        let time = match (typed_time(value, schema), integer(value)) {
-            (Some(time), _) => time,
-            _ if value.kind == Kind::Number && self.has_unknown_encodings => return Err(UNKNOWN_ENCODING.into()),
-            (None, Some(ticks)) => i128::from(ticks) * unit,
-            (None, None) if value.kind == Kind::Number => {
-                let nanoseconds = Scaled::parse(&value.content(), 9)?;
-                self.check_cut(nanoseconds.is_cut)?;
-                nanoseconds.to_i128()?
-            }
-            (None, None) => {
-                let parts = Iso::parse(&value.content_bytes()).filter(|parts| parts.date.is_some());
-                let parts = parts.ok_or("it is no time of ISO 8601; convert it with TimestampConverter")?;
-                self.check_cut(parts.is_cut)?;
-                let time = parts.instant().or_else(|| parts.local().filter(|_| is_utc));
-                time.ok_or("it has no offset from UTC, and the type has another time zone; give the type 'UTC'")?
-            }
-        };
-        self.whole_units(time, unit)
-    }
-
-    fn whole_units(&self, time: i128, unit: i128) -> Result<i128, Rejection> {
-        if !WIDE_DAYS.contains(&time.div_euclid(DAY)) {
-            return Err(OUT_OF_RANGE.into());
-        }
-        self.check_cut(time % unit != 0)?;
-        Ok(time.div_euclid(unit))
     }
 
     fn write_map(
@@ -267,13 +219,8 @@ impl Encoder<'_> {
     }
 }
 
-fn integer(value: Json<'_>) -> Option<i64> {
+pub fn integer(value: Json<'_>) -> Option<i64> {
     str::from_utf8(value.text).ok().filter(|_| value.kind == Kind::Number)?.parse().ok()
-}
-
-/// Returns the nanoseconds since 1970 of a number whose schema has a date or a timestamp.
-fn typed_time(value: Json<'_>, schema: Option<&Schema>) -> Option<i128> {
-    time::read(schema?.of, value).filter(|_| value.kind == Kind::Number)
 }
 
 /// Returns what a column of strings stores: the content of a string, typed bytes and decimals, and any other JSON.

@@ -4,11 +4,12 @@
 //! must be repeated, all later ones for its id are repeated after it. Those for other ids are not.
 
 use crate::action::{Action, Verb, Version};
-use crate::client::{Client, parse};
+use crate::client::{Client, mentions, parse};
 use crate::config::Config;
 use crate::response::{BulkResponse, FILTER, Outcome};
 use crate::version::{Author, Tag, Versions};
 use http_client::{describe, percent_encoded, retry_after};
+use millrace::connector::http::Response;
 use millrace::connector::{Error, Problem};
 use std::collections::{BTreeSet, VecDeque};
 use std::io::Write as _;
@@ -73,8 +74,8 @@ impl Bulk {
             let response = client.send("POST", &path, &self.body)?;
             match response.status {
                 // The size or one action is the cause. Halving finds out which.
-                400 | 413 if count > 1 => self.window = count / 2,
-                400 | 413 if !crate::client::mentions(&response, "no handler found") => {
+                _ if is_refused(&response) && count > 1 => self.window = count / 2,
+                _ if is_refused(&response) => {
                     unwritten.refused.extend(queue.pop_front().map(|action| (action.record, describe(&response))));
                 }
                 429 => {
@@ -174,6 +175,12 @@ impl Bulk {
         }
         Ok(repeated)
     }
+}
+
+/// Returns true if a whole request is refused for its content. A status 400 in another form, such as that of a proxy for
+/// a request without TLS, says nothing about the records.
+fn is_refused(response: &Response) -> bool {
+    response.status == 413 || (response.status == 400 && mentions(response, "\"root_cause\""))
 }
 
 fn write_action(out: &mut Vec<u8>, action: &Action<'_>, version: Option<u64>) -> std::io::Result<()> {

@@ -191,9 +191,9 @@ impl Config {
 }
 
 /// Refuses a name that no index can have. The server would read some of them as patterns for several indexes.
-fn check_name(field: &str, name: &str) -> Result<(), Problem> {
+pub fn check_name(field: &str, name: &str) -> Result<(), Problem> {
     let is_forbidden = |it: char| it.is_uppercase() || it.is_control() || "\\/*?\"<>| ,#:{}".contains(it);
-    if name.is_empty() || name.starts_with(['_', '-', '+']) || name.contains(is_forbidden) {
+    if matches!(name, "" | "." | "..") || name.starts_with(['_', '-', '+']) || name.contains(is_forbidden) {
         let reason = "write a name in lower case that begins with none of _-+ and has no space and none of \
                       \\/*?\"<>|,#:{}; the only placeholder is ${topic}";
         return Err(Problem::new(field, reason));

@@ -90,6 +90,7 @@ impl Sink for OpenSearchSink {
     fn put(&mut self, records: SinkRecords<'_>, unconfirmed: &mut Unconfirmed) -> Result<(), Error> {
         let target = self.config.target(records.topic);
         let subject = format!("the index {target}");
+        config::check_name("index.name.format", &target).map_err(|problem| Error::from(problem).about(&subject))?;
         let plan = self.plan(records, &target);
         self.prepare(records.topic, &target, &plan).map_err(|error| error.about(&subject))?;
         let tag = Tag::of(records.topic, records.partition);

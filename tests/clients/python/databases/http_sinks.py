@@ -153,7 +153,7 @@ class GatewayHandler(BaseHTTPRequestHandler):
                 self.wfile.write(reply.body)
                 self.close_connection = False
 
-    do_GET = do_HEAD = do_POST = do_PUT = serve  # noqa: N815
+    do_GET = do_HEAD = do_POST = do_PUT = serve
 
     def log_message(self, *_):
         pass

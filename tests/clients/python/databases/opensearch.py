@@ -75,7 +75,8 @@ class OpenSearch:
         if self.process:
             return
         command = [str(self.prefix / "bin/java"), *JVM, f"-Djava.io.tmpdir={self.home}"]
-        command += [f"-javaagent:{agent}" for agent in self.programs.glob("agent/opensearch-agent.jar")]
+        # The server needs these classes of its agent for plugins. Running the agent would slow the start.
+        command += [f"-Xbootclasspath/a:{jar}" for jar in self.programs.glob("agent/opensearch-agent-bootstrap-*.jar")]
         command += [f"-Dopensearch.path.home={self.home}", f"-Dopensearch.path.conf={self.home}/config"]
         command += ["-Dopensearch.distribution.type=tar", "-cp", f"{self.programs}/lib/*"]
         command += ["org.opensearch.bootstrap.OpenSearch"]

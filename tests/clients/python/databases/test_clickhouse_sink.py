@@ -1,4 +1,4 @@
-"""clickhouse-sink against ClickHouse's engine. A link in a test is a report about the Java connector."""
+"""clickhouse-sink against ClickHouse's engine. A comment names the report about the Java connector that a case is from."""
 
 import contextlib
 import datetime
@@ -63,7 +63,10 @@ TYPES = {
     "Date": ([("2149-06-06", "2149-06-06"), (1, "1970-01-02")], ["2149-06-07", "1969-12-31", "2024-01-01T01:00Z"]),
     "Date32": ([("1900-01-01", "1900-01-01"), ("2299-12-31", "2299-12-31")], ["1899-12-31", "2300-01-01"]),
     "DateTime": ([("2024-01-01 01:00:00+01", "2024-01-01 00:00:00"), (1, "1970-01-01 00:00:01")], [2**32, -1, 1.5]),
-    "DateTime('Asia/Tokyo')": ([("2024-01-01T00:00:00Z", "2024-01-01 09:00:00")], ["2024-01-01 00:00:00"]),
+    "DateTime('Europe/Berlin')": (
+        [("2024-01-01T00:00:00Z", "2024-01-01 01:00:00"), ("2024-07-01 00:00:00", "2024-07-01 00:00:00")],
+        ["2024-03-31 02:30:00", "2024-10-27 02:30:00"],
+    ),
     "DateTime64(3)": ([(1500, "1970-01-01 00:00:01.500"), (-1.5, "1969-12-31 23:59:58.500")], [10**15, "12:00:00"]),
     # clickhouse-kafka-connect/issues/406
     "DateTime64(9)": ([("2024-04-02 03:59:00.072229523", "2024-04-02 03:59:00.072229523")], ["2263-01-01"]),
@@ -195,6 +198,35 @@ def test_missing_fields_get_defaults_and_unknown_ones_are_rejected(broker, serve
     assert "no JSON object" in reasons[4]
 
 
+@pytest.mark.parametrize("is_exactly_once", [True, False])
+def test_a_row_that_only_the_server_refuses_is_a_dead_letter(broker, server, topic, is_exactly_once):
+    columns = "n Int32, j JSON(a UInt8), pair Nested(x Int8, y Int8), s String DEFAULT '1', i Int8 DEFAULT toInt8(s)"
+    server.create(topic, f"{columns}, CONSTRAINT lucky CHECK n % 100 != 13")
+    faults = {13: ({}, "lucky"), 20: ({"n": "x"}, "column n"), 113: ({}, "lucky"), 120: ({"j": {"a": "x"}}, "path a")}
+    faults |= {121: ({"pair.x": [1]}, "pair.x"), 150: ({"s": "x"}, "toInt8")}
+    values = [{"n": n} | faults.get(n, [{}])[0] for n in range(200)]
+    copy(broker, server, topic, values[:100], {"exactly.once": is_exactly_once, **tolerant(topic)})
+    # These come after the first call, so their block is refused when the task no longer has its records.
+    produce(broker, topic, values[100:])
+    await_saved(broker, topic, 200)
+    reasons = dead_letters(broker, topic, len(faults))
+    assert numbers(server, topic) == [n for n in range(200) if n not in faults]
+    for n, (_, words) in faults.items():
+        assert words in reasons[n]
+
+
+def test_a_failing_view_is_a_problem_and_gives_no_duplicates(broker, server, topic):
+    server.create(topic, "n Int32")
+    server.create(f"{topic}_copy", "n Int32, CONSTRAINT small CHECK n < 2")
+    server.run(f"CREATE MATERIALIZED VIEW shop.{topic}_view TO shop.{topic}_copy AS SELECT n FROM shop.{topic}")
+    produce(broker, topic, [{"n": 1}, {"n": 2}])
+    deploy(broker, server, topic, tolerant(topic))
+    await_problem(broker, topic, "small")
+    server.run(f"ALTER TABLE shop.{topic}_copy DROP CONSTRAINT small")
+    await_saved(broker, topic, 2)
+    assert numbers(server, topic) == numbers(server, f"{topic}_copy") == [1, 2]
+
+
 def test_change_events_give_the_rows_of_their_table(broker, server, topic):
     columns = "id Int32, note String, at DateTime, _version UInt64, is_deleted UInt8"
     server.create(topic, columns, "ReplacingMergeTree(_version, is_deleted) ORDER BY id")
@@ -248,12 +280,12 @@ def test_an_interrupted_block_is_repeated_with_the_same_records(broker, server, 
         return gateway.forward(request) and None if has_arrived else None
 
     gateway.handle = interrupt
-    copy_of = [{"n": n} for n in range(200)]
-    produce(broker, topic, copy_of[:100])
+    values = [{"n": n} for n in range(200)]
+    produce(broker, topic, values[:100])
     deploy(broker, gateway, topic)
     await_problem(broker, topic, "inserting the offsets 0 to 99")
     # The next task gets more records, and in smaller parts.
-    produce(broker, topic, copy_of[100:])
+    produce(broker, topic, values[100:])
     deploy(broker, gateway, topic, {"buffer.bytes": 64})
     count = len(held)
     broker.until("further attempts", lambda: len(held) > count + 1)
@@ -342,13 +374,13 @@ def test_a_table_equals_its_topic_through_kills(processes, server):
     with Broker(processes, size=3, name="killed") as cluster:
         cluster.start()
         topic = new_topic(cluster, partitions=3)
-        server.create(topic, "n Int32", "MergeTree PARTITION BY n % 2 ORDER BY n")
+        server.create(topic, "n Int32, CONSTRAINT c CHECK n % 20000 != 7", "MergeTree PARTITION BY n % 2 ORDER BY n")
         deploy(cluster, server, topic, {"tasks.max": 2, "linger.ms": 100, **tolerant(topic)})
         with load(cluster, [topic], lambda n: (str(n), {"n": n if n % 500 else f"bad {n}"})):
             kill_in_turn(cluster, server, [topic], cases(4), server_share=2)
         values = [decoded(it.value())["n"] for it in cluster.committed(topic)]
         await_saved(cluster, topic, len(values))
         print(f"{len(values)} records")
-        assert numbers(server, topic) == sorted(it for it in values if isinstance(it, int))
-        rejected = {decoded(it.value())["n"] for it in cluster.committed(f"{topic}-dead")}
-        assert rejected == {it for it in values if isinstance(it, str)}
+        bad = {it for it in values if isinstance(it, str) or it % 20000 == 7}
+        assert numbers(server, topic) == sorted(it for it in values if it not in bad)
+        assert {decoded(it.value())["n"] for it in cluster.committed(f"{topic}-dead")} == bad

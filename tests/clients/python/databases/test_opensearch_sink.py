@@ -1,4 +1,4 @@
-"""opensearch-sink against OpenSearch. A link in a test is a report about a Java connector, whose case the test has."""
+"""opensearch-sink against OpenSearch. A comment names the report about a Java connector that a case is from."""
 
 import base64
 import json
@@ -303,6 +303,20 @@ def test_a_blocked_index_is_a_problem_and_costs_no_record(broker, server, topic)
     assert server.documents(topic) == {"a": {"n": 1}}
 
 
+def test_an_error_of_a_proxy_rejects_no_record(broker, gateway, topic):
+    gateway.handle = lambda _: Reply(400, b"The plain HTTP request was sent to HTTPS port")
+    broker.produce(topic, [("a", {"n": 1})])
+    deploy(broker, gateway, topic, tolerant(topic))
+    assert "HTTPS port" in broker.await_state(topic, "FAILED")["trace"]
+
+
+def test_a_topic_cannot_name_all_indexes(broker, server, topic):
+    broker.produce(topic, [(None, event("t"))])
+    router = {"transforms": "r", "transforms.r.type": "org.apache.kafka.connect.transforms.RegexRouter"}
+    deploy(broker, server, topic, router | {"transforms.r.regex": "t.*", "transforms.r.replacement": "-_all"})
+    assert "the index _all: index.name.format" in broker.await_state(topic, "FAILED")["trace"]
+
+
 def test_a_slow_server_is_a_problem_and_a_dead_node_is_passed(broker, server, gateway, topic):
     is_awake = threading.Event()
     gateway.handle = lambda request: gateway.forward(request) if is_awake.is_set() else is_awake.wait() and None
@@ -354,7 +368,7 @@ def test_indexes_equal_their_topics_through_kills(processes, server):
             return f"{number // 1000}{key}", value
 
         with load(cluster, topics.values(), change):
-            kill_in_turn(cluster, server, list(topics.values()), cases(4), server_share=4)
+            kill_in_turn(cluster, server, list(topics.values()), cases(5), server_share=5)
         for method, topic in topics.items():
             records = [(it.key().decode(), decoded(it.value())) for it in cluster.committed(topic)]
             await_saved(cluster, topic, len(records))
