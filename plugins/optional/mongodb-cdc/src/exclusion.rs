@@ -1,8 +1,8 @@
 //! Removes the fields of `field.exclude.list`.
 
-use bson::error::Result;
 use bson::{RawArrayBuf, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use change_events::Patterns;
+use mongodb_client::json::ValueError;
 
 /// The names that lead to a field. Arrays on the way have none.
 pub type Path<'a> = &'a [String];
@@ -38,22 +38,25 @@ pub fn below<'a>(name: &str, paths: &[Path<'a>]) -> Option<Vec<Path<'a>>> {
     Some(remaining)
 }
 
-pub fn without(document: &RawDocument, paths: &[Path<'_>]) -> Result<RawDocumentBuf> {
+pub fn without(document: &RawDocument, paths: &[Path<'_>]) -> Result<RawDocumentBuf, ValueError> {
     let mut kept = RawDocumentBuf::new();
-    for element in document {
-        let (name, value) = element?;
-        if let Some(paths) = below(name.as_str(), paths) {
-            kept.append(name, value_without(value, &paths)?);
+    // An excluded value is not read, so it may be invalid.
+    for element in document.iter_elements() {
+        let element = element?;
+        if let Some(paths) = below(element.key().as_str(), paths) {
+            let value = element.value().map_err(ValueError::from).and_then(|value| value_without(value, &paths));
+            kept.append(element.key(), value.map_err(|error| error.within(element.key()))?);
         }
     }
     Ok(kept)
 }
 
-fn value_without(value: RawBsonRef<'_>, paths: &[Path<'_>]) -> Result<RawBson> {
+fn value_without(value: RawBsonRef<'_>, paths: &[Path<'_>]) -> Result<RawBson, ValueError> {
     Ok(match value {
         RawBsonRef::Document(document) if !paths.is_empty() => without(document, paths)?.into(),
         RawBsonRef::Array(array) if !paths.is_empty() => {
-            array.into_iter().map(|element| value_without(element?, paths)).collect::<Result<RawArrayBuf>>()?.into()
+            let elements = array.into_iter().map(|element| value_without(element?, paths));
+            elements.collect::<Result<RawArrayBuf, _>>()?.into()
         }
         value => value.into(),
     })

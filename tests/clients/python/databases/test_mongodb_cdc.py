@@ -6,9 +6,10 @@ import json
 
 import fastavro
 import pytest
-from bson import Decimal128, Int64, ObjectId
+from bson import Decimal128, Int64, ObjectId, encode
+from bson.raw_bson import RawBSONDocument
 from pyiceberg.catalog.rest import RestCatalog
-from pyiceberg.exceptions import RESTError, NoSuchTableError
+from pyiceberg.exceptions import NoSuchTableError, RESTError
 
 from harness.web import Refused
 
@@ -173,14 +174,37 @@ def test_images_are_those_of_each_change_and_a_missing_one_is_refused(broker, se
 
 
 def test_a_document_that_json_cannot_represent_is_a_dead_letter_with_its_field(broker, servers):
-    documents = [{"_id": 1, "a": [{"$numberLong": "1"}]}, {"_id": 2}]
+    not_utf8 = RawBSONDocument(encode({"_id": 3, "b": "text"}).replace(b"text", b"te\xfft"))
+    documents = [{"_id": 1, "a": [{"$numberLong": "1"}]}, {"_id": 2}, not_utf8]
     servers.client.refused.items.insert_many(documents)
     config = {"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "refused-dead"}
     deploy_source(broker, servers, "refused", config)
     assert summary(broker, "refused.refused.items", 1) == [("r", {"_id": 2})]
-    [dead] = broker.at_least("refused-dead", 1)
-    assert decoded(dead.key()) == {"id": "1"}
-    assert "field a.0" in str(dead.headers())
+    for dead, key, field in zip(broker.at_least("refused-dead", 2), "13", ["a.0", "b"], strict=True):
+        assert decoded(dead.key()) == {"id": key}
+        assert f"field {field}:" in str(dead.headers())
+
+
+def test_a_change_of_more_than_16_mib_stops_the_task_until_it_is_cut(broker, servers):
+    items = servers.client.large.items
+    config = {"limits.memory": "90MiB", "topic.creation.default.max.message.bytes": 20 << 20}
+    deploy_source(broker, servers, "large", config)
+    await_streaming(broker, "large")
+    items.insert_one({"_id": 1})
+    items.update_one({}, {"$set": {"text": "x" * (9 << 20)}})
+    assert await_trace(broker, "large", "more than 16 MiB") == "FAILED"
+    deploy_source(broker, servers, "large", config | {"cursor.pipeline": [{"$unset": "updateDescription"}]})
+    assert summary(broker, "large.large.items", 2)[1] == ("u", items.find_one())
+
+
+def test_no_marker_of_the_broker_divides_a_transaction(broker, servers):
+    items = servers.client.whole.create_collection("items")
+    # The pauses of the rate let the broker commit after each poll.
+    deploy_source(broker, servers, "whole", {"limits.rate": 1000})
+    await_streaming(broker, "whole")
+    with servers.client.start_session() as session, session.start_transaction():
+        items.insert_many(({"text": "x" * 500} for _ in range(2500)), session=session)
+    assert [message.offset() for message in broker.at_least("whole.whole.items", 1)] == list(range(2500))
 
 
 def test_documents_that_would_be_merged_stop_the_task(broker, servers):

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     const ALL_TYPES: &str = concat!(
-        r#"{"i": {"$numberInt": "1"},"l": {"$numberLong": "2"},"d": [{"$numberDouble": "1.0E10"},{"$numberDouble": "NaN"},"#,
+        r#"{"i": {"$numberInt": "1"},"l": {"$numberLong": "2"},"d": [{"$numberDouble": "1.0E+10"},{"$numberDouble": "NaN"},"#,
         r#"{"$numberDouble": "-Infinity"},{"$numberDouble": "-0.0"}],"s": "NaN \"é\ud83d\ude00\n","#,
         r#""o": {"$oid": "0123456789abcdef01234567"},"t": {"$date": {"$numberLong": "100"}},"#,
         r#""b": {"$binary": {"base64": "AQI=","subType": "8A"}},"n": {"$numberDecimal": "1.50"},"#,

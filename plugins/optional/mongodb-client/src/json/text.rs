@@ -40,7 +40,7 @@ pub(super) fn string(text: &str, is_like_java: bool, out: &mut String) {
     out.push('"');
 }
 
-/// Returns the text of Java's `Double.toString`.
+/// Returns the shortest text of a double.
 pub(super) fn double(number: f64) -> String {
     if number.is_nan() {
         "NaN".to_owned()
@@ -49,13 +49,13 @@ pub(super) fn double(number: f64) -> String {
     } else if number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
         format!("{number:?}")
     } else {
-        // Java has at least two digits.
-        let text = format!("{number:E}");
-        if text.contains('.') { text } else { format!("{number:.1E}") }
+        // Java has at least two digits, and a sign in each exponent.
+        let text = Some(format!("{number:E}")).filter(|text| text.contains('.')).unwrap_or(format!("{number:.1E}"));
+        if number.abs() < 1.0 { text } else { text.replace('E', "E+") }
     }
 }
 
-/// Returns a time in ISO 8601 with milliseconds, unless its year has more than five digits or so.
+/// Returns a time in ISO 8601 with milliseconds, if it is within the 262,000 years around the year 0 that chrono has.
 pub(super) fn time(millis: i64) -> Option<String> {
     Some(DateTime::from_timestamp_millis(millis)?.to_rfc3339_opts(SecondsFormat::Millis, true))
 }
