@@ -173,11 +173,12 @@ impl Broker {
         self.dir.as_ref().expect("the directory lives as long as the broker").path()
     }
 
-    /// Starts the process without waiting for it.
+    /// Starts the process without waiting for it. One that still runs is killed first, because it has the ports.
     pub fn spawn(&mut self) {
         if let Some(cluster) = &mut self.cluster {
             return cluster.spawn_missing();
         }
+        self.process = None;
         let path = self.options.log.clone().unwrap_or_else(|| self.home().join("broker.log"));
         let log = File::options().create(true).append(true).open(path).expect("a log file");
         let mut command = match self.kind {

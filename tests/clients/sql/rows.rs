@@ -28,6 +28,7 @@ fn a_look_up_a_plugin_and_a_query_find_the_latest_row_of_all_partitions_also_aft
         produce(&broker, "orders", &[json!({"id": 1}), json!({"id": 2})]);
         orders.extend([json!({"id": 1, "person": row("new")}), json!({"id": 2})]);
         expect(&broker, "orders", &orders);
+        broker.kill();
         broker.restart();
     }
 }
