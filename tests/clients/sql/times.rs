@@ -27,6 +27,23 @@ fn the_newest_row_of_a_temporal_join_arrives_without_another_record() {
 }
 
 #[test]
+fn a_pause_within_the_grace_period_makes_no_row_late() {
+    let Some(broker) = start() else { return };
+    let lag = "query = 'SELECT n, lag(n::bigint, 1, 0) OVER (PARTITION BY _key ORDER BY _timestamp) AS earlier FROM readings'";
+    let hasty = format!("{KEPT}{lag}\n[query]\nidle-timeout = '4s'");
+    let patient = format!("{KEPT}{lag}\n[query]\ngrace = '1h'");
+    apply(&broker, &[("readings", KEPT), ("hasty", &hasty), ("live", &patient)]);
+    send(&broker, "readings", &[(0, "a", 20, json!({"n": 2}))]);
+    // This result shows that the pause was longer than `upstream-idle`.
+    expect(&broker, "hasty", &[json!({"n": 2, "earlier": 0})]);
+    send(&broker, "readings", &[(0, "a", 10, json!({"n": 1})), (0, "b", 9000, json!({"n": 3}))]);
+    apply(&broker, &[("backlog", &patient)]);
+    for topic in ["live", "backlog"] {
+        expect(&broker, topic, &[json!({"n": 1, "earlier": 0}), json!({"n": 2, "earlier": 1})]);
+    }
+}
+
+#[test]
 fn a_late_record_does_not_replace_the_total_of_a_group_that_has_expired() {
     let Some(broker) = start() else { return };
     let daily = "query = \"SELECT date_trunc('day', _timestamp) AS day, count(*) AS n FROM views GROUP BY 1\"\n\

@@ -64,10 +64,8 @@ pub fn step_plugin(file: &TopicFile, query: &PluginUse, step: &Step) -> PluginUs
         state: options.state.clone().filter(|_| step.state.is_some()),
         standby: options.standby && step.state.is_some(),
         time: match &step.state {
-            // Otherwise the newest rows of a quiet topic would wait for ever.
             Some(state) if state.holds_rows => {
-                let idle = options.time.upstream_idle_ms.unwrap_or(TimeOptions::UPSTREAM_IDLE_MS);
-                TimeOptions { idle_timeout_ms: options.time.idle_timeout_ms.or(Some(idle)), ..options.time }
+                TimeOptions { idle_timeout_ms: Some(pause_that_ends_a_wait(file, options.time)), ..options.time }
             }
             Some(state) if state.uses_time => options.time,
             Some(StepState { bound: StateBound::Expiry(_), .. }) => {
@@ -82,6 +80,14 @@ pub fn step_plugin(file: &TopicFile, query: &PluginUse, step: &Step) -> PluginUs
     let dead_letter_topic = query.dead_letter_topic.clone();
     let owner = query.owner.clone();
     PluginUse { stage: query.stage, on_fault: query.on_fault, dead_letter_topic, owner, follow, ..plugin }
+}
+
+/// Returns the `idle-timeout` of a step whose newest rows would otherwise wait for ever on a quiet topic. By default it is no shorter
+/// than the grace period, so that a row with a delay within that has the same result as on a backlog.
+fn pause_that_ends_a_wait(file: &TopicFile, time: TimeOptions) -> u64 {
+    let grace = file.query.as_ref().map_or(0, |query| u64::try_from(query.grace.as_millis()).unwrap_or(u64::MAX));
+    let idle = time.upstream_idle_ms.unwrap_or(TimeOptions::UPSTREAM_IDLE_MS);
+    time.idle_timeout_ms.unwrap_or(idle.max(grace))
 }
 
 /// Returns the steps of a plan as `plan` shows them.
