@@ -109,19 +109,20 @@ impl Routing {
     }
 
     /// Returns why records may not go to the topics that plugins have chosen. `used` are the topics that the connector has so far.
-    pub fn refusals(
-        &self,
+    pub fn refusals<'a>(
+        &'a self,
         rows: &Rows,
         routed: &RoutedTopics,
-        used: &BTreeSet<String>,
+        used: &'a BTreeSet<String>,
         dead_letter_topic: Option<&str>,
         image: &Image,
     ) -> BTreeMap<usize, String> {
         let is_routed = |name: &&str| routed.granted.contains(name) && Some(*name) != dead_letter_topic;
         let mut admitted: BTreeSet<_> = used.iter().map(String::as_str).filter(is_routed).collect();
-        let mut refusals = BTreeMap::new();
-        for source in rows.sources.iter().filter(|source| self.chosen.contains(source)) {
-            let Some(name) = self.topic(*source).filter(|name| !admitted.contains(name)) else { continue };
+        let mut refuse = |name: &'a str| {
+            if admitted.contains(name) {
+                return None;
+            }
             // Kafka allows only one of the names that differ in dots and underscores.
             let existing = image.colliding_topic(name).map(|topic| topic.name.as_str());
             let mut others = admitted.iter().copied().chain(existing).chain(dead_letter_topic);
@@ -139,10 +140,18 @@ impl Routing {
                 format!("would be one more than {} topics; raise {MOST_ROUTED_TOPICS} if it is intended", routed.most)
             } else {
                 admitted.insert(name);
-                continue;
+                return None;
             };
             let name = format!("{name:.250}");
-            refusals.insert(*source, format!("a transform has chosen the topic {name:?}, which {reason}"));
+            Some(format!("a transform has chosen the topic {name:?}, which {reason}"))
+        };
+        let mut verdicts = BTreeMap::new();
+        let mut refusals = BTreeMap::new();
+        for source in rows.sources.iter().filter(|source| self.chosen.contains(source)) {
+            let Some(name) = self.topic(*source) else { continue };
+            if let Some(reason) = verdicts.entry(name).or_insert_with(|| refuse(name)) {
+                refusals.insert(*source, reason.clone());
+            }
         }
         refusals
     }
