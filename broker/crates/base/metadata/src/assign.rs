@@ -137,20 +137,8 @@ mod tests {
     }
 
     fn partitions(placed: Vec<Vec<NodeId>>) -> Vec<Partition> {
-        let partition = |replicas: Vec<NodeId>| Partition {
-            leader: replicas[0],
-            leader_epoch: millrace_model::LeaderEpoch::new(0),
-            isr: replicas.clone(),
-            elr: Vec::new(),
-            last_known_elr: Default::default(),
-            outsiders: Vec::new(),
-            offline: Vec::new(),
-            replicas,
-            adding: Vec::new(),
-            removing: Vec::new(),
-            former: Vec::new(),
-            partition_epoch: 0,
-        };
+        let epoch = millrace_model::LeaderEpoch::new(0);
+        let partition = |replicas: Vec<NodeId>| Partition::new(replicas[0], epoch, replicas.clone(), replicas);
         placed.into_iter().map(partition).collect()
     }
 
