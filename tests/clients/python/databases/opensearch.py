@@ -97,9 +97,10 @@ class OpenSearch:
         return request(self.address, method, path, body, **options)
 
     def documents(self, index):
-        """Returns the sources of up to 10,000 documents by their ids."""
+        """Returns the sources of all documents by their ids."""
         self.request("POST", f"/{index}/_refresh")
-        hits = self.request("GET", f"/{index}/_search?size=10000")["hits"]["hits"]
+        count = self.request("GET", f"/{index}/_count")["count"]
+        hits = self.request("GET", f"/{index}/_search?size={count}")["hits"]["hits"]
         return {hit["_id"]: hit["_source"] for hit in hits}
 
     def types(self, index):

@@ -359,7 +359,7 @@ def test_indexes_equal_their_topics_through_kills(processes, server):
         cluster.start()
         topics = {method: new_topic(cluster, partitions=3) for method in ("insert", "upsert")}
         for method, topic in topics.items():
-            server.request("PUT", f"/{topic}", {"settings": {"refresh_interval": -1}})
+            server.request("PUT", f"/{topic}", {"settings": {"refresh_interval": -1, "max_result_window": 10**7}})
             deploy(cluster, server, topic, {"write.method": method, "tasks.max": 2})
 
         def change(number):
