@@ -1,0 +1,220 @@
+//! The settings.
+
+use crate::table::TableName;
+use crate::typed::Modes;
+use change_events::columns::{ColumnRules, KeyColumns};
+use change_events::{Operation, Patterns, is_topic_character};
+use millrace::connector::{Field, Problem};
+use mysql_client::{Options, TlsSettings, tls};
+use serde::Deserialize;
+use std::time::Duration;
+
+pub const FIELDS: &[Field] = &[
+    Field::text("database.hostname", "The name or the address of the server.").required(),
+    Field::integer("database.port", "The port of the server.").default("3306"),
+    Field::text(
+        "database.user",
+        "The account. It needs SELECT, LOCK TABLES, REPLICATION SLAVE and REPLICATION CLIENT.",
+    )
+    .required(),
+    Field::password("database.password", "The password of the account."),
+    Field::integer("database.server.id", "An id that no replica of the server has. The default is a random one."),
+    Field::text("database.ssl.mode", tls::MODE),
+    Field::text("database.ssl.truststore", tls::TRUSTSTORE),
+    Field::password("database.ssl.truststore.password", tls::TRUSTSTORE_PASSWORD),
+    Field::text("database.ssl.certificate", tls::CERTIFICATE),
+    Field::password("database.ssl.keystore", tls::KEYSTORE),
+    Field::password("database.ssl.keystore.password", tls::KEYSTORE_PASSWORD),
+    Field::integer("database.query.timeout.ms", "The time after which a silent server is lost.").default("120000"),
+    Field::text("topic.prefix", "The beginning of the topics, which are PREFIX.DATABASE.TABLE.").required(),
+    Field::texts("database.include.list", "Regular expressions for the databases. The default is all.").default(""),
+    Field::texts("database.exclude.list", "Regular expressions for the databases to leave out.").default(""),
+    Field::texts("table.include.list", "Regular expressions for database.table. The default is all.").default(""),
+    Field::texts("table.exclude.list", "Regular expressions for the tables to leave out.").default(""),
+    Field::text("snapshot.mode", "initial reads the existing rows first, and no_data does not.").default("initial"),
+    Field::boolean("snapshot.after.migration", "Whether a table is read again when DDL has changed its rows.")
+        .default("true"),
+    Field::text(
+        "snapshot.locking.mode",
+        "minimal lets a snapshot of MySQL lock tables for a moment, and none does not.",
+    )
+    .default("minimal"),
+    Field::integer("snapshot.lock.timeout.ms", "How long a snapshot waits for a lock.").default("10000"),
+    Field::boolean("snapshot.truncate.empty", "Whether a table without rows gets the event t.").default("false"),
+    Field::integer("heartbeat.interval.ms", "How often the position is saved without events.").default("10000"),
+    Field::boolean("tombstones.on.delete", "Whether a record without a value follows a deletion.").default("true"),
+    Field::texts("skipped.operations", "The operations to leave out: c, u, d, t, or none.").default("none"),
+    Field::texts(
+        "column.",
+        "Regular expressions for database.table.column after include.list, exclude.list, mask.with.N.chars or truncate.to.N.chars.",
+    ),
+    Field::text("message.key.columns", "Other keys for the records of some tables, as DATABASE.TABLE:COLUMN,COLUMN;…")
+        .default(""),
+    Field::text(
+        "decimal.handling.mode",
+        "precise, string or double. The default is precise with a schema, and string without.",
+    ),
+    Field::text("bigint.unsigned.handling.mode", "long, or precise for a decimal.").default("long"),
+    Field::text("time.precision.mode", "adaptive_time_microseconds or connect.").default("adaptive_time_microseconds"),
+    Field::text("binary.handling.mode", "bytes, base64, base64-url-safe or hex.").default("bytes"),
+    Field::texts("record.schemas", "The parts of records that have a schema. The broker sets it.").default(""),
+];
+
+const SYSTEM_DATABASES: &[&str] = &["information_schema", "mysql", "performance_schema", "sys"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SnapshotMode {
+    Initial,
+    NoData,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LockingMode {
+    // These modes of Debezium only choose other locks for the same rows.
+    #[serde(alias = "extended", alias = "minimal_percona", alias = "minimal_percona_no_table_locks")]
+    Minimal,
+    None,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DecimalMode {
+    Precise,
+    String,
+    Double,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UnsignedMode {
+    Long,
+    Precise,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TimeMode {
+    AdaptiveTimeMicroseconds,
+    Connect,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BinaryMode {
+    Bytes,
+    Base64,
+    Base64UrlSafe,
+    Hex,
+}
+
+#[derive(Deserialize)]
+pub struct Config {
+    database_hostname: String,
+    database_port: u16,
+    database_user: String,
+    database_password: Option<String>,
+    database_server_id: Option<std::num::NonZeroU32>,
+    #[serde(flatten)]
+    tls: TlsSettings,
+    database_query_timeout_ms: u64,
+    pub topic_prefix: String,
+    database_include_list: Patterns,
+    database_exclude_list: Patterns,
+    table_include_list: Patterns,
+    table_exclude_list: Patterns,
+    pub snapshot_mode: SnapshotMode,
+    snapshot_after_migration: bool,
+    pub snapshot_locking_mode: LockingMode,
+    pub snapshot_lock_timeout_ms: u64,
+    pub snapshot_truncate_empty: bool,
+    pub heartbeat_interval_ms: u64,
+    pub tombstones_on_delete: bool,
+    skipped_operations: Vec<String>,
+    pub column: ColumnRules,
+    pub message_key_columns: KeyColumns,
+    decimal_handling_mode: Option<DecimalMode>,
+    bigint_unsigned_handling_mode: UnsignedMode,
+    time_precision_mode: TimeMode,
+    binary_handling_mode: BinaryMode,
+    record_schemas: Vec<String>,
+}
+
+impl Config {
+    pub fn problems(&self) -> Vec<Problem> {
+        let prefix = &self.topic_prefix;
+        let is_prefix =
+            (1..=110).contains(&prefix.len()) && prefix.chars().all(|it| it == '.' || is_topic_character(it));
+        let are_operations =
+            self.skipped_operations.iter().all(|it| ["c", "u", "d", "t", "none"].contains(&it.as_str()));
+        let may_truncate = !self.snapshot_truncate_empty || !self.skips(Operation::Truncate);
+        let is_timeout = (1000..=280_000).contains(&self.database_query_timeout_ms);
+        let checks = [
+            ("topic.prefix", is_prefix, "write 1 to 110 letters, digits, dots, hyphens or underscores"),
+            ("database.query.timeout.ms", is_timeout, "write a number from 1000 to 280000"),
+            (
+                "snapshot.lock.timeout.ms",
+                (1..=100_000).contains(&self.snapshot_lock_timeout_ms),
+                "write a number from 1 to 100000",
+            ),
+            (
+                "heartbeat.interval.ms",
+                self.heartbeat_interval_ms > 0,
+                "write at least 1, or the offset falls behind the binlog",
+            ),
+            ("snapshot.truncate.empty", may_truncate, "remove it, or remove t from skipped.operations"),
+            ("skipped.operations", are_operations, "write some of c, u, d and t, or none"),
+        ];
+        let invalid = checks.into_iter().filter(|check| !check.1).map(|(field, _, reason)| Problem::new(field, reason));
+        invalid.chain(self.connection().tls.problem()).collect()
+    }
+
+    pub fn connection(&self) -> Options {
+        Options {
+            host: self.database_hostname.trim_matches(['[', ']']).to_owned(),
+            port: self.database_port,
+            user: self.database_user.clone(),
+            password: self.database_password.clone(),
+            database: None,
+            application: format!("millrace mysql-cdc {}", self.topic_prefix),
+            timeout: Duration::from_millis(self.database_query_timeout_ms),
+            tls: self.tls.named("database."),
+        }
+    }
+
+    /// The server ends the connection of a replica when another one comes with its id. People choose small ones.
+    pub fn server_id(&self) -> u32 {
+        self.database_server_id.map_or_else(|| millrace::random() as u32 | 1 << 30, u32::from)
+    }
+
+    pub fn includes(&self, name: &TableName) -> bool {
+        !SYSTEM_DATABASES.contains(&name.db.as_str())
+            && Patterns::admit(&name.db, &self.database_include_list, &self.database_exclude_list)
+            && Patterns::admit(&name.to_string(), &self.table_include_list, &self.table_exclude_list)
+    }
+
+    /// `part` is `key` or `value`.
+    pub fn modes(&self, part: &str) -> Modes {
+        Modes {
+            has_schema: self.record_schemas.iter().any(|it| it == part),
+            decimal: self.decimal_handling_mode,
+            unsigned: self.bigint_unsigned_handling_mode,
+            time: self.time_precision_mode,
+            binary: self.binary_handling_mode,
+        }
+    }
+
+    pub fn skips(&self, operation: Operation) -> bool {
+        self.skipped_operations.iter().any(|skipped| skipped == operation.code())
+    }
+
+    pub fn reads_after_migrations(&self) -> bool {
+        self.snapshot_after_migration && self.snapshot_mode != SnapshotMode::NoData
+    }
+
+    /// Returns true if a copy has exactly the rows of its original, so that it may be truncated and filled again.
+    pub fn keeps_copies_equal(&self) -> bool {
+        self.snapshot_mode != SnapshotMode::NoData && !self.skips(Operation::Delete) && !self.skips(Operation::Truncate)
+    }
+}

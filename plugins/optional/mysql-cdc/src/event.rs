@@ -1,0 +1,142 @@
+//! Writes Debezium's change events. The buffers are reused.
+
+use crate::format::TableFormat;
+use crate::table::Cell;
+use crate::typed::write_json;
+use change_events::Operation;
+use change_events::outbox::{Header, Outbox};
+use millrace::connector::{Polled, SourceRecord};
+
+type Row<'a> = &'a [Cell<'a>];
+
+/// The event of the binlog, or the snapshot, from which changes come.
+#[derive(Clone, Debug, Default)]
+pub struct Origin {
+    /// The time of the commit or of the snapshot, in microseconds since the Unix epoch.
+    pub time: i64,
+    pub server_id: u64,
+    /// A snapshot has none.
+    pub gtid: Option<String>,
+    pub file: String,
+    pub position: u64,
+    pub thread: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub struct EventWriter {
+    key: Vec<u8>,
+    value: Vec<u8>,
+    /// The end of the field `source`, up to the value of `row`.
+    origin: Vec<u8>,
+    /// The place of the change in its event of the binlog.
+    pub row: u32,
+    /// The `ts_us` of the last event. Each event has a later one, because only that orders those of different partitions.
+    pub time: i64,
+    pub outbox: Outbox<usize>,
+    has_tombstones: bool,
+}
+
+fn write_field(label: &str, value: &impl serde::Serialize, json: &mut Vec<u8>) {
+    json.extend_from_slice(label.as_bytes());
+    write_json(value, json);
+}
+
+fn write_times(micros: i64, json: &mut Vec<u8>) {
+    write_field(r#","ts_ms":"#, &(micros / 1000), json);
+    write_field(r#","ts_us":"#, &micros, json);
+    write_field(r#","ts_ns":"#, &micros.saturating_mul(1000), json);
+}
+
+impl EventWriter {
+    pub fn new(time: i64, has_tombstones: bool) -> Self {
+        Self { time, has_tombstones, ..Self::default() }
+    }
+
+    pub fn begin_poll(&mut self, now_ms: i64) {
+        self.outbox.begin_poll();
+        self.time = self.time.max(now_ms * 1000);
+    }
+
+    pub fn set_origin(&mut self, origin: &Origin) {
+        let json = &mut self.origin;
+        json.clear();
+        write_times(origin.time, json);
+        write_field(r#","snapshot":"#, &if origin.gtid.is_some() { "false" } else { "true" }, json);
+        write_field(r#","server_id":"#, &origin.server_id, json);
+        write_field(r#","gtid":"#, &origin.gtid, json);
+        write_field(r#","file":"#, &origin.file, json);
+        write_field(r#","pos":"#, &origin.position, json);
+        write_field(r#","thread":"#, &origin.thread, json);
+        self.row = 0;
+    }
+
+    /// Adds a row that is new or was read.
+    pub fn add(
+        &mut self,
+        table: &TableFormat,
+        operation: Operation,
+        row: Row<'_>,
+        headers: &[Header<'_>],
+        polled: &mut Polled,
+    ) {
+        self.push(table, operation, [None, Some(row)], headers, polled);
+    }
+
+    pub fn update(&mut self, table: &TableFormat, old: Row<'_>, new: Row<'_>, polled: &mut Polled) {
+        if table.have_same_key(old, new) {
+            return self.push(table, Operation::Update, [Some(old), Some(new)], &[], polled);
+        }
+        self.delete(table, old, &[("__debezium.newkey", Some(&table.key(new)))], polled);
+        self.add(table, Operation::Create, new, &[("__debezium.oldkey", Some(&table.key(old)))], polled);
+    }
+
+    pub fn delete(&mut self, table: &TableFormat, row: Row<'_>, headers: &[Header<'_>], polled: &mut Polled) {
+        let misfit_of_key = table.write_key(row, &mut Vec::new());
+        self.push(table, Operation::Delete, [Some(row), None], headers, polled);
+        if self.has_tombstones && !self.key.is_empty() {
+            self.outbox.push(
+                table,
+                SourceRecord { key: Some(&self.key), ..SourceRecord::default() },
+                misfit_of_key,
+                polled,
+            );
+        }
+    }
+
+    pub fn truncate(&mut self, table: &TableFormat, polled: &mut Polled) {
+        self.push(table, Operation::Truncate, [None, None], &[], polled);
+        self.outbox.note_truncation(table);
+    }
+
+    fn push(
+        &mut self,
+        table: &TableFormat,
+        operation: Operation,
+        [before, after]: [Option<Row<'_>>; 2],
+        headers: &[Header<'_>],
+        polled: &mut Polled,
+    ) {
+        self.key.clear();
+        let mut misfit = after.or(before).and_then(|row| table.write_key(row, &mut self.key));
+        let json = &mut self.value;
+        json.clear();
+        for (label, row) in [(r#"{"before":"#, before), (r#","after":"#, after)] {
+            json.extend_from_slice(label.as_bytes());
+            match row {
+                Some(row) => misfit = misfit.or(table.write_row(row, json)),
+                None => json.extend_from_slice(b"null"),
+            }
+        }
+        json.extend_from_slice(table.source.as_bytes());
+        json.extend_from_slice(&self.origin);
+        write_field(r#","row":"#, &self.row, json);
+        write_field(r#"},"transaction":null,"op":"#, &operation.code(), json);
+        self.time += 1;
+        write_times(self.time, json);
+        json.push(b'}');
+
+        let key = Some(self.key.as_slice()).filter(|key| !key.is_empty());
+        let record = SourceRecord { key, partition: key.is_none().then_some(0), headers, ..SourceRecord::value(json) };
+        self.outbox.push(table, record, misfit, polled);
+    }
+}

@@ -1,0 +1,159 @@
+//! Writes rows as JSON. All that is constant for a table is prepared once.
+
+use crate::config::Config;
+use crate::schema;
+use crate::server::Flavor;
+use crate::table::{Cell, Column, ColumnType, Table};
+use crate::typed::{Modes, write_json};
+use change_events::columns::Concealment;
+use change_events::outbox::{Destination, Schemas};
+use change_events::schema::{field, logical};
+use change_events::write_string;
+use millrace::connector::Error;
+use serde_json::json;
+use std::rc::Rc;
+
+struct ColumnFormat {
+    column: Column,
+    /// Its place in the table.
+    place: usize,
+    /// The quoted name and the colon.
+    label: String,
+    concealment: Option<Concealment>,
+}
+
+/// The columns of the key, or those of the rows in the value.
+struct Part {
+    columns: Vec<ColumnFormat>,
+    modes: Modes,
+}
+
+impl Part {
+    /// Returns the reason if an event cannot have a value. The JSON then has its text or its bytes.
+    fn write(&self, row: &[Cell<'_>], json: &mut Vec<u8>) -> Option<String> {
+        let mut misfit = None;
+        json.push(b'{');
+        for (index, format) in self.columns.iter().enumerate() {
+            json.extend((index > 0).then_some(b','));
+            json.extend_from_slice(format.label.as_bytes());
+            if let Err(reason) = format.write(row.get(format.place).unwrap_or(&Cell::Null), self.modes, json) {
+                misfit.get_or_insert_with(|| format!("the column {} {reason}", format.column.name));
+            }
+        }
+        json.push(b'}');
+        misfit
+    }
+
+    fn fields(&self) -> Vec<serde_json::Value> {
+        let of_column = |ColumnFormat { column, concealment, .. }: &ColumnFormat| {
+            let schema =
+                if concealment.is_some() { logical("string", "") } else { schema::of_type(&column.of, self.modes) };
+            field(schema, &column.name, column.is_nullable, None)
+        };
+        self.columns.iter().map(of_column).collect()
+    }
+}
+
+impl ColumnFormat {
+    fn write(&self, cell: &Cell<'_>, modes: Modes, json: &mut Vec<u8>) -> Result<(), &'static str> {
+        match (self.concealment, &self.column.of, cell) {
+            (Some(mask @ Concealment::Mask(_)), ..) => write_json(&mask.apply(&[]), json),
+            (Some(cut), ColumnType::Text(charset), Cell::Bytes(bytes)) => {
+                let text = charset.decode(bytes);
+                write_string(cut.apply(text.as_deref().unwrap_or_default().as_bytes()).as_bytes(), json);
+                text.ok_or(crate::typed::NO_TEXT)?;
+            }
+            _ => modes.write(&self.column, cell, json)?,
+        }
+        Ok(())
+    }
+}
+
+/// The constant parts of the events of a table.
+pub struct TableFormat {
+    topic: String,
+    /// The beginning of the field `source`.
+    pub source: String,
+    key: Part,
+    value: Part,
+    schemas: Option<Schemas>,
+}
+
+impl TableFormat {
+    pub fn new(config: &Config, flavor: Flavor, table: &Table) -> Result<Self, Error> {
+        let name = &table.name;
+        let format = |place: usize| {
+            let column = table.columns.get(place)?.clone();
+            // A part of the text of another type would be a wrong value.
+            let fits =
+                |it: &Concealment| matches!(it, Concealment::Mask(_)) || matches!(column.of, ColumnType::Text(_));
+            let concealment = config.column.concealment(name, &column.name).filter(fits);
+            Some(ColumnFormat { label: format!("{}:", json!(column.name)), column, place, concealment })
+        };
+        let names: Vec<_> = table.columns.iter().map(|column| column.name.as_str()).collect();
+        let key_places = match config.message_key_columns.choose(name, &names)? {
+            Some(chosen) => (0..).zip(chosen).filter_map(|(place, is_key)| is_key.then_some(place)).collect(),
+            None => table.key.clone(),
+        };
+        let key = Part { columns: key_places.into_iter().filter_map(format).collect(), modes: config.modes("key") };
+        if let Some(concealed) = key.columns.iter().find(|column| column.concealment.is_some()) {
+            return Err(Error::fatal(format!(
+                "{name}.{} is in the key, so it cannot be masked or truncated; choose another key with \
+                 `message.key.columns`, or use the transform hash-fields",
+                concealed.column.name
+            )));
+        }
+        let included = (0..names.len()).filter_map(format).filter(|it| config.column.includes(name, &it.column.name));
+        let value = Part { columns: included.collect(), modes: config.modes("value") };
+
+        let topic = name.topic(&config.topic_prefix);
+        let schemas = [
+            (key.modes.has_schema && !key.columns.is_empty()).then(|| change_events::schema::key(&topic, key.fields())),
+            // The truncation of a table that has been dropped since has no columns. It gets the latest schema of its subject.
+            (value.modes.has_schema && !table.columns.is_empty())
+                .then(|| schema::envelope(&topic, value.fields(), flavor)),
+        ];
+        let is_typed = key.modes.has_schema || value.modes.has_schema;
+        let [connector, server, db, table] =
+            [flavor.name(), &config.topic_prefix, &name.db, &name.table].map(|it| json!(it));
+        Ok(Self {
+            source: format!(
+                r#","source":{{"version":"millrace","connector":{connector},"name":{server},"db":{db},"table":{table},"sequence":null,"query":null"#
+            ),
+            schemas: is_typed.then(|| Rc::new(schemas.map(|schema| schema.unwrap_or_else(|| "null".to_owned())))),
+            topic,
+            key,
+            value,
+        })
+    }
+
+    pub fn have_same_key(&self, one: &[Cell<'_>], other: &[Cell<'_>]) -> bool {
+        self.key.columns.iter().all(|column| one.get(column.place) == other.get(column.place))
+    }
+
+    pub fn key(&self, row: &[Cell<'_>]) -> Vec<u8> {
+        let mut json = Vec::new();
+        self.write_key(row, &mut json);
+        json
+    }
+
+    /// Appends nothing if the records have no key. Returns the reason if an event cannot have a value.
+    pub fn write_key(&self, row: &[Cell<'_>], json: &mut Vec<u8>) -> Option<String> {
+        if self.key.columns.is_empty() { None } else { self.key.write(row, json) }
+    }
+
+    /// Returns the reason if an event cannot have a value.
+    pub fn write_row(&self, row: &[Cell<'_>], json: &mut Vec<u8>) -> Option<String> {
+        self.value.write(row, json)
+    }
+}
+
+impl Destination for TableFormat {
+    fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    fn schemas(&self) -> Option<Schemas> {
+        self.schemas.clone()
+    }
+}

@@ -1,0 +1,89 @@
+//! The types that Debezium gives columns and the field `source`, in the JSON of Kafka Connect.
+
+use crate::config::{BinaryMode, DecimalMode, TimeMode, UnsignedMode};
+use crate::server::Flavor;
+use crate::table::ColumnType;
+use crate::typed::Modes;
+use change_events::schema::{self, fixed, logical};
+use serde_json::{Value, json};
+
+fn plain(kind: &str) -> Value {
+    logical(kind, "")
+}
+
+fn of_debezium(kind: &str, name: &str) -> Value {
+    logical(kind, &format!("io.debezium.{name}"))
+}
+
+fn of_connect(kind: &str, name: &str) -> Value {
+    logical(kind, &format!("org.apache.kafka.connect.data.{name}"))
+}
+
+fn with(mut schema: Value, key: &str, value: Value) -> Value {
+    schema[key] = value;
+    schema
+}
+
+fn decimal(precision: usize, scale: usize) -> Value {
+    let parameters = json!({"scale": scale.to_string(), "connect.decimal.precision": precision.to_string()});
+    with(of_connect("bytes", "Decimal"), "parameters", parameters)
+}
+
+pub fn of_type(of: &ColumnType, modes: Modes) -> Value {
+    let is_connect = modes.time == TimeMode::Connect;
+    match *of {
+        ColumnType::Integer { bytes, is_unsigned } => match (bytes, is_unsigned) {
+            (1, _) | (2, false) => plain("int16"),
+            (2 | 3, _) | (4, false) => plain("int32"),
+            (8, true) if modes.unsigned == UnsignedMode::Precise => decimal(20, 0),
+            _ => plain("int64"),
+        },
+        ColumnType::Float => plain("float"),
+        ColumnType::Double => plain("double"),
+        ColumnType::Decimal { precision, scale } => match modes.decimal {
+            None | Some(DecimalMode::Precise) => decimal(precision, scale),
+            Some(DecimalMode::String) => plain("string"),
+            Some(DecimalMode::Double) => plain("double"),
+        },
+        ColumnType::Bit { length: 1 } => plain("boolean"),
+        ColumnType::Bit { length } => {
+            with(of_debezium("bytes", "data.Bits"), "parameters", json!({"length": length.to_string()}))
+        }
+        ColumnType::Year => of_debezium("int32", "time.Year"),
+        ColumnType::Date if is_connect => of_connect("int32", "Date"),
+        ColumnType::Date => of_debezium("int32", "time.Date"),
+        ColumnType::Time if is_connect => of_connect("int32", "Time"),
+        ColumnType::Time => of_debezium("int64", "time.MicroTime"),
+        ColumnType::DateTime { .. } if is_connect => of_connect("int64", "Timestamp"),
+        ColumnType::DateTime { decimals: 0..=3 } => of_debezium("int64", "time.Timestamp"),
+        ColumnType::DateTime { .. } => of_debezium("int64", "time.MicroTimestamp"),
+        ColumnType::Timestamp { .. } => of_debezium("string", "time.ZonedTimestamp"),
+        ColumnType::Binary if modes.binary == BinaryMode::Bytes => plain("bytes"),
+        ColumnType::Text(_) | ColumnType::Binary | ColumnType::Inet => plain("string"),
+        ColumnType::Enum(_) => of_debezium("string", "data.Enum"),
+        ColumnType::Set(_) => of_debezium("string", "data.EnumSet"),
+        ColumnType::Json => of_debezium("string", "data.Json"),
+        ColumnType::Uuid => of_debezium("string", "data.Uuid"),
+        ColumnType::Point => fixed(
+            "io.debezium.data.geometry.Point",
+            [("x", plain("double")), ("y", plain("double")), ("wkb?", plain("bytes")), ("srid?", plain("int32"))],
+        ),
+        ColumnType::Geometry => {
+            fixed("io.debezium.data.geometry.Geometry", [("wkb", plain("bytes")), ("srid?", plain("int32"))])
+        }
+        ColumnType::Vector => with(of_debezium("array", "data.FloatVector"), "items", plain("float")),
+    }
+}
+
+pub fn envelope(topic: &str, columns: Vec<Value>, flavor: Flavor) -> String {
+    let text = || plain("string");
+    let long = || plain("int64");
+    #[rustfmt::skip]
+    let source = fixed(&format!("io.debezium.connector.{}.Source", flavor.name()), [
+        ("version", text()), ("connector", text()), ("name", text()), ("ts_ms", long()),
+        ("snapshot?", of_debezium("string", "data.Enum")), ("db", text()), ("sequence?", text()), ("ts_us?", long()),
+        ("ts_ns?", long()), ("table?", text()), ("server_id", long()), ("gtid?", text()), ("file", text()), ("pos", long()),
+        ("row", plain("int32")), ("thread?", long()), ("query?", text()),
+    ]);
+    schema::envelope(topic, columns, source)
+}

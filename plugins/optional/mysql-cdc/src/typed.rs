@@ -1,0 +1,176 @@
+//! Writes values as the JSON of Debezium's types.
+
+use crate::charset::Charset;
+use crate::config::{BinaryMode, DecimalMode, TimeMode, UnsignedMode};
+use crate::gtid::uuid_text;
+use crate::table::{Cell, Column, ColumnType, DAY, clock, hex};
+use base64::Engine as _;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
+use change_events::write_string;
+use serde_json::{Value, json};
+use std::net::IpAddr;
+
+/// Why an event cannot have a value, with the way out.
+pub type Misfit = &'static str;
+
+pub const NO_TEXT: Misfit = "has bytes that are no character of Unicode; exclude the column, or make it binary";
+const TOO_LARGE: Misfit = "is too large for the type int64; set `bigint.unsigned.handling.mode` to precise";
+const NO_TIME_OF_DAY: Misfit = "is no time of a day; set `time.precision.mode` to adaptive_time_microseconds";
+const DAMAGED: Misfit = "has bytes that do not fit its type; exclude the column";
+
+/// The settings that choose the types of the keys or of the values.
+#[derive(Clone, Copy, Debug)]
+pub struct Modes {
+    /// Whether the broker stores them with a schema. It takes a decimal as a string of its digits.
+    pub has_schema: bool,
+    pub decimal: Option<DecimalMode>,
+    pub unsigned: UnsignedMode,
+    pub time: TimeMode,
+    pub binary: BinaryMode,
+}
+
+pub fn write_json(value: &impl serde::Serialize, json: &mut Vec<u8>) {
+    // Writing to a vector cannot fail.
+    drop(serde_json::to_writer(json, value));
+}
+
+impl Modes {
+    /// Appends a value. If that fails, it appends its text or its Base64 for the dead letter.
+    pub fn write(self, column: &Column, cell: &Cell<'_>, json: &mut Vec<u8>) -> Result<(), Misfit> {
+        match cell {
+            Cell::Null => json.extend_from_slice(b"null"),
+            Cell::Signed(number) => write_json(number, json),
+            Cell::Unsigned(number) => match (&column.of, self.unsigned) {
+                (ColumnType::Integer { bytes: 8, .. }, UnsignedMode::Precise) => {
+                    self.write_precise(&number.to_string(), json)
+                }
+                _ => {
+                    write_json(number, json);
+                    if self.has_schema && i64::try_from(*number).is_err() {
+                        return Err(TOO_LARGE);
+                    }
+                }
+            },
+            Cell::Float(number) => write_json(number, json),
+            Cell::Double(number) => write_json(number, json),
+            Cell::Decimal(digits) => match self.decimal {
+                Some(DecimalMode::Double) => write_json(&digits.parse::<f64>().ok(), json),
+                Some(DecimalMode::Precise) => self.write_precise(digits, json),
+                Some(DecimalMode::String) | None => write_string(digits.as_bytes(), json),
+            },
+            Cell::Micros(micros) => self.write_time(&column.of, *micros, json)?,
+            Cell::ZeroDate if column.is_nullable => json.extend_from_slice(b"null"),
+            Cell::ZeroDate => self.write_time(&column.of, 0, json)?,
+            Cell::Text(text) => write_string(text.as_bytes(), json),
+            Cell::Bytes(bytes) => {
+                return self.write_bytes(&column.of, bytes, json).inspect_err(|_| write_base64(bytes, json));
+            }
+            Cell::Invalid { text, reason } => {
+                write_string(text.as_bytes(), json);
+                return Err(reason);
+            }
+        }
+        Ok(())
+    }
+
+    /// Without a schema, the mode `precise` gives what Kafka's `JsonConverter` writes: the bytes of the number without its point.
+    fn write_precise(self, digits: &str, json: &mut Vec<u8>) {
+        match self.decimal {
+            Some(DecimalMode::Precise) if !self.has_schema => write_base64(&twos_complement(digits), json),
+            _ => write_string(digits.as_bytes(), json),
+        }
+    }
+
+    fn write_time(self, of: &ColumnType, micros: i64, json: &mut Vec<u8>) -> Result<(), Misfit> {
+        let is_connect = self.time == TimeMode::Connect;
+        match *of {
+            ColumnType::Date => write_json(&micros.div_euclid(DAY), json),
+            ColumnType::Time if is_connect && !(0..DAY).contains(&micros) => {
+                write_json(&clock(micros), json);
+                return Err(NO_TIME_OF_DAY);
+            }
+            ColumnType::Timestamp { decimals } => {
+                let date = chrono::DateTime::from_timestamp_micros(micros).unwrap_or_default().date_naive();
+                let length = "00:00:00".len() + if decimals == 0 { 0 } else { 1 + decimals };
+                write_string(format!("{date}T{:.length$}Z", clock(micros.rem_euclid(DAY))).as_bytes(), json);
+            }
+            ColumnType::Time | ColumnType::DateTime { decimals: 4.. } if !is_connect => write_json(&micros, json),
+            _ => write_json(&micros.div_euclid(1000), json),
+        }
+        Ok(())
+    }
+
+    /// Appends nothing if it fails.
+    fn write_bytes(self, of: &ColumnType, bytes: &[u8], json: &mut Vec<u8>) -> Result<(), Misfit> {
+        match of {
+            ColumnType::Text(charset) | ColumnType::Enum(charset) | ColumnType::Set(charset) => {
+                write_string(charset.decode(bytes).ok_or(NO_TEXT)?.as_bytes(), json);
+            }
+            ColumnType::Json => write_string(Charset::Utf8.decode(bytes).ok_or(NO_TEXT)?.as_bytes(), json),
+            ColumnType::Bit { length: 1 } => write_json(&(bytes == [1]), json),
+            // Debezium's bits begin with the lowest byte.
+            ColumnType::Bit { .. } => write_base64(&bytes.iter().rev().copied().collect::<Vec<_>>(), json),
+            ColumnType::Point | ColumnType::Geometry => write_json(&geometry(of, bytes).ok_or(DAMAGED)?, json),
+            ColumnType::Vector => {
+                write_json(&bytes.as_chunks().0.iter().copied().map(f32::from_le_bytes).collect::<Vec<_>>(), json);
+            }
+            ColumnType::Uuid => write_json(&uuid_text(bytes), json),
+            ColumnType::Inet => {
+                let short = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+                let address = short.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
+                write_json(&address.map_err(|_| DAMAGED)?.to_string(), json);
+            }
+            _ => match self.binary {
+                BinaryMode::Bytes | BinaryMode::Base64 => write_base64(bytes, json),
+                BinaryMode::Base64UrlSafe => write_json(&BASE64_URL_SAFE.encode(bytes), json),
+                BinaryMode::Hex => write_json(&hex(bytes), json),
+            },
+        }
+        Ok(())
+    }
+}
+
+fn write_base64(bytes: &[u8], json: &mut Vec<u8>) {
+    write_string(BASE64_STANDARD.encode(bytes).as_bytes(), json);
+}
+
+/// The server stores the id of the reference system, and then well-known binary in little-endian order.
+fn geometry(of: &ColumnType, bytes: &[u8]) -> Option<Value> {
+    let (srid, binary) = bytes.split_first_chunk()?;
+    let srid = Some(i32::from_le_bytes(*srid)).filter(|srid| *srid != 0);
+    let mut object = json!({"wkb": BASE64_STANDARD.encode(binary), "srid": srid});
+    if matches!(of, ColumnType::Point) {
+        let ([x, y], []) = binary.get(5..)?.as_chunks() else { return None };
+        object["x"] = f64::from_le_bytes(*x).into();
+        object["y"] = f64::from_le_bytes(*y).into();
+    }
+    Some(object)
+}
+
+/// Returns the digits of a decimal as an integer in the fewest big-endian bytes.
+fn twos_complement(decimal: &str) -> Vec<u8> {
+    // The 65 digits of the largest decimal need 28 bytes with their sign.
+    let mut bytes = [0_u8; 28];
+    let sign = if decimal.starts_with('-') { -1 } else { 1 };
+    for digit in decimal.bytes().filter(u8::is_ascii_digit) {
+        let mut carry = sign * i32::from(digit - b'0');
+        for byte in bytes.iter_mut().rev() {
+            carry += 10 * i32::from(*byte);
+            [*byte, ..] = carry.to_le_bytes();
+            carry >>= 8;
+        }
+    }
+    let needless = bytes.windows(2).take_while(|pair| matches!(pair, [0, 0..=0x7f] | [0xff, 0x80..=0xff])).count();
+    bytes.into_iter().skip(needless).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_decimal_has_the_bytes_of_javas_big_integer() {
+        let expected: [&[u8]; 5] = [&[0], &[0x7f], &[0, 0x80], &[0x80], &[0xff, 0x7f]];
+        assert_eq!(["0.00", "1.27", "128", "-12.8", "-129"].map(twos_complement), expected);
+    }
+}
