@@ -9,10 +9,11 @@ import subprocess
 from pathlib import Path
 
 import pymysql
+from pymysql.constants import CLIENT
+
 from harness.ports import HOST, free_port
 from harness.processes import end
 from harness.waiting import until
-from pymysql.constants import CLIENT
 
 # The versions of conda-forge's mysql-server.
 VERSIONS = {"mysql-9": "9", "mysql-8.4": "8.4"}

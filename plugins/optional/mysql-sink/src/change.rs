@@ -1,0 +1,243 @@
+//! Turns a record into changes of rows. It does not talk to the server.
+
+use crate::Reason;
+use crate::config::Config;
+use crate::table::Table;
+use crate::value::{NULL, Reading};
+use table_records::json::{Fields, Json, field};
+use table_records::record::{Key, Operation, Parsed};
+use table_records::schema::Schema;
+use table_records::settings::{InsertMode, KeyMode};
+
+/// The reason why a row that is meant to replace another cannot be written.
+pub const NO_KEY: &str = "a row cannot replace an earlier one in a table without a key; name the column of the key in \
+                          `pk.fields`, or set `insert.mode` to insert to append all rows";
+const UNAVAILABLE: &str = "the record lacks the value of an unchanged large column, and does not tell which row has it; have the \
+                           source send whole rows";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    Insert,
+    Upsert,
+    /// Sets some columns of the row with the key, which must exist.
+    Patch,
+    DeleteKey,
+    /// Deletes one row that has all these values, which must exist.
+    DeleteEqual,
+    Truncate,
+}
+
+/// The value of a column.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Cell {
+    pub column: usize,
+    pub constant: String,
+}
+
+/// The facts about the record of a change.
+#[derive(Clone, Copy, Debug)]
+pub struct Origin {
+    /// Its index in the call. A record can have two changes.
+    pub record: usize,
+    /// Whether it is a change event with a key.
+    pub is_keyed_event: bool,
+    /// Whether its source says that a later event gives or deletes the row if the table lacks it.
+    pub is_provisional: bool,
+}
+
+#[derive(Debug)]
+pub struct Change {
+    pub origin: Origin,
+    pub action: Action,
+    /// They are sorted by their columns.
+    pub cells: Vec<Cell>,
+}
+
+/// The cells of a row.
+struct Row {
+    cells: Vec<Cell>,
+    /// Whether the record has only a placeholder for a column.
+    is_partial: bool,
+}
+
+pub struct Builder<'b, 'a> {
+    pub parsed: &'b Parsed<'a>,
+    pub table: &'b Table,
+    pub config: &'b Config,
+    pub reading: Reading,
+    pub origin: Origin,
+}
+
+impl<'a> Builder<'_, 'a> {
+    pub fn changes(&self, operation: Operation) -> Result<Vec<Change>, Reason> {
+        let config = self.config;
+        let is_keyless = self.table.key.is_empty();
+        match operation {
+            Operation::Message => Ok(Vec::new()),
+            Operation::Truncate => {
+                Ok(vec![Change { origin: self.origin, action: Action::Truncate, cells: Vec::new() }])
+            }
+            Operation::Delete if is_keyless => Ok(vec![self.delete_equal()?]),
+            Operation::Delete => Ok(vec![self.delete_key()?]),
+            _ if config.only_appends() => Ok(vec![self.insert()?]),
+            _ if !is_keyless => self.write(operation),
+            _ if config.insert_mode == Some(InsertMode::Update) => Err(NO_KEY.into()),
+            Operation::Create if config.demands_key(self.parsed) => Err(NO_KEY.into()),
+            Operation::Create => Ok(vec![self.insert()?]),
+            Operation::Update => Ok(vec![self.delete_equal()?, self.insert()?]),
+        }
+    }
+
+    /// Returns true if an update changes the key, as it can if the original table has another key or none.
+    pub fn has_moved(&self) -> bool {
+        let Parsed { before, after, .. } = self.parsed;
+        !after.is_empty() && before.iter().any(|old| self.table.is_key(&old.0) && !after.contains(old))
+    }
+
+    fn change(&self, action: Action, cells: Vec<Cell>) -> Result<Change, Reason> {
+        if cells.is_empty() {
+            return Err("the record has no field that is a column".into());
+        }
+        Ok(Change { origin: self.origin, action, cells })
+    }
+
+    fn insert(&self) -> Result<Change, Reason> {
+        let row = self.row("after", |_| true)?;
+        if row.is_partial { Err(UNAVAILABLE.into()) } else { self.change(Action::Insert, row.cells) }
+    }
+
+    fn write(&self, operation: Operation) -> Result<Vec<Change>, Reason> {
+        let Self { parsed, config, .. } = self;
+        let Row { cells, is_partial } = self.row("after", |_| true)?;
+        let only_updates = config.insert_mode == Some(InsertMode::Update);
+        let has_moved = self.has_moved();
+        let is_new = operation == Operation::Create || has_moved;
+        let action = match self.has_key(&cells) {
+            _ if is_partial && has_moved => return Err(UNAVAILABLE.into()),
+            true if is_partial || (only_updates && !has_moved) => Action::Patch,
+            true if operation == Operation::Create && !config.upserts() => Action::Insert,
+            // An original table without a key can have two rows with the key of this table.
+            true if is_new && config.verify_row_counts && parsed.is_from_keyless_table() => Action::Insert,
+            true => Action::Upsert,
+            false if is_partial || !is_new || only_updates || (config.demands_key(parsed) && parsed.has_key()) => {
+                return Err(self.lack_of_key());
+            }
+            // A row without its key is new, because only a default such as AUTO_INCREMENT can give it one.
+            false => Action::Insert,
+        };
+        if !parsed.is_event && config.pk_mode == KeyMode::RecordKey {
+            let mut of_key = Vec::new();
+            self.complete_key(&mut of_key)?;
+            if !of_key.iter().all(|cell| cells.contains(cell)) {
+                let way_out = "correct `pk.fields`, or set `pk.mode` to record_value";
+                return Err(format!("the record's key differs from the key of its row; {way_out}"));
+            }
+        }
+        let change = self.change(action, cells)?;
+        Ok(if has_moved { vec![self.delete_key()?, change] } else { vec![change] })
+    }
+
+    fn delete_key(&self) -> Result<Change, Reason> {
+        let row = self.row("before", |column| self.table.key.contains(&column))?;
+        if self.has_key(&row.cells) { self.change(Action::DeleteKey, row.cells) } else { Err(self.lack_of_key()) }
+    }
+
+    fn delete_equal(&self) -> Result<Change, Reason> {
+        if self.parsed.before.is_empty() {
+            return Err("the table has no primary key, and the record has no row `before`; set `pk.fields`".into());
+        }
+        let row = self.row("before", |_| true)?;
+        if row.is_partial { Err(UNAVAILABLE.into()) } else { self.change(Action::DeleteEqual, row.cells) }
+    }
+
+    fn has_key(&self, cells: &[Cell]) -> bool {
+        self.table.key.iter().all(|column| cells.iter().any(|cell| cell.column == *column && cell.constant != NULL))
+    }
+
+    fn lack_of_key(&self) -> Reason {
+        let names: Vec<_> = self.table.key_columns().map(|column| column.name.as_str()).collect();
+        format!("the record does not have all columns of the table's key ({}); correct `pk.fields`", names.join(", "))
+    }
+
+    /// Returns the wanted columns of the row `before` or `after`, and the key.
+    fn row(&self, side: &str, is_wanted: impl Fn(usize) -> bool) -> Result<Row, Reason> {
+        let fields = if side == "before" { &self.parsed.before } else { &self.parsed.after };
+        let mut row = self.cells(fields, self.parsed.schema(side), &is_wanted)?;
+        self.complete_key(&mut row.cells)?;
+        row.cells.sort_unstable_by_key(|cell| cell.column);
+        if !row.cells.is_sorted_by(|first, second| first.column < second.column) {
+            return Err("two fields differ only in case, so they have the same column; rename one".into());
+        }
+        Ok(row)
+    }
+
+    /// Takes the columns of the key that the cells lack from the record's key.
+    fn complete_key(&self, cells: &mut Vec<Cell>) -> Result<(), Reason> {
+        for (&index, column) in self.table.key.iter().zip(self.table.key_columns()) {
+            if cells.iter().any(|cell| cell.column == index) {
+                continue;
+            }
+            match self.parsed.key()? {
+                Key::Object(fields, schema) => {
+                    cells.extend(self.cells(&fields, schema.as_deref(), &|other| other == index)?.cells);
+                }
+                _ if self.table.key.len() > 1 => {}
+                Key::Scalar(json, schema) => cells.extend(self.cell(index, json, schema.as_deref())?),
+                Key::Text(text) => {
+                    let constant = self.reading_of(index).of_text(text, column);
+                    cells.push(Cell {
+                        column: index,
+                        constant: constant.map_err(|reason| format!("the key: {reason}"))?,
+                    });
+                }
+                Key::Absent => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn cells(
+        &self,
+        fields: &Fields<'a>,
+        schema: Option<&Schema>,
+        is_wanted: &dyn Fn(usize) -> bool,
+    ) -> Result<Row, Reason> {
+        let mut row = Row { cells: Vec::with_capacity(fields.len()), is_partial: false };
+        for (hint, (name, value)) in fields.iter().enumerate() {
+            let column = match self.table.find(name, hint) {
+                Some(column) if is_wanted(column) => column,
+                _ => continue,
+            };
+            match self.available(name, *value) {
+                Some(value) => {
+                    row.cells.extend(self.cell(column, value, schema.and_then(|it| it.field(name, hint)))?)
+                }
+                None => row.is_partial = true,
+            }
+        }
+        Ok(row)
+    }
+
+    /// Replaces the placeholder for an unchanged value by the value before, if the event has that. A snapshot has no placeholders.
+    fn available(&self, name: &str, value: Json<'a>) -> Option<Json<'a>> {
+        if self.parsed.is_read || self.parsed.is_literal || !value.is_unavailable() {
+            return Some(value);
+        }
+        // Where a key finds the row, Debezium may have made up the other values of `before`.
+        let is_whole = self.table.key.is_empty() || !self.parsed.has_key();
+        Some(field(&self.parsed.before, name)).filter(|old| is_whole && !old.is_unavailable() && !old.is_null())
+    }
+
+    /// Returns `None` for a generated column.
+    fn cell(&self, index: usize, value: Json<'_>, schema: Option<&Schema>) -> Result<Option<Cell>, Reason> {
+        let Some(column) = self.table.columns.get(index).filter(|it| !it.is_generated) else { return Ok(None) };
+        let constant = self.reading_of(index).constant(value, schema, column);
+        let constant = constant.map_err(|reason| format!("the field {}: {reason}", column.name))?;
+        Ok(Some(Cell { column: index, constant }))
+    }
+
+    /// A rounded key could be that of another row.
+    fn reading_of(&self, column: usize) -> Reading {
+        Reading { may_round: self.reading.may_round && !self.table.key.contains(&column), ..self.reading }
+    }
+}

@@ -1,0 +1,206 @@
+//! The open transaction, and the offsets that commit with it.
+//!
+//! Each partition has a row with its offset and an epoch. Opening a task raises the epoch, and a commit requires the
+//! task's own. A commit that is under way holds the lock of the row, so the next task either sees its offset or makes
+//! it fail.
+
+use crate::Reason;
+use crate::table::TableName;
+use millrace::connector::{Error, Position, SinkRecords};
+use mysql_client::{Connection, MysqlError, sql};
+use std::collections::BTreeMap;
+
+/// Without gap locks, tasks that write different keys do not wait for each other. A statement that waits for the lock of a table makes
+/// all others wait behind it, so it must give up.
+const SESSION: &str = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; SET SESSION lock_wait_timeout = 30";
+/// The timeout frees the locks of a task whose node has vanished.
+const BEGIN: &str = "SET SESSION wait_timeout = 60; START TRANSACTION";
+const COMMIT: &str = "COMMIT; SET SESSION wait_timeout = 2147483";
+
+/// The reason why records were not written.
+#[derive(Debug)]
+pub enum WriteError {
+    /// The data is at fault, and the transaction can go on.
+    Rejected(Reason),
+    /// Like `Rejected`, because another row has a unique value of the data.
+    Duplicate(Reason),
+    /// The task cannot go on.
+    Failed(Error),
+}
+
+impl From<Reason> for WriteError {
+    fn from(reason: Reason) -> Self {
+        Self::Rejected(reason)
+    }
+}
+
+impl From<Error> for WriteError {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<MysqlError> for WriteError {
+    fn from(error: MysqlError) -> Self {
+        /// The classes of SQLSTATEs for which data is at fault: truncation, data, constraints, and signals of triggers.
+        const STATES: [&str; 4] = ["01", "22", "23", "45"];
+        /// The further errors of values: a missing one, characters, geometries, partitions and checks.
+        const VALUES: &[u16] = &[1364, 1366, 1267, 1300, 3854, 3988, 3548, 3643, 1526, 3819];
+        /// The errors of columns that cannot be added: their names, their number and their sizes.
+        const COLUMNS: &[u16] = &[1059, 1060, 1166, 1117, 1118, 1071, 1170, 3152];
+        const DUPLICATE: u16 = 1062;
+        let is_of_data =
+            matches!(&error, MysqlError::Server { state, .. } if STATES.iter().any(|it| state.starts_with(it)));
+        if error.has_code(&[DUPLICATE]) {
+            Self::Duplicate(error.to_string())
+        } else if is_of_data || error.has_code(VALUES) || error.has_code(COLUMNS) {
+            Self::Rejected(error.to_string())
+        } else {
+            Self::Failed(error.into())
+        }
+    }
+}
+
+/// How far a partition is written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Progress {
+    pub next_offset: Option<i64>,
+    /// The key of the last record as a constant of SQL, if that is the event of a deletion. Its tombstone is skipped.
+    pub deleted_key: Option<String>,
+}
+
+#[derive(Debug)]
+struct Claim {
+    /// The condition for its row, which holds until another task takes the partition over.
+    row: String,
+    stored: Progress,
+    /// The progress after the records of the open transaction.
+    written: Progress,
+}
+
+#[derive(Debug)]
+pub struct Transaction {
+    pub connection: Connection,
+    /// True if its offsets pass a record about which the broker may not have decided yet. Only `flush` may commit it then.
+    pub has_rejections: bool,
+    /// The number of the transactions before it.
+    pub commits: u64,
+    /// The name of the connector as a constant.
+    connector: String,
+    offsets: TableName,
+    claims: BTreeMap<(String, i32), Claim>,
+    is_open: bool,
+}
+
+impl Transaction {
+    /// Takes the partitions over from earlier tasks.
+    pub fn claim(
+        mut connection: Connection,
+        connector: &str,
+        offsets: &TableName,
+        assigned: &[Position],
+    ) -> Result<Self, Error> {
+        connection.execute(SESSION)?;
+        if !offsets.lock(&mut connection)? {
+            connection.execute(&format!(
+                "CREATE TABLE IF NOT EXISTS {offsets} (connector varchar(255), topic varchar(255), `partition` int,
+                    next_offset bigint, epoch bigint NOT NULL, deleted_key mediumblob,
+                    PRIMARY KEY (connector, topic, `partition`)) ENGINE = InnoDB COLLATE = utf8mb4_bin"
+            ))?;
+        }
+        let connector = sql::literal(connector);
+        let mut claims = BTreeMap::new();
+        // All tasks lock the rows in the same order.
+        let mut assigned: Vec<_> = assigned.iter().collect();
+        assigned.sort();
+        connection.execute(BEGIN)?;
+        for Position { topic, partition, .. } in assigned {
+            let name = sql::literal(topic);
+            let row = format!("connector = {connector} AND topic = {name} AND `partition` = {partition}");
+            let statements = format!(
+                "INSERT INTO {offsets} (connector, topic, `partition`, epoch) VALUES ({connector}, {name}, {partition}, 1)
+                ON DUPLICATE KEY UPDATE epoch = epoch + 1;
+                SELECT epoch, next_offset, CONCAT('X''', LOWER(HEX(deleted_key)), '''') FROM {offsets} WHERE {row}"
+            );
+            let found = connection.execute(&statements)?.first();
+            let next_offset = found.text(1).map(|_| found.get(1)).transpose()?;
+            let stored = Progress { next_offset, deleted_key: found.text(2).map(str::to_owned) };
+            let row = format!("{row} AND epoch = {}", found.get::<i64>(0)?);
+            claims.insert((topic.clone(), *partition), Claim { row, written: stored.clone(), stored });
+        }
+        connection.execute(COMMIT)?;
+        let offsets = offsets.clone();
+        Ok(Self { connection, has_rejections: false, commits: 0, connector, offsets, claims, is_open: false })
+    }
+
+    pub fn positions(&self) -> Vec<Position> {
+        let position = |((topic, partition), claim): (&(String, i32), &Claim)| {
+            Some(Position { topic: topic.clone(), partition: *partition, offset: claim.stored.next_offset? })
+        };
+        self.claims.iter().filter_map(position).collect()
+    }
+
+    /// Returns the progress that commits with the transaction.
+    pub fn progress(&mut self, SinkRecords { topic, partition, .. }: SinkRecords<'_>) -> Result<&mut Progress, Error> {
+        let claim = self.claims.get_mut(&(topic.to_owned(), partition));
+        let claim =
+            claim.ok_or_else(|| Error::retriable(format!("the task was not opened for {topic}-{partition}")))?;
+        Ok(&mut claim.written)
+    }
+
+    /// Returns true if a task of the connector has had a further partition of the topic.
+    pub fn has_several_partitions(&mut self, topic: &str) -> Result<bool, Error> {
+        self.has_further_partition(topic, "true")
+    }
+
+    /// Returns true if the connector has written records of a further partition of the topic.
+    pub fn has_written_several_partitions(&mut self, topic: &str) -> Result<bool, Error> {
+        let is_written = |((name, partition), claim): (&(String, i32), &Claim)| {
+            name == topic && *partition > 0 && claim.written.next_offset.is_some()
+        };
+        Ok(self.claims.iter().any(is_written) || self.has_further_partition(topic, "next_offset IS NOT NULL")?)
+    }
+
+    fn has_further_partition(&mut self, topic: &str, condition: &str) -> Result<bool, Error> {
+        let Self { offsets, connector, .. } = self;
+        let query = format!(
+            "SELECT 1 FROM {offsets} WHERE connector = {connector} AND topic = {} AND `partition` > 0 AND {condition} LIMIT 1",
+            sql::literal(topic)
+        );
+        Ok(!self.connection.execute(&query)?.rows.is_empty())
+    }
+
+    /// Opens the transaction unless it is open.
+    pub fn begin(&mut self) -> Result<(), Error> {
+        if !std::mem::replace(&mut self.is_open, true) {
+            self.connection.execute(BEGIN)?;
+        }
+        Ok(())
+    }
+
+    /// Commits the rows and the offsets.
+    pub fn commit(&mut self) -> Result<(), Error> {
+        if !self.is_open {
+            return Ok(());
+        }
+        let update = |Claim { row, written, .. }: &Claim| {
+            let key = written.deleted_key.as_deref().unwrap_or("NULL");
+            let next = written.next_offset?;
+            Some(format!("UPDATE {} SET next_offset = {next}, deleted_key = {key} WHERE {row}", self.offsets))
+        };
+        let updates: Vec<_> = self.claims.values().filter(|it| it.written != it.stored).filter_map(update).collect();
+        if !updates.is_empty() {
+            let completions = self.connection.execute(&updates.join("; "))?.completions;
+            if completions.iter().any(|completion| completion.affected_rows != 1) {
+                let cause = format!("another task has taken over a partition in {}", self.offsets);
+                return Err(Error::retriable(format!("{cause}, so this one may not commit")));
+            }
+        }
+        self.connection.execute(COMMIT)?;
+        self.claims.values_mut().for_each(|claim| claim.stored = claim.written.clone());
+        self.is_open = false;
+        self.has_rejections = false;
+        self.commits += 1;
+        Ok(())
+    }
+}
