@@ -10,6 +10,7 @@
     reason = "a test fails by panicking"
 )]
 
+use millrace_config::builtin::{OPTIONAL, OPTIONAL_CLASSES};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -326,6 +327,19 @@ fn first_party_plugins() -> Vec<String> {
     let crates = crates.iter().flat_map(|folder| fs::read_dir(folder).unwrap()).map(|entry| entry.unwrap().path());
     let is_plugin = |dir: &PathBuf| fs::read_to_string(dir.join("Cargo.toml")).is_ok_and(|it| it.contains("cdylib"));
     crates.filter(is_plugin).map(|dir| dir.file_name().unwrap().to_str().unwrap().to_owned()).collect()
+}
+
+/// A node registers the plugins of its binary without compiling them, so it cannot ask them for their classes.
+#[test]
+fn the_lists_of_optional_plugins_and_of_their_classes_are_those_of_their_crates() {
+    let is_optional = |name: &String| root().join("plugins/optional").join(name).exists();
+    let names: BTreeSet<_> = first_party_plugins().into_iter().filter(is_optional).collect();
+    assert_eq!(names, OPTIONAL.map(str::to_owned).into());
+    for (class, name) in OPTIONAL_CLASSES {
+        let sources = whole_sources(&format!("plugins/optional/{name}/src"));
+        let declares = |text: &str| without_tests(text).contains(&format!("{class:?}"));
+        assert!(sources.iter().any(|(_, text)| declares(text)), "{name} does not declare {class}");
+    }
 }
 
 #[test]

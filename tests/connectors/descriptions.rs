@@ -118,6 +118,25 @@ fn a_config_can_name_a_class_that_a_pushed_connector_declares() {
 }
 
 #[test]
+fn the_url_chooses_among_the_plugins_of_a_jdbc_class() {
+    let broker = Broker::start();
+    let http = broker.http();
+    let class = "io.aiven.connect.jdbc.JdbcSinkConnector";
+    let validate = |database: &str| {
+        let url = format!("jdbc:{database}://db/shop");
+        let config = json!({"name": "c", "connector.class": class, "topics": "t", "connection.url": url});
+        rest(http, "PUT", &format!("/connector-plugins/{class}/config/validate"), Some(config)).1
+    };
+    assert!(validate("mysql").to_string().contains("plugins/optional/add mysql-sink"));
+    assert_eq!(validate("db2")["groups"][1], "postgres-sink");
+
+    let declared = format!("{class}:db2");
+    let component = guests::plugin("postgres-sink");
+    push(http, "db2-sink", &guests::replaced(&component, "io.confluent.connect.jdbc.JdbcSinkConnector", &declared));
+    assert_eq!([&validate("db2")["groups"][1], &validate("postgresql")["groups"][1]], ["db2-sink", "postgres-sink"]);
+}
+
+#[test]
 fn a_connector_may_import_a_function_that_the_broker_lacks() {
     let broker = Broker::start();
     // `report` is the function of the interface `waiting`.

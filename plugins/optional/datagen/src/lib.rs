@@ -122,6 +122,8 @@ impl Source for Datagen {
     const JAVA_CLASSES: &[&str] = &["io.confluent.kafka.connect.datagen.DatagenConnector"];
 
     fn translate(config: &mut Translation) {
+        // The broker takes its topic from this key.
+        config.take("kafka.topic");
         // The Java connector sleeps for a random time up to this many milliseconds before each record.
         match config.take("max.interval").map(|text| text.trim().parse::<i64>()) {
             Some(Ok(most)) => config.derive(RATE, &(2000.0 / most.max(0) as f64).to_string(), "max.interval"),

@@ -36,6 +36,27 @@ pub const JAVA_CONNECTORS: [(&str, &str); 7] = [
     ("io.aiven.connect.jdbc.JdbcSinkConnector", "postgres-sink"),
 ];
 
+/// The classes that the optional connectors declare. One with a colon stands for the configs of that kind of JDBC URL.
+pub const OPTIONAL_CLASSES: &[(&str, &str)] = &[
+    ("com.clickhouse.kafka.connect.ClickHouseSinkConnector", "clickhouse-sink"),
+    ("io.confluent.kafka.connect.datagen.DatagenConnector", "datagen"),
+    ("io.aiven.connect.jdbc.JdbcSourceConnector", "jdbc-source"),
+    ("io.confluent.connect.jdbc.JdbcSourceConnector", "jdbc-source"),
+    ("io.debezium.connector.mongodb.MongoDbConnector", "mongodb-cdc"),
+    ("com.mongodb.kafka.connect.MongoSinkConnector", "mongodb-sink"),
+    ("io.debezium.connector.mariadb.MariaDbConnector", "mysql-cdc"),
+    ("io.debezium.connector.mysql.MySqlConnector", "mysql-cdc"),
+    ("io.aiven.connect.jdbc.JdbcSinkConnector:mariadb", "mysql-sink"),
+    ("io.aiven.connect.jdbc.JdbcSinkConnector:mysql", "mysql-sink"),
+    ("io.confluent.connect.jdbc.JdbcSinkConnector:mariadb", "mysql-sink"),
+    ("io.confluent.connect.jdbc.JdbcSinkConnector:mysql", "mysql-sink"),
+    ("io.debezium.connector.jdbc.JdbcSinkConnector:mariadb", "mysql-sink"),
+    ("io.debezium.connector.jdbc.JdbcSinkConnector:mysql", "mysql-sink"),
+    ("io.aiven.kafka.connect.opensearch.OpenSearchSinkConnector", "opensearch-sink"),
+    ("io.aiven.kafka.connect.opensearch.OpensearchSinkConnector", "opensearch-sink"),
+    ("io.confluent.connect.elasticsearch.ElasticsearchSinkConnector", "opensearch-sink"),
+];
+
 /// Parts of the names of other Java classes, each with what to use instead.
 pub const SIMILAR_PLUGINS: [(&str, &str); 10] = [
     ("JdbcSink", "write the class with its package, or postgres-sink"),

@@ -1,6 +1,6 @@
 //! Finds the plugin that a config names by its name and the beginning of its version.
 
-use super::builtin::OPTIONAL;
+use super::builtin::{BUILTIN_SUFFIX, OPTIONAL};
 use super::suggest::nearest;
 use itertools::Itertools as _;
 use millrace_metadata::{Image, Plugin};
@@ -22,10 +22,7 @@ pub fn newest<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<
     found.map(|plugin| &**plugin).ok_or_else(|| {
         let versions: Vec<&str> = named().map(|plugin| plugin.version.as_str()).collect();
         match (versions.is_empty(), wanted) {
-            (true, _) if OPTIONAL.contains(&name) => format!(
-                "the plugin store has no plugin {name}, which the packages of Millrace contain and this build from source does \
-                 not; add it with this command in Millrace's repository: plugins/optional/add {name}"
-            ),
+            (true, _) if OPTIONAL.contains(&name) => how_to_add(name),
             (true, _) => {
                 let names: BTreeSet<&str> = image.plugins().map(|plugin| plugin.name.as_str()).into_set();
                 let hint = match nearest(name, names.iter().copied()) {
@@ -43,6 +40,34 @@ pub fn newest<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<
             ),
         }
     })
+}
+
+/// Returns the newest version in the plugin store that begins with the wanted one. A name that is not reserved means a
+/// first-party plugin only if no user has pushed one with it, or if the version says so.
+///
+/// # Errors
+/// Fails like [`newest`].
+pub fn registered<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<&'i Plugin, String> {
+    let of_builtin = |plugin: &Plugin| numbers(plugin.version.strip_suffix(BUILTIN_SUFFIX)?);
+    let all: Vec<_> = image.plugins().filter(|it| it.name == name && of_builtin(it).is_some()).collect();
+    let explicit = wanted.and_then(|it| it.strip_suffix(BUILTIN_SUFFIX));
+    if all.is_empty() || explicit.is_none() && newest(image, name, None).is_ok() {
+        return newest(image, name, wanted);
+    }
+    let start = explicit.or(wanted).and_then(numbers).unwrap_or_default();
+    let fitting = all.iter().copied().filter(|it| of_builtin(it).is_some_and(|own| own.starts_with(&start)));
+    fitting.max_by_key(|it| of_builtin(it)).map(|it| &**it).ok_or_else(|| {
+        let versions = all.iter().map(|it| it.version.as_str()).join(", ");
+        format!("the plugin store has no version {} of {name}; it has {versions}", wanted.unwrap_or_default())
+    })
+}
+
+/// Says how to get an optional plugin that the plugin store lacks.
+pub fn how_to_add(name: &str) -> String {
+    format!(
+        "the plugin store has no plugin {name}, which the packages of Millrace contain and this build from source does \
+         not; add it with this command in Millrace's repository: plugins/optional/add {name}"
+    )
 }
 
 /// Returns the numbers of a version such as `1.0.4`, or `None` if a part is no number.

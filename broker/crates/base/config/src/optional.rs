@@ -1,4 +1,18 @@
-//! The names of the optional plugins, which this crate shares with the build script of `millrace-builtins`.
+//! The optional plugins, whose names this crate shares with the build script of `millrace-builtins`.
 
 /// The plugins in `plugins/optional/`. The packages contain them, and a plain build from source does not.
-pub const OPTIONAL: [&str; 5] = ["convert-schema", "jq", "object-sink", "object-source", "validate-schema"];
+pub const OPTIONAL: [&str; 13] = [
+    "clickhouse-sink",
+    "convert-schema",
+    "datagen",
+    "jdbc-source",
+    "jq",
+    "mongodb-cdc",
+    "mongodb-sink",
+    "mysql-cdc",
+    "mysql-sink",
+    "object-sink",
+    "object-source",
+    "opensearch-sink",
+    "validate-schema",
+];

@@ -2,7 +2,7 @@
 
 use super::CLASS;
 use super::fields::is_of_step;
-use millrace_config::builtin::{JAVA_CONNECTORS, JAVA_TRANSFORMS, SIMILAR_PLUGINS};
+use millrace_config::builtin::{BUILTIN_SUFFIX, JAVA_CONNECTORS, JAVA_TRANSFORMS, OPTIONAL_CLASSES, SIMILAR_PLUGINS};
 use millrace_config::component;
 use millrace_metadata::{ICEBERG, Image, MIRROR, Plugin, PluginReference, Settings};
 
@@ -11,13 +11,18 @@ fn plugin_for_connector(class: &str) -> Option<&'static str> {
     JAVA_CONNECTORS.iter().find(|(known, _)| *known == class.trim()).map(|(_, plugin)| *plugin)
 }
 
-/// Returns true for a class of Debezium or a JDBC sink that a plugin stands for.
-pub fn is_database_class(class: &str) -> bool {
-    plugin_for_connector(class).is_some() && !class.contains("FileStream")
+/// Returns the optional plugin that stands for a class.
+fn optional_plugin_for(class: &str) -> Option<&'static str> {
+    OPTIONAL_CLASSES.iter().find(|(known, _)| *known == class.trim()).map(|(_, plugin)| *plugin)
 }
 
-/// Returns true for such a class that captures changes.
-pub(super) fn is_debezium_source(class: &str) -> bool {
+/// Returns true for the class of a connector for a database, if a first-party plugin stands for it.
+pub fn is_database_class(class: &str) -> bool {
+    plugin_for_connector(class).or_else(|| optional_plugin_for(class)).is_some() && !class.contains("FileStream")
+}
+
+/// Returns true for such a class that is a source.
+pub(super) fn is_database_source(class: &str) -> bool {
     is_database_class(class) && !class.contains("Sink")
 }
 
@@ -82,10 +87,7 @@ pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, String
     let (name, version) = plugin_of(class);
     // The names of plugins have no capital letters.
     if name.contains(|it: char| it.is_ascii_uppercase()) {
-        // Only versions that declare the class count, because an administrator has pushed those.
-        let declaring = image.plugins().filter(|plugin| plugin.java_classes.iter().any(|it| it == class.trim()));
-        let newest = declaring.max_by_key(|plugin| component::numbers(&plugin.version));
-        return newest.map(|plugin| plugin.reference()).ok_or_else(|| instead_of(class.trim()));
+        return standing_for(image, class.trim()).unwrap_or_else(|| Err(instead_of(class.trim())));
     }
     match version.and_then(|version| image.plugin(name, version)) {
         Some(exact) => Ok(exact.reference()),
@@ -99,8 +101,30 @@ pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, String
         None if name == ICEBERG && version.is_none() => {
             Ok(component::newest(image, name, None).map_or_else(|_| PluginReference::iceberg(), Plugin::reference))
         }
-        None => component::newest(image, name, version).map(Plugin::reference),
+        None => component::registered(image, name, version).map(Plugin::reference),
     }
+}
+
+/// Finds the plugin of a config. The JDBC classes serve many databases, so a plugin can stand for one kind of URL, as `CLASS:mysql`.
+///
+/// # Errors
+/// Fails like [`find_plugin`].
+pub fn find_plugin_of_config(image: &Image, class: &str, url: Option<&str>) -> Result<PluginReference, String> {
+    let database = url.and_then(|url| url.trim().strip_prefix("jdbc:")?.split(':').next());
+    let of_database = database.and_then(|database| standing_for(image, &format!("{}:{database}", class.trim())));
+    of_database.unwrap_or_else(|| find_plugin(image, class))
+}
+
+/// Returns the plugin that stands for a class, or how to add it. Returns `None` if no plugin is known to do that.
+fn standing_for(image: &Image, class: &str) -> Option<Result<PluginReference, String>> {
+    // Such a plugin gets passwords. So only the versions count that an administrator has pushed, or that the binary contains.
+    let declaring = image.plugins().filter(|plugin| plugin.java_classes.iter().any(|it| it == class));
+    if let Some(newest) = declaring.max_by_key(|plugin| component::numbers(&plugin.version)) {
+        return Some(Ok(newest.reference()));
+    }
+    let name = optional_plugin_for(class)?;
+    let contained = component::registered(image, name, Some(&format!("1{BUILTIN_SUFFIX}")));
+    Some(contained.map(Plugin::reference).map_err(|_| component::how_to_add(name)))
 }
 
 /// Returns what to use instead of a Java class.

@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 
 /// Debezium's name for `topic.prefix` before its version 2.0. Later configs often still have it, without effect.
 pub(super) const OLD_PREFIX: &str = "database.server.name";
+/// The names that Java connectors have for the keys of the broker.
+const OTHER_NAMES: [(&str, &str); 2] = [(OLD_PREFIX, "topic.prefix"), ("kafka.topic", "topic")];
 
 const OTHER_CLUSTER: &str = "a connector uses the cluster that runs it; remove the key, and add a mirror";
 const NO_CLASSES: &str = "Java classes cannot run here; remove the key";
@@ -81,25 +83,34 @@ impl Resolved {
 
     /// Replaces those settings by the translation of a plugin with these fields.
     pub fn translate(&mut self, translated: Settings, translation: Translation, fields: &[Field]) {
+        let renamed = self.rename_keys_of_broker(fields);
         // A plugin must not choose its own topics, transforms or limits.
         self.settings.retain(|key, _| is_of_broker(key));
         self.settings.extend(translated.into_iter().filter(|(key, _)| !is_of_broker(key)));
         self.translation.origins = translation.origins;
+        self.translation.origins.extend(renamed);
         self.translation.refused.extend(translation.refused);
 
         // A password that was part of a URL is now a secret by itself.
         let is_password = |key: &&String| fields.iter().any(|it| it.kind == FieldType::Password && it.defines(key));
         let passwords = self.translation.origins.keys().filter(is_password);
         self.secrets.extend(passwords.filter_map(|key| self.settings.get(key)).cloned());
+    }
 
+    /// Moves the settings from other names to the keys of the broker that a plugin with these fields uses.
+    fn rename_keys_of_broker(&mut self, fields: &[Field]) -> Vec<(String, String)> {
         let defines = |key: &str| fields.iter().any(|field| field.defines(key));
-        if defines("topic.prefix") && !defines(OLD_PREFIX) {
-            let old = self.settings.remove(OLD_PREFIX).filter(|prefix| !prefix.trim().is_empty());
-            if let Some(prefix) = old.filter(|_| Reader::new(&self.settings).text("topic.prefix").is_none()) {
-                self.settings.insert("topic.prefix".to_owned(), prefix);
-                self.translation.origins.insert("topic.prefix".to_owned(), OLD_PREFIX.to_owned());
+        let mut origins = Vec::new();
+        for (other, key) in OTHER_NAMES.into_iter().filter(|(other, key)| defines(key) && !defines(other)) {
+            let Some(text) = self.settings.remove(other).filter(|text| !text.trim().is_empty()) else { continue };
+            // The name of a topic cannot be hidden. The keys of the broker have no references to secrets.
+            let has_secret = !is_of_broker(other) && self.secrets.iter().any(|secret| text.contains(secret));
+            if !has_secret && Reader::new(&self.settings).text(key).is_none() {
+                self.settings.insert(key.to_owned(), text);
+                origins.push((key.to_owned(), other.to_owned()));
             }
         }
+        origins
     }
 
     /// Removes a `JsonConverter` whose envelopes the sink reads itself. It would drop their schemas, which tell the sink how values
@@ -158,6 +169,19 @@ mod tests {
             );
             assert_eq!(config.settings, settings(&format!("topic.prefix={prefix} pass=word")));
             assert_eq!(config.secrets, ["word"]);
+        }
+    }
+
+    #[test]
+    fn another_name_gives_the_topic_only_to_a_source_that_has_one() {
+        for (defined, expected) in [("topic", Some("t")), ("topic.prefix", None)] {
+            let mut config = ConnectorPolicy::default().resolve(&settings("kafka.topic=t"));
+            config.translate(
+                settings("kafka.topic=chosen"),
+                Translation::default(),
+                &[field(defined, FieldType::Text)],
+            );
+            assert_eq!(config.settings.get("topic").map(String::as_str), expected);
         }
     }
 

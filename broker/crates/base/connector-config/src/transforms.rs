@@ -1,6 +1,6 @@
 //! The settings `transforms` and `predicates`. The broker itself runs those of Kafka Connect that read no key and no value.
 
-use super::classes::{is_debezium_source, is_java_transform, is_native, simple_name};
+use super::classes::{is_database_source, is_java_transform, is_native, simple_name};
 use super::router::Router;
 use super::{CLASS, Converter, Reader, items, whole_names};
 use millrace_metadata::{ConnectorKind, Settings};
@@ -233,7 +233,7 @@ impl<'a> Reader<'a> {
     fn java_step(&mut self, prefix: &str, class: &str, kind: ConnectorKind, later: [Converter; 2]) -> Step {
         let connector = self.text(CLASS).unwrap_or_default();
         // A worker of Kafka Connect has JsonConverter unless the connector names another.
-        let is_of_worker = is_debezium_source(connector);
+        let is_of_worker = is_database_source(connector);
         let is_json = |key: &str, converter| is_of_worker && self.text(key).is_none() || converter != Converter::Bytes;
         let is_key_json = is_json("key.converter", later[0]);
         let is_value_json = is_json("value.converter", later[1]);

@@ -13,8 +13,8 @@ use millrace_config::client::problem;
 use millrace_config::units::show_bytes;
 use millrace_connector_config::{
     CLASS, ConnectorSettings, Resolved, SCHEMA_PLUGIN, Translation, check_connector_name, common_fields, find_plugin,
-    has_password_in_url, is_database_class, is_of_creation_group, is_registry_secret, key_of_java_class,
-    may_have_password, take_misplaced_secrets, unlisted_transforms,
+    find_plugin_of_config, has_password_in_url, is_database_class, is_of_creation_group, is_registry_secret,
+    key_of_java_class, may_have_password, take_misplaced_secrets, unlisted_transforms,
 };
 use millrace_metadata::{ConnectorKind, ConnectorSpec, Image, MetadataVersion, PluginReference, Settings};
 use millrace_plugin_host::{Interfaces, Kind};
@@ -49,12 +49,15 @@ fn unknown_providers(settings: &Settings, before: Option<&ConnectorSpec>) -> Vec
     new.map(|(key, _)| problem(key, UNKNOWN_PROVIDER)).collect()
 }
 
-/// Returns the plugin of a config. One that is pushed under the name of a native connector does not take over its secrets.
-fn plugin_of(image: &Image, settings: &Settings) -> Result<PluginReference, String> {
+/// Returns the plugin of a config, whose secrets `resolved` has. One that is pushed under the name of a native connector does not take over its secrets.
+fn plugin_of(image: &Image, settings: &Settings, resolved: &Settings) -> Result<PluginReference, String> {
     let before = settings.get("name").and_then(|name| image.connector(name)).map(|it| &it.spec);
     match before.filter(|it| it.plugin.is_native() && it.settings.get(CLASS) == settings.get(CLASS)) {
         Some(before) => Ok(before.plugin.clone()),
-        None => find_plugin(image, settings.get(CLASS).map_or("", String::as_str)),
+        None => {
+            let url = resolved.get("connection.url").map(String::as_str);
+            find_plugin_of_config(image, settings.get(CLASS).map_or("", String::as_str), url)
+        }
     }
 }
 
@@ -104,7 +107,7 @@ impl Connectors {
             let mut resolvable = stored.clone();
             let misplaced = take_misplaced_secrets(&mut resolvable);
             let mut config = resolve(&self.io, &self.plugins, &resolvable).await?;
-            let plugin = plugin_of(image, &stored).map_err(ConnectError::Request)?;
+            let plugin = plugin_of(image, &stored, &config.settings).map_err(ConnectError::Request)?;
             let class = classes::of(&plugin);
             let described = self.plugins.describe_connector(&plugin, &mut config).await;
             let ConnectorDescription { needs, ignored, depends_on_description } =

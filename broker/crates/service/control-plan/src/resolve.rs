@@ -1,10 +1,9 @@
 //! Turns the plugins that topic files name into attachments, each with a stored component or an uploaded one.
 
 use super::queries::{DesiredQuery, QueryReport};
-use itertools::Itertools as _;
 use millrace_api::Upload;
 use millrace_config::builtin::{BUILTIN_SUFFIX, Builtin, first_party};
-use millrace_config::component::{newest, numbers};
+use millrace_config::component::registered;
 use millrace_config::{Problem, Problems};
 use millrace_files::Located;
 use millrace_files::topic::{Component, PluginUse, TopicFile};
@@ -103,23 +102,6 @@ pub fn resolved(
         return Err(plugin.config.place.problem(millrace_secrets::UNKNOWN_PROVIDER));
     }
     Ok((attachment, register))
-}
-
-/// Returns the newest version in the plugin store that begins with the wanted one. A name that is not reserved means a
-/// first-party plugin only if no user has pushed one with it, or if the version says so.
-fn registered<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<&'i Plugin, String> {
-    let of_builtin = |plugin: &Plugin| numbers(plugin.version.strip_suffix(BUILTIN_SUFFIX)?);
-    let all = Vec::from_iter(image.plugins().filter(|it| it.name == name && of_builtin(it).is_some()));
-    let explicit = wanted.and_then(|it| it.strip_suffix(BUILTIN_SUFFIX));
-    if all.is_empty() || explicit.is_none() && newest(image, name, None).is_ok() {
-        return newest(image, name, wanted);
-    }
-    let start = explicit.or(wanted).and_then(numbers).unwrap_or_default();
-    let fitting = all.iter().copied().filter(|it| of_builtin(it).is_some_and(|own| own.starts_with(&start)));
-    fitting.max_by_key(|it| of_builtin(it)).map(|it| &**it).ok_or_else(|| {
-        let versions = all.iter().map(|it| it.version.as_str()).join(", ");
-        format!("the plugin store has no version {} of {name}; it has {versions}", wanted.unwrap_or_default())
-    })
 }
 
 /// Returns the built-in plugin that has replaced a version of an earlier release, which the exports of that release name.

@@ -183,6 +183,7 @@ impl PluginService {
 fn would_replace_builtin(image: &Image, name: &str) -> bool {
     let attached = image.topics().flat_map(|topic| &topic.attachments);
     let mut named = attached.filter(|it| it.plugin.name == name && !millrace_secrets::is_query_step(&it.config));
-    let is_native = image.connectors().any(|it| it.spec.plugin.is_native() && it.spec.plugin.name == name);
-    (is_native || named.any(|it| it.plugin.version.ends_with(BUILTIN_SUFFIX))) && newest(image, name, None).is_err()
+    let is_unreserved = |plugin: &PluginReference| plugin.is_native() || plugin.version.ends_with(BUILTIN_SUFFIX);
+    let has_connector = image.connectors().any(|it| it.spec.plugin.name == name && is_unreserved(&it.spec.plugin));
+    (has_connector || named.any(|it| is_unreserved(&it.plugin))) && newest(image, name, None).is_err()
 }

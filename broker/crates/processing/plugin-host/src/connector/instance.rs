@@ -249,7 +249,7 @@ impl ConnectorInstance {
             Box::pin(async {
                 let (classes,): (Vec<String>,) = guest.call(DESCRIBE, "java-classes", ()).await?;
                 let is_class =
-                    |it: &String| it.len() <= 255 && it.chars().all(|it| it.is_alphanumeric() || "._$".contains(it));
+                    |it: &String| it.len() <= 255 && it.chars().all(|it| it.is_alphanumeric() || "._$:".contains(it));
                 if classes.len() > MAX_CLASSES || !classes.iter().all(is_class) {
                     return Ok(Err(Failure::fatal(format!(
                         "it must declare at most {MAX_CLASSES} valid Java classes"
