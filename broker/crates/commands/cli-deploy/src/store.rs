@@ -6,9 +6,10 @@ use clap::Args;
 use millrace_api::{ErrorKind, PluginInfo, RefusalsAnswer};
 use millrace_cli_base::client::{Client, Connection};
 use millrace_cli_base::error::CliError;
-use millrace_cli_base::output::{Output, or_dash, printable};
+use millrace_cli_base::output::{Output, joined, or_dash, printable};
 use millrace_cli_base::progress::compiling;
 use millrace_cli_base::steps::with_internal_topics;
+use millrace_config::builtin::OPTIONAL;
 use millrace_config::units::{show_age, show_bytes};
 use millrace_files::component::read_component;
 use millrace_files::oci::OciReference;
@@ -215,11 +216,17 @@ pub fn plugins(connection: &Connection, output: &mut Output) -> Result<(), CliEr
     if connection.json {
         return output.json(&plugins);
     }
+    let absent = OPTIONAL.into_iter().filter(|name| plugins.iter().all(|plugin| plugin.name != *name));
+    let absent = joined(absent, ", ");
     let row = |plugin: PluginInfo| {
         let hash = plugin.hash.chars().take(12).collect();
         vec![plugin.name, plugin.version, show_bytes(plugin.size), hash, or_dash(plugin.topics.join(", "))]
     };
     output.table(&["plugin", "version", "size", "content", "topics"], plugins.into_iter().map(row));
+    if !absent.is_empty() {
+        output.note(format_args!("available, but not installed: {absent}"));
+        output.note("add one with this command in Millrace's repository: plugins/optional/add NAME");
+    }
     Ok(())
 }
 
