@@ -96,7 +96,7 @@ impl EventWriter {
         if self.has_tombstones && !self.key.is_empty() {
             self.outbox.push(
                 table,
-                SourceRecord { key: Some(&self.key), ..SourceRecord::default() },
+                SourceRecord { key: Some(&self.key), headers, ..SourceRecord::default() },
                 misfit_of_key,
                 polled,
             );

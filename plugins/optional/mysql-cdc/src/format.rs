@@ -48,7 +48,9 @@ impl Part {
         let of_column = |ColumnFormat { column, concealment, .. }: &ColumnFormat| {
             let schema =
                 if concealment.is_some() { logical("string", "") } else { schema::of_type(&column.of, self.modes) };
-            field(schema, &column.name, column.is_nullable, None)
+            // Debezium's geometries are always optional.
+            let is_optional = column.is_nullable || matches!(column.of, ColumnType::Geometry);
+            field(schema, &column.name, is_optional, None)
         };
         self.columns.iter().map(of_column).collect()
     }

@@ -3,7 +3,7 @@
 use crate::Capture;
 use crate::config::SnapshotMode;
 use crate::gtid::Gtid;
-use crate::progress::{TableOffset, TableState};
+use crate::progress::{Successor, TableOffset, TableState};
 use crate::statement::{Alteration, Drift};
 use crate::table::{Table, TableName};
 use millrace::Level;
@@ -49,7 +49,8 @@ impl Capture {
     pub fn create_table(&mut self, name: &TableName, may_exist: bool) {
         if let Some(offset) = self.original_of(name).and_then(|original| self.progress.edit(&original)) {
             if is_successor(name) {
-                offset.successor = (!may_exist).then_some(Drift::None);
+                offset.successor =
+                    (!may_exist).then_some(Successor { drift: Drift::None, is_mirror: name.table.ends_with("_gho") });
             }
         } else if self.captures(name) {
             // The table is empty now, so the binlog has all its rows.
@@ -60,6 +61,12 @@ impl Capture {
             if self.progress.table(name).is_some_and(|offset| offset.is_gone) {
                 self.table_appears(name, Drift::Rows, "it has been created again");
             }
+        }
+    }
+
+    pub fn mirror_table(&mut self, name: &TableName) {
+        if let Some(successor) = self.progress.edit(name).and_then(|offset| offset.successor.as_mut()) {
+            successor.is_mirror = true;
         }
     }
 
@@ -79,8 +86,9 @@ impl Capture {
         self.drop_table(from);
         self.catalog.ignored.remove(to);
         if self.captures(to) {
-            match self.progress.edit(to).and_then(|offset| offset.successor.take()).filter(|_| is_online_change) {
-                Some(drift) => self.table_appears(to, drift, "an online tool has altered it"),
+            let successor = self.progress.edit(to).and_then(|offset| offset.successor.take());
+            match successor.filter(|it| is_online_change && it.is_mirror) {
+                Some(Successor { drift, .. }) => self.table_appears(to, drift, "an online tool has altered it"),
                 None => self.table_appears(to, Drift::Rows, &format!("{from} has taken its place")),
             }
         }
@@ -104,7 +112,9 @@ impl Capture {
         }
         // The tool copies the rows with `INSERT IGNORE`, which loses those that a new unique index refuses.
         let drift = if alteration.adds_unique_index { Drift::Rows } else { drift };
-        offset.successor = offset.successor.map(|earlier| earlier.max(drift));
+        if let Some(successor) = &mut offset.successor {
+            successor.drift = successor.drift.max(drift);
+        }
     }
 
     fn table_appears(&mut self, name: &TableName, drift: Drift, cause: &str) {

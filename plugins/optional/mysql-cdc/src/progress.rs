@@ -67,9 +67,17 @@ pub struct TableOffset {
     /// The dropped columns of which a copy can still have values.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub dropped_columns: BTreeSet<String>,
-    /// If an online tool has created a new version of the table: how that differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub successor: Option<Drift>,
+    pub successor: Option<Successor>,
+}
+
+/// The new version of a table that an online tool has created.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Successor {
+    /// How it differs from the table.
+    pub drift: Drift,
+    /// Whether a tool is known to give it all rows. Anybody can name a table `_NAME_new`, and fill it with others.
+    pub is_mirror: bool,
 }
 
 pub struct Progress {

@@ -33,7 +33,8 @@ pub fn of_type(of: &ColumnType, modes: Modes) -> Value {
     let is_connect = modes.time == TimeMode::Connect;
     match *of {
         ColumnType::Integer { bytes, is_unsigned } => match (bytes, is_unsigned) {
-            (1, _) | (2, false) => plain("int16"),
+            (1, false) => plain("int8"),
+            (1, true) | (2, false) => plain("int16"),
             (2 | 3, _) | (4, false) => plain("int32"),
             (8, true) if modes.unsigned == UnsignedMode::Precise => decimal(20, 0),
             _ => plain("int64"),

@@ -38,6 +38,8 @@ pub enum Effect {
     XaRollback(String),
     Create(TableName),
     CreateIfMissing(TableName),
+    /// A trigger with which pt-online-schema-change repeats the changes of this table in its successor.
+    Mirror(TableName),
     Drop(TableName),
     DropDatabase(String),
     Truncate(TableName),
@@ -123,6 +125,11 @@ impl Context<'_> {
             let may_exist = cursor.skip("IF NOT EXISTS");
             let table = self.table(&mut cursor)?;
             effects.push(if may_exist { Effect::CreateIfMissing(table) } else { Effect::Create(table) });
+        } else if cursor.seek("TRIGGER") {
+            let is_of_percona = self.table(&mut cursor).is_some_and(|trigger| trigger.table.starts_with("pt_osc_"));
+            if is_of_percona && cursor.seek("ON") {
+                effects.extend(self.table(&mut cursor).map(Effect::Mirror));
+            }
         }
         Some(effects)
     }

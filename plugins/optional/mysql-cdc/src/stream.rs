@@ -212,6 +212,7 @@ fn apply(
         Effect::XaRollback(xid) => conclude(&xid, false, capture)?,
         Effect::Create(name) => capture.create_table(&name, false),
         Effect::CreateIfMissing(name) => capture.create_table(&name, true),
+        Effect::Mirror(name) => capture.mirror_table(&name),
         Effect::Drop(name) => capture.drop_table(&name),
         Effect::DropDatabase(db) => {
             let names = capture.progress.names().into_iter().chain(capture.sought.clone());

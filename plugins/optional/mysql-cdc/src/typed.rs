@@ -75,9 +75,10 @@ impl Modes {
 
     /// Without a schema, the mode `precise` gives what Kafka's `JsonConverter` writes: the bytes of the number without its point.
     fn write_precise(self, digits: &str, json: &mut Vec<u8>) {
-        match self.decimal {
-            Some(DecimalMode::Precise) if !self.has_schema => write_base64(&twos_complement(digits), json),
-            _ => write_string(digits.as_bytes(), json),
+        if self.has_schema {
+            write_string(digits.as_bytes(), json)
+        } else {
+            write_base64(&twos_complement(digits), json)
         }
     }
 
@@ -91,7 +92,8 @@ impl Modes {
             }
             ColumnType::Timestamp { decimals } => {
                 let date = chrono::DateTime::from_timestamp_micros(micros).unwrap_or_default().date_naive();
-                let length = "00:00:00".len() + if decimals == 0 { 0 } else { 1 + decimals };
+                // As in Debezium, the replacement for the zero date has no decimals.
+                let length = "00:00:00".len() + if decimals == 0 || micros == 0 { 0 } else { 1 + decimals };
                 write_string(format!("{date}T{:.length$}Z", clock(micros.rem_euclid(DAY))).as_bytes(), json);
             }
             ColumnType::Time | ColumnType::DateTime { decimals: 4.. } if !is_connect => write_json(&micros, json),

@@ -1,5 +1,6 @@
 """What the tests of mysql-cdc share: a database with its connector, and the copies that its events give."""
 
+import contextlib
 import itertools
 import json
 
@@ -66,6 +67,16 @@ class Shop:
 
     def resume(self):
         self.broker.request("PUT", f"/connectors/{self.name}/resume")
+
+    @contextlib.contextmanager
+    def compression(self):
+        """Lets the server compress what its own session does."""
+        setting = "GLOBAL log_bin_compress" if self.server.is_mariadb else "SESSION binlog_transaction_compression"
+        self.sql(f"SET {setting} = ON /*M! , GLOBAL log_bin_compress_min_len = 10 */")
+        try:
+            yield
+        finally:
+            self.sql(f"SET {setting} = OFF")
 
     def failure(self):
         return self.broker.await_state(self.name, "FAILED")["trace"]

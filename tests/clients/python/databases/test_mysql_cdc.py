@@ -1,6 +1,9 @@
 """mysql-cdc with one server: events, settings, migrations, and what the binlog lacks."""
 
+import uuid
+
 import pytest
+
 from harness.web import Refused
 
 from .broker import decoded
@@ -83,6 +86,8 @@ def test_no_data_sends_only_changes(shop):
         ("ALTER TABLE t PARTITION BY HASH (id) PARTITIONS 2; ALTER TABLE t TRUNCATE PARTITION p1", "tr"),
         ("DROP TABLE t; CREATE TABLE t (id int PRIMARY KEY)", "t"),
         ("CREATE TABLE IF NOT EXISTS t (id int); CREATE TEMPORARY TABLE t (a int); DROP TABLE t", ""),
+        ("CREATE TABLE _t_new LIKE t; RENAME TABLE t TO _t_old, _t_new TO t", "t"),
+        ("CREATE TABLE _t_gho LIKE t; INSERT INTO _t_gho SELECT * FROM t; RENAME TABLE t TO _t_del, _t_gho TO t", ""),
         ("CREATE TABLE `a-b` LIKE t; INSERT INTO `a-b` VALUES (7, ''); RENAME TABLE t TO u, `a-b` TO t", "tr"),
     ],
 )
@@ -115,13 +120,9 @@ def test_pt_online_schema_change_keeps_the_topic_of_its_table(orders, change, op
 
 
 def test_compressed_transactions_are_unpacked(orders):
-    setting = "GLOBAL log_bin_compress" if orders.server.is_mariadb else "SESSION binlog_transaction_compression"
-    orders.sql(f"SET {setting} = ON /*M! , GLOBAL log_bin_compress_min_len = 10 */")
-    try:
+    with orders.compression():
         orders.sql(f"INSERT INTO t SELECT n + 2, repeat('ä', 20) FROM {numbers(5000)}; UPDATE t SET note = id")
         orders.sql(f"DELETE FROM t WHERE id > 100; ALTER TABLE t ADD n int DEFAULT 1 COMMENT '{'x' * 300}'")
-    finally:
-        orders.sql(f"SET {setting} = OFF")
     orders.check_copy("t")
     file = orders.events("t")[2]["source"]["file"]
     kinds = {it[2] for it in orders.sql(f"SHOW BINLOG EVENTS IN '{file}'")}
@@ -151,6 +152,7 @@ XA = "XA START 'x'; DELETE FROM t WHERE id = 1; XA END 'x';"
         (XA + "XA PREPARE 'x'; XA COMMIT 'x'", "d-"),
         (XA + "XA PREPARE 'x'; XA ROLLBACK 'x'", "d-trr"),
         ("BEGIN; DELETE FROM t WHERE id = 1; SAVEPOINT s; DELETE FROM t; ROLLBACK TO s; COMMIT", "d-"),
+        ("SET sql_log_bin = 0; ALTER TABLE t ADD n int FIRST; SET sql_log_bin = 1; UPDATE t SET n = 1", "uu"),
         ("SET binlog_format = STATEMENT; UPDATE t SET note = 'x'", "trr"),
         ("SET binlog_row_image = MINIMAL; UPDATE t SET note = 'x'", "trr"),
     ],
@@ -240,3 +242,30 @@ def test_two_tables_cannot_share_a_topic(shop):
     shop.sql("CREATE TABLE `ä` (id int); CREATE TABLE `ö` (id int)")
     shop.deploy()
     assert "would share the topic" in shop.failure()
+
+
+def test_a_change_that_is_rolled_back_beside_one_to_myisam_is_in_no_copy(orders):
+    if not orders.server.is_mariadb:
+        pytest.skip("with GTIDs, MySQL refuses such a transaction")
+    orders.sql("CREATE TABLE u (n int) ENGINE = MyISAM; BEGIN; DELETE FROM t WHERE id = 1; SAVEPOINT s")
+    orders.sql("DELETE FROM t; INSERT INTO u VALUES (1); ROLLBACK TO s; COMMIT")
+    orders.settle()
+    orders.check_copy("t")
+
+
+@pytest.mark.parametrize("right", ["LOCK TABLES", "RELOAD"])
+def test_a_busy_mysql_is_locked_for_a_moment_if_that_is_allowed(shop, right):
+    if shop.server.is_mariadb:
+        pytest.skip("MariaDB needs no lock")
+    shop.sql(f"CREATE USER {shop.name} IDENTIFIED BY '{PASSWORD}'")
+    shop.sql(f"GRANT SELECT, {right}, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {shop.name}")
+    shop.sql("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)")
+    # The certificate that the server has made for itself is checked.
+    settings = {"database.user": shop.name, "database.ssl.truststore": (shop.server.data / "ca.pem").read_text()}
+    with shop.server.connect() as session:
+        # A session that owns a GTID looks like one that commits.
+        run(session, f"SET gtid_next = '{uuid.uuid4()}:1'")
+        shop.deploy(settings | {"snapshot.locking.mode": "none"})
+        assert "a moment without commits" in shop.broker.await_state(shop.name, "RESTARTING")["trace"]
+        shop.deploy(settings)
+        shop.check_copy("t")

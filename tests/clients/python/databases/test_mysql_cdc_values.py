@@ -99,7 +99,9 @@ def test_each_type_has_the_value_of_debezium(shop):
     shop.sql(insert(1))
     shop.deploy()
     shop.settle()
-    shop.sql(f"{insert(2)}; DELETE FROM t WHERE id = 1")
+    shop.sql(insert(2))
+    with shop.compression():
+        shop.sql("DELETE FROM t WHERE id = 1")
     shop.settle()
     read, created, deleted = shop.events("t")
     assert read["after"] == {"id": 1, **expected, "twice": 2}
