@@ -88,7 +88,7 @@ class MySqlDatabase:
 @pytest.fixture(scope="module", params=["postgres", *KINDS])
 def database(processes, request):
     if request.param == "postgres":
-        with postgres(processes) as server:
+        with postgres(processes, "--max_prepared_transactions=1") as server:
             yield PostgresDatabase(server)
     else:
         with MySql(processes, request.param) as server:
@@ -165,13 +165,15 @@ def test_a_statement_that_waits_for_a_lock_is_not_skipped(broker, database):
 
 
 def test_a_prepared_transaction_is_awaited_after_its_session_has_ended(broker, database):
-    only_for(database, is_postgres=False)
     table = create(database)
-    database.sql(f"XA START 'x'; INSERT INTO {table} (n) VALUES (1); XA END 'x'; XA PREPARE 'x'")
+    form = (
+        "BEGIN; {}; PREPARE TRANSACTION 'x'" if database.is_postgres else "XA START 'x'; {}; XA END 'x'; XA PREPARE 'x'"
+    )
+    database.sql(form.format(f"INSERT INTO {table} (n) VALUES (1)"))
     database.sql(f"INSERT INTO {table} (n) VALUES (2)")
     topic = deploy(broker, database, table, "incrementing")
     await_problem(broker, table, "new rows wait for")
-    database.sql("XA COMMIT 'x'")
+    database.sql("COMMIT PREPARED 'x'" if database.is_postgres else "XA COMMIT 'x'")
     assert numbers(broker, topic, 2) == [1, 2]
 
 

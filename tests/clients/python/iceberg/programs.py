@@ -80,7 +80,7 @@ class Postgres:
 
 
 @contextmanager
-def postgres(processes: Processes) -> Iterator[Postgres]:
+def postgres(processes: Processes, *settings: str) -> Iterator[Postgres]:
     """Runs Debian's PostgreSQL. It refuses to run as root, and its own account may be unable to enter TMPDIR."""
     programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb")).parent
     server = Postgres(programs, str(free_port()))
@@ -93,6 +93,6 @@ def postgres(processes: Processes) -> Iterator[Postgres]:
         initdb = [str(programs / "initdb"), "-U", "postgres", "-E", "UTF8", "-A", "trust", "--locale=C", "--no-sync"]
         processes.run("initdb", initdb, **options)
         command = [str(programs / "postgres"), "-h", HOST, "-p", server.port, "-k", "", "-F", "--wal_level=logical"]
-        with processes.start("postgres", command, end_signal=signal.SIGQUIT, **options):
+        with processes.start("postgres", [*command, *settings], end_signal=signal.SIGQUIT, **options):
             until("PostgreSQL", lambda: subprocess.call(server.client("pg_isready", "-q")) == 0)
             yield server
