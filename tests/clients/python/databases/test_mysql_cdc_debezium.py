@@ -3,10 +3,10 @@
 import json
 import os
 import random
-import re
 import struct
 import subprocess
 from collections import Counter
+from datetime import datetime
 from pathlib import Path
 
 import pytest
@@ -114,8 +114,9 @@ def judge(path, of, operation, ours, theirs):
         return None
     if operation == "t" and path in ("source.row", "source.ts_us", "source.ts_ns"):
         return "a truncation had another row, or a finer time"
-    if of.startswith("timestamp") and operation == "r" and re.sub(r"\.0+Z", "Z", ours) == theirs:
-        return "a whole second had no decimals in Debezium's snapshot"
+    is_read_time = of.startswith("timestamp") and operation == "r"
+    if is_read_time and datetime.fromisoformat(ours) == datetime.fromisoformat(theirs):
+        return "a TIMESTAMP lacked its last zeros in Debezium's snapshot"
     if of == "geometry" and ours | {"extensions": None} == theirs:
         return "a geometry lacked its empty extensions"
     if of == "json" and json.loads(ours) == json.loads(theirs):
