@@ -16,13 +16,17 @@ use std::rc::Rc;
 pub struct Probe {
     /// The offset after the records of the partition's first call.
     end: i64,
-    /// The maximum number of offsets of the next block.
+    /// The last offset of a refused block whose cause is not found yet.
+    refused_through: Option<i64>,
+    /// The maximum number of offsets of a block while none is refused.
     window: usize,
+    /// The number of offsets that were inserted after the last refused record.
+    streak: usize,
 }
 
 impl Probe {
     pub const fn new(end: i64) -> Self {
-        Self { end, window: usize::MAX }
+        Self { end, refused_through: None, window: usize::MAX, streak: 0 }
     }
 
     pub const fn covers(&self, offset: i64) -> bool {
@@ -42,21 +46,26 @@ impl Probe {
         let first_rejected = rows.rejected.first().map_or(i64::MAX, |(position, _)| offsets[*position]);
         let mut candidates: Vec<_> = offsets[..rows.taken].iter().copied().filter(|it| *it < first_rejected).collect();
         candidates.dedup();
+        self.refused_through.take_if(|through| *through < offsets[0]);
         loop {
-            candidates.truncate(self.window);
+            let suspects = self.refused_through.map(|through| candidates.partition_point(|offset| *offset <= through));
+            candidates.truncate(suspects.map_or(self.window, |suspects| (suspects / 2).max(1)));
             let Some(&last) = candidates.last() else { return Ok(0) };
             let count = offsets.partition_point(|offset| *offset <= last);
             writer.add(partition, offsets[0]..last + 1, (table, rows))?;
             match writer.insert_all() {
                 Ok(()) => {
-                    self.window = self.window.saturating_mul(2);
+                    self.streak += candidates.len();
+                    self.window = self.window.max(2 * self.streak);
                     return Ok(count);
                 }
                 Err(Failure::Refused(reason)) if candidates.len() == 1 => {
+                    // The next such record is probably about as far away.
+                    self.window = 2 * std::mem::take(&mut self.streak) + 1;
                     rows.rejected.splice(..0, (0..count).map(|position| (position, Rejection::new(&reason))));
                     return Ok(0);
                 }
-                Err(Failure::Refused(_)) => self.window = candidates.len() / 2,
+                Err(Failure::Refused(_)) => self.refused_through = Some(last),
                 Err(Failure::Other(error)) => return Err(error),
             }
         }

@@ -5,6 +5,7 @@ import contextlib
 import random
 import ssl
 import subprocess
+import sys
 import threading
 import time
 import uuid
@@ -126,6 +127,11 @@ class Gateway(ThreadingHTTPServer):
     def __exit__(self, *_):
         self.shutdown()
         self.server_close()
+
+    def handle_error(self, *arguments):
+        # A task that ends resets its connections.
+        if not isinstance(sys.exception(), ConnectionError):
+            super().handle_error(*arguments)
 
     def forward(self, request):
         headers = {name: value for name, value in request.headers.items() if name != "content-length"}
