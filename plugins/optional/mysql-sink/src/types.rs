@@ -116,9 +116,15 @@ mod tests {
             ("decimal(5,2)", "999.990", None),
             ("decimal(5,2)", "1000.125", marked("decimal(7,3)")),
             ("decimal(5,2)", "1e-31", Some(Type::Text)),
-            ("bigint", "007", Some(Type::Text)),
         ] {
             assert_eq!(Type::wider(&Column::new("c", full_type), text, false), expected, "{text} for {full_type}");
+        }
+    }
+
+    #[test]
+    fn a_string_that_a_number_would_change_needs_a_text() {
+        for text in ["007", "12e4", "+1", ""] {
+            assert_eq!(Type::wider(&Column::new("c", "bigint"), text, true), Some(Type::Text), "{text}");
         }
     }
 }
