@@ -51,7 +51,15 @@ struct MysqlSink {
 impl Sink for MysqlSink {
     type Config = Config;
     const FIELDS: &[Field] = config::FIELDS;
-    const JAVA_CLASSES: &[&str] = table_records::jdbc::CLASSES;
+    // Without the kind of their URL, these classes are those of postgres-sink.
+    const JAVA_CLASSES: &[&str] = &[
+        "io.aiven.connect.jdbc.JdbcSinkConnector:mariadb",
+        "io.aiven.connect.jdbc.JdbcSinkConnector:mysql",
+        "io.confluent.connect.jdbc.JdbcSinkConnector:mariadb",
+        "io.confluent.connect.jdbc.JdbcSinkConnector:mysql",
+        "io.debezium.connector.jdbc.JdbcSinkConnector:mariadb",
+        "io.debezium.connector.jdbc.JdbcSinkConnector:mysql",
+    ];
 
     fn translate(config: &mut Translation) {
         jdbc::translate(config);

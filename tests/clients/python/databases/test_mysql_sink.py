@@ -98,6 +98,13 @@ def test_rows_are_created_replaced_and_deleted_in_order(broker, server):
     assert server.value("SELECT next_offset FROM millrace_offsets WHERE connector = %s", [table]) == len(records)
 
 
+def test_a_config_of_the_java_connector_finds_this_plugin_by_its_url(broker, server):
+    java = {"connector.class": "io.confluent.connect.jdbc.JdbcSinkConnector", "insert.mode": "upsert"}
+    java |= {"pk.mode": "record_value", "pk.fields": "id"}
+    table, _ = write(broker, server, "id int PRIMARY KEY, n int", values({"id": 1, "n": 1}, {"id": 1, "n": 2}), java)
+    assert rows(server, table) == [(1, 2)]
+
+
 def test_an_upsert_changes_only_the_row_with_exactly_its_key(broker, server):
     """Report 575: another unique index makes the Java connector overwrite a different row."""
     records = values(
