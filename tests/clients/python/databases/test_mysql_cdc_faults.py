@@ -137,7 +137,7 @@ def test_iceberg_follows_migrations(shop):
     shop.deploy(AVRO)
     lake = deploy_lake(shop)
     steps = ["DO 1", "ALTER TABLE t ADD n int DEFAULT 5 FIRST", "ALTER TABLE t RENAME COLUMN n TO m"]
-    steps += ["DO sleep(1); ALTER TABLE t DROP old, ADD young int; INSERT INTO t (id) VALUES (2)"]
+    steps += ["ALTER TABLE t DROP old, ADD young int; INSERT INTO t (id) VALUES (2)"]
     for statements in [*steps, "TRUNCATE t; INSERT INTO t (id) VALUES (3)"]:
         shop.sql(statements)
         await_lake(shop, lake, "t")
