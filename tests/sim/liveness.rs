@@ -147,7 +147,12 @@ impl World {
 
     /// Requires that every partition, client and plugin advances from where it is now.
     pub fn round(&mut self, lanes: &mut [Lane]) -> Outcome<()> {
-        let (mut goals, began_ms) = (Goal::all(self), self.time.ms());
+        self.reach(lanes, Goal::all(self))
+    }
+
+    /// Requires that these goals are reached within the bound.
+    pub fn reach(&mut self, lanes: &mut [Lane], mut goals: Vec<Goal>) -> Outcome<()> {
+        let began_ms = self.time.ms();
         self.within_bound(lanes, |world| {
             let situation = Situation::of(world);
             goals.retain(|goal| situation.is_open(goal));

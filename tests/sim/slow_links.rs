@@ -8,9 +8,11 @@
 //! With odd seeds the links are slow from the start. With even ones they become slow when the cluster serves.
 
 use crate::client::Outcome;
+use crate::goals::{Goal, Situation};
 use crate::network::Cut;
 use crate::node::{Server, index_of};
 use crate::world::World;
+use millrace_problems::Code;
 use millrace_storage::io::Disk;
 
 /// The time within which a controller must be elected.
@@ -19,6 +21,9 @@ const ELECTION_MS: u64 = 15_000;
 const START_MS: u64 = 120_000;
 /// The time for which the controller must stay. The nodes replace the connections of their probes in it.
 const STEADY_MS: u64 = 16_000;
+/// The round trips within which the plugins must advance, after everything else has. A transaction takes 12. A plugin with a
+/// table can be in one, then wait for two of the plugin that fills the table, then read that, and then needs its own.
+const PLUGIN_ROUND_TRIPS: u64 = 60;
 
 impl World {
     /// Runs the phases. Afterwards the links are fast again, and all nodes run.
@@ -43,7 +48,7 @@ impl World {
                 return Err(format!("at {} ms a running broker is fenced", self.time.ms()));
             }
         }
-        self.round(&mut [])?;
+        self.slow_round(round_trip_ms, true)?;
         if self.controller() != Some((controller, term)) {
             return Err(format!("the controller of term {term} was replaced without a fault"));
         }
@@ -61,7 +66,7 @@ impl World {
         }
         self.outsiders = vec![controller];
         self.await_election(|world| world.controller().is_some_and(|(_, newest)| newest > term))?;
-        self.round(&mut [])?;
+        self.slow_round(round_trip_ms, false)?;
 
         self.outsiders.clear();
         self.set_round_trip(0);
@@ -70,6 +75,32 @@ impl World {
             self.servers[controller].start();
         }
         Ok(())
+    }
+
+    /// Like [`Self::round`], with more time for the plugins. While the cluster `is_steady`, none may be listed as stopped or held.
+    fn slow_round(&mut self, round_trip_ms: u64, is_steady: bool) -> Outcome<()> {
+        let (mut plugins, others): (Vec<_>, _) =
+            Goal::all(self).into_iter().partition(|goal| matches!(goal, Goal::Plugin { .. }));
+        self.reach(&mut [], others)?;
+        let began_ms = self.time.ms();
+        loop {
+            let mut listed = self.servers.iter().flat_map(|it| it.console.problems().unwrap_or_default());
+            let is_standstill = |code: &str| [Code::PluginHalted, Code::TableHeld].iter().any(|it| it.name() == code);
+            if let Some(problem) = listed.find(|it| is_steady && is_standstill(&it.code)) {
+                return Err(format!("without a fault, {} is listed: {}", problem.subject, problem.cause));
+            }
+            let situation = Situation::of(self);
+            plugins.retain(|goal| situation.is_open(goal));
+            let waited_ms = self.time.ms() - began_ms;
+            if plugins.is_empty() {
+                self.note(format!("the plugins have advanced {waited_ms} ms later"));
+                return Ok(());
+            }
+            if waited_ms > PLUGIN_ROUND_TRIPS * round_trip_ms {
+                return Err(format!("{waited_ms} ms later, {}", situation.describe(&plugins)));
+            }
+            self.wait(&mut [], 100)?;
+        }
     }
 
     fn has_fenced_broker(&self) -> bool {

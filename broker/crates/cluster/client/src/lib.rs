@@ -63,6 +63,7 @@ use millrace_protocol::messages::{GroupId, TopicName};
 use millrace_protocol::{Request, StrBytes};
 use node::NodeTransport;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A client of one cluster. Clones share their connections.
 #[derive(Clone, derive_more::Debug)]
@@ -106,6 +107,14 @@ impl Client {
     /// Returns true if it was made by [`Self::over_http`].
     pub fn is_over_http(&self) -> bool {
         matches!(&self.0, Transport::Bootstrap(cluster) if cluster.http.is_some())
+    }
+
+    /// Returns a limit that is made for a fast network, with the time for a few requests between the nodes on this one.
+    fn stretch(&self, limit: Duration) -> Duration {
+        match &self.0 {
+            Transport::Node(node) => node.local.stretch(limit),
+            Transport::Bootstrap(_) => limit,
+        }
     }
 
     /// Sends a request in the newest common version, and returns the response without looking at its error codes.

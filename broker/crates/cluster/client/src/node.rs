@@ -13,7 +13,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The timeout of a request. Its outcome is unknown after that.
+/// The timeout of a request on a fast network. Its outcome is unknown after that.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The node in whose process a client runs.
@@ -26,6 +26,9 @@ pub trait LocalBroker: Send + Sync + fmt::Debug {
 
     /// Returns the address at which another node serves nodes.
     fn address_of(&self, node: NodeId) -> Option<String>;
+
+    /// Returns a limit that is made for a fast network, with the time for a few requests to other nodes on this one.
+    fn stretch(&self, limit: Duration) -> Duration;
 
     /// Returns the coordinator of a group or a transactional id, or why there is none.
     fn coordinator<'a>(&'a self, kind: CoordinatorKind, key: &'a str) -> BoxFuture<'a, Result<NodeId, String>>;
@@ -63,19 +66,21 @@ impl NodeTransport {
 
     async fn to_node(&self, node: NodeId, request: &dyn AnyRequest) -> Result<RawResponse, TransportError> {
         let address = self.local.address_of(node).ok_or(TransportError::NoAddress)?;
+        let limit = self.local.stretch(TIMEOUT);
         let Some(client) = self.caller.client() else {
-            return Ok(self.peers.exchange((node, &address), request, TIMEOUT).await?);
+            return Ok(self.peers.exchange((node, &address), request, limit).await?);
         };
         let too_large = || TransportError::Local("the principal and the groups of the caller are too long".to_owned());
         let request = Forwarded { request, client_id: client.forwarding_id().ok_or_else(too_large)? };
-        Ok(self.peers.exchange((node, &address), &request, TIMEOUT).await?)
+        Ok(self.peers.exchange((node, &address), &request, limit).await?)
     }
 
     async fn in_process(&self, request: &dyn AnyRequest) -> Result<RawResponse, TransportError> {
         let version = request.versions().ok_or(PeerError::Version { key: request.key() })?.max;
         let mut frame = request.frame(version, 0, "millrace").map_err(PeerError::from)?;
         frame.advance(SIZE_LEN);
-        let answer = tokio::time::timeout(TIMEOUT, self.local.answer(&self.caller, frame.freeze())).await;
+        let answer = self.local.answer(&self.caller, frame.freeze());
+        let answer = tokio::time::timeout(self.local.stretch(TIMEOUT), answer).await;
         let frame = answer.map_err(|_| TransportError::Timeout)?.map_err(TransportError::Local)?;
         Ok(RawResponse { frame, version, correlation: 0 })
     }

@@ -18,13 +18,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The time after which the coordinator aborts a transaction whose producer has gone and has no successor.
-const TRANSACTION_TIMEOUT_MS: i32 = 30_000;
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The coordinator first has to end the transaction of the earlier producer.
 const WHILE_CONCURRENT: Retry<ClientError> = Retry {
     first_pause: Duration::from_millis(5),
     is_retriable: |error| error.code() == Some(ErrorCode::ConcurrentTransactions),
     ..Retry::within(Duration::from_secs(2))
 };
+
+/// Returns the timeout of transactions. One has many requests in a row, so it gets [`TRANSACTION_TIMEOUT`] once more for each whole
+/// second that the network adds to a request.
+fn transaction_timeout_ms(client: &Client) -> i32 {
+    let added_seconds = client.stretch(Duration::ZERO).as_secs();
+    let seconds = TRANSACTION_TIMEOUT.as_secs() * (1 + added_seconds);
+    i32::try_from(seconds * 1000).unwrap_or(i32::MAX)
+}
 
 /// A producer. After an error of a transactional one, the caller must create another, which aborts the open transaction.
 #[derive(Debug)]
@@ -82,14 +90,14 @@ impl Producer {
     pub fn transactional<'a>(client: &'a Client, id: &'a str) -> BoxFuture<'a, Result<Self, ClientError>> {
         Box::pin(async move {
             let coordinator = client.coordinator(CoordinatorKind::Transaction, id).await?;
-            WHILE_CONCURRENT.run(|| Self::init(client, coordinator, Some(id), Acks::ALL)).await
+            client.retry(&WHILE_CONCURRENT, || Self::init(client, coordinator, Some(id), Acks::ALL)).await
         })
     }
 
     async fn init(client: &Client, to: Destination, id: Option<&str>, acks: Acks) -> Result<Self, ClientError> {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(id.map(|id| TransactionalId(text(id))))
-            .with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS)
+            .with_transaction_timeout_ms(transaction_timeout_ms(client))
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
         let answer = client.ask(to, &request).await?;
@@ -210,7 +218,7 @@ impl Producer {
                 let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
                 partitions.try_for_each(|partition| check("TxnOffsetCommit", partition.error_code))
             };
-            self.retry.run(attempt).await
+            self.client.retry(&self.retry, attempt).await
         })
     }
 
@@ -248,7 +256,7 @@ impl Producer {
             let answer = self.client.ask(coordinator, &request).await?;
             check("EndTxn", answer.error_code).map(|()| answer)
         };
-        let answer = self.retry.run(attempt).await?;
+        let answer = self.client.retry(&self.retry, attempt).await?;
         // Every transaction has an epoch of its own, in which the sequence numbers begin again.
         (self.id, self.epoch) = (ProducerId::new(answer.producer_id.0), ProducerEpoch::new(answer.producer_epoch));
         self.sequences.clear();

@@ -187,7 +187,7 @@ impl Client {
         }
     }
 
-    /// Like [`Retry::run`]. After an error, the leaders are looked up again.
+    /// Like [`Retry::run`]. After an error, the leaders are looked up again. Between nodes, the limit grows with the round trip.
     pub async fn retry<T, F>(
         &self,
         retry: &Retry<ClientError>,
@@ -196,6 +196,8 @@ impl Client {
     where
         F: Future<Output = Result<T, ClientError>>,
     {
+        let limit = if retry.limit.is_zero() { retry.limit } else { self.stretch(retry.limit) };
+        let retry = Retry { limit, ..*retry };
         retry.run(|| futures::TryFutureExt::inspect_err(attempt(), |_| self.forget_leaders())).await
     }
 

@@ -154,10 +154,11 @@ impl TxnCoordinator {
         if coordinator != node.node {
             let new = || Arc::new(Semaphore::new(MOST_ADMISSIONS));
             let turns = Arc::clone(lock(&self.0.admissions).entry(coordinator).or_insert_with(new));
-            let turn = tokio::time::timeout(ADMISSION_TIMEOUT, turns.acquire()).await;
+            let limit = node.cluster.stretch(ADMISSION_TIMEOUT);
+            let turn = tokio::time::timeout(limit, turns.acquire()).await;
             let _turn = turn.map_err(|_| TxnError::NotAvailable)?;
             let wire = admission::request(&request, adds);
-            let response = nodes::ask(&node.cluster, coordinator, &wire, ADMISSION_TIMEOUT).await.map_err(|error| {
+            let response = nodes::ask(&node.cluster, coordinator, &wire, limit).await.map_err(|error| {
                 tracing::warn!(transactional_id = ?request.id, %coordinator, error, "a transaction could not be verified");
                 TxnError::NotAvailable
             })?;

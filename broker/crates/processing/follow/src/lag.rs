@@ -5,6 +5,7 @@
 //! The offset is watched from outside, so a task that waits without an error is noticed, too.
 
 use crate::error::FollowError;
+use crate::portion::time_on_network;
 use crate::task::Task;
 use millrace_metadata::StepInput;
 use millrace_metrics::PartitionLag;
@@ -152,8 +153,8 @@ impl LagWatch {
     fn report_without_backlog(&self, seen: &Seen, end: Offset) {
         let topic = &self.task.keys.main.topic;
         let partition = self.task.at.partition;
-        let is_blocked =
-            !self.task.control.paused && seen.open.is_some_and(|(_, since)| since.elapsed() >= STANDSTILL.1);
+        let patience = STANDSTILL.1 + time_on_network(self.task.io.cluster.round_trip());
+        let is_blocked = !self.task.control.paused && seen.open.is_some_and(|(_, since)| since.elapsed() >= patience);
         match &seen.failure {
             Some((error, _)) => self
                 .halted
@@ -184,9 +185,11 @@ impl LagWatch {
         let of = if **input == *topic { String::new() } else { format!(" of {input}") };
         let place =
             format!("the plugin is stopped at offset {offset} of partition {partition}{of}, whose end offset is {end}");
+        // Before its own transaction, a task can wait for two of the plugin that fills its table.
+        let patience = STANDSTILL.1 + 3 * time_on_network(self.task.io.cluster.round_trip());
         match &seen.reason {
             Some(reason) => self.halted.report(format!("{place}: {reason}"), self.remedy(reason)),
-            None if stood >= STANDSTILL.1 => self.halted.report(
+            None if stood >= patience => self.halted.report(
                 self.task.io.cluster.disks().explain(&format!(
                     "{place}. The plugin has reported no error, so it is waiting for its state to load, for an \
                      output topic, for its table, for a coordinator, or for its own code to return"

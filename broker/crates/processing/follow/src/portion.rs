@@ -7,6 +7,15 @@ use std::time::Duration;
 
 /// A transaction that fails after this time may have been too large. Requests time out after ten seconds.
 const TOO_LONG: Duration = Duration::from_secs(8);
+/// The round trips between the nodes by which a request may take longer before it times out.
+const IN_REQUEST: u32 = 4;
+/// The round trips that a transaction can take, however small it is.
+const IN_TRANSACTION: u32 = 24;
+
+/// Returns the time that a network with this round trip can add to a transaction.
+pub(crate) fn time_on_network(round_trip: Duration) -> Duration {
+    IN_TRANSACTION * round_trip
+}
 
 /// Maximum number of offsets of the next transaction.
 #[derive(Debug)]
@@ -22,10 +31,10 @@ impl Portion {
     }
 
     /// Notes the end of a transaction. After a timeout the task begins with one offset, and doubles that as long as there is time for it.
-    pub fn after(&mut self, took: Duration, is_committed: bool) {
-        if !is_committed && took >= TOO_LONG {
+    pub fn after(&mut self, took: Duration, round_trip: Duration, is_committed: bool) {
+        if !is_committed && took >= TOO_LONG + IN_REQUEST * round_trip {
             self.0 = 1;
-        } else if is_committed && 2 * took < TOO_LONG {
+        } else if is_committed && 2 * took.saturating_sub(time_on_network(round_trip)) < TOO_LONG {
             self.0 = self.0.saturating_mul(2);
         }
     }
@@ -42,10 +51,21 @@ mod tests {
             let records = portion.offsets().min(backlog);
             let took = records * Duration::from_millis(5);
             let is_committed = took < Duration::from_secs(10);
-            portion.after(took, is_committed);
+            portion.after(took, Duration::ZERO, is_committed);
             backlog -= if is_committed { records } else { 0 };
             (timeouts, transactions) = (timeouts + u32::from(!is_committed), transactions + 1);
         }
         assert!(timeouts == 1 && transactions < 120, "{timeouts} timeouts in {transactions} transactions");
+    }
+
+    #[test]
+    fn transactions_grow_again_on_a_slow_network() {
+        let (mut portion, round_trip) = (Portion::new(), Duration::from_secs(1));
+        portion.after(14 * round_trip, round_trip, false);
+        assert_eq!(portion.offsets(), 1);
+        for _ in 0..10 {
+            portion.after(12 * round_trip, round_trip, true);
+        }
+        assert_eq!(portion.offsets(), 1024);
     }
 }

@@ -20,7 +20,7 @@
 use crate::chain::Step;
 use crate::lineage::writers;
 use crate::task::Task;
-use crate::upstream::HELD;
+use crate::upstream::{HELD, standstill};
 use crate::{FollowError, VersionHistory};
 use millrace_client::{OffsetSpec, PendingOffsets};
 use millrace_connector_config::{ConnectorSettings, Topics};
@@ -144,7 +144,7 @@ impl TableWriters {
                     goal.error = goal.check(&task.io, &image).await.err().map(|error| error.to_string());
                 }
                 goals.retain(|goal| !goal.is_reached());
-                list(&held, &image, &goals, began.elapsed());
+                list(&held, &image, &goals, began.elapsed(), standstill(&task.io));
                 if goals.is_empty() {
                     break;
                 }
@@ -221,8 +221,8 @@ fn depends_on<'a>(image: &'a Image, attachment: (&'a Topic, &'a Follow), reader:
 }
 
 /// Lists the first goal that holds the table back, in a round that has taken this long.
-fn list(held: &Slot, image: &Image, goals: &[Goal<'_>], took: Duration) {
-    match goals.iter().find_map(|goal| goal.holder(image, took)) {
+fn list(held: &Slot, image: &Image, goals: &[Goal<'_>], took: Duration, standstill: Duration) {
+    match goals.iter().find_map(|goal| goal.holder(image, took, standstill)) {
         Some((cause, next_step)) => {
             held.report(format!("records wait, because the table is not complete: {cause}"), next_step);
         }
@@ -295,9 +295,9 @@ impl<'a> Goal<'a> {
         Ok(())
     }
 
-    /// Returns the cause and the next step if it has stood still for some time, or if its round has taken long.
-    fn holder(&self, image: &Image, took: Duration) -> Option<(String, String)> {
-        let stands = self.position.1.elapsed() >= HELD.0;
+    /// Returns the cause and the next step if it has stood still for `standstill`, or if its round has taken long.
+    fn holder(&self, image: &Image, took: Duration, standstill: Duration) -> Option<(String, String)> {
+        let stands = self.position.1.elapsed() >= standstill;
         let source = image.topic_by_id(self.condition.topic).filter(|_| stands || took >= HELD.1)?;
         let topic = &source.name;
         if let Some(name) = &self.condition.source {

@@ -268,7 +268,7 @@ impl Task {
             let cursor = claim.cursor.clone();
             self.account.begin();
             let next = self.transaction(&partition, &mut claim, changelog.as_ref(), extent, timekeeper).await;
-            portion.after(began.elapsed(), next.is_ok());
+            portion.after(began.elapsed(), self.io.cluster.round_trip(), next.is_ok());
             let next = next?;
             self.account.end();
             attempt.has_advanced |= next > offset || claim.cursor != cursor;

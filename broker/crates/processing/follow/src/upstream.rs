@@ -6,6 +6,7 @@
 mod distant;
 
 use crate::lineage::{Feeder, Lineage};
+use crate::portion::time_on_network;
 use crate::progress::Progress;
 use crate::task::Task;
 use crate::{FollowError, VersionHistory};
@@ -30,6 +31,11 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 pub const SURVEY_DELAY: Duration = PAUSE.1.saturating_mul(2);
 /// How long a partition holds the time before that is a problem, if its plugin stands still, and otherwise.
 pub(crate) const HELD: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+
+/// Returns the first time of [`HELD`] on the present network. A plugin moves only once in each transaction.
+pub(crate) fn standstill(io: &TopicIo) -> Duration {
+    HELD.0 + time_on_network(io.cluster.round_trip())
+}
 
 /// What the plugin of an upstream partition does. Only one that has caught up can become idle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,14 +106,14 @@ impl Survey {
 
     /// Returns the cause and the next step if a partition that is not idle has long kept the time behind that of the others, or behind
     /// the timestamp `read`.
-    fn holder(&self, idle: Duration, read: i64) -> Option<(String, String)> {
+    fn holder(&self, idle: Duration, read: i64, standstill: Duration) -> Option<(String, String)> {
         let slowest = self.slowest(idle).0?;
         let latest = self.latest().max(read);
         let mut holders = self.partitions.iter().filter(|(_, it)| it.progress.time == slowest && slowest < latest);
         holders.find_map(|((topic, name, partition), it)| {
-            let stands = it.activity != Activity::CaughtUp && it.unchanged_since.elapsed() >= HELD.0;
+            let stands = it.activity != Activity::CaughtUp && it.unchanged_since.elapsed() >= standstill;
             let (state, next_step) = match it.activity {
-                _ if it.time_since.elapsed() < if stands { HELD.0 } else { HELD.1 } => return None,
+                _ if it.time_since.elapsed() < if stands { standstill } else { HELD.1 } => return None,
                 Activity::CaughtUp if it.unchanged_since.elapsed() >= idle => return None,
                 Activity::Paused => ("is paused".into(), format!("run `millrace plugin resume {topic} --name {name}`")),
                 Activity::Leaderless => (
@@ -224,8 +230,9 @@ async fn run(
         let problem = match taken {
             Ok(()) => {
                 succeeded = Instant::now();
-                let holder =
-                    survey.holder(lineage.upstream_idle, read.load(Ordering::Relaxed)).filter(|_| lineage.is_mixed);
+                let holder = survey
+                    .holder(lineage.upstream_idle, read.load(Ordering::Relaxed), standstill(io))
+                    .filter(|_| lineage.is_mixed);
                 let is_direct = survey.shows_cause(lineage.upstream_idle);
                 surveys.send_replace(Some(Arc::new(survey)));
                 match holder {
@@ -328,7 +335,7 @@ pub(crate) mod tests {
     fn only_a_partition_that_stands_behind_the_others_is_a_problem() {
         let cause = |slow| {
             let survey = survey(&[(900, Activity::CaughtUp, 0), slow]);
-            survey.holder(Duration::from_secs(2), 0).map(|(cause, _)| cause)
+            survey.holder(Duration::from_secs(2), 0, HELD.0).map(|(cause, _)| cause)
         };
         let paused = "windows cannot close, because an upstream plugin holds back the stream time: p in partition 1 \
              of in is paused, and its stream time is 800 ms behind the newest record";

@@ -14,6 +14,7 @@ use millrace_protocol::header::SIZE_LEN;
 use millrace_shares::Tenant;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 impl LocalBroker for KafkaApi {
     fn node_id(&self) -> NodeId {
@@ -26,6 +27,10 @@ impl LocalBroker for KafkaApi {
 
     fn address_of(&self, node: NodeId) -> Option<String> {
         self.0.cluster.address_of(node)
+    }
+
+    fn stretch(&self, limit: Duration) -> Duration {
+        self.0.cluster.stretch(limit)
     }
 
     fn coordinator<'a>(&'a self, kind: CoordinatorKind, key: &'a str) -> BoxFuture<'a, Result<NodeId, String>> {

@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a request is repeated while the last transaction of the producer is ending, and the time between two attempts.
+/// The ending takes three round trips between the nodes, which come on top.
 const RETRY_FOR: Duration = Duration::from_millis(100);
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
@@ -24,8 +25,8 @@ pub(super) struct Retries {
 
 impl Retries {
     /// Only requests that add partitions are repeated. Older clients have added them before.
-    pub(super) fn new(adds: bool) -> Self {
-        Self { until: adds.then(|| Instant::now() + RETRY_FOR) }
+    pub(super) fn new(context: &Context, adds: bool) -> Self {
+        Self { until: adds.then(|| Instant::now() + context.cluster.stretch(RETRY_FOR)) }
     }
 
     /// Returns true after a short wait if the request should be repeated.

@@ -20,7 +20,7 @@ type Verdicts = BTreeMap<(ProducerId, Arc<str>, i32), Option<TxnError>>;
 /// itself adds the partitions to the transaction.
 pub(super) async fn verify(production: &mut Production, transactional_id: &str) {
     let (version, context) = (production.version, Arc::clone(&production.context));
-    let retries = Retries::new(version >= ADDS_PARTITIONS);
+    let retries = Retries::new(&context, version >= ADDS_PARTITIONS);
     let verdicts = loop {
         let asked = ask(&context, questions(production), transactional_id, version >= ADDS_PARTITIONS);
         let writes = Writes::of(&context, &production.connection);
