@@ -2,14 +2,14 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use crate::{expect_generated, expect_listed};
-use millrace_sql::{Catalog, Place, Program, Request, Settings, Source};
+use millrace_sql::{Catalog, FOREIGN_FUNCTIONS, Place, Program, Request, Settings, Source};
 use sql_expr::functions::{ALIASES, Function, SECTIONS};
 use sql_expr::time::Zone;
 use sql_expr::{Value, cast};
 use sql_plan::{Operator, Stateful, StepConfig};
 
 /// The names, the description and an example of each aggregate function.
-const AGGREGATES: [(&str, &str, &str); 12] = [
+const AGGREGATES: [(&str, &str, &str); 20] = [
     ("count", "The number of values, or with `*` of rows, as `BIGINT`.", "count(x)"),
     (
         "sum",
@@ -25,7 +25,39 @@ const AGGREGATES: [(&str, &str, &str); 12] = [
     ("stddev_samp stddev", "The standard deviation of a sample.", "stddev(x)"),
     ("stddev_pop", "The standard deviation of a population.", "stddev_pop(x)"),
     (
-        "approx_count_distinct",
+        "array_agg collect_list",
+        "An array of the values, including nulls. `collect_set(x)` is `array_agg(DISTINCT x)`.",
+        "array_agg(x ORDER BY x DESC)",
+    ),
+    (
+        "json_agg jsonb_agg json_arrayagg",
+        "The same as JSON. `json_arrayagg` leaves nulls out.",
+        "json_agg(x ORDER BY x)",
+    ),
+    (
+        "string_agg listagg",
+        "Joins texts with a separator. That of `listagg` is optional, and a comma by default.",
+        "string_agg(x::text, '-' ORDER BY x)",
+    ),
+    (
+        "first_value last_value",
+        "The first or the last value. With `ORDER BY`, that can be null.",
+        "first_value(x ORDER BY x DESC)",
+    ),
+    (
+        "percentile_cont",
+        "The number at a constant fraction of the sorted numbers, interpolated, as a float.",
+        "percentile_cont(0.75) WITHIN GROUP (ORDER BY x)",
+    ),
+    ("percentile median", "Other spellings of `percentile_cont`.", "percentile(x, 0.75)"),
+    (
+        "percentile_disc",
+        "The first value at or after a constant fraction of the sorted values.",
+        "percentile_disc(0.75) WITHIN GROUP (ORDER BY x)",
+    ),
+    ("mode", "The first of the most frequent values.", "mode() WITHIN GROUP (ORDER BY x)"),
+    (
+        "approx_count_distinct count_distinct",
         "The number of distinct values. Above 512 it is an estimate with a standard error of 1.6%.",
         "approx_count_distinct(x)",
     ),
@@ -35,6 +67,21 @@ const AGGREGATES: [(&str, &str, &str); 12] = [
         "approx_percentile(x, 0.5)",
     ),
 ];
+const FOREIGN: &str = "
+## Functions of Flink and ksqlDB
+
+Each stands for an expression, in which `$1` is its first argument. Formats, patterns, paths and units must be constants:
+
+- `java_format` translates a format such as `yyyy-MM-dd HH:mm:ss.SSS`, and refuses weeks and zones.
+- `java_pattern` translates `\\b` and `\\B`. Otherwise a [regular expression](expressions.md#regular-expressions) is PostgreSQL's.
+- `json_path` takes names and positions, as in `$.items[0].name`.
+- A unit is a word from `MILLISECOND` to `YEAR`, and for `timestampdiff` at most `WEEK`.
+
+A text that is no time is a fault, where Flink gives null. `timestampadd` of a date is a timestamp.
+
+| Function | Meaning |
+|---|---|
+";
 const HEAD: &str = "| Function | Description | Example |\n|---|---|---|\n";
 
 fn steps(expression: &str) -> Vec<StepConfig> {
@@ -50,24 +97,31 @@ fn steps(expression: &str) -> Vec<StepConfig> {
     programs.filter_map(|program| if let Program::Sql(step) = program { Some(*step) } else { None }).collect()
 }
 
+fn project(operators: &[Operator], rows: &mut [Vec<Value>]) {
+    for operator in operators {
+        let Operator::Project(columns) = operator else { panic!("{operator:?}") };
+        for row in &mut *rows {
+            *row = columns.iter().map(|column| column.compile().unwrap().eval(row).unwrap()).collect();
+        }
+    }
+}
+
 /// Evaluates a constant, or an aggregate over the rows that the page names.
 fn evaluate(expression: &str) -> Value {
     let mut rows = [1, 2, 2, 7].map(|x| vec![Value::Integer(x)]);
     for step in steps(expression) {
-        for operator in &step.before {
-            let Operator::Project(columns) = operator else { panic!("{expression}: {operator:?}") };
-            rows = rows.map(|row| columns.iter().map(|column| column.compile().unwrap().eval(&row).unwrap()).collect());
-        }
-        if let Some(Stateful::Aggregate(aggregate)) = step.stateful {
+        project(&step.before, &mut rows);
+        if let Some(Stateful::Aggregate(aggregate)) = &step.stateful {
             let call = aggregate.calls.first().unwrap();
             let mut accumulator = call.function.start();
-            for row in rows {
+            for row in &rows {
                 accumulator.add(row.get(call.argument.unwrap()).unwrap()).unwrap();
             }
-            return call.function.finish(&accumulator);
+            rows.fill(vec![call.function.finish(&accumulator)]);
+            project(&step.after, &mut rows);
         }
     }
-    rows[0].first().unwrap().clone()
+    rows[0].last().unwrap().clone()
 }
 
 fn row(names: impl Iterator<Item = String>, description: &str, example: &str) -> String {
@@ -110,14 +164,22 @@ fn the_reference_has_each_function_of_sql_with_the_result_of_an_example() {
         }
     }
     text += "\n## Aggregates\n\nAggregates ignore nulls, and take `DISTINCT` and `FILTER (WHERE ...)`. ";
+    text +=
+        "Those from `array_agg` to `mode` have [an order and a limit](queries.md#aggregates-that-keep-their-values). ";
     text += &format!("In the examples, `x` is 1, 2, 2 and 7.\n\n{HEAD}");
     for (names, description, example) in AGGREGATES {
         text += &row(names.split(' ').map(|name| format!("`{name}`")), description, example);
     }
     text += "\n## Other names\n\n| Name | Function |\n|---|---|\n| `json_...` | `jsonb_...` |\n";
     text.extend(ALIASES.map(|(alias, name)| format!("| `{alias}` | `{name}` |\n")));
+    text += FOREIGN;
+    for (name, kinds, meaning) in FOREIGN_FUNCTIONS {
+        let parameters = Vec::from_iter(kinds.iter().map(|kind| kind.name())).join(", ");
+        text += &format!("| `{name}({parameters})` | `{}` |\n", meaning.replace('|', "\\|"));
+    }
     expect_generated("../sql/functions.md", &text);
 
-    let listed = AGGREGATES.iter().flat_map(|(names, ..)| names.split(' ')).map(str::to_owned).collect();
+    let listed =
+        AGGREGATES.iter().flat_map(|(names, ..)| names.split(' ')).chain(["collect_set"]).map(str::to_owned).collect();
     expect_listed("the table of aggregates", &listed, &millrace_sql::AGGREGATE_NAMES.map(str::to_owned).into());
 }

@@ -64,6 +64,36 @@ pub enum Operation {
     Slice,
     /// The function with this [`functions::Function::id`], and the query's zone if the function needs one.
     Function(String, Option<String>),
+    /// A `BYTEA` whose order is that of its operands, each in its direction.
+    Place(Vec<Direction>),
+    /// The second operand, unless the first one says that a subquery has yielded several rows.
+    OnlyValue,
+    /// The array of `generate_series`, from a start, an end and a step, with the query's zone.
+    Series(Option<String>),
+}
+
+/// How a key of `ORDER BY` sorts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Direction {
+    /// Whether large values come first.
+    pub is_descending: bool,
+    /// Whether nulls come before all values.
+    pub nulls_first: bool,
+}
+
+impl Direction {
+    /// Appends bytes that are ordered as the values are in this direction.
+    #[inline]
+    pub fn write(self, value: &Value, out: &mut Vec<u8>) {
+        if value.is_null() {
+            return out.push(if self.nulls_first { 0 } else { u8::MAX });
+        }
+        let start = out.len();
+        codec::write_key(value, out);
+        if self.is_descending {
+            out[start..].iter_mut().for_each(|byte| *byte = !*byte);
+        }
+    }
 }
 
 /// A comparison operator.
@@ -211,7 +241,7 @@ impl Expr {
             Operation::Arithmetic(Arithmetic::Divide | Arithmetic::Remainder, _) => {
                 !matches!(operands.last(), Some(Self::Constant(Value::Integer(1..))))
             }
-            Operation::Arithmetic(..) | Operation::RoundTime(_) => true,
+            Operation::Arithmetic(..) | Operation::RoundTime(_) | Operation::OnlyValue | Operation::Series(_) => true,
             Operation::Negate(of) => of.is_integer(),
             Operation::Cast(cast) => !cast.is_try && crate::cast::can_fail(&cast.from, &cast.to),
             Operation::Function(id, _) => functions::find(id).is_none_or(|function| function.can_fail),

@@ -12,10 +12,11 @@
 mod stateful;
 
 use serde::{Deserialize, Serialize};
-use sql_expr::Expr;
 use sql_expr::json::{Field, Shape};
+use sql_expr::{Direction, Expr};
 pub use stateful::{
-    Aggregate, AggregateCall, Interval, Join, JoinKind, Over, OverCall, Rank, Sessions, Stateful, TemporalJoin,
+    Aggregate, AggregateCall, Bound, Frame, Interval, Join, JoinKind, Over, OverCall, Rank, Sessions, Sorted, Stateful,
+    TemporalJoin,
 };
 
 /// The header with the order-preserving bytes of [`Results::order`].
@@ -154,6 +155,13 @@ pub struct SortKey {
     pub is_descending: bool,
     /// Whether nulls come before all values.
     pub nulls_first: bool,
+}
+
+impl SortKey {
+    /// Returns how it sorts.
+    pub const fn direction(self) -> Direction {
+        Direction { is_descending: self.is_descending, nulls_first: self.nulls_first }
+    }
 }
 
 /// How rows become records.

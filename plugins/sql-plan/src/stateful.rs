@@ -31,6 +31,8 @@ pub enum Stateful {
     Rank(Rank),
     /// Functions of the earlier rows of a key, in the order of time.
     Over(Over),
+    /// Functions of all rows of a key, in any order of columns.
+    Sorted(Sorted),
     /// Gathers all rows of each key for a table, which has them without the key.
     Collect {
         /// The number of key columns.
@@ -49,9 +51,9 @@ impl Stateful {
     /// Returns true if it can fail for a row that has waited in its state. No record is then at fault, so it passes the
     /// row on as a failed one. Another step must follow, which rejects that.
     pub fn can_fail_later(&self) -> bool {
-        let sums = |call: &OverCall| matches!(call, OverCall::Aggregate { call, .. } if call.function != AggregateFunction::Count);
+        let sums = |call: &OverCall| call.aggregate().is_some_and(|call| call.function != AggregateFunction::Count);
         match self {
-            Self::Over(over) => over.calls.iter().any(sums),
+            Self::Over(Over { calls, .. }) | Self::Sorted(Sorted { calls, .. }) => calls.iter().any(sums),
             Self::Join(join) => join.interval.is_none() && join.condition.as_ref().is_some_and(Expr::can_fail),
             _ => false,
         }
@@ -200,14 +202,39 @@ pub struct Over {
     pub time: usize,
     /// The order of rows with the same time. Further ties stay in the order of their arrival.
     pub order: Vec<SortKey>,
-    /// The functions.
+    /// The functions, each of which [needs no later rows](OverCall::is_running).
     pub calls: Vec<OverCall>,
     /// Whether only the first row of each key is used, so that any row of a known key is a duplicate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_first: bool,
 }
 
-/// A function of the earlier rows.
+/// Appends a column for each call. It keeps the rows of each key, and updates the results that a row changes. Ties are ordered
+/// by the other columns.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Sorted {
+    /// The number of key columns.
+    pub keys: usize,
+    /// The order.
+    pub order: Vec<SortKey>,
+    /// The functions.
+    pub calls: Vec<OverCall>,
+    /// The highest rank of the rows that it yields. Its only call is then `Rank` or `DenseRank`.
+    pub limit: Option<usize>,
+    /// Whether the input has retractions.
+    pub retracts: bool,
+    /// The key column with the end of a window, as for [`Aggregate`].
+    pub window_end: Option<usize>,
+    /// As for [`Aggregate`].
+    pub waits_for_end: bool,
+}
+
+impl Sorted {
+    /// The most rows that it yields for one key. A further one is a fault.
+    pub const MAX_ROWS: i64 = 10_000;
+}
+
+/// A function with `OVER`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum OverCall {
     /// The number of the row from 1, as `BIGINT`.
@@ -227,5 +254,79 @@ pub enum OverCall {
         call: AggregateCall,
         /// The number of earlier rows, up to 1,000. Without one, all count.
         preceding: Option<usize>,
+    },
+    /// An aggregate of any other frame.
+    Framed {
+        /// The call, which is not distinct.
+        call: AggregateCall,
+        /// The rows that count.
+        frame: Frame,
+    },
+    /// The number of the first row that has the same order, as `BIGINT`.
+    Rank,
+    /// The number of different orders up to that of the row, as `BIGINT`.
+    DenseRank,
+    /// A column of a later row, with the fields of `Lag`.
+    Lead {
+        /// The column.
+        column: usize,
+        /// How many rows later.
+        offset: usize,
+        /// The result if there is no such row.
+        default: Option<usize>,
+    },
+    /// A column of one row of a frame.
+    Nth {
+        /// The column.
+        column: usize,
+        /// The position of that row from 0. Without one, it is the last.
+        position: Option<usize>,
+        /// The frame.
+        frame: Frame,
+    },
+}
+
+impl OverCall {
+    /// Returns its call, if it is an aggregate.
+    pub const fn aggregate(&self) -> Option<&AggregateCall> {
+        if let Self::Aggregate { call, .. } | Self::Framed { call, .. } = self { Some(call) } else { None }
+    }
+
+    /// Returns true if [`Over`] can compute it, provided that the time is the whole order of a frame with `RANGE`.
+    pub const fn is_running(&self) -> bool {
+        match self {
+            Self::RowNumber | Self::Lag { .. } | Self::Aggregate { .. } => true,
+            Self::Framed { frame, .. } => {
+                matches!(frame, Frame { start: Bound::Unbounded | Bound::Value { .. }, end: Bound::Peers })
+            }
+            Self::Rank | Self::DenseRank | Self::Lead { .. } | Self::Nth { .. } => false,
+        }
+    }
+}
+
+/// The rows around a row. Both bounds belong to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Frame {
+    /// Its first row.
+    pub start: Bound,
+    /// Its last row.
+    pub end: Bound,
+}
+
+/// The first or the last row of a frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Bound {
+    /// That of all rows of the key.
+    Unbounded,
+    /// The one so many rows later, or earlier if that is negative.
+    Rows(i32),
+    /// That of the rows which have the same order as the row.
+    Peers,
+    /// That of the rows within a distance. The order has only one key.
+    Value {
+        /// The column with that key, in the type of `limit`.
+        key: usize,
+        /// The column with the key at that distance from the row.
+        limit: usize,
     },
 }

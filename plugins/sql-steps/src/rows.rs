@@ -128,18 +128,7 @@ pub fn hash(bytes: &[u8]) -> usize {
 /// Appends bytes that are ordered as the rows are.
 pub fn write_order(row: &[Value], order: &[SortKey], out: &mut Vec<u8>) {
     for key in order {
-        match &row[key.column] {
-            Value::Null => out.push(if key.nulls_first { 0 } else { u8::MAX }),
-            value => write_sorted(value, key.is_descending, out),
-        }
-    }
-}
-
-pub fn write_sorted(value: &Value, is_descending: bool, out: &mut Vec<u8>) {
-    let start = out.len();
-    codec::write_key(value, out);
-    if is_descending {
-        out[start..].iter_mut().for_each(|byte| *byte = !*byte);
+        key.direction().write(&row[key.column], out);
     }
 }
 

@@ -3,6 +3,7 @@
 //! A result does not depend on the order of the rows, or on how accumulators were merged. Sums are exact, also those of
 //! floats, so a retracted row leaves no trace in them. An accumulator is unchanged after an error.
 
+mod collection;
 mod decimal_sum;
 mod distinct;
 mod float_sum;
@@ -11,6 +12,8 @@ mod percentile;
 mod tests;
 
 use crate::{Error, Interval, Type, Value, codec};
+pub use collection::Collected;
+use collection::Collection;
 use decimal_sum::DecimalSum;
 use distinct::DistinctSketch;
 use float_sum::FloatSum;
@@ -41,6 +44,8 @@ pub enum AggregateFunction {
     ApproxCountDistinct,
     /// `approx_percentile` of doubles, with its fraction in parts of [`Self::WHOLE`].
     ApproxPercentile(u32),
+    /// A function of all values. Its argument is a row that begins with an [`Operation::Place`](crate::Operation::Place).
+    Collect(Collected),
 }
 
 /// A measure of how far values are from their mean.
@@ -71,6 +76,7 @@ enum Summary {
     Extreme(Ordering, Value),
     Distinct(DistinctSketch),
     Histogram(Histogram),
+    Collection(Collection),
 }
 
 impl AggregateFunction {
@@ -106,6 +112,7 @@ impl AggregateFunction {
             Self::Max => Summary::Extreme(Ordering::Greater, Value::Null),
             Self::ApproxCountDistinct => Summary::Distinct(DistinctSketch::new()),
             Self::ApproxPercentile(_) => Summary::Histogram(Histogram::default()),
+            Self::Collect(result) => Summary::Collection(Collection::new(*result)),
         };
         Accumulator { count: 0, summary }
     }
@@ -118,6 +125,7 @@ impl AggregateFunction {
         match (self, &accumulator.summary) {
             (_, Summary::None) => Value::Integer(count),
             (_, Summary::Distinct(sketch)) => Value::Integer(sketch.estimate().min(count)),
+            (Self::Collect(result), Summary::Collection(values)) => values.finish(*result),
             _ if count <= 0 => Value::Null,
             (Self::Spread(Spread { is_sample: true, .. }, _), _) if count == 1 => Value::Null,
             (Self::BoolAnd, Summary::Integer(trues)) => Value::Boolean(*trues == count),
@@ -139,7 +147,7 @@ impl AggregateFunction {
                 let rank = (count as u128 * u128::from(*parts)).div_ceil(Self::WHOLE.into());
                 histogram.value_at((rank as i64).max(1)).map_or(Value::Null, Value::Double)
             }
-            (_, Summary::Histogram(_)) => Value::Null,
+            (_, Summary::Histogram(_) | Summary::Collection(_)) => Value::Null,
         }
     }
 
@@ -162,7 +170,7 @@ impl Accumulator {
     /// Adds the argument of a row.
     ///
     /// # Errors
-    /// Fails if a sum overflows, or if the function does not accept the value.
+    /// Fails if a sum overflows, if the values become too many, or if the function does not accept the value.
     #[inline]
     pub fn add(&mut self, value: &Value) -> Result<(), Error> {
         self.change(value, 1)
@@ -204,6 +212,7 @@ impl Accumulator {
             (Summary::Extreme(wanted, best), _) if sign > 0 => keep_extreme(*wanted, best, value),
             (Summary::Distinct(sketch), _) if sign > 0 => sketch.add(value),
             (Summary::Histogram(histogram), &Value::Double(number)) => histogram.change(number, sign)?,
+            (Summary::Collection(values), _) => values.change(value, sign)?,
             _ => return Err(Error::mismatch()),
         }
         Ok(())
@@ -223,6 +232,7 @@ impl Accumulator {
             (Summary::Extreme(wanted, a), Summary::Extreme(_, b)) => keep_extreme(*wanted, a, b),
             (Summary::Distinct(a), Summary::Distinct(b)) => a.merge(b),
             (Summary::Histogram(a), Summary::Histogram(b)) => a.merge(b),
+            (Summary::Collection(a), Summary::Collection(b)) => a.merge(b)?,
             _ => return Err(Error::mismatch()),
         }
         self.count += other.count;
@@ -241,6 +251,7 @@ impl Accumulator {
             Summary::Extreme(_, value) => codec::write(value, out),
             Summary::Distinct(sketch) => sketch.write(out),
             Summary::Histogram(histogram) => histogram.write(out),
+            Summary::Collection(values) => values.write(out),
         }
     }
 
@@ -255,6 +266,7 @@ impl Accumulator {
             Summary::Extreme(_, value) => *value = codec::read(input).ok()?,
             Summary::Distinct(sketch) => *sketch = DistinctSketch::read(input)?,
             Summary::Histogram(histogram) => *histogram = Histogram::read(input)?,
+            Summary::Collection(values) => values.load(input)?,
         }
         Some(())
     }

@@ -70,3 +70,19 @@ fn sketches_are_small_and_near_the_truth() {
         assert!((found / at(percent * 50) - 1.0).abs() < 0.008, "{found} for {percent}");
     }
 }
+
+#[test]
+fn collected_values_keep_their_order_and_a_group_that_is_too_large_stays_as_it_was() {
+    let placed = |place: u8, value: i64| Value::row(vec![Value::bytes(&[place]), Value::Integer(value)]);
+    let values = [placed(3, 30), placed(1, 10), placed(2, 20), placed(2, 20)];
+    let of = |collected| result(&Collect(collected), &values, &[placed(2, 20), placed(0, 0)]);
+    assert_eq!(of(Collected::Array), Value::array([10, 20, 20, 30].map(Value::Integer).into()));
+    assert_eq!([of(Collected::Mode), of(Collected::Discrete(0.8_f64.to_bits()))], [20, 30].map(Value::Integer));
+
+    let large = Value::row(vec![Value::bytes(&[]), Value::bytes(&[0; 100 << 10])]);
+    let mut accumulator = Collect(Collected::Array).start();
+    (0..2).for_each(|_| accumulator.add(&large).unwrap());
+    let before = accumulator.clone();
+    assert!(accumulator.add(&large).unwrap_err().to_string().contains("at most 256 KiB"));
+    assert_eq!(accumulator, before);
+}

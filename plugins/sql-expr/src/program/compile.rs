@@ -50,6 +50,7 @@ impl Program {
                 let constants = Vec::from_iter(operands.iter().map(Expr::as_constant));
                 Node::Function(Box::new(function.prepare(&constants, zone(name)?)?), all()?)
             }
+            (Operation::Series(name), _) => Node::Series(Box::new(zone(name)?), all()?),
             _ => Node::Call(operation.clone(), all()?),
         }))
     }

@@ -1,6 +1,7 @@
 //! The evaluation of expressions.
 
 mod compile;
+mod series;
 
 use crate::functions::Prepared;
 use crate::time::Zone;
@@ -27,6 +28,7 @@ enum Node {
     /// A `CASE` that compares one operand with constants. It has a result for each, and then that of `ELSE`.
     Switch(Box<Program>, Vec<Value>, Vec<Program>),
     Function(Box<Prepared>, Vec<Program>),
+    Series(Box<Zone>, Vec<Program>),
     Call(Operation, Vec<Program>),
 }
 
@@ -85,6 +87,7 @@ impl Program {
                 results.get(chosen).map_or(Ok(Value::Null), |result| result.eval(row))
             }
             Node::Function(function, operands) => call_function(function, operands, row),
+            Node::Series(zone, operands) => series::series(&eval_all(operands, row)?, zone),
             Node::Call(operation, operands) => call(operation, operands, row),
         }
     }
@@ -224,6 +227,17 @@ fn call(operation: &Operation, operands: &[Program], row: &[Value]) -> Result<Va
         (Operation::Array, _) => eval_all(operands, row).map(Value::array),
         (Operation::Row, _) => eval_all(operands, row).map(Value::row),
         (Operation::Slice, _) => Ok(slice(&eval_all(operands, row)?)),
+        (Operation::Place(directions), _) => {
+            let mut place = Vec::new();
+            for (direction, operand) in directions.iter().zip(operands) {
+                direction.write(operand.borrow(row, &mut None)?, &mut place);
+            }
+            Ok(Value::bytes(&place))
+        }
+        (Operation::OnlyValue, [rows, value]) => match rows.eval(row)? {
+            Value::Integer(2..) => Err(Error::new("a subquery that is used as a value has more than one row")),
+            _ => value.eval(row),
+        },
         (_, [a]) => unary(operation, a.borrow(row, &mut None)?),
         (_, [a, b]) => binary(operation, a.borrow(row, &mut None)?, b.borrow(row, &mut None)?),
         _ => Err(Error::mismatch()),

@@ -3,19 +3,16 @@
 //! The head of a group has the number of its rows, its accumulators, and its key as its first row has spelled it. With retractions,
 //! a call that is distinct or that must find the next extreme has a member for each argument, with its count and its value.
 
-use super::entries::{self, MEMBER, Waiting};
+use super::entries::{self, END_OF_INPUT, MEMBER, Waiting};
 use super::{Context, ROWS_PER_CALL, StatefulOperator, distinct};
 use crate::Outcome;
 use crate::input::Delta;
 use crate::rows::{self, FOREIGN, Row, RowChange, number_bytes, read_number};
 use millrace::Record;
 use sql_expr::aggregate::Accumulator;
-use sql_expr::{Value, codec};
+use sql_expr::{Direction, Value, codec};
 use sql_plan::{Aggregate, AggregateCall};
 use std::cmp::Ordering;
-
-/// The time for which the groups of [`Aggregate::waits_for_end`] wait.
-const END_OF_INPUT: i64 = 1;
 
 /// Returns the argument of a call, unless its filter leaves the row out.
 pub fn argument<'a>(call: &AggregateCall, row: &'a [Value]) -> Option<&'a Value> {
@@ -96,8 +93,7 @@ impl StatefulOperator for Aggregate {
 /// Returns the key of the head of a group, unless its window has closed.
 fn head(aggregate: &Aggregate, key: &[Value], context: &mut Context) -> Outcome<Option<Vec<u8>>> {
     if aggregate.waits_for_end {
-        context.wake_for(END_OF_INPUT);
-        return Ok(Some(entries::waiting(END_OF_INPUT, key)));
+        return Ok(Some(context.open_until_end(key)));
     }
     context.open_group(key, aggregate.window_end, aggregate.retracts)
 }
@@ -167,7 +163,7 @@ fn accumulate(
         }
         let mut member = [&[MEMBER], &head[1..], &position.to_be_bytes()].concat();
         let prefix = member.len();
-        rows::write_sorted(value, extreme == Some(Ordering::Greater), &mut member);
+        Direction { is_descending: extreme == Some(Ordering::Greater), nulls_first: false }.write(value, &mut member);
         let Some(value) = count_member(&member, value, change, context)? else { continue };
         if change.is_insertion {
             accumulator.add(&value)?;

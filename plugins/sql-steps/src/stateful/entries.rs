@@ -13,7 +13,7 @@
 //! | `n` | the last number that was given to a waiting row |
 //! | `c` | the time of the last entry that has ended its wait |
 //!
-//! Joins and sessions have further entries.
+//! Joins, sessions and frames with `RANGE` have further entries.
 
 use super::{Context, ROWS_PER_CALL};
 use crate::Outcome;
@@ -31,6 +31,9 @@ const LATEST: u8 = b'l';
 const LATEST_SINCE: &[u8] = b"b";
 const SEQUENCE: &[u8] = b"n";
 pub const CLOSED: &[u8] = b"c";
+
+/// The time for which a group waits if it has only its last result.
+pub const END_OF_INPUT: i64 = 1;
 
 /// The stream time for which a step remembers what it needs only for records that are out of order.
 pub const DAY: i64 = 86_400_000;
@@ -110,6 +113,12 @@ impl Context<'_> {
         }
         self.wake_for(end);
         Ok(Some(waiting(end, key[..column].iter().chain(&key[column + 1..]))))
+    }
+
+    /// Returns the key of the head of a group that waits for the end of the input.
+    pub(super) fn open_until_end(&mut self, key: &[Value]) -> Vec<u8> {
+        self.wake_for(END_OF_INPUT);
+        waiting(END_OF_INPUT, key)
     }
 
     /// Returns true if the record may belong to a group that has expired. It would replace the total by that of itself.

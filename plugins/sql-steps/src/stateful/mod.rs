@@ -7,10 +7,13 @@ mod aggregate;
 mod current;
 mod distinct;
 mod entries;
+mod frames;
 mod join;
 mod over;
+mod ranges;
 mod rank;
 mod sessions;
+mod sorted;
 mod tables;
 mod temporal;
 #[cfg(test)]
@@ -77,6 +80,7 @@ impl StatefulStep {
             Stateful::Sessions(sessions) => Box::new(sessions),
             Stateful::Rank(rank) => Box::new(rank),
             Stateful::Over(over) => Box::new(over),
+            Stateful::Sorted(sorted) => Box::new(sorted),
             Stateful::Join(join) => Box::new(join::Joiner::new(join)?),
             Stateful::TemporalJoin(join) => Box::new(temporal::TemporalJoiner::new(join)?),
         };

@@ -4,6 +4,7 @@
 
 use super::aggregate::argument;
 use super::entries::{GROUP, Waiting};
+use super::ranges::RangeCall;
 use super::{Context, StatefulOperator};
 use crate::Outcome;
 use crate::input::Delta;
@@ -29,7 +30,10 @@ impl StatefulOperator for Over {
                 }
                 let mut order = Vec::new();
                 rows::write_order(row, &self.order, &mut order);
-                context.hold(rows::micros(&row[self.time])?, &order, &rows::row_bytes(row))?;
+                context.hold(micros_of(self, row)?, &order, &rows::row_bytes(row))?;
+                for position in 0..self.calls.len() {
+                    range_call(self, position).map_or(Ok(()), |call| call.note(row, context))?;
+                }
             }
         }
         Ok(())
@@ -41,13 +45,24 @@ impl StatefulOperator for Over {
         let (time, head) = (rows::millis(&row[self.time])?, context.group(&row[..self.keys], entry.time - 1)?);
         let (stored, mut updated) = (context.state.get(&head), Vec::new());
         let mut stored = stored.as_deref();
-        for call in &self.calls {
-            match advance(call, &row, stored.as_mut(), &mut updated) {
+        let mut fault = None;
+        for (position, call) in self.calls.iter().enumerate() {
+            let result = match range_call(self, position) {
+                Some(call) => advance_range(&call, &row, stored.as_mut(), &mut updated, context),
+                None => advance(call, &row, stored.as_mut(), &mut updated),
+            };
+            match result {
                 Ok(result) => row.push(result),
-                Err(reason) => return context.fail(row, &reason, time),
+                Err(reason) => fault = fault.or(Some(reason)),
             }
         }
-        context.state.put(head, updated);
+        // A failed row leaves no trace, unless a frame with `RANGE` has moved its members.
+        if fault.is_none() || self.calls.iter().any(|call| matches!(call, OverCall::Framed { .. })) {
+            context.state.put(head, updated);
+        }
+        if let Some(reason) = fault {
+            return context.fail(row, &reason, time);
+        }
         context.emit(row, true);
         context.flush(Some(time))
     }
@@ -57,7 +72,31 @@ impl StatefulOperator for Over {
     }
 }
 
-/// Returns the result of a call for the next row. It reads its part of the head, and appends the new one.
+pub fn micros_of(over: &Over, row: &[Value]) -> Outcome<i64> {
+    rows::micros(&row[over.time])
+}
+
+fn range_call(over: &Over, position: usize) -> Option<RangeCall<'_>> {
+    let OverCall::Framed { call, frame } = &over.calls[position] else { return None };
+    Some(RangeCall { over, position: position as u16, call, start: frame.start })
+}
+
+/// Like [`advance`], for a frame with `RANGE`.
+fn advance_range(
+    range: &RangeCall,
+    row: &[Value],
+    stored: Option<&mut &[u8]>,
+    updated: &mut Vec<u8>,
+    context: &mut Context,
+) -> Outcome<Value> {
+    let function = &range.call.function;
+    let mut accumulator = stored.map_or_else(|| Ok(function.start()), |bytes| function.read(bytes))?;
+    let outcome = range.advance(row, &mut accumulator, context);
+    accumulator.write(updated);
+    outcome.map(|()| function.finish(&accumulator))
+}
+
+/// Returns the result of a call for the next row. It reads its part of the head, and appends the new one, also if it fails.
 fn advance(call: &OverCall, row: &[Value], stored: Option<&mut &[u8]>, updated: &mut Vec<u8>) -> Outcome<Value> {
     match call {
         OverCall::RowNumber => {
@@ -75,16 +114,18 @@ fn advance(call: &OverCall, row: &[Value], stored: Option<&mut &[u8]>, updated: 
         OverCall::Aggregate { call, preceding: None } => {
             let mut accumulator =
                 stored.map_or_else(|| Ok(call.function.start()), |bytes| call.function.read(bytes))?;
-            argument(call, row).map(|value| accumulator.add(value)).transpose()?;
+            let added = argument(call, row).map_or(Ok(()), |value| accumulator.add(value));
             accumulator.write(updated);
+            added?;
             Ok(call.function.finish(&accumulator))
         }
         OverCall::Aggregate { call, preceding: Some(preceding) } => {
             let (mut values, mut accumulator) = (stored.map_or(Ok(Vec::new()), rows::read_row)?, call.function.start());
             values.push(argument(call, row).cloned().unwrap_or_default());
-            values.iter().try_for_each(|value| accumulator.add(value))?;
             rows::write_row(&values[values.len().saturating_sub(*preceding)..], updated);
+            values.iter().try_for_each(|value| accumulator.add(value))?;
             Ok(call.function.finish(&accumulator))
         }
+        _ => Err("this function cannot take its rows in the order of time".to_owned()),
     }
 }

@@ -11,7 +11,7 @@ use crate::input::Delta;
 use crate::rows::{self, FOREIGN, RowChange, read_number};
 use millrace::Record;
 use sql_expr::Value;
-use sql_plan::Rank;
+use sql_plan::{Rank, SortKey};
 
 impl StatefulOperator for Rank {
     fn process(&self, _: &Record, mut delta: Delta, context: &mut Context) -> Outcome {
@@ -41,9 +41,9 @@ const fn has_members(rank: &Rank) -> bool {
 }
 
 /// Returns the place of a row, unless that comes after another one, which can be empty.
-fn place_of(rank: &Rank, row: &[Value], last: &[u8]) -> Option<Vec<u8>> {
+pub fn place_of(order: &[SortKey], row: &[Value], last: &[u8]) -> Option<Vec<u8>> {
     let mut place = Vec::with_capacity(last.len().min(512) + 128);
-    rows::write_order(row, &rank.order, &mut place);
+    rows::write_order(row, order, &mut place);
     if is_after(&place, last) {
         return None;
     }
@@ -53,11 +53,17 @@ fn place_of(rank: &Rank, row: &[Value], last: &[u8]) -> Option<Vec<u8>> {
     Some(place).filter(|place| !is_after(place, last))
 }
 
+/// Returns the bytes of the order in a place, and those that begin with its row.
+pub fn split_place(place: &[u8]) -> Outcome<(&[u8], &[u8])> {
+    let length = u32::from_be_bytes(*place.last_chunk().ok_or(FOREIGN)?) as usize;
+    Ok(place.split_at_checked(length).ok_or(FOREIGN)?)
+}
+
 fn is_after(place: &[u8], last: &[u8]) -> bool {
     !last.is_empty() && place > last
 }
 
-fn member(head: &[u8], place: &[u8]) -> Vec<u8> {
+pub fn member(head: &[u8], place: &[u8]) -> Vec<u8> {
     [&[MEMBER], &head[1..], place].concat()
 }
 
@@ -79,12 +85,14 @@ fn first_places(rank: &Rank, head: &[u8], last: Vec<u8>, context: &Context) -> O
 /// Returns the places of the changes that the state must know, each with its weight.
 fn relevant(rank: &Rank, changes: &[RowChange], last: &[u8]) -> Vec<(Vec<u8>, i64)> {
     if rank.retracts {
-        return changes.iter().filter_map(|it| Some((place_of(rank, &it.row, &[])?, it.weight()))).collect();
+        return changes.iter().filter_map(|it| Some((place_of(&rank.order, &it.row, &[])?, it.weight()))).collect();
     }
     let mut first: Vec<(Vec<u8>, i64)> = Vec::new();
     // Often the latest rows come first. The earlier ones are then refused by their order alone.
     for change in changes.iter().rev() {
-        if let Some(place) = place_of(rank, &change.row, first.get(rank.limit - 1).map_or(last, |(place, _)| place)) {
+        if let Some(place) =
+            place_of(&rank.order, &change.row, first.get(rank.limit - 1).map_or(last, |(place, _)| place))
+        {
             first.insert(first.partition_point(|(other, _)| *other < place), (place, 1));
             first.truncate(rank.limit);
         }
@@ -153,8 +161,7 @@ fn emit_missing(rank: &Rank, [places, others]: [&[Vec<u8>]; 2], is_insertion: bo
     for (number, place) in (1..).zip(places) {
         while !rank.numbers && others.next_if(|other| *other < place).is_some() {}
         if others.next_if(|other| rank.numbers || *other == place) != Some(place) {
-            let length = u32::from_be_bytes(*place.last_chunk().ok_or(FOREIGN)?) as usize;
-            let mut row = rows::read_row(&mut place.get(length..).ok_or(FOREIGN)?)?;
+            let mut row = rows::read_row(&mut split_place(place)?.1)?;
             row.extend(rank.numbers.then_some(Value::Integer(number)));
             context.emit(row, is_insertion);
         }

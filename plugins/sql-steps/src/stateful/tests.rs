@@ -7,8 +7,8 @@ use millrace::testing::{self, TestBatch, TestRecord};
 use sql_expr::aggregate::AggregateFunction;
 use sql_expr::{Expr, Operation, Type, Value};
 use sql_plan::{
-    Aggregate, AggregateCall, Input, Interval, Join, JoinKind, Output, Over, OverCall, Rank, Sessions, SortKey,
-    TemporalJoin,
+    Aggregate, AggregateCall, Bound, Frame, Input, Interval, Join, JoinKind, Output, Over, OverCall, Rank, Sessions,
+    SortKey, Sorted, TemporalJoin,
 };
 
 /// A step, and the changes that it has written. A time is its milliseconds there, and null is -1.
@@ -361,4 +361,41 @@ fn the_pairs_of_a_wide_row_take_several_calls() {
         assert_eq!(run.rows(10).len(), 200);
         assert!(run.largest_call <= 50, "{} results of one call", run.largest_call);
     }
+}
+
+fn by_rank(limit: Option<usize>, waits_for_end: bool) -> Stateful {
+    let order = vec![SortKey { column: 1, is_descending: true, nulls_first: false }];
+    let calls = vec![OverCall::Rank];
+    Stateful::Sorted(Sorted { keys: 1, order, calls, limit, retracts: false, window_end: None, waits_for_end })
+}
+
+#[test]
+fn a_rank_with_a_limit_keeps_only_its_first_rows_and_their_ties() {
+    let mut run = Run::new(by_rank(Some(2), false), None);
+    (0..100).chain([98]).for_each(|time| run.send(0, [1, time], true));
+    assert_eq!(run.rows(100), [[1, 98, 2], [1, 98, 2], [1, 99, 1]]);
+    assert_eq!(entries(), 3);
+}
+
+#[test]
+fn the_row_that_is_one_too_many_for_a_sorted_key_is_rejected() {
+    let run = Run::new(by_rank(None, true), None);
+    let mut value = vec![FORMAT, 0];
+    (0..Sorted::MAX_ROWS / 2).for_each(|_| rows::write_change(&[Value::Integer(1), Value::Null], true, &mut value));
+    let batch = TestBatch::from([(); 3].map(|()| TestRecord::new().value(&value).timestamp(0)));
+    let answers = batch.aggregate(|record, state| run.step.process(record, state).map(|_| None::<NewRecord>));
+    assert!(matches!(&answers[..], [Ok(_), Ok(_), Err(reason)] if reason.contains("at most 10000 rows")));
+}
+
+#[test]
+fn a_frame_with_a_range_keeps_only_its_own_values() {
+    // The limit is the time itself, so a frame has only peers.
+    let frame = Frame { start: Bound::Value { key: 1, limit: 1 }, end: Bound::Peers };
+    let call = AggregateCall { function: AggregateFunction::Count, argument: None, filter: None, is_distinct: false };
+    let calls = vec![OverCall::Framed { call, frame }];
+    let mut run =
+        Run::new(Stateful::Over(Over { keys: 1, time: 1, order: Vec::new(), calls, keeps_first: false }), None);
+    [5, 5, 6, 7, 7].into_iter().for_each(|time| run.send(0, [1, time], true));
+    assert_eq!(run.rows(10), [[1, 5, 2], [1, 5, 2], [1, 6, 1], [1, 7, 2], [1, 7, 2]]);
+    assert_eq!(testing::state().scan(b"m", Some(b"q")).filter(|(name, _)| name != b"n").count(), 2);
 }

@@ -97,12 +97,23 @@ pub(crate) struct UnionColumn {
 #[derive(Debug, Default)]
 pub(crate) struct Columns {
     all: Vec<ColumnInfo>,
+    last_union: usize,
     pub unions: Vec<UnionColumn>,
+    /// The numbers of the unions that have a unique key, with that key.
+    pub union_keys: Vec<(usize, Vec<Id>)>,
+    /// The opposite of [`crate::Settings::ignores_keys_in_or`], for the joins that are built from these columns.
+    pub finds_keys_in_or: bool,
 }
 
 impl Columns {
     pub fn count(&self) -> usize {
         self.all.len()
+    }
+
+    /// Returns a number that no other union has.
+    pub fn new_union(&mut self) -> usize {
+        self.last_union += 1;
+        self.last_union
     }
 
     /// Adds a column, and returns its id.

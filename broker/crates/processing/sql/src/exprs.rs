@@ -42,6 +42,21 @@ pub(crate) fn comparison(expr: &Expr) -> Option<(&Expr, Comparison, &Expr)> {
     }
 }
 
+/// Returns the equalities that each branch of an `OR` has.
+pub(crate) fn common_equalities(condition: &Expr) -> Vec<Expr> {
+    let Expr::Call(Operation::Or, branches) = condition else { return Vec::new() };
+    let mut branches = branches.iter().map(|branch| branch.clone().conjuncts());
+    let mut common = branches.next().unwrap_or_default();
+    for others in branches {
+        common.retain(|candidate| {
+            let Some((a, Comparison::Equal, b)) = comparison(candidate) else { return false };
+            let forms = [Some((a, Comparison::Equal, b)), Some((b, Comparison::Equal, a))];
+            others.iter().any(|other| forms.contains(&comparison(other)))
+        });
+    }
+    common
+}
+
 /// Returns the comparison for swapped operands.
 pub(crate) fn flipped(how: Comparison) -> Comparison {
     match how {

@@ -23,7 +23,7 @@ mod syntax;
 mod tests;
 mod tree;
 
-pub use bind::AGGREGATE_NAMES;
+pub use bind::{AGGREGATE_NAMES, FOREIGN_FUNCTIONS};
 pub use error::SqlError;
 pub use plan::{Plan, Program, ResultKey, StateBound, Step, StepRows, StepState, Task, TaskInput, TaskOutput};
 use planner::{MAX_DURATION, OPERATOR_COST, Planner, duration_text, milliseconds};

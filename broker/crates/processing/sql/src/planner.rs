@@ -50,9 +50,11 @@ pub(crate) struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     pub fn new(request: Request<'a>) -> Self {
+        let mut columns = Columns::default();
+        columns.finds_keys_in_or = !request.settings.ignores_keys_in_or;
         Self {
             request,
-            columns: Columns::default(),
+            columns,
             definitions: Vec::new(),
             outer: Vec::new(),
             scans: 0,

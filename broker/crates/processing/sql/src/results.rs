@@ -33,7 +33,7 @@ fn unique_name(name: &str, taken: &mut BTreeSet<String>) -> String {
 impl Planner<'_> {
     /// Plans the outermost query, whose tree is `relation`.
     pub(crate) fn results(mut self, relation: Relation) -> Result<Plan, SqlError> {
-        let Relation { mut node, names, mut order, offset, limit, correlated: _ } = relation;
+        let Relation { mut node, names, mut order, offset, limit, correlated: _, is_total: _ } = relation;
         self.choose(&mut node, false)?;
         self.use_sort_values(&mut node, &mut order);
 

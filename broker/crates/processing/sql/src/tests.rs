@@ -56,6 +56,7 @@ fn planned(options: &str, text: &str) -> Result<Plan, SqlError> {
         skips_faults: has("skips"),
         repartitions: has("repartitions"),
         has_mini_batches: has("batches"),
+        ignores_keys_in_or: has("earlier"),
         allows_tags_in_key: has("allows"),
         has_typed_results: has("typed"),
         now: has("stored").then_some(0),
@@ -132,7 +133,19 @@ fn show(plan: &Plan) -> Vec<String> {
     lines.into_iter().map(|line| line.trim_end().replace('"', "")).collect()
 }
 
+/// Returns the constant that is the only result of a plan.
+fn constant(plan: &Plan) -> Vec<String> {
+    let (_, step) = configs(plan).next().unwrap();
+    let [Operator::Project(columns)] = step.before.as_slice() else { panic!("{step:?}") };
+    let value = columns[0].compile().unwrap().eval(&[]).unwrap();
+    vec![value.as_text().map_or("NULL".to_owned(), |text| format!("'{text}'"))]
+}
+
 fn check_golden(file: &str, are_valid: bool) {
+    check_lines(file, are_valid, str::to_owned, show);
+}
+
+fn check_lines(file: &str, are_valid: bool, query: fn(&str) -> String, show: fn(&Plan) -> Vec<String>) {
     let path = format!("{}/golden/{file}", env!("CARGO_MANIFEST_DIR"));
     let expected = std::fs::read_to_string(&path).unwrap();
     let (mut actual, mut options, mut misplaced) = (String::new(), "", Vec::new());
@@ -140,7 +153,7 @@ fn check_golden(file: &str, are_valid: bool) {
         actual += &format!("{line}\n");
         options = line.strip_prefix("@ ").unwrap_or(options);
         if !line.is_empty() && !line.starts_with(['@', '#']) {
-            let result = planned(options, line);
+            let result = planned(options, &query(line));
             misplaced.extend((result.is_ok() != are_valid).then_some(line));
             let lines = result.map_or_else(|it| vec![format!("{}: {}", it.column, it.message)], |plan| show(&plan));
             actual.extend(lines.iter().map(|line| format!("    {line}\n")));
@@ -164,6 +177,14 @@ fn valid_queries_have_their_golden_plans() {
 #[test]
 fn wrong_queries_have_their_golden_errors() {
     check_golden("errors.txt", false);
+}
+
+#[test]
+fn the_functions_of_other_dialects_have_their_golden_values() {
+    check_lines("foreign.txt", true, |expression| format!("SELECT ({expression})::text AS it FROM orders"), constant);
+    let tested = include_str!("../golden/foreign.txt");
+    let untested = Vec::from_iter(FOREIGN_FUNCTIONS.iter().filter(|(name, ..)| !tested.contains(&format!("{name}("))));
+    assert!(untested.is_empty(), "{untested:?}");
 }
 
 #[test]

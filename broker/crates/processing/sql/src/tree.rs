@@ -5,7 +5,7 @@
 
 use crate::bind::Typed;
 use crate::columns::{Columns, Id, Window};
-use crate::exprs::{row_limit, used_columns};
+use crate::exprs::{common_equalities, row_limit, used_columns};
 use sql_expr::Expr;
 use sql_expr::json::Shape;
 use sql_plan::{AggregateCall, JoinKind, OverCall, SortKey, Windows};
@@ -102,6 +102,12 @@ pub(crate) enum KeyedKind {
         calls: Vec<(Id, OverCall)>,
         keeps_first: bool,
     },
+    /// With a limit, the only call is a rank, and no row beyond that is needed.
+    Sorted {
+        order: Vec<SortKey>,
+        calls: Vec<(Id, OverCall)>,
+        limit: Option<usize>,
+    },
     /// Gathers the rows of each key for the table of a look-up.
     Collect,
     /// Keeps one result for each key.
@@ -137,6 +143,8 @@ pub(crate) struct Join {
     pub keys: Vec<(Id, Id)>,
     pub conditions: Vec<Expr>,
     pub method: Method,
+    /// Whether the right side is a subquery that stands for a value.
+    pub is_for_value: bool,
     pub span: Span,
 }
 
@@ -318,6 +326,16 @@ impl Node {
         }
     }
 
+    /// Returns the number of its scans and its operators with state.
+    pub fn size(&self) -> usize {
+        match &self.core {
+            Core::Scan(_) => 1,
+            Core::Union(_, branches) => branches.iter().map(Self::size).sum(),
+            Core::Keyed(keyed) => 1 + keyed.input.size(),
+            Core::Join(join) => 1 + join.left.size() + join.right.size(),
+        }
+    }
+
     pub fn has_join(&self) -> bool {
         self.ops.iter().any(|op| matches!(op, Op::LookUp(_)))
             || match &self.core {
@@ -356,8 +374,12 @@ impl Core {
             Self::Join(join) => join.absorbs(condition, columns),
             Self::Keyed(keyed) => {
                 // A bound on a row number makes a top-N.
-                let KeyedKind::Rank { number, limit, .. } = &mut keyed.kind else { return false };
-                let Some((rows, is_exact)) = row_limit(condition, *number) else { return false };
+                let (number, limit) = match &mut keyed.kind {
+                    KeyedKind::Rank { number, limit, .. } => (*number, limit),
+                    KeyedKind::Sorted { calls, limit, .. } if let [(rank, _)] = calls.as_slice() => (*rank, limit),
+                    _ => return false,
+                };
+                let Some((rows, is_exact)) = row_limit(condition, number) else { return false };
                 *limit = Some(limit.map_or(rows, |limit| limit.min(rows)));
                 is_exact
             }
@@ -374,7 +396,7 @@ impl KeyedKind {
             Self::Sessions(window, calls) => {
                 [window.start, window.end].into_iter().chain(calls.iter().flatten().map(|(id, _)| *id)).collect()
             }
-            Self::Over { calls, .. } => calls.iter().map(|(id, _)| *id).collect(),
+            Self::Over { calls, .. } | Self::Sorted { calls, .. } => calls.iter().map(|(id, _)| *id).collect(),
             Self::Rank { number: id, .. } | Self::Identify(id) => vec![*id],
             Self::Collect | Self::Upsert => Vec::new(),
         }
@@ -393,7 +415,7 @@ pub(crate) fn only_filters(kind: JoinKind) -> bool {
 
 impl Join {
     pub fn new(left: Node, right: Node, kind: JoinKind, method: Method, span: Span) -> Self {
-        Self { left, right, kind, keys: Vec::new(), conditions: Vec::new(), method, span }
+        Self { left, right, kind, keys: Vec::new(), conditions: Vec::new(), method, is_for_value: false, span }
     }
 
     /// Returns for each side whether its rows without a partner are results.
@@ -415,6 +437,12 @@ impl Join {
         } else if !keeps_right && !is_temporal && self.right.covers(&condition, columns) {
             self.right.filter(condition, columns);
         } else {
+            // An equality that all branches of an OR have can be a key.
+            if columns.finds_keys_in_or {
+                for equality in common_equalities(&condition) {
+                    self.add_condition(equality, columns);
+                }
+            }
             self.conditions.push(condition);
         }
     }

@@ -144,6 +144,7 @@ fn skip_updates(plan: &mut Plan) {
             Some(Stateful::TemporalJoin(_)) => return,
             // The rows of `DISTINCT` do not change, and can complete a `LIMIT` early.
             Some(Stateful::Aggregate(it)) => it.waits_for_end = it.window_end.is_none() && !it.calls.is_empty(),
+            Some(Stateful::Sorted(it)) => it.waits_for_end = it.window_end.is_none(),
             _ => {}
         }
     }

@@ -51,7 +51,7 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
     let formats = TopicSchemas::of(name, &file.configs());
     let mut planner = planner(file, query, around.sources)?;
     planner.other_topics = around.other_topics;
-    let trusted = around.present.map(|present| keep_trusting(&mut planner, &present)).unwrap_or_default();
+    let trusted = around.present.map(|present| keep_earlier_plan(&mut planner, &present)).unwrap_or_default();
     let mut planned = planner.plan(&Place::Topic)?;
     let has_typed_source = planner.sources.values().any(|source| source.is_typed);
     let is_typed = match formats.value.is_declared {
@@ -90,6 +90,18 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
         file.config.insert(key.to_owned(), Located { value: value.to_owned(), place: place.clone() });
     }
     Ok(planned)
+}
+
+/// Plans as an earlier release did, if that keeps the state of the present query. Returns the same as [`keep_trusting`].
+fn keep_earlier_plan(planner: &mut Planner<'_>, present: &Query) -> Vec<String> {
+    let trusted = keep_trusting(planner, present);
+    let keeps_state =
+        |planner: &Planner<'_>| planner.plan(&Place::Topic).is_ok_and(|it| it.plan.state_id == present.state_id);
+    if !keeps_state(planner) {
+        planner.settings.ignores_keys_in_or = true;
+        planner.settings.ignores_keys_in_or = keeps_state(planner);
+    }
+    trusted
 }
 
 /// Lets a query of an earlier release go on with its state in the partitions of its sources, because a rebuild can repeat

@@ -3,7 +3,10 @@
 //! An expression has a column in place of such a call. The operator is added when the expression gets its place in the
 //! tree.
 
+use super::grouping::Sets;
+use super::over::columns_of;
 use super::scope::Frame;
+use super::subqueries::Subquery;
 use crate::SqlError;
 use crate::bind::{Tags, Typed};
 use crate::columns::{Columns, Id, without_repeats};
@@ -16,6 +19,7 @@ use sql_expr::{Expr, Operation, Type};
 use sql_plan::{AggregateCall, OverCall, SortKey};
 use sqlparser::tokenizer::Span;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 /// A call that has a column, but perhaps no operator yet.
 #[derive(Clone)]
@@ -31,23 +35,18 @@ pub(super) enum DeferredKind {
     Plugin(String, Shape),
     /// The inputs are the filter and the argument.
     Aggregate(AggregateCall),
-    /// The inputs are the keys, the columns of the order, and those of the function.
+    /// The inputs are the keys, the columns of the order, and the arguments. The columns of `call` are positions among those.
     Over {
         keys: usize,
         order: Vec<SortKey>,
-        function: OverFunction,
+        call: OverCall,
     },
+    /// The inputs are the outer values for its keys.
+    Subquery(Rc<Subquery>),
+    /// The function `grouping`.
+    Grouping,
     Unnest,
     ProcessingTime,
-}
-
-#[derive(Clone, PartialEq)]
-pub(super) enum OverFunction {
-    RowNumber,
-    /// It has the number of rows to look back.
-    Lag(usize),
-    /// It has the number of earlier rows in its frame, unless that has all of them.
-    Aggregate(AggregateCall, Option<usize>),
 }
 
 impl Deferred {
@@ -55,12 +54,18 @@ impl Deferred {
     fn fingerprint(&self, name: &str, columns: &Columns) -> usize {
         let details = match &self.kind {
             DeferredKind::Aggregate(call) => to_string(call),
-            DeferredKind::Over { keys, order, function: OverFunction::RowNumber } => to_string(&(keys, order)),
-            DeferredKind::Over { keys, order, function: OverFunction::Lag(rows) } => to_string(&(keys, order, rows)),
-            DeferredKind::Over { keys, order, function: OverFunction::Aggregate(call, rows) } => {
-                to_string(&(keys, order, call, rows))
+            DeferredKind::Over { keys, order, call } => match call {
+                OverCall::RowNumber => to_string(&(keys, order)),
+                OverCall::Lag { offset, .. } => to_string(&(keys, order, offset)),
+                OverCall::Aggregate { call, preceding } => {
+                    to_string(&(keys, order, AggregateCall { argument: None, filter: None, ..call.clone() }, preceding))
+                }
+                _ => to_string(&(keys, order, call)),
+            },
+            DeferredKind::Subquery(subquery) => to_string(&columns.fingerprint("subquery", [&subquery.parts()])),
+            DeferredKind::Plugin(..) | DeferredKind::Grouping | DeferredKind::Unnest | DeferredKind::ProcessingTime => {
+                to_string(name)
             }
-            DeferredKind::Plugin(..) | DeferredKind::Unnest | DeferredKind::ProcessingTime => to_string(name),
         };
         columns.fingerprint(&details.unwrap_or_default(), self.exprs())
     }
@@ -71,8 +76,8 @@ impl Deferred {
 
     /// Returns its `PARTITION BY` and `ORDER BY`, if other calls with the same can share its operator.
     fn shared_window(&self) -> Option<(&[SortKey], Vec<&Expr>)> {
-        let DeferredKind::Over { keys, order, function } = &self.kind else { return None };
-        (*function != OverFunction::RowNumber)
+        let DeferredKind::Over { keys, order, call } = &self.kind else { return None };
+        (!matches!(call, OverCall::RowNumber | OverCall::Rank | OverCall::DenseRank))
             .then(|| (order.as_slice(), self.exprs().take(keys + order.len()).collect()))
     }
 }
@@ -81,6 +86,7 @@ impl Deferred {
 #[derive(Default)]
 pub(super) struct Groups {
     pub keys: Vec<(Expr, Id)>,
+    pub sets: Option<Sets>,
     /// The calls that follow the aggregate, by the columns that they had before.
     moved: BTreeMap<Id, Id>,
 }
@@ -138,6 +144,11 @@ impl Frame<'_> {
                     self.prepare(node, &array.expr, columns);
                     let number = columns.add_ordinality(&array.expr);
                     Op::Unnest { array: array.expr.clone(), element: id, number, is_outer: false }
+                }
+                (DeferredKind::Subquery(subquery), outer) => {
+                    outer.iter().for_each(|value| self.prepare(node, &value.expr, columns));
+                    subquery.join(node, outer, id, columns);
+                    continue;
                 }
                 (DeferredKind::ProcessingTime, [time]) => Op::Compute(id, time.expr.clone()),
                 _ => continue,
@@ -218,6 +229,10 @@ impl Frame<'_> {
             // Any other call now follows the aggregate. With its new inputs it is another call, with another column.
             (None, Some(mut call)) => {
                 call.inputs.iter_mut().try_for_each(|input| self.regroup(&mut input.expr, groups, span, columns))?;
+                if call.kind == DeferredKind::Grouping {
+                    *expr = groups.grouping(&call.inputs, call.span)?;
+                    return Ok(());
+                }
                 let column = columns[*id].clone();
                 let moved = self.defer(&column.name, column.ty, column.tags, call, columns);
                 groups.moved.insert(*id, moved);
@@ -240,16 +255,20 @@ impl Frame<'_> {
     /// Adds the operators for those of the columns that are calls with `OVER`.
     pub fn add_over(&self, node: &mut Node, ids: &BTreeSet<Id>, columns: &mut Columns) {
         let mut remaining: Vec<_> = self.deferred.iter().filter(|(id, _)| ids.contains(id)).collect();
-        // A row number comes last, where a filter can make it a top-N.
+        // A row number or a rank comes last, where a filter can make it a top-N.
         remaining.shared_sort_by_key(|(id, call)| (call.shared_window().is_some(), std::cmp::Reverse(**id)));
         while let Some((id, first)) = remaining.pop() {
-            let DeferredKind::Over { keys, order, .. } = &first.kind else { continue };
+            let DeferredKind::Over { keys, order, call } = &first.kind else { continue };
             let window_inputs = keys + order.len();
             let mut ids = first.inputs.iter().map(|input| self.compute(node, input, None, columns));
             let keys: Vec<_> = ids.by_ref().take(*keys).collect();
             let order = order.iter().zip(ids).map(|(key, column)| SortKey { column, ..*key }).collect();
             let Some(window) = first.shared_window() else {
-                node.add_keyed(keys, KeyedKind::Rank { order, number: *id, limit: None, can_wait: true }, first.span);
+                let kind = match call {
+                    OverCall::RowNumber => KeyedKind::Rank { order, number: *id, limit: None, can_wait: true },
+                    rank => KeyedKind::Sorted { order, calls: vec![(*id, rank.clone())], limit: None },
+                };
+                node.add_keyed(keys, kind, first.span);
                 continue;
             };
             // The calls with the same PARTITION BY and ORDER BY share one operator.
@@ -270,17 +289,11 @@ impl Frame<'_> {
         window_inputs: usize,
         columns: &mut Columns,
     ) -> Option<OverCall> {
-        let DeferredKind::Over { function, .. } = &call.kind else { return None };
-        let inputs = call.inputs.get(window_inputs..)?;
-        Some(match function {
-            OverFunction::RowNumber => OverCall::RowNumber,
-            OverFunction::Lag(offset) => {
-                let mut ids = inputs.iter().map(|input| self.compute(node, input, None, columns));
-                OverCall::Lag { column: ids.next()?, offset: *offset, default: ids.next() }
-            }
-            OverFunction::Aggregate(call, preceding) => {
-                OverCall::Aggregate { call: self.aggregate_call(node, call, inputs, columns), preceding: *preceding }
-            }
-        })
+        let DeferredKind::Over { call: written, .. } = &call.kind else { return None };
+        let mut computed = written.clone();
+        for column in columns_of(&mut computed) {
+            *column = self.compute(node, call.inputs.get(window_inputs + *column)?, None, columns);
+        }
+        Some(computed)
     }
 }

@@ -1,12 +1,13 @@
 //! `FROM`, with its joins and `UNNEST`.
 
+use super::functions::positional;
 use super::scope::{Clause, Frame};
 use super::{Entry, Names, Purpose, Relation, Role, refuse, refuse_if, span_of, start_of};
 use crate::bind::{self, Scope, Typed};
 use crate::columns::{Id, derived_tags, merged_tags};
 use crate::error::Locate;
 use crate::exprs::{row_fields, used_columns};
-use crate::syntax::single_ident;
+use crate::syntax::{is_series, single_ident};
 use crate::tree::{Clock, Join, Method, Node, Op, Timing, preserves_right};
 use crate::{OPERATOR_COST, Place, Planner, SqlError};
 use sql_expr::{Expr, Operation, Type};
@@ -26,6 +27,21 @@ fn start_of_factor(factor: &TableFactor, otherwise: Span) -> Span {
         }
         _ => otherwise,
     }
+}
+
+/// How the elements of an array become columns.
+struct Elements<'q> {
+    /// Their name without an alias.
+    name: &'q str,
+    alias: Option<&'q ast::TableAlias>,
+    is_numbered: bool,
+}
+
+/// Returns the arguments and the columns of an item of `FROM`, if it is `generate_series`.
+fn series_of(factor: &TableFactor) -> Option<(&[ast::FunctionArg], Elements<'_>)> {
+    let TableFactor::Table { name, alias, args: Some(arguments), with_ordinality, .. } = factor else { return None };
+    let form = Elements { name: "generate_series", alias: alias.as_ref(), is_numbered: *with_ordinality };
+    is_series(name).then_some((&arguments.args, form))
 }
 
 /// Returns the kind of a join, and its constraint unless it is a cross join.
@@ -52,10 +68,18 @@ impl<'a> Planner<'a> {
             (None | Some(TableFactor::UNNEST { .. }), Place::Attached { topic, .. }) => {
                 Some(self.topic(&Ident::with_span(span, topic))?)
             }
+            (Some(first), Place::Attached { topic, .. }) if series_of(first).is_some() => {
+                Some(self.topic(&Ident::with_span(span, topic))?)
+            }
+            (None, _) => Some(self.one_row("this SELECT needs FROM and a topic", span)?),
+            (Some(first), _) if matches!(first, TableFactor::UNNEST { .. }) || series_of(first).is_some() => {
+                let refusal = "UNNEST and generate_series must follow a topic, as in FROM orders, UNNEST(items)";
+                Some(self.one_row(refusal, start_of_factor(first, span))?)
+            }
             _ => None,
         };
-        for ast::TableWithJoins { relation, joins } in from {
-            let has_comma = left.is_some();
+        for (position, ast::TableWithJoins { relation, joins }) in from.iter().enumerate() {
+            let has_comma = position > 0;
             let mut joined = match left {
                 Some(left) => self.join(left, relation, JoinKind::Inner, None, start_of_factor(relation, span))?,
                 None => self.factor(relation, false, start_of_factor(relation, span))?,
@@ -115,16 +139,20 @@ impl<'a> Planner<'a> {
                 }
             }
             TableFactor::Derived { lateral, subquery, alias, sample } => {
-                refuse(span, &[(*lateral, "LATERAL with a subquery"), (sample.is_some(), "TABLESAMPLE")])?;
+                if *lateral {
+                    let advice = "join it, and keep the first rows of each key with QUALIFY row_number() OVER (…) <= n";
+                    return Err(SqlError::at(span, format!("LATERAL with a subquery is not supported; {advice}")));
+                }
+                refuse_if(span, sample.is_some(), "TABLESAMPLE")?;
                 (self.query(subquery, Purpose::Subquery)?, alias)
             }
             TableFactor::NestedJoin { table_with_joins, alias } => {
                 (self.from(std::slice::from_ref(table_with_joins), span)?, alias)
             }
-            TableFactor::UNNEST { .. } => {
-                return Err(SqlError::at(span, "UNNEST must follow a topic, as in FROM orders, UNNEST(items)"));
+            TableFactor::MatchRecognize { .. } => {
+                let advice = "compare a row with earlier ones by lag(…) OVER, or write an aggregate plugin";
+                return Err(SqlError::at(span, format!("MATCH_RECOGNIZE is not supported; {advice}")));
             }
-            TableFactor::MatchRecognize { .. } => return Err(SqlError::unsupported(span, "MATCH_RECOGNIZE")),
             TableFactor::Pivot { .. } | TableFactor::Unpivot { .. } => {
                 return Err(SqlError::unsupported(span, "PIVOT or UNPIVOT"));
             }
@@ -149,7 +177,17 @@ impl<'a> Planner<'a> {
             let [array] = array_exprs.as_slice() else {
                 return Err(SqlError::unsupported(span, "UNNEST of several arrays"));
             };
-            self.unnest(&mut left, array, alias.as_ref(), *with_ordinality, kind == JoinKind::Left)?;
+            let mut frame = Frame::new(left.names.clone());
+            let array = (self.bind(&mut frame, Clause::From, array)?, span_of(array));
+            let form = Elements { name: "unnest", alias: alias.as_ref(), is_numbered: *with_ordinality };
+            self.unnest(&mut left, &frame, array, form, kind == JoinKind::Left)?;
+            return self.filter_elements(left, kind, constraint, span);
+        }
+        if let Some((arguments, form)) = series_of(factor) {
+            refuse_if(span, preserves_right(kind), "RIGHT or FULL JOIN with generate_series")?;
+            let mut frame = Frame::new(left.names.clone());
+            let array = self.resolver(&mut frame, Clause::From).series(&positional(arguments, span)?, span)?;
+            self.unnest(&mut left, &frame, (array, span), form, kind == JoinKind::Left)?;
             return self.filter_elements(left, kind, constraint, span);
         }
 
@@ -314,17 +352,14 @@ impl<'a> Planner<'a> {
     fn unnest(
         &mut self,
         left: &mut Relation,
-        array: &ast::Expr,
-        alias: Option<&ast::TableAlias>,
-        is_numbered: bool,
+        frame: &Frame<'a>,
+        (value, span): (Typed, Span),
+        Elements { name, alias, is_numbered }: Elements,
         is_outer: bool,
     ) -> Result<(), SqlError> {
-        let span = span_of(array);
-        let mut frame = Frame::new(left.names.clone());
-        let value = self.bind(&mut frame, Clause::From, array)?;
         let (Typed { expr: array, tags, .. }, ty) = self.array(value, span)?;
         frame.prepare(&mut left.node, &array, &mut self.columns);
-        let name = alias.map_or("unnest", |alias| &alias.name.value);
+        let name = alias.map_or(name, |alias| &alias.name.value);
         let element = self.columns.add(name, ty, tags, self.columns.fingerprint("unnest", [&array]));
         let number = self.columns.add_ordinality(&array);
         left.node.ops.push(Op::Unnest { array, element, number, is_outer });

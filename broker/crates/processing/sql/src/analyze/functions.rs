@@ -1,22 +1,17 @@
-//! The functions that need more than their arguments: aggregates, `OVER`, plugins, the caller and the clock.
+//! The functions that need more than their arguments: aggregates, plugins, the caller and the clock.
 
-use super::deferred::{Deferred, DeferredKind, OverFunction};
-use super::items::sort_key;
+use super::deferred::{Deferred, DeferredKind};
 use super::scope::{Clause, GroupWindow, Resolver};
-use super::{refuse, refuse_if, span_of};
-use crate::bind::{self, Tags, Typed};
-use crate::columns::merged_tags;
+use super::{over, refuse, span_of};
+use crate::bind::{self, BoundAggregate, Tags, Typed};
 use crate::error::Locate;
 use crate::exprs::{TRUE, untyped};
 use crate::syntax::{WINDOW_FUNCTIONS, refers_to, single_ident};
 use crate::{Place, Signature, SqlError, Stage};
-use sql_expr::{Expr, Type, Value};
+use sql_expr::{Direction, Expr, Type, Value};
 use sql_plan::{AggregateCall, RecordPart};
-use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, WindowFrameBound, WindowFrameUnits};
+use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 use sqlparser::tokenizer::Span;
-
-/// Maximum number of earlier rows that a function with `OVER` keeps.
-const MAX_PRECEDING: usize = 1000;
 
 /// Returns the arguments of a call that has no clause, except perhaps `OVER`.
 pub(super) fn plain_arguments(function: &ast::Function, span: Span) -> Result<Vec<&ast::Expr>, SqlError> {
@@ -68,8 +63,11 @@ impl<'a> Resolver<'_, 'a> {
         }
         let value = match name.as_str() {
             _ if bind::is_aggregate(&name) => return self.group_aggregate(function, &name, span).map(Some),
-            "unnest" => return self.unnest(&plain_arguments(function, span)?, guard, span).map(Some),
-            "row_number" | "lag" => Err(format!("{name} needs OVER (PARTITION BY … ORDER BY …)")),
+            "unnest" | "explode" | "generate_series" => {
+                return self.unnest(&name, &plain_arguments(function, span)?, guard, span).map(Some);
+            }
+            "grouping" => return self.grouping(&plain_arguments(function, span)?, span).map(Some),
+            _ if over::NAMES.contains(&name.as_str()) => Err(format!("{name} needs OVER (PARTITION BY … ORDER BY …)")),
             "current_user" | "session_user" => self.caller("current_user", &Type::Text, &RecordPart::CallerName),
             "current_principal" => self.caller(&name, &Type::Text, &RecordPart::CallerPrincipal),
             "current_groups" => self.caller(&name, &Type::array(Type::Text), &RecordPart::CallerGroups),
@@ -89,13 +87,13 @@ impl<'a> Resolver<'_, 'a> {
     }
 
     /// Returns the scope for the arguments of an aggregate, or for `OVER`.
-    fn within(&mut self, clause: Clause) -> Resolver<'_, 'a> {
+    pub(super) fn within(&mut self, clause: Clause) -> Resolver<'_, 'a> {
         let sees_aliases = self.sees_aliases && clause != Clause::InAggregate;
         Resolver { planner: self.planner, frame: self.frame, clause, sees_aliases }
     }
 
     /// Returns the column that stands for a call until it has its operator.
-    fn defer(&mut self, name: &str, ty: Type, tags: Tags, deferred: Deferred) -> Typed {
+    pub(super) fn defer(&mut self, name: &str, ty: Type, tags: Tags, deferred: Deferred) -> Typed {
         let id = self.frame.defer(name, ty, tags, deferred, &mut self.planner.columns);
         bind::without_sort_value(self.planner.columns.typed(id))
     }
@@ -134,7 +132,9 @@ impl<'a> Resolver<'_, 'a> {
         name: &str,
         span: Span,
     ) -> Result<Option<Typed>, SqlError> {
-        let Some((kind, part @ ("START" | "END" | "ROWTIME"))) = name.split_once('_') else { return Ok(None) };
+        let Some((kind, part @ ("START" | "END" | "ROWTIME" | "PROCTIME"))) = name.split_once('_') else {
+            return Ok(None);
+        };
         if !WINDOW_FUNCTIONS.contains(&kind) {
             return Ok(None);
         }
@@ -180,12 +180,17 @@ impl<'a> Resolver<'_, 'a> {
         Ok(self.defer(name, signature.result.sql_type(), tags, Deferred { kind, inputs, span }))
     }
 
-    /// Binds `unnest` in the list after `SELECT`.
-    fn unnest(&mut self, arguments: &[&ast::Expr], guard: &[Expr], span: Span) -> Result<Typed, SqlError> {
-        let misplaced =
-            || SqlError::at(span, "unnest can be in SELECT for one array; otherwise write FROM topic, UNNEST(…)");
-        let ([array], Clause::Select, []) = (arguments, self.clause, guard) else { return Err(misplaced()) };
-        let array = bind::bind(array, self)?;
+    /// Binds `unnest` or `generate_series` in the list after `SELECT`.
+    fn unnest(&mut self, name: &str, arguments: &[&ast::Expr], guard: &[Expr], span: Span) -> Result<Typed, SqlError> {
+        let misplaced = || {
+            let message = format!("{name} can be in SELECT for one array; otherwise write FROM topic, {name}(…)");
+            SqlError::at(span, message.replace("explode(", "unnest("))
+        };
+        let array = match (arguments, self.clause, guard) {
+            (_, Clause::Select, []) if name == "generate_series" => self.series(arguments, span)?,
+            ([array], Clause::Select, []) => bind::bind(array, self)?,
+            _ => return Err(misplaced()),
+        };
         let (array, element) = self.planner.array(array, span)?;
         let tags = array.tags.clone();
         let value =
@@ -202,133 +207,49 @@ impl<'a> Resolver<'_, 'a> {
             Clause::InAggregate => "cannot be within another one; use a subquery",
             Clause::From | Clause::On | Clause::GroupBy => "cannot be in FROM or GROUP BY; use a subquery",
             Clause::Select | Clause::Having | Clause::AfterSelect | Clause::InOver => {
-                let (call, inputs, ty, tags) = self.within(Clause::InAggregate).aggregate(function, span)?;
-                return Ok(self.defer(name, ty, tags, Deferred { kind: DeferredKind::Aggregate(call), inputs, span }));
+                let (call, inputs, bound) = self.within(Clause::InAggregate).aggregate(function, &[], span)?;
+                let deferred = Deferred { kind: DeferredKind::Aggregate(call), inputs, span };
+                let result = self.defer(name, bound.ty, bound.tags, deferred);
+                return bound.finish.apply(result, self.planner.zone()).at(span);
             }
         };
         Err(SqlError::at(span, format!("the aggregate function {name} {problem}")))
     }
 
-    /// Returns a call without its columns, its filter and its argument, and the type and the tags of its result.
-    fn aggregate(
+    /// Returns a call without its columns, its filter and its argument, and what the binder has found. `order` is that of the
+    /// values if the call names none. In a group, it is that of their records.
+    pub(super) fn aggregate(
         &mut self,
         function: &ast::Function,
+        order: &[(Typed, Direction)],
         span: Span,
-    ) -> Result<(AggregateCall, Vec<Typed>, Type, Tags), SqlError> {
-        let bound = bind::aggregate(function, self)?;
-        let mut inputs = vec![bound.filter.unwrap_or(untyped(TRUE))];
-        inputs.extend(bound.argument);
+    ) -> Result<(AggregateCall, Vec<Typed>, BoundAggregate), SqlError> {
+        let of_records = ["_timestamp", "_offset"].into_iter().filter_map(|name| self.frame.names.first(name));
+        let of_records = of_records.map(|id| (self.planner.columns.typed(id), Direction::default()));
+        let order =
+            if order.is_empty() && self.clause == Clause::InAggregate { of_records.collect() } else { order.to_vec() };
+        let bound = bind::aggregate(function, &order, self)?;
+        let mut inputs = vec![bound.filter.clone().unwrap_or(untyped(TRUE))];
+        inputs.extend(bound.argument.clone());
         self.planner.count_size(1, inputs.iter().map(|input| input.expr.size()).sum(), span)?;
-        let call =
-            AggregateCall { function: bound.function, argument: None, filter: None, is_distinct: bound.is_distinct };
-        Ok((call, inputs, bound.ty, bound.tags))
+        let (function, is_distinct) = (bound.function.clone(), bound.is_distinct);
+        Ok((AggregateCall { function, argument: None, filter: None, is_distinct }, inputs, bound))
     }
 
-    /// Binds a function with `OVER`.
-    fn over(
-        &mut self,
-        function: &ast::Function,
-        name: &str,
-        window: &ast::WindowType,
-        span: Span,
-    ) -> Result<Typed, SqlError> {
-        self.planner.refuse_if_attached(span, "OVER")?;
-        self.planner.count_size(crate::OPERATOR_COST, 0, span)?;
-        if !matches!(self.clause, Clause::Select | Clause::AfterSelect) {
-            return Err(SqlError::at(span, "a function with OVER cannot be here; use QUALIFY, or a subquery"));
+    /// Binds `grouping`, whose value the aggregate knows.
+    fn grouping(&mut self, arguments: &[&ast::Expr], span: Span) -> Result<Typed, SqlError> {
+        let follows_groups =
+            matches!(self.clause, Clause::Select | Clause::Having | Clause::AfterSelect | Clause::InOver);
+        if !follows_groups || !(1..32).contains(&arguments.len()) {
+            return Err(SqlError::at(span, "grouping takes 1 to 31 keys, and can stand only where an aggregate can"));
         }
-        let ast::WindowSpec { window_name, partition_by, order_by, window_frame } = match window {
-            ast::WindowType::WindowSpec(written) => written,
-            ast::WindowType::NamedWindow(name) => {
-                match self.frame.named_windows.iter().find(|it| refers_to(name, &it.0.value)) {
-                    Some(ast::NamedWindowDefinition(_, ast::NamedWindowExpr::WindowSpec(defined))) => defined,
-                    _ => return Err(SqlError::at(name.span, format!("no WINDOW clause defines `{}`", name.value))),
-                }
-            }
-        };
-        refuse(
-            span,
-            &[
-                (window_name.is_some(), "a window that extends another one"),
-                (order_by.is_empty(), "OVER without ORDER BY"),
-            ],
-        )?;
-
-        let mut inner = self.within(Clause::InOver);
-        let keys = partition_by.iter().chain(order_by.iter().map(|key| &key.expr));
-        let mut inputs = keys.map(|key| bind::bind(key, &mut inner)).collect::<Result<Vec<_>, _>>()?;
-        let order = order_by.iter().map(sort_key).collect::<Result<_, _>>()?;
-        let (function, arguments, ty, tags) = inner.over_function(function, name, window_frame.as_ref(), span)?;
-        inputs.extend(arguments);
-        let kind = DeferredKind::Over { keys: partition_by.len(), order, function };
-        Ok(self.defer(name, ty, tags, Deferred { kind, inputs, span }))
+        let inputs = arguments.iter().map(|argument| bind::bind(argument, self)).collect::<Result<_, _>>()?;
+        Ok(self.defer("grouping", Type::Integer, Tags::new(), Deferred { kind: DeferredKind::Grouping, inputs, span }))
     }
 
-    /// Returns a function with `OVER`, its arguments, and the type and the tags of its result.
-    fn over_function(
-        &mut self,
-        function: &ast::Function,
-        name: &str,
-        frame: Option<&ast::WindowFrame>,
-        span: Span,
-    ) -> Result<(OverFunction, Vec<Typed>, Type, Tags), SqlError> {
-        if bind::is_aggregate(name) {
-            let (call, inputs, ty, tags) = self.aggregate(function, span)?;
-            refuse_if(span, call.is_distinct, "DISTINCT with OVER")?;
-            return Ok((OverFunction::Aggregate(call, self.preceding(frame, span)?), inputs, ty, tags));
-        }
-        match (name, plain_arguments(function, span)?.as_slice()) {
-            ("row_number" | "lag", _) if frame.is_some() => {
-                Err(SqlError::at(span, format!("{name} takes no ROWS or RANGE")))
-            }
-            ("row_number", []) => Ok((OverFunction::RowNumber, Vec::new(), Type::BigInt, Tags::new())),
-            ("row_number", _) => Err(SqlError::at(span, "row_number takes no arguments")),
-            ("lag", [value, rest @ ..]) if rest.len() <= 2 => {
-                let offset = rest.first().map_or(Ok(1), |offset| self.earlier_rows(offset))?;
-                // The value and its default need one type.
-                let values = [value].into_iter().chain(rest.get(1)).map(|value| bind::bind_guarded(value, &[], self));
-                let values = values.collect::<Result<_, _>>()?;
-                let values = self
-                    .planner
-                    .unified(values)
-                    .map_err(|error| SqlError::at(span, format!("the default of lag: {error}")))?;
-                let ty = values.first().map_or(Type::Text, |value| value.ty.clone());
-                let tags = merged_tags(values.iter().map(|value| &value.tags));
-                Ok((OverFunction::Lag(offset), values, ty, tags))
-            }
-            ("lag", _) => Err(SqlError::at(span, "lag takes a value, and optionally a number of rows and a default")),
-            _ => Err(SqlError::at(
-                span,
-                format!("{name} with OVER is not supported; row_number, lag and aggregates are"),
-            )),
-        }
-    }
-
-    /// Returns the number of earlier rows in the frame of an aggregate, or `None` for all of them.
-    fn preceding(&mut self, frame: Option<&ast::WindowFrame>, span: Span) -> Result<Option<usize>, SqlError> {
-        if let Some(ast::WindowFrame { units: WindowFrameUnits::Rows, start_bound, end_bound }) = frame
-            && let None | Some(WindowFrameBound::CurrentRow) = end_bound
-        {
-            match start_bound {
-                WindowFrameBound::Preceding(rows) => {
-                    return rows.as_ref().map(|rows| self.earlier_rows(rows)).transpose();
-                }
-                WindowFrameBound::CurrentRow => return Ok(Some(0)),
-                WindowFrameBound::Following(_) => {}
-            }
-        }
-        let message = "an aggregate with OVER needs ROWS UNBOUNDED PRECEDING or ROWS n PRECEDING after its ORDER BY";
-        Err(SqlError::at(
-            span,
-            format!("{message}; RANGE, GROUPS and other ends than the current row are not supported"),
-        ))
-    }
-
-    /// Returns the value of a number of rows to look back.
-    fn earlier_rows(&mut self, count: &ast::Expr) -> Result<usize, SqlError> {
-        let rows = usize::try_from(self.planner.row_count(count)?).ok().filter(|rows| *rows <= MAX_PRECEDING);
-        rows.ok_or_else(|| {
-            SqlError::at(span_of(count), format!("a function can look back at most {MAX_PRECEDING} rows"))
-        })
+    /// Returns the array of the values of `generate_series`.
+    pub(super) fn series(&mut self, arguments: &[&ast::Expr], span: Span) -> Result<Typed, SqlError> {
+        let arguments = arguments.iter().map(|it| bind::bind_guarded(it, &[], self)).collect::<Result<_, _>>()?;
+        bind::series(arguments, self.planner.zone()).at(span)
     }
 }

@@ -19,7 +19,7 @@ pub(super) struct Item {
 }
 
 /// Returns the direction of a key, without its column. Nulls count as the largest values.
-pub(super) fn sort_key(key: &ast::OrderByExpr) -> Result<SortKey, SqlError> {
+pub(crate) fn sort_key(key: &ast::OrderByExpr) -> Result<SortKey, SqlError> {
     let ast::OrderByExpr { expr, options: ast::OrderByOptions { sort, nulls_first }, with_fill } = key;
     refuse(
         span_of(expr),
@@ -49,6 +49,13 @@ fn implied_name(expr: &ast::Expr, frame: &Frame) -> Option<String> {
         }
         ast::Expr::Nested(expr) | ast::Expr::Cast { expr, .. } => implied_name(expr, frame),
         ast::Expr::Function(function) => Some(single_ident(&function.name)?.value.to_lowercase()),
+        ast::Expr::Subquery(query) if let ast::SetExpr::Select(select) = &*query.body => {
+            match select.projection.first()? {
+                SelectItem::UnnamedExpr(expr) => implied_name(expr, &Frame::default()),
+                SelectItem::ExprWithAlias { alias, .. } => Some(alias.value.clone()),
+                _ => None,
+            }
+        }
         _ => None,
     }
 }

@@ -2,14 +2,18 @@
 //!
 //! Each struct of the parser is destructured fully, so a clause that a later version adds cannot be ignored.
 
+mod constants;
 mod deferred;
 mod from;
 mod functions;
+mod grouping;
 mod items;
 mod names;
+mod over;
 mod scope;
 mod select;
 mod sources;
+mod subqueries;
 mod windows;
 
 use crate::bind::{self, Tags, Typed};
@@ -17,7 +21,9 @@ use crate::columns::{Id, UnionColumn, merged_tags};
 use crate::exprs::{compare, integer, untyped};
 use crate::tree::{Core, KeyedKind, Node, Op};
 use crate::{Place, Planner, SqlError};
+pub(crate) use items::sort_key;
 pub(crate) use names::{Entry, Names, Role};
+pub(crate) use over::columns_of as over_columns;
 use scope::{Clause, Frame};
 use sql_expr::{Comparison, Expr, Type, Value};
 use sql_plan::SortKey;
@@ -31,6 +37,8 @@ pub(crate) struct Relation {
     pub names: Names,
     /// The conditions of a tested subquery that use columns of the query around it.
     pub correlated: Vec<Expr>,
+    /// Whether it is an aggregate without `GROUP BY`.
+    pub is_total: bool,
     /// The order, the offset and the limit that are left to the runner of an ad hoc query.
     pub order: Vec<SortKey>,
     pub offset: u64,
@@ -50,6 +58,8 @@ pub(crate) enum Purpose {
     Subquery,
     /// `EXISTS` or `IN`
     Test,
+    /// A subquery that stands for a value.
+    Value,
 }
 
 /// Fails for the first feature that is present.
@@ -164,7 +174,7 @@ impl<'a> Planner<'a> {
                 start_of(right),
                 format!("{op} is not supported; use WHERE EXISTS or WHERE NOT EXISTS"),
             )),
-            SetExpr::Values(_) => Err(SqlError::at(start_of(body), "VALUES is not supported; use UNNEST(ARRAY[…])")),
+            SetExpr::Values(values) => self.values(values, start_of(body)),
             _ => Err(SqlError::unsupported(Span::empty(), "a statement other than SELECT")),
         }
     }
@@ -189,8 +199,7 @@ impl<'a> Planner<'a> {
             }
         }
 
-        // Each union adds columns, so their count identifies it.
-        let number = self.columns.count();
+        let number = self.columns.new_union();
         let mut names = Names::default();
         for (one, other) in pairs {
             if (one.is_undeclared() || other.is_undeclared()) && one.role != other.role {

@@ -1,6 +1,7 @@
 //! Tells the binder of expressions what the names in one clause mean.
 
 use super::deferred::Deferred;
+use super::subqueries::Subquery;
 use super::{Entry, Names, span_of};
 use crate::bind::{self, Scope, Tags, Typed};
 use crate::columns::{Id, Window};
@@ -24,6 +25,8 @@ pub(super) struct Frame<'a> {
     pub group_window: Option<GroupWindow>,
     /// The calls that need an operator of their own, by the columns that stand for them.
     pub deferred: BTreeMap<Id, Deferred>,
+    /// The subqueries that stand for values.
+    pub subqueries: Vec<(&'a ast::Query, Rc<Subquery>)>,
     /// Where each column is first written outside of an aggregate.
     pub mentions: BTreeMap<Id, Ident>,
     /// Whether `WHERE` can use the columns of the query around it.
@@ -142,7 +145,7 @@ impl Resolver<'_, '_> {
             if depth == 0 && self.frame.is_correlated && self.clause == Clause::Where {
                 return Ok(Some(found));
             }
-            let rule = "which only the WHERE directly within EXISTS or IN can use";
+            let rule = "which only the WHERE directly within EXISTS, IN or a subquery as a value can use";
             return Err(SqlError::at(first.span, format!("`{}` belongs to an outer query, {rule}", first.value)));
         }
         Ok(None)
@@ -238,12 +241,10 @@ impl Scope for Resolver<'_, '_> {
             {
                 self.bytes_of(expr)
             }
-            ast::Expr::Subquery(query) => Err(SqlError::at(
-                super::start_of(&query.body),
-                "a subquery as a value is not supported; join it in FROM",
-            )),
-            ast::Expr::Exists { subquery, .. } | ast::Expr::In { target: ast::InTarget::Subquery(subquery), .. } => {
-                let message = "EXISTS and IN (SELECT …) are supported only as conditions of WHERE that AND combines";
+            ast::Expr::Subquery(query) => self.subquery(query, false).map(Some),
+            ast::Expr::Exists { subquery, negated } => self.subquery(subquery, *negated).map(Some),
+            ast::Expr::In { target: ast::InTarget::Subquery(subquery), .. } => {
+                let message = "IN (SELECT …) is supported only as a condition of WHERE that AND combines; use EXISTS";
                 Err(SqlError::at(super::start_of(&subquery.body), message))
             }
             _ => Ok(None),
@@ -280,7 +281,8 @@ impl Scope for Resolver<'_, '_> {
     }
 
     fn function_names(&self) -> Vec<String> {
-        let own = ["current_principal", "current_groups", "lag", "now", "proctime", "row_number", "unnest"];
-        self.planner.request.catalog.functions.keys().cloned().chain(own.map(str::to_owned)).collect()
+        let own = ["current_principal", "current_groups", "generate_series", "grouping", "now", "proctime", "unnest"];
+        let own = own.into_iter().chain(super::over::NAMES).map(str::to_owned);
+        self.planner.request.catalog.functions.keys().cloned().chain(own).collect()
     }
 }

@@ -2,18 +2,19 @@
 //! `DISTINCT`.
 
 use super::deferred::{DeferredKind, Groups};
+use super::grouping::{NulledKeys, written_sets};
 use super::items::{Item, sort_key};
 use super::names::PSEUDO_COLUMNS;
 use super::scope::{Clause, Frame, GroupWindow};
 use super::windows::{WindowCall, group_window_call};
 use super::{Entry, Names, Purpose, Relation, Role, refuse, refuse_if, span_of, start_of, tuple_items};
 use crate::bind::{self, Typed};
-use crate::exprs::{TRUE, used_columns};
-use crate::syntax::{SubqueryTest, conjuncts};
+use crate::exprs::{TRUE, compare, used_columns};
+use crate::syntax::{SubqueryTest, conjuncts, subqueries_in};
 use crate::tree::{Join, KeyedKind, Method, Node, Op};
 use crate::{OPERATOR_COST, Planner, SqlError};
 use millrace_model::IntoOrdered as _;
-use sql_expr::{Expr, Operation};
+use sql_expr::{Comparison, Expr, Operation};
 use sql_plan::{JoinKind, SortKey};
 use sqlparser::ast::{self, Distinct, GroupByExpr};
 use sqlparser::tokenizer::Span;
@@ -82,11 +83,11 @@ fn check_clauses(select: &ast::Select) -> Result<&[ast::Expr], SqlError> {
     if let Some(Distinct::On(_)) = distinct {
         return Err(SqlError::at(span, "DISTINCT ON is not supported; use QUALIFY row_number() OVER (…) = 1"));
     }
-    let is_set =
-        |key: &ast::Expr| matches!(key, ast::Expr::Rollup(_) | ast::Expr::Cube(_) | ast::Expr::GroupingSets(_));
     match group_by {
-        GroupByExpr::Expressions(keys, modifiers) if modifiers.is_empty() && !keys.iter().any(is_set) => Ok(keys),
-        GroupByExpr::Expressions(..) => Err(SqlError::unsupported(span, "GROUP BY with ROLLUP, CUBE or GROUPING SETS")),
+        GroupByExpr::Expressions(keys, modifiers) if modifiers.is_empty() => Ok(keys),
+        GroupByExpr::Expressions(..) => {
+            Err(SqlError::at(span, "write GROUP BY ROLLUP (keys), CUBE (keys) or GROUPING SETS (…)"))
+        }
         GroupByExpr::All(_) => Err(SqlError::unsupported(span, "GROUP BY ALL")),
     }
 }
@@ -96,19 +97,20 @@ impl<'a> Planner<'a> {
     pub(super) fn select(
         &mut self,
         select: &'a ast::Select,
-        order: &[ast::OrderByExpr],
+        order: &'a [ast::OrderByExpr],
         purpose: Purpose,
     ) -> Result<Relation, SqlError> {
         let group_by = check_clauses(select)?;
         let span = select.select_token.0.span;
         self.count_size(OPERATOR_COST, 0, span)?;
         let Relation { mut node, names, .. } = self.from(&select.from, span)?;
-        let mut frame =
-            Frame { named_windows: &select.named_window, is_correlated: purpose == Purpose::Test, ..Frame::new(names) };
+        let is_correlated = matches!(purpose, Purpose::Test | Purpose::Value);
+        let mut frame = Frame { named_windows: &select.named_window, is_correlated, ..Frame::new(names) };
+        self.plan_subqueries(&mut frame, select, order)?;
         let mut correlated = Vec::new();
         let mut selection = select.selection.as_ref();
         let mut groups = Groups::default();
-        let mut keys: Vec<_> = group_by.iter().flat_map(tuple_items).collect();
+        let (mut keys, optional_keys, sets) = written_sets(group_by)?;
 
         // The list is bound first, because the other clauses must know its names. But it can name the bounds of a
         // window in GROUP BY, which in turn follows WHERE, so with such a window those two clauses come first.
@@ -120,24 +122,45 @@ impl<'a> Planner<'a> {
         let mut outputs = self.outputs(&mut frame, select, order)?;
         correlated.extend(self.apply_where(&mut frame, &mut node, selection)?);
         self.add_keys(&mut frame, &mut node, &mut groups, &keys, &outputs.items)?;
+        self.add_keys(&mut frame, &mut node, &mut groups, &optional_keys, &outputs.items)?;
+        let nulled_keys = (sets.len() > 1).then(|| self.add_sets(&mut groups, optional_keys.len(), &sets));
 
         // The rows are grouped if there is GROUP BY, an aggregate or HAVING.
-        let first_aggregate = frame.deferred.values().find(|call| matches!(call.kind, DeferredKind::Aggregate(_)));
+        let first_aggregate = frame
+            .deferred
+            .values()
+            .find(|call| matches!(call.kind, DeferredKind::Aggregate(_) | DeferredKind::Grouping));
         let grouping_span = group_by
             .first()
             .map(span_of)
             .or(first_aggregate.map(|call| call.span))
             .or(select.having.as_ref().map(span_of));
         let has_over = frame.deferred.values().any(|call| matches!(call.kind, DeferredKind::Over { .. }));
-        if !correlated.is_empty() && (grouping_span.is_some() || has_over) {
-            return Err(SqlError::unsupported(span, "an aggregate or OVER in a subquery that uses outer columns"));
+        let is_distinct = matches!(select.distinct, Some(Distinct::Distinct));
+        let is_total = grouping_span.is_some() && groups.keys.is_empty();
+        if !correlated.is_empty() {
+            let features = [
+                (has_over, "OVER"),
+                (nulled_keys.is_some(), "a grouping set"),
+                (is_total && purpose == Purpose::Test, "an aggregate without GROUP BY"),
+                (is_distinct && purpose == Purpose::Value, "DISTINCT"),
+            ];
+            for (is_present, feature) in features {
+                refuse_if(span, is_present, &format!("in this subquery that uses outer columns, {feature}"))?;
+            }
         }
         if let Some(span) = grouping_span {
-            self.aggregate(&mut frame, &mut node, groups, &mut outputs, span)?;
+            // The rows for different outer rows are in different groups.
+            for (key, outer) in self.correlation_keys(&mut node, std::mem::take(&mut correlated), span)? {
+                groups.keys.push((Expr::Column(key), key));
+                correlated.push(compare(Comparison::Equal, Expr::Column(key), outer));
+            }
+            self.aggregate(&mut frame, &mut node, (groups, nulled_keys), &mut outputs, span)?;
         }
-        let mut relation = Relation { correlated, ..self.project(frame, node, outputs) };
+        let is_total = is_total && !is_distinct;
+        let mut relation = Relation { correlated, is_total, ..self.project(frame, node, outputs) };
         // Duplicates do not change whether a row exists.
-        if matches!(select.distinct, Some(Distinct::Distinct)) && relation.correlated.is_empty() {
+        if is_distinct && relation.correlated.is_empty() {
             self.distinct(&mut relation, span)?;
         }
         Ok(relation)
@@ -179,7 +202,12 @@ impl<'a> Planner<'a> {
     ) -> Result<Vec<Expr>, SqlError> {
         let mut correlated = Vec::new();
         let mut tests = Vec::new();
-        for written in selection.into_iter().flat_map(conjuncts) {
+        // A subquery is joined only with the rows that the other conditions accept.
+        let (plain, with_subqueries): (Vec<_>, Vec<_>) = selection
+            .into_iter()
+            .flat_map(conjuncts)
+            .partition(|it| SubqueryTest::of(it).is_some() || subqueries_in(it).is_empty());
+        for written in plain.into_iter().chain(with_subqueries) {
             if let Some(test) = SubqueryTest::of(written) {
                 tests.push(test);
                 continue;
@@ -189,7 +217,11 @@ impl<'a> Planner<'a> {
                     frame.filter(node, condition, &mut self.columns);
                 } else {
                     let has_call = used_columns(&condition).iter().any(|id| frame.deferred.contains_key(id));
-                    refuse_if(span_of(written), has_call, "a function plugin in a condition that uses outer columns")?;
+                    refuse_if(
+                        span_of(written),
+                        has_call,
+                        "in a condition that uses outer columns, a function plugin or a subquery",
+                    )?;
                     correlated.push(condition);
                 }
             }
@@ -243,7 +275,9 @@ impl<'a> Planner<'a> {
         for key in keys {
             let value = self.bind_key(frame, items, Clause::GroupBy, key)?;
             let mut calls = frame.inputs(&value.expr).into_iter().filter_map(|id| frame.deferred.get(&id));
-            if calls.any(|call| matches!(call.kind, DeferredKind::Aggregate(_) | DeferredKind::Over { .. })) {
+            if calls.any(|call| {
+                matches!(call.kind, DeferredKind::Aggregate(_) | DeferredKind::Grouping | DeferredKind::Over { .. })
+            }) {
                 return Err(SqlError::at(span_of(key), "GROUP BY cannot use the result of an aggregate or of OVER"));
             }
             let name = items.iter().find(|item| item.value.expr == value.expr).map(|item| item.name.as_str());
@@ -274,7 +308,7 @@ impl<'a> Planner<'a> {
         &mut self,
         frame: &mut Frame<'a>,
         node: &mut Node,
-        mut groups: Groups,
+        (mut groups, nulled_keys): (Groups, Option<NulledKeys>),
         outputs: &mut Outputs,
         span: Span,
     ) -> Result<(), SqlError> {
@@ -301,7 +335,10 @@ impl<'a> Planner<'a> {
                 *key = window.end;
             }
         }
-        node.add_keyed(keys, KeyedKind::Aggregate(calls), span);
+        match groups.sets.as_ref().zip(nulled_keys) {
+            Some(sets) => self.aggregate_sets(node, sets, keys, calls, span)?,
+            None => node.add_keyed(keys, KeyedKind::Aggregate(calls), span),
+        }
         node.ops = later_ops;
         // A group has no record, so `_key` and the other pseudo-columns end here.
         frame.names = Names::default();

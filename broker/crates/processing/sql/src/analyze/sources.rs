@@ -1,7 +1,7 @@
 //! Topics, their undeclared fields, and the names that `WITH` defines.
 
 use super::names::ANY_FIELD;
-use super::{Entry, Names, Purpose, Relation, Role, refuse, refuse_if};
+use super::{Entry, Names, Purpose, Relation, Role, refuse_if};
 use crate::bind::Tags;
 use crate::columns::{Id, derived_tags, field_tags};
 use crate::error::suggestion;
@@ -24,11 +24,8 @@ impl<'a> Planner<'a> {
         refuse_if(with_token.0.span, *recursive, "WITH RECURSIVE")?;
         let outer = self.definitions.len();
         for definition in cte_tables {
-            let ast::Cte { alias, from, materialized, query: _, closing_paren_token: _ } = definition;
-            refuse(
-                alias.name.span,
-                &[(from.is_some(), "FROM before SELECT"), (materialized.is_some(), "MATERIALIZED")],
-            )?;
+            let ast::Cte { alias, from, materialized: _, query: _, closing_paren_token: _ } = definition;
+            refuse_if(alias.name.span, from.is_some(), "FROM before SELECT")?;
             if self.definitions.iter().skip(outer).any(|(other, _)| refers_to(&alias.name, &other.alias.name.value)) {
                 return Err(SqlError::at(alias.name.span, format!("WITH defines `{}` twice", alias.name.value)));
             }

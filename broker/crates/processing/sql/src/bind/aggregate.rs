@@ -1,27 +1,44 @@
 //! The calls of aggregate functions.
 
+use super::collect::{Bound, Finish, OrderedCall};
 use super::function::{argument_list, name, positional};
 use super::walk::BindError;
 use super::{Binder, Scope, Tags, Typed, result_tags};
 use crate::SqlError;
 use sql_expr::aggregate::{AggregateFunction, Spread};
-use sql_expr::{Operation, Type, Value};
+use sql_expr::{Direction, Operation, Type, Value};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, Spanned};
 
 /// The names of the aggregate functions.
-pub const NAMES: [&str; 16] = [
+pub const NAMES: [&str; 32] = [
     "approx_count_distinct",
     "approx_percentile",
+    "array_agg",
     "avg",
     "bool_and",
     "bool_or",
+    "collect_list",
+    "collect_set",
     "count",
+    "count_distinct",
     "every",
+    "first_value",
+    "json_agg",
+    "json_arrayagg",
+    "jsonb_agg",
+    "last_value",
+    "listagg",
     "max",
+    "median",
     "min",
+    "mode",
+    "percentile",
+    "percentile_cont",
+    "percentile_disc",
     "stddev",
     "stddev_pop",
     "stddev_samp",
+    "string_agg",
     "sum",
     "var_pop",
     "var_samp",
@@ -38,6 +55,7 @@ pub(crate) struct BoundAggregate {
     pub is_distinct: bool,
     pub ty: Type,
     pub tags: Tags,
+    pub finish: Finish,
 }
 
 pub(crate) fn is_aggregate(name: &str) -> bool {
@@ -45,40 +63,34 @@ pub(crate) fn is_aggregate(name: &str) -> bool {
 }
 
 /// Binds a call in the scope of the aggregated rows. The caller must handle its `OVER`, and pass its result to
-/// [`super::without_sort_value`].
-pub(crate) fn aggregate(call: &ast::Function, scope: &mut dyn Scope) -> Result<BoundAggregate, SqlError> {
-    Binder::new(scope, &[]).aggregate(call).map_err(|error| error.at(&call.name))
+/// [`super::without_sort_value`] and [`Finish::apply`]. `order` is that of the values if the call names none.
+pub(crate) fn aggregate(
+    call: &ast::Function,
+    order: &[(Typed, Direction)],
+    scope: &mut dyn Scope,
+) -> Result<BoundAggregate, SqlError> {
+    Binder::new(scope, &[]).aggregate(call, order).map_err(|error| error.at(&call.name))
 }
 
 impl Binder<'_> {
-    fn aggregate(&mut self, call: &ast::Function) -> Result<BoundAggregate, BindError> {
+    fn aggregate(
+        &mut self,
+        call: &ast::Function,
+        default_order: &[(Typed, Direction)],
+    ) -> Result<BoundAggregate, BindError> {
         let name = name(call);
-        let (arguments, is_distinct) = argument_list(call)?;
+        let (arguments, is_distinct, written_order) = argument_list(call)?;
+        let is_distinct = is_distinct || name == "collect_set";
         let filter = call.filter.as_deref().map(|filter| self.bind_as(filter, &Type::Boolean)).transpose()?;
         // The argument is evaluated only for the rows that the filter accepts.
         if let Some(filter) = &filter {
             let is_skipped = self.builder().is_not(true, filter.clone())?;
             self.guard.push(self.builder().negate_if(true, is_skipped)?.expr);
         }
-        let (function, mut argument, ty) = match (name.as_str(), arguments) {
-            ("count", [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)]) if !is_distinct => {
-                (AggregateFunction::Count, None, Type::BigInt)
-            }
-            ("approx_percentile", [value, fraction]) => {
-                let value = self.bind_as(positional(value)?, &Type::Double)?;
-                (AggregateFunction::ApproxPercentile(self.fraction(positional(fraction)?)?), Some(value), Type::Double)
-            }
-            ("approx_percentile", _) => return Err(format!("{name} needs a value and a fraction, such as 0.95").into()),
-            (_, [value]) => {
-                let mut value = self.bind(positional(value)?)?.resolved();
-                if matches!(name.as_str(), "min" | "max") {
-                    value = self.builder().with_sort_value(value)?;
-                }
-                let (function, parameter, ty) = overload(&name, &value.ty)
-                    .ok_or_else(|| format!("{name} does not take the type {}; add a cast", value.ty))?;
-                (function, Some(self.builder().cast(value, &parameter)?), ty)
-            }
-            _ => return Err(format!("{name} needs one argument").into()),
+        let call = OrderedCall { name: &name, arguments, written_order, default_order, is_distinct };
+        let (function, mut argument, ty, finish) = match self.sequence(&call)? {
+            Some(bound) => bound,
+            None => self.statistic(&call)?.map_or_else(|| self.summary(&call), Ok)?,
         };
         // The argument must not fail for a row that the filter leaves out.
         if let Some(filter) = &filter
@@ -88,15 +100,40 @@ impl Binder<'_> {
             argument = Some(self.builder().apply(Operation::Case, vec![filter.clone(), value, Typed::null()], ty)?);
         }
         let tags = result_tags(argument.iter().chain(&filter));
-        Ok(BoundAggregate { function, argument, filter, is_distinct, ty, tags })
+        Ok(BoundAggregate { function, argument, filter, is_distinct, ty, tags, finish })
     }
 
-    /// Returns the fraction of a percentile, in parts of [`AggregateFunction::WHOLE`].
-    fn fraction(&mut self, written: &ast::Expr) -> Result<u32, SqlError> {
-        match self.bind_as(written, &Type::Double)?.expr.as_constant() {
-            Some(Value::Double(fraction @ 0.0..=1.0)) => {
-                Ok((fraction * f64::from(AggregateFunction::WHOLE)).round() as u32)
+    /// Binds a function whose result does not depend on any order.
+    fn summary(&mut self, call: &OrderedCall) -> Result<Bound, BindError> {
+        let name = call.name;
+        let (function, argument, ty) = match (name, call.arguments) {
+            ("count", [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)]) if !call.is_distinct => {
+                (AggregateFunction::Count, None, Type::BigInt)
             }
+            ("approx_percentile", [value, fraction]) => {
+                let value = self.bind_as(positional(value)?, &Type::Double)?;
+                let parts = self.fraction(positional(fraction)?)? * f64::from(AggregateFunction::WHOLE);
+                (AggregateFunction::ApproxPercentile(parts.round() as u32), Some(value), Type::Double)
+            }
+            ("approx_percentile", _) => return Err(format!("{name} needs a value and a fraction, such as 0.95").into()),
+            (_, [value]) => {
+                let mut value = self.bind(positional(value)?)?.resolved();
+                if matches!(name, "min" | "max") {
+                    value = self.builder().with_sort_value(value)?;
+                }
+                let (function, parameter, ty) = overload(name, &value.ty)
+                    .ok_or_else(|| format!("{name} does not take the type {}; add a cast", value.ty))?;
+                (function, Some(self.builder().cast(value, &parameter)?), ty)
+            }
+            _ => return Err(format!("{name} needs one argument").into()),
+        };
+        Ok((function, argument, ty, Finish::None))
+    }
+
+    /// Returns the fraction of a percentile.
+    pub fn fraction(&mut self, written: &ast::Expr) -> Result<f64, SqlError> {
+        match self.bind_as(written, &Type::Double)?.expr.as_constant() {
+            Some(Value::Double(fraction @ 0.0..=1.0)) => Ok(*fraction),
             _ => Err(SqlError::at(written.span(), "the fraction must be a constant from 0 to 1, such as 0.95")),
         }
     }
@@ -107,7 +144,9 @@ fn overload(name: &str, argument: &Type) -> Option<(AggregateFunction, Type, Typ
     let is_boolean = matches!(argument, Type::Boolean | Type::Any);
     Some(match name {
         "count" => (AggregateFunction::Count, argument.clone(), Type::BigInt),
-        "approx_count_distinct" => (AggregateFunction::ApproxCountDistinct, argument.clone(), Type::BigInt),
+        "approx_count_distinct" | "count_distinct" => {
+            (AggregateFunction::ApproxCountDistinct, argument.clone(), Type::BigInt)
+        }
         "min" => (AggregateFunction::Min, argument.clone(), argument.clone()),
         "max" => (AggregateFunction::Max, argument.clone(), argument.clone()),
         "bool_and" | "every" => is_boolean.then_some((AggregateFunction::BoolAnd, Type::Boolean, Type::Boolean))?,

@@ -1,7 +1,7 @@
 //! The syntax of calls, and of the functions that are written with keywords.
 
 use super::walk::{BindError, unsupported};
-use super::{Binder, Typed, aggregate, overload};
+use super::{Binder, Typed, aggregate, foreign, overload};
 use crate::error::suggestion;
 use sql_expr::functions;
 use sqlparser::ast::{
@@ -10,21 +10,28 @@ use sqlparser::ast::{
 
 /// The scalar functions that are not in the registry.
 const BUILT_IN: [&str; 7] = ["coalesce", "greatest", "if", "ifnull", "least", "nullif", "row"];
-/// Aggregates whose results grow with their groups.
-const UNSUPPORTED_AGGREGATES: [&str; 7] =
-    ["array_agg", "collect_list", "collect_set", "json_agg", "jsonb_agg", "listagg", "string_agg"];
-/// Functions of Flink and ksqlDB, and what replaces them. Their arguments or results differ, so they cannot be aliases.
-const OF_OTHER_DIALECTS: [(&[&str], &str); 10] = [
-    (&["date_format", "format_timestamp", "timestamptostring"], "to_char(time, 'YYYY-MM-DD HH24:MI')"),
-    (&["year", "month", "day", "dayofmonth", "hour", "minute", "second"], "a call such as extract(hour FROM time)"),
-    (&["from_unixtime", "to_timestamp_ltz"], "to_timestamp(seconds)"),
-    (&["unix_timestamp"], "extract(epoch FROM time)"),
-    (&["timestampadd", "timestampdiff", "datediff"], "time + INTERVAL '1' HOUR, or later - earlier"),
-    (&["regexp_extract"], "(regexp_match(text, pattern))[group]"),
-    (&["split_index"], "split_part(text, separator, number), which counts from 1"),
-    (&["extractjsonfield", "json_value"], "text::json ->> 'field'"),
-    (&["explode"], "unnest(array)"),
-    (&["latest_by_offset", "topk"], "QUALIFY row_number() OVER (PARTITION BY … ORDER BY … DESC) <= 1"),
+/// Functions of other dialects that have no equal here, and what to write instead.
+const OF_OTHER_DIALECTS: [(&[&str], &str); 14] = [
+    (&["tumble"], "FROM TUMBLE(topic, INTERVAL '1' HOUR), and select and group by window_start"),
+    (&["hop"], "FROM HOP(topic, INTERVAL '5' MINUTE, INTERVAL '1' HOUR), and select and group by window_start"),
+    (&["cumulate"], "FROM CUMULATE(topic, INTERVAL '1' HOUR, INTERVAL '1' DAY), and group by window_end"),
+    (&["session"], "FROM SESSION(topic PARTITION BY id, INTERVAL '5' MINUTE), and group by id, window_start"),
+    (&["datediff"], "later - earlier, or timestampdiff(DAY, earlier, later)"),
+    (&["latest_by_offset"], "last_value(value ORDER BY _offset), or last_value(value) for the latest by time"),
+    (&["earliest_by_offset"], "first_value(value ORDER BY _offset), or first_value(value) for the earliest by time"),
+    (&["topk", "topkdistinct"], "QUALIFY row_number() OVER (PARTITION BY … ORDER BY … DESC) <= k"),
+    (
+        &["transform", "filter", "reduce"],
+        "FROM topic, UNNEST(array) in place of the lambda, and collect the rows with array_agg",
+    ),
+    (&["struct", "named_struct"], "ROW(…) for a row, and jsonb_build_object('name', value) for an object"),
+    (&["map", "as_map", "str_to_map"], "jsonb_build_object('name', value)"),
+    (&["collect", "histogram"], "count(*) with the value as a further key of GROUP BY, or array_agg(value)"),
+    (&["current_watermark"], "`late` in [query], which says where late records go"),
+    (
+        &["rand", "random", "uuid", "gen_random_uuid"],
+        "md5(_partition || '-' || _offset), which stays the same when a record is read again",
+    ),
 ];
 
 /// Returns the name of a called function in lower case.
@@ -32,22 +39,26 @@ pub(super) fn name(call: &ast::Function) -> String {
     crate::syntax::single_ident(&call.name).map_or_else(|| call.name.to_string(), |name| name.value.to_lowercase())
 }
 
-/// Returns the arguments of a call, and whether it has `DISTINCT`. Refuses the clauses that no function has.
-pub(super) fn argument_list(call: &ast::Function) -> Result<(&[FunctionArg], bool), BindError> {
+/// Returns the arguments of a call, whether it has `DISTINCT`, and its order. Refuses the clauses that no function has.
+pub(super) fn argument_list(call: &ast::Function) -> Result<(&[FunctionArg], bool, &[ast::OrderByExpr]), BindError> {
     if let Some(treatment) = &call.null_treatment {
         return Err(BindError::unsupported(&treatment.to_string()));
-    } else if !call.within_group.is_empty() {
-        return Err(BindError::unsupported("WITHIN GROUP"));
     } else if !matches!(call.parameters, FunctionArguments::None) {
         return Err(BindError::unsupported("a second list of arguments"));
     }
     match &call.args {
-        FunctionArguments::None => Ok((&[], false)),
+        FunctionArguments::None => Ok((&[], false, &call.within_group)),
         FunctionArguments::Subquery(_) => Err(BindError::unsupported("a subquery as an argument")),
-        FunctionArguments::List(list) => match list.clauses.first() {
-            Some(clause) => Err(BindError::unsupported(&format!("`{:.200}` in a call", clause.to_string()))),
-            None => Ok((&list.args, matches!(list.duplicate_treatment, Some(ast::DuplicateTreatment::Distinct)))),
-        },
+        FunctionArguments::List(list) => {
+            let order = match list.clauses.as_slice() {
+                [] => &call.within_group,
+                [ast::FunctionArgumentClause::OrderBy(order)] if call.within_group.is_empty() => order,
+                [.., clause] => {
+                    return Err(BindError::unsupported(&format!("`{:.200}` in a call", clause.to_string())));
+                }
+            };
+            Ok((&list.args, matches!(list.duplicate_treatment, Some(ast::DuplicateTreatment::Distinct)), order))
+        }
     }
 }
 
@@ -61,8 +72,13 @@ pub(super) fn positional(argument: &FunctionArg) -> Result<&Ast, BindError> {
 
 /// Returns the arguments of a call, and refuses the clauses that only an aggregate can have.
 pub(super) fn scalar_arguments(call: &ast::Function) -> Result<Vec<&Ast>, BindError> {
-    let (arguments, is_distinct) = argument_list(call)?;
-    let clauses = [("DISTINCT", is_distinct), ("FILTER", call.filter.is_some()), ("OVER", call.over.is_some())];
+    let (arguments, is_distinct, order) = argument_list(call)?;
+    let clauses = [
+        ("DISTINCT", is_distinct),
+        ("ORDER BY", !order.is_empty()),
+        ("FILTER", call.filter.is_some()),
+        ("OVER", call.over.is_some()),
+    ];
     match clauses.into_iter().find(|(_, is_there)| *is_there) {
         Some((clause, _)) => {
             Err(format!("{} is not an aggregate function, so it cannot have {clause}", name(call)).into())
@@ -86,7 +102,7 @@ impl Binder<'_> {
             return Err(format!("the aggregate function {name} is not allowed here").into());
         }
         let is_known = BUILT_IN.contains(&name.as_str()) || functions::overloads(&name).next().is_some();
-        if !is_known || overload::is_operator(&name) {
+        if !(is_known || foreign::exists(&name)) || overload::is_operator(&name) {
             return Err(self.unknown_function(&name).into());
         }
         match (name.as_str(), scalar_arguments(call)?.as_slice()) {
@@ -94,26 +110,29 @@ impl Binder<'_> {
             ("coalesce" | "ifnull", arguments) => self.coalesce(&name, arguments),
             ("if", [condition, result, otherwise]) => self.case(None, &[(condition, result)], Some(otherwise)),
             ("if", _) => Err("if needs three arguments: a condition and two results".to_owned().into()),
-            (_, arguments) => self.call(&name, arguments),
+            (_, arguments) if !foreign::exists(&name) => self.call(&name, arguments),
+            (_, arguments) => {
+                let arguments = self.arguments(&name, arguments)?;
+                let own = match is_known {
+                    true => self.builder().call(&name, arguments.clone()),
+                    false => Err(foreign::no_overload(&name, &arguments)),
+                };
+                Ok(own.or_else(|error| self.foreign(&name, &arguments).unwrap_or(Err(error)))?)
+            }
         }
     }
 
     /// Returns the message for a function that does not exist, with what to write instead.
     fn unknown_function(&self, name: &str) -> String {
-        if UNSUPPORTED_AGGREGATES.contains(&name) {
-            return format!("the aggregate `{name}` is not supported; keep one row for each value");
-        }
         let advice = match OF_OTHER_DIALECTS.iter().find(|(foreign, _)| foreign.contains(&name)) {
-            Some((_, ours)) => format!("; the functions are PostgreSQL's, so write {ours}"),
-            None if matches!(name, "median" | "percentile" | "percentile_cont" | "percentile_disc") => {
-                "; for an estimate, write approx_percentile(value, 0.5)".to_owned()
-            }
+            Some((_, ours)) => format!("; write {ours}"),
             None => {
                 let of_scope = self.scope.function_names();
                 let mut names: Vec<_> = of_scope.iter().map(String::as_str).collect();
                 names.extend(functions::all().map(|function| function.name));
                 names
                     .extend(functions::ALIASES.iter().map(|(alias, _)| *alias).chain(BUILT_IN).chain(aggregate::NAMES));
+                names.extend(foreign::FOREIGN_FUNCTIONS.iter().map(|(name, ..)| *name));
                 suggestion(name, names)
             }
         };

@@ -7,7 +7,9 @@ mod access;
 mod aggregate;
 mod builder;
 mod coercion;
+mod collect;
 mod conditional;
+mod foreign;
 mod function;
 mod literal;
 mod operator;
@@ -21,11 +23,13 @@ mod walk;
 use crate::SqlError;
 use crate::columns::derived_tags;
 pub use aggregate::NAMES as AGGREGATE_NAMES;
-pub(crate) use aggregate::{aggregate, is_aggregate};
+pub(crate) use aggregate::{BoundAggregate, aggregate, is_aggregate};
 use builder::Builder;
 pub(crate) use coercion::common_type;
+pub(crate) use collect::Finish;
+pub use foreign::FOREIGN_FUNCTIONS;
 pub(crate) use order::{sort_value, without_sort_value};
-use sql_expr::{Expr, Type, Value};
+use sql_expr::{Expr, Operation, Type, Value};
 use sqlparser::ast;
 use std::collections::{BTreeMap, BTreeSet};
 pub(crate) use type_name::{data_type, parse_type};
@@ -54,6 +58,10 @@ impl Typed {
 
     pub fn text(text: &str) -> Self {
         Self::constant(Value::text(text), Type::Text)
+    }
+
+    pub fn boolean(truth: bool) -> Self {
+        Self::constant(Value::Boolean(truth), Type::Boolean)
     }
 
     fn integer(number: i32) -> Self {
@@ -119,4 +127,37 @@ pub(crate) fn cast(value: Typed, to: &Type, zone: Option<&str>) -> Result<Typed,
 /// Applies a function or an operator, by its name in lower case or its symbol.
 pub(crate) fn call(name: &str, arguments: Vec<Typed>, zone: Option<&str>) -> Result<Typed, String> {
     Builder::new(zone, &[]).call(name, arguments)
+}
+
+/// Applies `NOT` to a condition.
+pub(crate) fn negated(condition: Typed) -> Typed {
+    Typed { expr: Expr::Call(Operation::Not, vec![condition.expr]), ..condition }
+}
+
+/// Returns the array of the values that `generate_series` has for these arguments.
+pub(crate) fn series(arguments: Vec<Typed>, zone: Option<&str>) -> Result<Typed, String> {
+    let builder = Builder::new(zone, &[]);
+    let usage = "generate_series takes two numbers and perhaps a step, or two times and an interval";
+    let (bounds, step) = match arguments.as_slice() {
+        [start, end] => ([start.clone(), end.clone()], Typed::integer(1)),
+        [start, end, step] => ([start.clone(), end.clone()], step.clone()),
+        _ => return Err(usage.to_owned()),
+    };
+    let ty = match common_type(&bounds)? {
+        Type::Timestamp => Type::Timestamp,
+        Type::Date | Type::TimestampTz => Type::TimestampTz,
+        _ if step.ty == Type::Interval => Type::TimestampTz,
+        _ => common_type(&[&bounds[..], std::slice::from_ref(&step)].concat())?.unconstrained(),
+    };
+    let step_type = match &ty {
+        Type::Timestamp | Type::TimestampTz if matches!(step.ty, Type::Interval | Type::Unknown) => Type::Interval,
+        number if number.is_integer() || *number == Type::NUMERIC => ty.clone(),
+        _ => return Err(usage.to_owned()),
+    };
+    let mut operands = builder.cast_all(bounds.into(), &ty)?;
+    operands.push(builder.cast(step, &step_type)?);
+    // The builder would compute a constant series, only to find that it is too large for the plan.
+    let tags = result_tags(&operands);
+    let operands = operands.into_iter().map(|operand| operand.expr).collect();
+    Ok(Typed { expr: Expr::Call(Operation::Series(zone.map(str::to_owned)), operands), ty: Type::array(ty), tags })
 }

@@ -148,7 +148,7 @@ fn element_type(kinds: &[Kind], arguments: &[Typed]) -> Option<Type> {
 }
 
 /// Returns the type of a parameter or a result. `element` is the type `T` of the call.
-fn type_of(kind: Kind, element: &Type) -> Type {
+pub(super) fn type_of(kind: Kind, element: &Type) -> Type {
     match kind {
         Kind::Boolean => Type::Boolean,
         Kind::SmallInt => Type::SmallInt,

@@ -177,7 +177,7 @@ fn a_wrong_expression_is_refused_with_its_place() {
     check(
         "1 + lenght(name) => 5: there is no function `lenght`; did you mean `length`?
         prob() => 1: there is no function `prob`; did you mean `probe`?
-        median(zero) => 1: there is no function `median`; for an estimate, write approx_percentile
+        topk(zero, 3) => 1: there is no function `topk`; write QUALIFY
         upper(zero) => 1: there is no function upper(INTEGER); there is upper(text)
         true AND name > 1 => 10: TEXT cannot be compared with INTEGER
         true AND zero => 10: this must have the type BOOLEAN
@@ -189,7 +189,7 @@ fn a_wrong_expression_is_refused_with_its_place() {
         doc->price => 6: `->price` is not supported; write `.price`
         name::INTEGR => 1: there is no type `INTEGR`; did you mean `INTEGER`?
         upper(DISTINCT name) => 1: upper is not an aggregate function, so it cannot have DISTINCT
-        upper(name ORDER BY 1) => 1: `ORDER BY 1` in a call is not supported
+        upper(name ORDER BY 1) => 1: upper is not an aggregate function, so it cannot have ORDER BY
         INTERVAL '1.5' HOUR => 10: the interval is more exact than its unit
         1e2000 => 1: the value is out of range for NUMERIC",
     );

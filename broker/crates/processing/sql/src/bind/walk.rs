@@ -140,9 +140,7 @@ pub(super) fn unsupported(expr: &Ast) -> BindError {
         Ast::Subquery(_) | Ast::Exists { .. } | Ast::In { target: ast::InTarget::Subquery(_), .. } => {
             "a subquery at this place"
         }
-        Ast::GroupingSets(_) => "GROUPING SETS",
-        Ast::Cube(_) => "CUBE",
-        Ast::Rollup(_) => "ROLLUP",
+        Ast::GroupingSets(_) | Ast::Cube(_) | Ast::Rollup(_) => "a grouping set at this place",
         Ast::Collate { .. } => "COLLATE with another collation than \"C\"",
         Ast::Cast { .. } => "FORMAT in a cast",
         Ast::Convert { .. } => "CONVERT",

@@ -71,7 +71,14 @@ impl Planner<'_> {
                 join.conditions.push(condition);
             }
         }
-        if join.keys.is_empty() {
+        if !join.keys.is_empty() || self.reads_stored_records() && join.is_for_value {
+            return;
+        }
+        if join.is_for_value {
+            let message =
+                "each change of this subquery updates all rows of the query around it, which are kept for that";
+            self.warn(join.span, message.to_owned());
+        } else {
             let advice = "add an equality between its sides, and write NOT EXISTS instead of NOT IN";
             self.warn(join.span, format!("the join has no key, so it compares all pairs of rows; {advice}"));
         }
@@ -193,7 +200,7 @@ impl Planner<'_> {
 
 /// Turns a join into an operator of its left side, which looks up a table that the right side fills.
 fn look_up(join: Join) -> Result<Node, SqlError> {
-    let Join { mut left, mut right, kind, keys, conditions, span, method: _ } = join;
+    let Join { mut left, mut right, kind, keys, conditions, span, method: _, is_for_value: _ } = join;
     if left.traits.retracts {
         let message = "PROCTIME() needs a stream on its left, but those rows are updated; use a plain JOIN";
         return Err(SqlError::at(span, format!("{AS_OF} {message}")));

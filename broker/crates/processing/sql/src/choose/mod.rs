@@ -5,6 +5,7 @@
 
 mod interval;
 mod join;
+mod sorted;
 mod time;
 
 use crate::columns::{Id, Window, WindowKind};
@@ -43,7 +44,10 @@ impl Planner<'_> {
                         }
                     }
                 }
-                let traits = Traits { retracts: branches.iter().any(|it| it.traits.retracts), ..Traits::default() };
+                let retracts = branches.iter().any(|it| it.traits.retracts);
+                let unique_key =
+                    self.columns.union_keys.iter().find(|(it, _)| *it == number).map(|(_, key)| key.clone());
+                let traits = Traits { retracts, unique_key, ..Traits::default() };
                 Node { traits, ..Node::new(Core::Union(number, branches)) }
             }
             Core::Keyed(keyed) => self.choose_keyed(*keyed)?,
@@ -93,6 +97,9 @@ impl Planner<'_> {
             KeyedKind::Aggregate(_) => return self.choose_aggregate(keyed),
             KeyedKind::Rank { order, number, limit, .. } => return self.choose_rank(keyed, order, number, limit),
             KeyedKind::Over { order, calls, .. } => return self.choose_over(keyed, order, calls),
+            KeyedKind::Sorted { order, calls, limit } => {
+                return self.choose_sorted(keyed, (order, calls, limit), "it has no limit such as QUALIFY rank <= 10");
+            }
             KeyedKind::Sessions(window, _) => {
                 keyed.clock = Some(self.require_clock(&mut keyed.input, window.time, "SESSION", keyed.span)?);
             }
@@ -194,7 +201,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Chooses for functions that take the rows of each key in the order of time, which is the first key of `order`.
+    /// Chooses for functions with `OVER`. If they can, they take the rows of each key in the order of time, and keep none.
     fn choose_over(
         &mut self,
         mut keyed: Keyed,
@@ -202,23 +209,22 @@ impl Planner<'_> {
         calls: Vec<(Id, OverCall)>,
     ) -> Result<Node, SqlError> {
         let is_rank = matches!(keyed.kind, KeyedKind::Rank { .. });
-        let is_time = |ty: &Type| ty.is_timestamp() || matches!(ty, Type::Any | Type::Date);
-        let Some(first) = order.first().copied().filter(|it| !it.is_descending && is_time(&self.columns[it.column].ty))
-        else {
-            let message = if is_rank {
-                "ROW_NUMBER needs a limit, such as QUALIFY rn <= 10, unless it is ordered by an ascending time"
-            } else {
-                "this function must be ordered by an ascending time, as in OVER (ORDER BY _timestamp)"
-            };
-            return Err(SqlError::at(keyed.span, message));
+        let obstacle = self.obstacle_to_running(&keyed.input, &order, &calls);
+        let Some(first) = order.first().copied().filter(|_| obstacle.is_none()) else {
+            let reason =
+                if is_rank { "it has no limit such as QUALIFY rn <= 10" } else { obstacle.unwrap_or_default() };
+            return self.choose_sorted(keyed, (order, calls, None), reason);
         };
+        let time = self.time_column(&mut keyed.input, self.columns.typed(first.column), keyed.span)?;
+        match self.clock(&mut keyed.input, time) {
+            Ok(clock) => keyed.clock = Some(clock),
+            Err(reason) => return self.choose_sorted(keyed, (order, calls, None), reason),
+        }
         if is_rank && self.columns[first.column].ty == Type::Any {
             let name = &self.columns[first.column].name;
             let advice = "add a limit such as QUALIFY rn <= 10, or cast it";
             self.warn(keyed.span, format!("ROW_NUMBER without a limit takes `{name}` for a time; {advice}"));
         }
-        let time = self.time_column(&mut keyed.input, self.columns.typed(first.column), keyed.span)?;
-        keyed.clock = Some(self.require_clock(&mut keyed.input, time, "OVER", keyed.span)?);
         // The clock orders the rows by the first key. The other keys only order rows with the same time.
         order.remove(0);
         order.extend(tie_breaker(&keyed.input, first));

@@ -3,12 +3,14 @@
 use super::expiry::{expires, lasting_sides};
 use super::operators::{condition, lost_column, position, replace_by_positions};
 use super::{Head, Lowering, OpenTask, Sink, StatefulHead};
+use crate::analyze::over_columns;
 use crate::columns::{Id, Window};
 use crate::exprs::used_columns;
 use crate::tree::{Core, Join, Keyed, KeyedKind, Method, Node, Op, only_filters};
 use crate::{Place, SqlError, StateBound, StepState, TaskInput, TaskOutput, duration_text};
 use millrace_model::SharedSort as _;
-use sql_plan::{self as plan, AggregateCall, Input, JoinKind, Output, OverCall, Stateful};
+use sql_expr::aggregate::AggregateFunction;
+use sql_plan::{self as plan, AggregateCall, Input, JoinKind, Output, Stateful};
 
 impl Lowering<'_> {
     /// Begins the task of a keyed operator. Returns what the task reads, and the beginning of its first step.
@@ -22,7 +24,8 @@ impl Lowering<'_> {
         let (stateful, result_columns) = keyed_operator(&keyed, &operator_columns, needed)?;
 
         // A window that closes is no part of the partition key, so one partition has all windows of a key.
-        let closes_windows = matches!(keyed.kind, KeyedKind::Aggregate(_) | KeyedKind::Rank { .. });
+        let closes_windows =
+            matches!(keyed.kind, KeyedKind::Aggregate(_) | KeyedKind::Rank { .. } | KeyedKind::Sorted { .. });
         let window =
             keyed.clock.filter(|_| closes_windows).and_then(|clock| self.columns[clock.time].window.as_deref());
         let mut partition_key = keyed.keys.clone();
@@ -72,7 +75,9 @@ impl Lowering<'_> {
     fn prune(&self, keyed: &mut Keyed, needed: &[Id]) -> Vec<Id> {
         match &mut keyed.kind {
             KeyedKind::Aggregate(calls) | KeyedKind::Sessions(_, Some(calls)) => self.prune_calls(calls, needed),
-            KeyedKind::Over { calls, .. } => self.prune_calls(calls, needed),
+            KeyedKind::Over { calls, .. } | KeyedKind::Sorted { calls, limit: None, .. } => {
+                self.prune_calls(calls, needed)
+            }
             // A table does not return its key, and the key's order is that of the look-up.
             KeyedKind::Collect => return [&keyed.keys, needed].concat(),
             _ => {}
@@ -143,8 +148,10 @@ impl Lowering<'_> {
         let results = self.columns.names(&keyed.kind.results());
         let computes = format!("computes {results} of {each}");
         // DISTINCT must recognize a value, and `min` or `max` needs the next value when its result is retracted.
-        let keeps_values =
-            |(_, call): &(Id, AggregateCall)| call.is_distinct || (retracts && call.function.extreme().is_some());
+        let keeps_values = |(_, call): &(Id, AggregateCall)| {
+            let collects = matches!(call.function, AggregateFunction::Collect(_));
+            collects || call.is_distinct || (retracts && call.function.extreme().is_some())
+        };
         let (kind, phrase, content) = match &keyed.kind {
             KeyedKind::Aggregate(calls) if calls.is_empty() => {
                 ("group", format!("yields {each} once"), "a row for each group")
@@ -160,6 +167,11 @@ impl Lowering<'_> {
                 ("top", format!("keeps the first {} of {each}", limit.unwrap_or(1)), content)
             }
             KeyedKind::Over { .. } => ("over", format!("{computes} in the order of time"), "the last rows of each key"),
+            KeyedKind::Sorted { limit: Some(limit), .. } => {
+                let content = if retracts { "all rows" } else { "the first rows of each key" };
+                ("sort", format!("keeps the rows up to the rank {limit} of {each}"), content)
+            }
+            KeyedKind::Sorted { .. } => ("sort", computes, "all rows"),
             KeyedKind::Collect => ("collect", format!("fills a table for {each}"), "all rows of the table"),
             KeyedKind::Upsert => ("upsert", format!("keeps one result for {each}"), "all results"),
             KeyedKind::Identify(_) => ("identify", "gives each result a key".to_owned(), "a count for each result"),
@@ -301,12 +313,8 @@ fn arguments(kind: &mut KeyedKind) -> Vec<&mut Id> {
             calls.iter_mut().flat_map(|(_, call)| of_call(call)).collect()
         }
         KeyedKind::Rank { order, .. } => order.iter_mut().map(|key| &mut key.column).collect(),
-        KeyedKind::Over { order, calls, .. } => {
-            let of_calls = calls.iter_mut().flat_map(|(_, call)| match call {
-                OverCall::RowNumber => Vec::new(),
-                OverCall::Lag { column, default, .. } => [column].into_iter().chain(default).collect(),
-                OverCall::Aggregate { call, .. } => of_call(call),
-            });
+        KeyedKind::Over { order, calls, .. } | KeyedKind::Sorted { order, calls, .. } => {
+            let of_calls = calls.iter_mut().flat_map(|(_, call)| over_columns(call));
             of_calls.chain(order.iter_mut().map(|key| &mut key.column)).collect()
         }
         KeyedKind::Sessions(_, None) | KeyedKind::Collect | KeyedKind::Upsert | KeyedKind::Identify(_) => Vec::new(),
@@ -353,6 +361,15 @@ fn keyed_operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful,
             order,
             calls: without_ids(calls),
             keeps_first,
+        }),
+        KeyedKind::Sorted { order, calls, limit } => Stateful::Sorted(plan::Sorted {
+            keys,
+            order,
+            calls: without_ids(calls),
+            limit,
+            retracts,
+            window_end: time,
+            waits_for_end: false,
         }),
         KeyedKind::Collect => Stateful::Collect { keys },
         KeyedKind::Upsert => Stateful::Upsert { keys },

@@ -100,6 +100,7 @@ impl Dialect for QueryDialect {
         supports_array_typedef_with_brackets,
         supports_bitwise_shift_operators,
         supports_comma_separated_trim,
+        supports_cte_materialization,
         supports_filter_during_aggregation,
         supports_group_by_expr,
         supports_match_recognize,

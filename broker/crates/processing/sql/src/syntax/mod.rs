@@ -1,6 +1,7 @@
 //! Parses the text of a query, within limits that bound the time and the stack of all later phases.
 
 mod dialect;
+mod subqueries;
 mod tokens;
 mod topics;
 mod types;
@@ -11,6 +12,7 @@ use sqlparser::ast::{self, BinaryOperator};
 use sqlparser::keywords::ALL_KEYWORDS;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, Whitespace};
+pub(crate) use subqueries::{ValueSubquery, subqueries_in, value_subqueries};
 pub(crate) use tokens::{APPLY_CHANGES, EVENTS_QUOTE, PARTITION_ARGUMENT, WINDOW_FUNCTIONS};
 pub(crate) use topics::topics;
 
@@ -145,6 +147,11 @@ pub(crate) fn single_ident(name: &ast::ObjectName) -> Option<&ast::Ident> {
         [part] => part.as_ident(),
         _ => None,
     }
+}
+
+/// Returns true for the name of the function `generate_series`.
+pub(crate) fn is_series(name: &ast::ObjectName) -> bool {
+    single_ident(name).is_some_and(|name| name.value.eq_ignore_ascii_case("generate_series"))
 }
 
 /// Returns the name of a topic or a column as a query can write it at any place.

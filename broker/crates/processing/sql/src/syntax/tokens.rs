@@ -203,7 +203,9 @@ impl Rewriter<'_> {
             _ if self.context == Context::From && (precedes_by || has(&["WHERE", "WINDOW", "LIMIT"])) => {
                 self.context = Context::Expression;
             }
-            _ if has(&["WITH"]) && is_token(self.written.last(), &Token::LParen) => self.context = Context::Expression,
+            _ if has(&["WITH", "VALUES"]) && is_token(self.written.last(), &Token::LParen) => {
+                self.context = Context::Expression
+            }
             _ => {}
         }
         self.written.push(token.clone());
@@ -245,7 +247,12 @@ fn one_query(tokens: &[TokenWithSpan]) -> Result<&[TokenWithSpan], SqlError> {
             "write only the SELECT, as the `query` of a topic file, which also names the topic of the results";
         return Err(SqlError::at(first.span, format!("{first} is not supported; {message}")));
     }
-    if !is_word(Some(first), &["SELECT", "WITH"]) && first.token != Token::LParen {
+    if is_word(Some(first), &["SHOW", "LIST", "DESCRIBE", "EXPLAIN", "PRINT"]) {
+        let commands =
+            "`millrace topic list`, `millrace topic describe`, `millrace sql --explain` or `millrace consume`";
+        return Err(SqlError::at(first.span, format!("{first} is not supported; run {commands}")));
+    }
+    if !is_word(Some(first), &["SELECT", "WITH", "VALUES"]) && first.token != Token::LParen {
         return Err(SqlError::at(first.span, format!("a query must begin with SELECT or WITH, not `{first}`")));
     }
     if let Some([second, ..]) = statements.next() {
@@ -254,13 +261,13 @@ fn one_query(tokens: &[TokenWithSpan]) -> Result<&[TokenWithSpan], SqlError> {
     Ok(query)
 }
 
-/// Explains a form of ksqlDB in a query that does not parse.
+/// Explains a form of another dialect in a query that does not parse.
 pub(super) fn hint(tokens: &[TokenWithSpan]) -> Option<SqlError> {
     let mut depth = 0;
     tokens.iter().zip(tokens.iter().skip(1)).find_map(|(first, second)| {
         depth += i32::from(first.token == Token::LParen) - i32::from(first.token == Token::RParen);
         let has = |one, other| is_word(Some(first), &[one]) && is_word(Some(second), &[other]);
-        let message = if has("EMIT", "CHANGES") || has("EMIT", "FINAL") {
+        let message = if ["CHANGES", "FINAL", "ON", "AFTER"].into_iter().any(|when| has("EMIT", when)) {
             "EMIT is not supported; leave it out. A window has one final result, and other groups emit each change"
         } else if has("WINDOW", "TUMBLING") {
             "WINDOW TUMBLING is not supported; write FROM TUMBLE(topic, INTERVAL '1' HOUR) and GROUP BY window_start"
@@ -273,6 +280,16 @@ pub(super) fn hint(tokens: &[TokenWithSpan]) -> Option<SqlError> {
         } else if is_word(Some(first), &["WITHIN"]) && matches!(second.token, Token::Number(..) | Token::LParen) {
             "WITHIN is not supported; add to ON: \
              AND b._timestamp BETWEEN a._timestamp AND a._timestamp + INTERVAL '1' HOUR"
+        } else if ["JOIN", "LEFT", "INNER"].into_iter().any(|next| has("ASOF", next)) {
+            "ASOF JOIN is not supported; write JOIN b FOR SYSTEM_TIME AS OF a.time ON a.key = b.key"
+        } else if second.token == Token::RArrow && first.token == Token::RParen {
+            "a lambda is not supported; take the elements as rows with UNNEST, and collect them with array_agg"
+        } else if second.token == Token::Assignment {
+            "`:=` is not supported; write ROW(…) for a row, and jsonb_build_object('name', value) for an object"
+        } else if is_word(Some(first), &["MAP", "MULTISET"]) && second.token == Token::LBracket {
+            "MAP[…] and MULTISET[…] are not supported; write jsonb_build_object('name', value) or ARRAY[…]"
+        } else if ["CURRENT", "GROUP", "TIES", "NO"].into_iter().any(|rows| has("EXCLUDE", rows)) {
+            "EXCLUDE in a frame is not supported"
         } else if has("PARTITION", "BY") && depth == 0 {
             "PARTITION BY is not supported here; select the new key with AS _key"
         } else {

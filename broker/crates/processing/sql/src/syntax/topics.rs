@@ -1,6 +1,6 @@
 //! Finds the topics that a query names. It skips the forms that planning refuses.
 
-use super::{EVENTS_QUOTE, SubqueryTest, conjuncts, refers_to, single_ident};
+use super::{EVENTS_QUOTE, SubqueryTest, conjuncts, refers_to, single_ident, value_subqueries};
 use crate::NamedTopic;
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, SetExpr, TableFactor};
 
@@ -25,16 +25,20 @@ impl Finder {
             self.query(&definition.query);
             self.defined.push(definition.alias.name.value.clone());
         }
-        self.body(&query.body);
+        let order = match &query.order_by {
+            Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(order), .. }) => order.as_slice(),
+            _ => &[],
+        };
+        self.body(&query.body, order);
         self.defined.truncate(outer);
     }
 
-    fn body(&mut self, body: &SetExpr) {
+    fn body(&mut self, body: &SetExpr, order: &[ast::OrderByExpr]) {
         match body {
             SetExpr::Query(query) => self.query(query),
             SetExpr::SetOperation { left, right, .. } => {
-                self.body(left);
-                self.body(right);
+                self.body(left, &[]);
+                self.body(right, &[]);
             }
             SetExpr::Select(select) => {
                 for from in &select.from {
@@ -42,6 +46,9 @@ impl Finder {
                 }
                 for test in select.selection.iter().flat_map(conjuncts).filter_map(SubqueryTest::of) {
                     self.query(test.query);
+                }
+                for value in value_subqueries(select, order) {
+                    self.query(value.query);
                 }
             }
             _ => {}
@@ -52,6 +59,7 @@ impl Finder {
         for factor in [&from.relation].into_iter().chain(from.joins.iter().map(|join| &join.relation)) {
             match factor {
                 TableFactor::Table { name, args: None, .. } if let Some(name) = single_ident(name) => self.name(name),
+                TableFactor::Table { name, .. } if super::is_series(name) => {}
                 TableFactor::Table { args: Some(arguments), .. } => match arguments.args.first() {
                     Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::Identifier(name)))) => self.name(name),
                     Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::Subquery(query)))) => self.query(query),

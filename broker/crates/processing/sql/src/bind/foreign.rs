@@ -1,0 +1,193 @@
+//! The functions of Flink and ksqlDB, each defined by an expression with those of PostgreSQL.
+//!
+//! A function of PostgreSQL with the same name comes first, if it accepts the arguments.
+
+mod formats;
+
+use super::coercion::is_implicit;
+use super::function::{name, scalar_arguments};
+use super::overload::type_of;
+use super::{Binder, Scope, Typed};
+use crate::SqlError;
+use crate::error::Locate;
+use crate::syntax::{parser, parser_error};
+use sql_expr::functions::Kind::{self, Anything, BigInt, Double, Int, Json, Numeric, Text};
+use sql_expr::{Expr, Value};
+use sqlparser::ast::{self, Expr as Ast};
+use sqlparser::tokenizer::Span;
+
+/// The name, the parameters and the meaning of each overload, in which `$1` is the first argument. A call gets the first
+/// overload that accepts its arguments.
+pub const FOREIGN_FUNCTIONS: &[(&str, &[Kind], &str)] = &[
+    ("array_contains", &[Anything, Anything], "CASE WHEN $1 IS NOT NULL THEN array_position($1, $2) IS NOT NULL END"),
+    ("array_join", &[Anything, Text], "array_to_string($1, $2)"),
+    ("array_join", &[Anything, Text, Text], "array_to_string($1, $2, $3)"),
+    ("array_length", &[Anything], "cardinality($1)"),
+    (
+        "convert_tz",
+        &[Text, Text, Text],
+        "to_char($1::timestamp AT TIME ZONE $2 AT TIME ZONE $3, 'YYYY-MM-DD HH24:MI:SS')",
+    ),
+    ("date_format", &[Anything, Text], "to_char($1, java_format($2))"),
+    ("date_format", &[Text, Text], "to_char($1::timestamp, java_format($2))"),
+    ("dayofmonth", &[Anything], "extract(day FROM $1)::bigint"),
+    ("dayofweek", &[Anything], "extract(dow FROM $1)::bigint + 1"),
+    ("dayofyear", &[Anything], "extract(doy FROM $1)::bigint"),
+    ("e", &[], "exp(1::double precision)"),
+    ("endswith", &[Text, Text], "right($1, length($2)) = $2"),
+    ("extractjsonfield", &[Text, Text], "TRY_CAST($1 AS jsonb) #>> json_path($2)"),
+    ("format_date", &[Anything, Text], "to_char($1, java_format($2))"),
+    ("format_timestamp", &[Anything, Text], "to_char($1, java_format($2))"),
+    ("from_base64", &[Text], "convert_from(decode($1, 'base64'), 'UTF8')"),
+    ("from_unixtime", &[BigInt], "to_char(to_timestamp($1), 'YYYY-MM-DD HH24:MI:SS')"),
+    ("from_unixtime", &[BigInt, Text], "to_char(to_timestamp($1), java_format($2))"),
+    ("hour", &[Anything], "extract(hour FROM $1)::bigint"),
+    ("instr", &[Text, Text], "strpos($1, $2)"),
+    ("json_value", &[Text, Text], "json_value(TRY_CAST($1 AS jsonb), $2)"),
+    (
+        "json_value",
+        &[Json, Text],
+        "CASE WHEN jsonb_typeof($1 #> json_path($2)) NOT IN ('object', 'array') THEN $1 #>> json_path($2) END",
+    ),
+    ("lcase", &[Text], "lower($1)"),
+    ("len", &[Text], "length($1)"),
+    ("locate", &[Text, Text], "strpos($2, $1)"),
+    ("log2", &[Double], "ln($1) / ln(2::double precision)"),
+    ("minute", &[Anything], "extract(minute FROM $1)::bigint"),
+    ("month", &[Anything], "extract(month FROM $1)::bigint"),
+    ("parse_date", &[Text, Text], "to_date($1, java_format($2))"),
+    ("parse_timestamp", &[Text, Text], "to_timestamp($1, java_format($2))"),
+    ("quarter", &[Anything], "extract(quarter FROM $1)::bigint"),
+    ("regexp", &[Text, Text], "$1 ~ java_pattern($2)"),
+    ("regexp_extract", &[Text, Text], "regexp_substr($1, java_pattern($2))"),
+    ("regexp_extract", &[Text, Text, Int], "regexp_substr($1, java_pattern($2), 1, 1, '', $3)"),
+    ("round", &[Double, Int], "round($1::text::numeric, $2)::double precision"),
+    ("second", &[Anything], "floor(extract(second FROM $1))::bigint"),
+    (
+        "split",
+        &[Text, Text],
+        "CASE WHEN $2 IS NULL THEN NULL WHEN $1 = '' THEN ARRAY[''] ELSE string_to_array($1, nullif($2, '')) END",
+    ),
+    ("split_index", &[Text, Text, Int], "(string_to_array($1, $2))[$3 + 1]"),
+    ("startswith", &[Text, Text], "starts_with($1, $2)"),
+    ("timestampadd", &[Text, BigInt, Anything], "$3 + $2 * unit($1)"),
+    (
+        "timestampdiff",
+        &[Text, Anything, Anything],
+        "trunc(extract(epoch FROM $3::timestamp - $2::timestamp) / extract(epoch FROM fixed_unit($1)))::int",
+    ),
+    ("timestamptostring", &[BigInt, Text], "to_char(to_timestamp($1 / 1000.0), java_format($2))"),
+    ("to_base64", &[Text], "replace(encode(convert_to($1, 'UTF8'), 'base64'), chr(10), '')"),
+    ("to_date", &[Text], "$1::date"),
+    ("to_timestamp", &[Text], "$1::timestamp"),
+    ("to_timestamp_ltz", &[Numeric], "to_timestamp($1 / 1000)"),
+    ("to_timestamp_ltz", &[Numeric, Int], "to_timestamp($1 / 10.0 ^ $2)"),
+    ("truncate", &[Anything], "trunc($1)"),
+    ("truncate", &[Numeric, Int], "trunc($1, $2)"),
+    ("truncate", &[Double, Int], "trunc($1::text::numeric, $2)::double precision"),
+    ("ucase", &[Text], "upper($1)"),
+    ("unix_timestamp", &[Text], "floor(extract(epoch FROM $1::timestamptz))::bigint"),
+    ("unix_timestamp", &[Text, Text], "floor(extract(epoch FROM to_timestamp($1, java_format($2))))::bigint"),
+    ("week", &[Anything], "extract(week FROM $1)::bigint"),
+    ("year", &[Anything], "extract(year FROM $1)::bigint"),
+];
+
+pub(super) fn exists(name: &str) -> bool {
+    FOREIGN_FUNCTIONS.iter().any(|(known, ..)| *known == name)
+}
+
+impl Binder<'_> {
+    /// Binds the arguments of a call. The first one of `timestampadd` and `timestampdiff` is a unit without quotes.
+    pub fn arguments(&mut self, name: &str, written: &[&Ast]) -> Result<Vec<Typed>, SqlError> {
+        let [Ast::Identifier(unit), rest @ ..] = written else { return self.bind_all(written.iter().copied()) };
+        if !matches!(name, "timestampadd" | "timestampdiff") {
+            return self.bind_all(written.iter().copied());
+        }
+        Ok([vec![Typed::text(&unit.value)], self.bind_all(rest.iter().copied())?].concat())
+    }
+
+    /// Applies a function of this module, if an overload has parameters for the arguments.
+    pub fn foreign(&self, name: &str, arguments: &[Typed]) -> Option<Result<Typed, String>> {
+        if let ("regexp_extract", [text, pattern, ..]) = (name, arguments)
+            && text.expr.as_constant().is_some()
+            && pattern.expr.as_constant().is_none()
+        {
+            return Some(Err("regexp_extract takes the text first and then the pattern, unlike in ksqlDB".to_owned()));
+        }
+        let fits =
+            |(kind, value): (&Kind, &Typed)| *kind == Anything || is_implicit(&value.ty, &type_of(*kind, &value.ty));
+        let mut first_error = None;
+        for (known, kinds, meaning) in FOREIGN_FUNCTIONS {
+            if *known == name && kinds.len() == arguments.len() && kinds.iter().zip(arguments).all(fits) {
+                match self.expand(kinds, meaning, arguments) {
+                    Ok(value) => return Some(Ok(value)),
+                    Err(error) => _ = first_error.get_or_insert(error),
+                }
+            }
+        }
+        let place = format!("{name}: ");
+        first_error.map(|error| Err(format!("{place}{}", error.trim_start_matches(&place))))
+    }
+
+    fn expand(&self, kinds: &[Kind], meaning: &str, arguments: &[Typed]) -> Result<Typed, String> {
+        let cast = |(kind, value): (&Kind, &Typed)| self.builder().cast(value.clone(), &type_of(*kind, &value.ty));
+        let values = kinds.iter().zip(arguments).map(cast).collect::<Result<_, _>>()?;
+        let mut scope = Arguments { values, zone: self.scope.zone() };
+        let body = parser(meaning, |parser| parser.parse_expr().map_err(|error| parser_error(parser, error)));
+        body.and_then(|body| Binder::new(&mut scope, &self.guard).bind(&body)).map_err(|error| error.message)
+    }
+}
+
+/// Returns the message for a call whose arguments no overload accepts.
+pub(super) fn no_overload(name: &str, arguments: &[Typed]) -> String {
+    let types = Vec::from_iter(arguments.iter().map(|argument| argument.clone().resolved().ty.to_string()));
+    let forms = FOREIGN_FUNCTIONS
+        .iter()
+        .filter(|(known, ..)| *known == name)
+        .map(|(_, kinds, _)| format!("{name}({})", Vec::from_iter(kinds.iter().map(|kind| kind.name())).join(", ")));
+    format!("there is no function {name}({}); there is {}", types.join(", "), Vec::from_iter(forms).join(", or "))
+}
+
+/// The scope of the meaning of a function.
+struct Arguments<'a> {
+    values: Vec<Typed>,
+    zone: Option<&'a str>,
+}
+
+impl Arguments<'_> {
+    fn value(&self, expr: &Ast) -> Option<&Typed> {
+        let Ast::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(name), .. }) = expr else { return None };
+        self.values.get(name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)?)
+    }
+
+    /// Applies one of the functions in [`formats`], which translate constants.
+    fn translated(&self, call: &ast::Function) -> Option<Result<Typed, String>> {
+        let translate = formats::translator(&name(call))?;
+        let constant = self.value(scalar_arguments(call).ok()?.first()?)?.expr.as_constant();
+        Some(match constant.and_then(Value::as_text) {
+            Some(text) => translate(text),
+            None => Err("the format, pattern, path or unit must be a constant".to_owned()),
+        })
+    }
+}
+
+impl Scope for Arguments<'_> {
+    fn intercept(&mut self, expr: &Ast, _: &[Expr]) -> Result<Option<Typed>, SqlError> {
+        match expr {
+            Ast::Function(call) => self.translated(call).transpose().at(Span::empty()),
+            other => Ok(self.value(other).cloned()),
+        }
+    }
+
+    fn column(&mut self, _: &[ast::Ident]) -> Result<(Typed, usize), SqlError> {
+        Err(SqlError::at(Span::empty(), "the definition of this function names a column"))
+    }
+
+    fn zone(&self) -> Option<&str> {
+        self.zone
+    }
+
+    fn function_names(&self) -> Vec<String> {
+        Vec::new()
+    }
+}

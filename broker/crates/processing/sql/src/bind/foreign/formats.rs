@@ -1,0 +1,124 @@
+//! Translates the formats, patterns, paths and units that Flink and ksqlDB take to those of PostgreSQL.
+
+use crate::bind::Typed;
+use sql_expr::time::{HOUR, MINUTE, SECOND};
+use sql_expr::{Interval, Type, Value};
+
+type Translator = fn(&str) -> Result<Typed, String>;
+
+/// The fields of Java's formats of times, and those of `to_char`.
+const FIELDS: [(&str, &str); 23] = [
+    ("yyyy", "YYYY"),
+    ("uuuu", "YYYY"),
+    ("yy", "YY"),
+    ("MMMM", "FMMonth"),
+    ("MMM", "Mon"),
+    ("MM", "MM"),
+    ("M", "FMMM"),
+    ("dd", "DD"),
+    ("d", "FMDD"),
+    ("DDD", "DDD"),
+    ("EEEE", "FMDay"),
+    ("EEE", "Dy"),
+    ("E", "Dy"),
+    ("HH", "HH24"),
+    ("H", "FMHH24"),
+    ("hh", "HH12"),
+    ("h", "FMHH12"),
+    ("a", "AM"),
+    ("mm", "MI"),
+    ("m", "FMMI"),
+    ("ss", "SS"),
+    ("SSS", "MS"),
+    ("SSSSSS", "US"),
+];
+
+/// Returns the function with this name in the meaning of a foreign one.
+pub(super) fn translator(name: &str) -> Option<Translator> {
+    Some(match name {
+        "java_format" => java_format,
+        "java_pattern" => java_pattern,
+        "json_path" => json_path,
+        "unit" => |name| unit(name).map(interval),
+        "fixed_unit" => |name| match unit(name)? {
+            Interval { months: 1.., .. } => Err("months differ in length; use age(later, earlier)".to_owned()),
+            fixed => Ok(interval(fixed)),
+        },
+        _ => return None,
+    })
+}
+
+fn java_format(format: &str) -> Result<Typed, String> {
+    let mut translated = String::new();
+    let mut is_quoted = false;
+    let characters = Vec::from_iter(format.chars());
+    for run in characters.chunk_by(|a, b| a == b) {
+        let text = String::from_iter(run);
+        let plain = match run.first() {
+            // Two apostrophes stand for one.
+            Some('\'') => {
+                is_quoted ^= run.len() % 2 == 1;
+                "'".repeat(run.len() / 2)
+            }
+            Some(letter) if letter.is_ascii_alphabetic() && !is_quoted => {
+                let field = FIELDS.iter().find(|(java, _)| *java == text);
+                translated += field.ok_or(format!("`{text}` is not supported in a format; use to_char"))?.1;
+                continue;
+            }
+            _ => text,
+        };
+        if plain.chars().all(|it| " -:./,".contains(it)) {
+            translated += &plain;
+        } else {
+            translated += &format!("\"{}\"", plain.replace('\\', "\\\\").replace('"', "\\\""));
+        }
+    }
+    Ok(Typed::text(&translated))
+}
+
+/// In PostgreSQL, `\b` is a backspace and `\B` a backslash.
+fn java_pattern(pattern: &str) -> Result<Typed, String> {
+    let parts = pattern.split(r"\\").map(|part| part.replace(r"\b", r"\y").replace(r"\B", r"\Y"));
+    Ok(Typed::text(&Vec::from_iter(parts).join(r"\\")))
+}
+
+/// Returns the steps of a path such as `$.items[0].name`.
+fn json_path(path: &str) -> Result<Typed, String> {
+    let wrong =
+        || format!("the path '{path}' is not supported; it can have names and positions, as in '$.items[0].name'");
+    let rest = path.trim_start_matches("lax ").trim_start_matches("strict ").strip_prefix('$').ok_or_else(wrong)?;
+    let rest = rest.replace(".[", "[");
+    let mut steps = Vec::new();
+    for step in rest.split_inclusive(['.', '[']).skip(1).map(|step| step.trim_end_matches(['.', '['])) {
+        let name = match step.strip_suffix(']') {
+            Some(position) if position.parse::<u32>().is_ok() => Some(position),
+            Some(quoted) => quoted.strip_prefix('\'').and_then(|name| name.strip_suffix('\'')),
+            None => Some(step).filter(|name| name.chars().all(|it| it.is_alphanumeric() || "_-@".contains(it))),
+        };
+        steps.push(Value::text(name.filter(|name| !name.is_empty()).ok_or_else(wrong)?));
+    }
+    if !rest.is_empty() && (steps.is_empty() || !rest.starts_with(['.', '[']) || rest.ends_with(['.', '['])) {
+        return Err(wrong());
+    }
+    Ok(Typed::constant(Value::array(steps), Type::array(Type::Text)))
+}
+
+fn unit(name: &str) -> Result<Interval, String> {
+    let (months, days, micros) = match name.to_ascii_lowercase().trim_end_matches('s') {
+        "year" => (12, 0, 0),
+        "quarter" => (3, 0, 0),
+        "month" => (1, 0, 0),
+        "week" => (0, 7, 0),
+        "day" => (0, 1, 0),
+        "hour" => (0, 0, HOUR),
+        "minute" => (0, 0, MINUTE),
+        "second" => (0, 0, SECOND),
+        "millisecond" => (0, 0, 1000),
+        _ => return Err(format!("the unit `{name}` is unknown; write one such as DAY or SECOND")),
+    };
+    Ok(Interval { months, days, micros })
+}
+
+fn interval(length: Interval) -> Typed {
+    Typed::constant(Value::Interval(length), Type::Interval)
+}
