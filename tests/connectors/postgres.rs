@@ -10,6 +10,7 @@ mod keys;
 mod outbox;
 mod pgbench;
 mod publication;
+mod queries;
 mod redrive;
 mod rewrite;
 pub mod server;

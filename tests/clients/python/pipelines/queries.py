@@ -6,6 +6,7 @@ order ends with all columns, so the rows of a tie are equal.
 
 import dataclasses
 import random
+import re
 from collections.abc import Callable
 
 ALL = "k, g, v, d, t"
@@ -19,6 +20,35 @@ PROJECTIONS = [
 COUNTS = ["count(*)", "count(v)", "count(DISTINCT v)", "count(*) FILTER (WHERE v > 0)", "count(DISTINCT k)"]
 INTEGERS = [*COUNTS, "min(v)", "max(v)", "sum(v) % 100000", "sum(DISTINCT g)", "floor(avg(g))"]
 DECIMALS = ["sum(d)", "min(d)", "max(d)", "max(d) FILTER (WHERE g > 0)"]
+# Aggregates that keep their values. DuckDB has `first` and `last` for `first_value` and `last_value`.
+ORDER = "ORDER BY d DESC NULLS LAST, v NULLS FIRST"
+INTEGERS += [
+    f"(array_agg(v {ORDER}))[2]",
+    "(array_agg(DISTINCT g ORDER BY g DESC NULLS FIRST) FILTER (WHERE v > 0))[1]",
+    f"first_value(v {ORDER})",
+    f"last_value(v {ORDER})",
+    "percentile_disc(0.25) WITHIN GROUP (ORDER BY v)",
+    "4 * percentile_cont(0.25) WITHIN GROUP (ORDER BY g)",
+]
+TEXTS = ["min(k)", "max(k)", "md5(string_agg(k, ', ' ORDER BY g NULLS FIRST, k DESC))"]
+FRAMES = [
+    "ROWS BETWEEN 1 PRECEDING AND 2 FOLLOWING",
+    "ROWS BETWEEN 3 PRECEDING AND 2 PRECEDING",
+    "ROWS BETWEEN 1 FOLLOWING AND UNBOUNDED FOLLOWING",
+    "ROWS UNBOUNDED PRECEDING",
+]
+RANGES = [
+    "",
+    "RANGE BETWEEN CURRENT ROW AND UNBOUNDED FOLLOWING",
+    "RANGE BETWEEN 1 PRECEDING AND CURRENT ROW",
+    "RANGE BETWEEN 1 FOLLOWING AND 2 FOLLOWING",
+]
+KEY_IN_OR = "(a.k = b.k AND a.v > 0 OR b.k = a.k AND b.g > 0)"
+SETS = ["ROLLUP (k, g)", "CUBE (k, g)", "k, ROLLUP (g)", "GROUPING SETS ((k), (g), (), ())", "GROUPING SETS (k, g, k)"]
+
+
+def partition(keys: list[str]) -> str:
+    return f"PARTITION BY {', '.join(keys)}" if keys else ""
 
 
 @dataclasses.dataclass
@@ -47,7 +77,7 @@ class Query:
     def define(self, kind: str, ours: str, duckdb: str = "", *, appends: bool, has_time: bool = False) -> Relation:
         relation = Relation(f"r{len(self.relations)}", appends, has_time)
         self.ours.append(f"{relation} AS ({ours})")
-        self.duckdb.append(duckdb or ours)
+        self.duckdb.append(re.sub(r"(first|last)_value\(v ORDER", r"\1(v ORDER", duckdb or ours))
         self.kinds.append(kind)
         self.relations.append(relation)
         return relation
@@ -61,10 +91,10 @@ class Query:
     def over(self, keys: list[str], first: str) -> str:
         rest = [it for it in "vdgkt" if it not in keys and it != first[0]]
         order = [f"{it} {self.rng.choice(['ASC', 'DESC'])} NULLS {self.rng.choice(['FIRST', 'LAST'])}" for it in rest]
-        return (f"PARTITION BY {', '.join(keys)} " if keys else "") + f"ORDER BY {', '.join([first, *order])}"
+        return f"{partition(keys)} ORDER BY {', '.join([first, *order])}"
 
     def aggregates(self, keys: list[str]) -> str:
-        k = "k" if "k" in keys else self.rng.choice(["min(k)", "max(k)"])
+        k = "k" if "k" in keys else self.rng.choice(TEXTS)
         g = "g" if "g" in keys else self.rng.choice(COUNTS)
         return f"{k} AS k, {g} AS g, CAST({self.rng.choice(INTEGERS)} AS BIGINT) AS v, {self.rng.choice(DECIMALS)} AS d"
 
@@ -101,6 +131,34 @@ class Query:
         text = f"SELECT {self.aggregates(keys)}, max(t) AS t FROM {it}{grouped}{self.having()}"
         return self.define("group", text, appends=False)
 
+    def grouping_sets(self, it: Relation) -> Relation:
+        v = self.rng.choice([*INTEGERS, "grouping(k, g)"])
+        columns = f"k, g, CAST({v} AS BIGINT) AS v, {self.rng.choice(DECIMALS)} AS d, max(t) AS t"
+        text = f"SELECT {columns} FROM {it} GROUP BY {self.rng.choice(SETS)}{self.having()}"
+        return self.define("grouping sets", text, appends=False)
+
+    def subquery(self, it: Relation) -> Relation:
+        other = self.other(has_time=False)
+        where = self.rng.choice(["", " WHERE b.k = a.k", " WHERE a.g = b.g AND b.v > 0", " WHERE b.g + 1 = a.g"])
+        value = self.rng.choice(
+            [
+                f"(SELECT count(*) FROM {other} AS b{where})",
+                f"(SELECT count(v) + min(g) FROM {other} AS b{where})",
+                f"(SELECT max(v) FROM {other} AS b{where} HAVING count(*) % 3 <> 0)",
+                f"(SELECT v FROM {other} ORDER BY v DESC NULLS LAST LIMIT 1)",
+                f"CASE WHEN NOT EXISTS (SELECT 1 FROM {other} AS b{where}) THEN 7 ELSE a.g END",
+            ]
+        )
+        forms = [
+            f"SELECT k, g, CAST({value} AS BIGINT) AS v, d, t FROM {it} AS a",
+            f"SELECT {ALL} FROM {it} AS a WHERE g = 1 OR v < {value}",
+        ]
+        return self.define("subquery", self.rng.choice(forms), appends=False)
+
+    def series(self, it: Relation) -> Relation:
+        text = f"SELECT k, e AS g, v, d, t FROM {it} CROSS JOIN generate_series(g % 3, 0, -2) AS s (e)"
+        return self.define("series", text, appends=it.appends, has_time=it.has_time)
+
     def distinct(self, it: Relation) -> Relation:
         text = f"SELECT DISTINCT k, g, v % 2 AS v, d * 0 AS d, date_trunc('hour', t) AS t FROM {it}"
         return self.define("distinct", text, appends=False)
@@ -113,6 +171,35 @@ class Query:
         over = self.over(self.keys(), self.rng.choice(["v DESC NULLS LAST", "d", "t DESC NULLS FIRST"]))
         text = self.ranked(self.rng.choice([ALL, "k, n AS g, v, d, t"]), it.name, over, self.rng.choice([1, 2, 5]))
         return self.define("top", text, appends=False)
+
+    def rank(self, it: Relation) -> Relation:
+        keys, function = self.keys(), self.rng.choice(["rank", "dense_rank"])
+        order = self.rng.choice(["g DESC NULLS LAST", "d NULLS FIRST", "g NULLS LAST, k DESC NULLS FIRST"])
+        numbered = f"SELECT *, {function}() OVER ({partition(keys)} ORDER BY {order}) AS n FROM {it}"
+        limit = self.rng.choice(["", " WHERE n = 1", " WHERE n <= 2", " WHERE n < 6"])
+        return self.define("rank", f"SELECT k, n AS g, v, d, t FROM ({numbered}) AS x{limit}", appends=False)
+
+    def frame(self, it: Relation) -> Relation:
+        """Returns a function with OVER in an order that is not that of time."""
+        keys, aggregate = self.keys(), self.rng.choice(["max(v)", "count(v)", "sum(g)", "count(*)"])
+        rows = self.over(keys, self.rng.choice(["v DESC NULLS LAST", "d NULLS FIRST"]))
+        by = f"ORDER BY g {self.rng.choice(['ASC', 'DESC'])} NULLS {self.rng.choice(['FIRST', 'LAST'])}"
+        framed = self.rng.choice([aggregate, "first_value(v)", "last_value(g)", "nth_value(v, 2)"])
+        call = self.rng.choice(
+            [
+                f"{self.rng.choice(['lead(v)', 'lead(v, 2, g)', 'lag(v)', 'row_number()'])} OVER ({rows})",
+                f"{framed} OVER ({rows} {self.rng.choice(FRAMES)})",
+                f"{aggregate} OVER ({partition(keys)} {by} {self.rng.choice(RANGES)})",
+                f"{aggregate} OVER ({partition(keys)})",
+            ]
+        )
+        return self.define("frame", f"SELECT k, g, CAST({call} AS BIGINT) AS v, d, t FROM {it}", appends=False)
+
+    def time_range(self, it: Relation) -> Relation:
+        frame = self.rng.choice(["", f"RANGE {self.interval(self.rng.choice([0, 1, 5]))} PRECEDING"])
+        call = self.rng.choice(["max(v)", "min(v)", "count(v)", "sum(g)", "count(*) FILTER (WHERE g > 0)"])
+        value = f"CAST({call} OVER ({partition(self.keys())} ORDER BY t {frame}) AS BIGINT)"
+        return self.define("range", f"SELECT k, g, {value} AS v, d, t FROM {it}", appends=True, has_time=True)
 
     def first(self, it: Relation) -> Relation:
         text = self.ranked(ALL, it.name, self.over(self.keys(), "t"), 1)
@@ -129,7 +216,7 @@ class Query:
     def windows(self, kind: str, it: Relation, keys: list[str], step: int, steps: int = 3) -> tuple[str, str]:
         """Returns the rows with their windows, for each of the two systems."""
         one, all_, ms = self.interval(step), self.interval(step * steps), step * self.unit
-        by = f"PARTITION BY {', '.join(keys)}" if keys else ""
+        by = partition(keys)
         start, first = (f"epoch_ms(epoch_ms(t) // {size} * {size})" for size in (ms, ms * steps))
         source, rest = it.name, ""
         if kind == "tumble":
@@ -157,7 +244,10 @@ class Query:
         kind, keys = self.rng.choice(["tumble", "tumble", "hop", "cumulate", "session", "day"]), self.keys()
         sources = self.windows(kind, it, keys, self.rng.choice([1, 2, 5, 10]), self.rng.randint(2, 4))
         groups = [*keys, "window_start", "window_end"]
-        if self.rng.random() < 0.25:
+        if self.rng.random() < 0.1:
+            rank = f"rank() OVER ({partition(groups)} ORDER BY g DESC NULLS LAST)"
+            kind, text = f"rank in {kind}", f"SELECT k, {rank} AS g, v, d, window_time AS t FROM {{}}"
+        elif self.rng.random() < 0.25:
             over = self.over(groups, "v DESC NULLS LAST")
             kind, text = (
                 f"top in {kind}",
@@ -172,7 +262,7 @@ class Query:
 
     def joined(self, kind: str, condition: str) -> str:
         """Returns a join with places for its two sides."""
-        key = self.rng.choice(["a.k = b.k", "a.g = b.g", "a.k = b.k AND b.g = a.g"])
+        key = self.rng.choice(["a.k = b.k", "a.g = b.g", "a.k = b.k AND b.g = a.g", KEY_IN_OR])
         on = key + condition + self.rng.choice(["", "", " AND a.v <= b.v", " AND b.v > 0", " AND a.d <> 0"])
         if "EXISTS" in kind:
             return f"SELECT {ALL} FROM {{}} AS a WHERE {kind} (SELECT 1 FROM {{}} AS b WHERE {on})"
@@ -217,6 +307,7 @@ class Query:
         for _ in range(self.rng.randint(1, 4)):
             kinds = [self.filter, self.project, self.unnest, self.union, self.distinct]
             kinds += [self.group, self.top, self.join] * 2 + [self.look_up] * relation.appends
-            timed = [self.window] * 6 + [self.interval_join] * 3 + [self.lag, self.temporal_join] * 2
+            kinds += [self.grouping_sets, self.subquery, self.series, self.rank, self.frame]
+            timed = [self.window] * 6 + [self.interval_join] * 3 + [self.lag, self.time_range, self.temporal_join] * 2
             relation = self.rng.choice(kinds + [*timed, self.first, self.window_join] * relation.has_time)(relation)
         return f"SELECT {self.rng.choice(['*', '*', 'v, d', 'k, t', 'g'])} FROM {relation}"
