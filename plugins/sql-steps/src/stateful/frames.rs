@@ -95,27 +95,30 @@ impl Partition<'_> {
         }
     }
 
-    /// Returns the aggregate of each frame. Frames mostly move forward, so one accumulator can follow them.
+    /// Returns the aggregate of each frame. One accumulator follows the frames, in the direction in which they grow if they do.
     fn aggregates(&self, call: &AggregateCall, frame: Frame) -> Outcome<Vec<Value>> {
         let arguments = |positions: Range<usize>| self.rows[positions].iter().filter_map(|row| argument(call, row));
         let mut accumulator = call.function.start();
         let mut covered = 0..0;
-        let mut results = Vec::with_capacity(self.rows.len());
-        for at in 0..self.rows.len() {
+        let mut result = call.function.finish(&accumulator);
+        let mut results = vec![Value::Null; self.rows.len()];
+        for step in 0..self.rows.len() {
+            let at = if frame.end == Bound::Unbounded { self.rows.len() - 1 - step } else { step };
             let wanted = self.frame(frame, at);
-            if let Some(same) = results.last().filter(|_| wanted == covered) {
-                results.push(Value::clone(same));
-                continue;
+            if wanted != covered {
+                let can_leave = call.function.can_retract() || wanted.start <= covered.start;
+                if !can_leave || covered.end < wanted.start || wanted.end < covered.end {
+                    accumulator = call.function.start();
+                    covered = wanted.start..wanted.start;
+                }
+                let shared = covered.start.max(wanted.start);
+                arguments(covered.start..shared).try_for_each(|value| accumulator.retract(value))?;
+                let mut added = arguments(wanted.start..shared).chain(arguments(covered.end..wanted.end));
+                added.try_for_each(|value| accumulator.add(value))?;
+                result = call.function.finish(&accumulator);
+                covered = wanted;
             }
-            let overlaps = (covered.start..=covered.end).contains(&wanted.start) && covered.end <= wanted.end;
-            if !overlaps || covered.start < wanted.start && !call.function.can_retract() {
-                accumulator = call.function.start();
-                covered = wanted.start..wanted.start;
-            }
-            arguments(covered.start..wanted.start).try_for_each(|value| accumulator.retract(value))?;
-            arguments(covered.end..wanted.end).try_for_each(|value| accumulator.add(value))?;
-            results.push(call.function.finish(&accumulator));
-            covered = wanted;
+            results[at] = result.clone();
         }
         Ok(results)
     }

@@ -56,8 +56,8 @@ impl StatefulOperator for Over {
                 Err(reason) => fault = fault.or(Some(reason)),
             }
         }
-        // A failed row leaves no trace, unless a frame with `RANGE` has moved its members.
-        if fault.is_none() || self.calls.iter().any(|call| matches!(call, OverCall::Framed { .. })) {
+        // A failed row leaves no trace, except in frames with `RANGE`, which have moved their members.
+        if fault.is_none() || self.calls.iter().all(|call| matches!(call, OverCall::Framed { .. })) {
             context.state.put(head, updated);
         }
         if let Some(reason) = fault {
@@ -81,7 +81,7 @@ fn range_call(over: &Over, position: usize) -> Option<RangeCall<'_>> {
     Some(RangeCall { over, position: position as u16, call, start: frame.start })
 }
 
-/// Like [`advance`], for a frame with `RANGE`.
+/// Like [`advance`], for a frame with `RANGE`. It appends its part also if it fails.
 fn advance_range(
     range: &RangeCall,
     row: &[Value],
@@ -96,7 +96,7 @@ fn advance_range(
     outcome.map(|()| function.finish(&accumulator))
 }
 
-/// Returns the result of a call for the next row. It reads its part of the head, and appends the new one, also if it fails.
+/// Returns the result of a call for the next row. It reads its part of the head, and appends the new one.
 fn advance(call: &OverCall, row: &[Value], stored: Option<&mut &[u8]>, updated: &mut Vec<u8>) -> Outcome<Value> {
     match call {
         OverCall::RowNumber => {
@@ -114,16 +114,15 @@ fn advance(call: &OverCall, row: &[Value], stored: Option<&mut &[u8]>, updated: 
         OverCall::Aggregate { call, preceding: None } => {
             let mut accumulator =
                 stored.map_or_else(|| Ok(call.function.start()), |bytes| call.function.read(bytes))?;
-            let added = argument(call, row).map_or(Ok(()), |value| accumulator.add(value));
+            argument(call, row).map(|value| accumulator.add(value)).transpose()?;
             accumulator.write(updated);
-            added?;
             Ok(call.function.finish(&accumulator))
         }
         OverCall::Aggregate { call, preceding: Some(preceding) } => {
             let (mut values, mut accumulator) = (stored.map_or(Ok(Vec::new()), rows::read_row)?, call.function.start());
             values.push(argument(call, row).cloned().unwrap_or_default());
-            rows::write_row(&values[values.len().saturating_sub(*preceding)..], updated);
             values.iter().try_for_each(|value| accumulator.add(value))?;
+            rows::write_row(&values[values.len().saturating_sub(*preceding)..], updated);
             Ok(call.function.finish(&accumulator))
         }
         _ => Err("this function cannot take its rows in the order of time".to_owned()),

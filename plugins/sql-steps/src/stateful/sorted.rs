@@ -29,7 +29,7 @@ impl StatefulOperator for Sorted {
         let mut rows = shown_rows(self, &entry.name, context)?.0;
         context.delete_group(&entry.name);
         if let Err(reason) = frames::append_results(&self.order, &self.calls, &mut rows) {
-            return context.fail(rows.swap_remove(0), &reason, entry.time - 1);
+            return rows.into_iter().try_for_each(|row| context.fail(row, &reason, entry.time - 1));
         }
         rows.into_iter().for_each(|row| context.emit(row, true));
         context.flush(Some(entry.time - 1))

@@ -81,6 +81,8 @@ pub(crate) struct Keyed {
     pub kind: KeyedKind,
     /// The time for which it waits.
     pub clock: Option<Clock>,
+    /// Whether its keys must not expire.
+    pub is_lasting: bool,
     pub span: Span,
 }
 
@@ -252,7 +254,7 @@ impl Node {
     /// Puts an operator with state after this node.
     pub fn add_keyed(&mut self, keys: Vec<Id>, kind: KeyedKind, span: Span) {
         let input = std::mem::take(self);
-        self.core = Core::Keyed(Box::new(Keyed { input, keys, kind, clock: None, span }));
+        self.core = Core::Keyed(Box::new(Keyed { input, keys, kind, clock: None, is_lasting: false, span }));
     }
 
     /// Returns true if its rows have this column.
@@ -324,6 +326,19 @@ impl Node {
                 branch.ops.extend_from_slice(&ops);
             }
         }
+    }
+
+    /// Returns the columns that tell apart the rows which `UNNEST` has made of one.
+    pub fn ordinalities(&self) -> Vec<Id> {
+        let mut found = match &self.core {
+            Core::Join(join) if only_filters(join.kind) => join.left.ordinalities(),
+            Core::Join(join) => [join.left.ordinalities(), join.right.ordinalities()].concat(),
+            Core::Scan(_) | Core::Union(..) | Core::Keyed(_) => Vec::new(),
+        };
+        found.extend(
+            self.ops.iter().filter_map(|op| if let Op::Unnest { number, .. } = op { Some(*number) } else { None }),
+        );
+        found
     }
 
     /// Returns the number of its scans and its operators with state.

@@ -55,7 +55,7 @@ pub fn add_queries(
 
 /// Adds the components and the configs of functions to the id of a state that has their results. Another version could not
 /// retract the rows of the earlier one.
-fn state_id(plan: &Plan, steps: &[QueryStep]) -> String {
+pub(super) fn state_id(plan: &Plan, steps: &[QueryStep]) -> String {
     let planned = plan.tasks.iter().flat_map(|task| task.steps.iter().map(move |step| (task, step)));
     let functions = planned.zip(steps).filter(|((task, step), _)| {
         matches!(step.program, Program::Function(_)) && (plan.is_updating || task.output != TaskOutput::Results)

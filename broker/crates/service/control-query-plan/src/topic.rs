@@ -94,12 +94,17 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
 
 /// Plans as an earlier release did, if that keeps the state of the present query. Returns the same as [`keep_trusting`].
 fn keep_earlier_plan(planner: &mut Planner<'_>, present: &Query) -> Vec<String> {
-    let trusted = keep_trusting(planner, present);
-    let keeps_state =
-        |planner: &Planner<'_>| planner.plan(&Place::Topic).is_ok_and(|it| it.plan.state_id == present.state_id);
-    if !keeps_state(planner) {
-        planner.settings.ignores_keys_in_or = true;
-        planner.settings.ignores_keys_in_or = keeps_state(planner);
+    let steps = Vec::from_iter(present.tasks.iter().flat_map(|task| task.steps.iter().cloned()));
+    let partitioned = Vec::from_iter(planner.sources.values().map(|it| it.source.has_partitions));
+    // The last attempt is the first again, for a query that is rebuilt either way.
+    let mut trusted = Vec::new();
+    for ignores_keys_in_or in [false, true, false] {
+        planner.settings.ignores_keys_in_or = ignores_keys_in_or;
+        planner.sources.values_mut().zip(&partitioned).for_each(|(it, before)| it.source.has_partitions = *before);
+        trusted = keep_trusting(planner, present);
+        if planner.plan(&Place::Topic).is_ok_and(|it| super::desired::state_id(&it.plan, &steps) == present.state_id) {
+            break;
+        }
     }
     trusted
 }

@@ -74,11 +74,13 @@ impl Deferred {
         self.inputs.iter().map(|input| &input.expr)
     }
 
-    /// Returns its `PARTITION BY` and `ORDER BY`, if other calls with the same can share its operator.
-    fn shared_window(&self) -> Option<(&[SortKey], Vec<&Expr>)> {
+    /// Returns its `PARTITION BY` and `ORDER BY`, if other calls with the same can share its operator. Calls with `RANGE`
+    /// keep the values of a row that fails, and others do not, so the two kinds stay apart.
+    fn shared_window(&self) -> Option<(&[SortKey], Vec<&Expr>, bool)> {
         let DeferredKind::Over { keys, order, call } = &self.kind else { return None };
-        (!matches!(call, OverCall::RowNumber | OverCall::Rank | OverCall::DenseRank))
-            .then(|| (order.as_slice(), self.exprs().take(keys + order.len()).collect()))
+        (!matches!(call, OverCall::RowNumber | OverCall::Rank | OverCall::DenseRank)).then(|| {
+            (order.as_slice(), self.exprs().take(keys + order.len()).collect(), matches!(call, OverCall::Framed { .. }))
+        })
     }
 }
 

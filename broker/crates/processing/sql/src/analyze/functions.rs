@@ -225,6 +225,7 @@ impl<'a> Resolver<'_, 'a> {
         span: Span,
     ) -> Result<(AggregateCall, Vec<Typed>, BoundAggregate), SqlError> {
         let of_records = ["_timestamp", "_offset"].into_iter().filter_map(|name| self.frame.names.first(name));
+        let of_records = of_records.chain(self.frame.ordinalities.iter().copied());
         let of_records = of_records.map(|id| (self.planner.columns.typed(id), Direction::default()));
         let order =
             if order.is_empty() && self.clause == Clause::InAggregate { of_records.collect() } else { order.to_vec() };

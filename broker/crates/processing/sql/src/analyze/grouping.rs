@@ -4,7 +4,7 @@
 //! An empty set has a result even without rows, so it gets an aggregate of its own.
 
 use super::deferred::Groups;
-use super::{span_of, tuple_items};
+use super::{refuse_if, span_of, tuple_items};
 use crate::bind::{Tags, Typed};
 use crate::columns::{Columns, Id};
 use crate::exprs::{NULL, integer};
@@ -14,6 +14,7 @@ use sql_expr::{Comparison, Expr, Operation, Type, Value};
 use sql_plan::AggregateCall;
 use sqlparser::ast;
 use sqlparser::tokenizer::Span;
+use std::collections::BTreeMap;
 
 /// Maximum number of sets.
 const MAX_SETS: usize = 256;
@@ -47,7 +48,7 @@ pub(super) fn written_sets(group_by: &[ast::Expr]) -> Result<(Vec<&ast::Expr>, V
         let lists: Vec<_> = lists.iter().map(&mut add).collect();
         let choices = match item {
             ast::Expr::Rollup(_) => {
-                (0..=lists.len()).rev().filter_map(|end| Some(lists.get(..end)?.concat())).collect()
+                (0..=lists.len()).rev().take(MAX_SETS + 1).filter_map(|end| Some(lists.get(..end)?.concat())).collect()
             }
             ast::Expr::Cube(_) => {
                 let with_or_without = |all: Vec<_>, list: &Set| product(&all, &[list.clone(), Set::new()]);
@@ -95,9 +96,53 @@ impl Sets {
 pub(super) struct NulledKeys(Vec<Op>);
 
 impl Planner<'_> {
-    /// Gives `groups` its sets. The last `optional` ones of its keys are those that `sets` refers to.
-    pub(super) fn add_sets(&mut self, groups: &mut Groups, optional: usize, sets: &[Set]) -> NulledKeys {
-        let (common, optional) = groups.keys.split_at(groups.keys.len() - optional);
+    /// Refuses the keys for which a set could not tell whether it has them, and warns of windows that it cannot close.
+    fn check_keys(
+        &mut self,
+        keys: &[(Expr, Id)],
+        common: &[&ast::Expr],
+        optional: &[&ast::Expr],
+    ) -> Result<(), SqlError> {
+        let written = Vec::from_iter(optional.iter().rev().chain(common.iter().rev()).zip(keys.iter().rev()));
+        let name = |key: &ast::Expr| match key {
+            ast::Expr::Identifier(name) => Some(name.value.to_lowercase()),
+            ast::Expr::CompoundIdentifier(path) => path.last().map(|name| name.value.to_lowercase()),
+            _ => None,
+        };
+        let mut names = BTreeMap::new();
+        for (position, (key, (value, id))) in written.into_iter().enumerate() {
+            let (is_optional, span) = (position < optional.len(), span_of(key));
+            if let Some(name) = name(key) {
+                // Two names for one value share a column.
+                if names.get(id).is_some_and(|other| *other != name) {
+                    return Err(SqlError::at(
+                        span,
+                        format!("`{name}` has the same value as another key; group by one of them"),
+                    ));
+                }
+                names.extend(is_optional.then_some((*id, name)));
+            }
+            refuse_if(span, is_optional && value.as_constant().is_some(), "a constant in a grouping set")?;
+            if is_optional && self.columns[*id].window.is_some() && !self.reads_stored_records() {
+                let advice = "name the window outside of the grouping sets";
+                self.warn(
+                    span,
+                    format!("a window that a set lacks never closes, and its results are updated; {advice}"),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives `groups` its sets. Its last keys are the `common` ones, and then the `optional` ones that `sets` refers to.
+    pub(super) fn add_sets(
+        &mut self,
+        groups: &mut Groups,
+        [common, optional]: [&[&ast::Expr]; 2],
+        sets: &[Set],
+    ) -> Result<NulledKeys, SqlError> {
+        self.check_keys(&groups.keys, common, optional)?;
+        let (common, optional) = groups.keys.split_at(groups.keys.len() - optional.len());
         let ids = |set: &Set| {
             let chosen = set.iter().filter_map(|at| optional.get(*at));
             Vec::from_iter(common.iter().chain(chosen).map(|(_, id)| *id))
@@ -126,7 +171,7 @@ impl Planner<'_> {
         }
         groups.keys.push((Expr::Column(number), number));
         groups.sets = Some(sets);
-        NulledKeys(ops)
+        Ok(NulledKeys(ops))
     }
 
     /// Puts the aggregate of grouping sets after `node`. `keys` has the keys of all sets, and their number.

@@ -31,6 +31,10 @@ pub(super) struct Frame<'a> {
     pub mentions: BTreeMap<Id, Ident>,
     /// Whether `WHERE` can use the columns of the query around it.
     pub is_correlated: bool,
+    /// Whether it is a subquery that stands for a value.
+    pub is_value: bool,
+    /// See [`crate::tree::Node::ordinalities`].
+    pub ordinalities: Vec<Id>,
 }
 
 /// The call of a window function in `GROUP BY`. `TUMBLE_START` and its like must repeat its arguments.
@@ -151,6 +155,16 @@ impl Resolver<'_, '_> {
         Ok(None)
     }
 
+    /// Warns if an undeclared field in the `WHERE` of a subquery may be meant for a column of the query around it.
+    fn warn_of_outer_name(&mut self, name: &Ident) {
+        let can_have =
+            |outer: &Names| !matches!(outer.find(None, name), Ok(None)) || !outer.open_objects(None, name).is_empty();
+        if self.frame.is_value && self.clause == Clause::Where && self.planner.outer.last().is_some_and(can_have) {
+            let message = format!("`{}` is a field of the subquery's topic here, not of the outer one", name.value);
+            self.planner.warn(name.span, format!("{message}; write the name of its topic before it"));
+        }
+    }
+
     /// Returns a column that `name` refers to, and remembers the place for errors about grouping.
     fn known_column(&mut self, id: Id, name: &Ident) -> Result<Typed, SqlError> {
         if let Place::Attached { stage: Stage::Produce | Stage::Fetch, .. } = self.planner.request.place
@@ -241,8 +255,8 @@ impl Scope for Resolver<'_, '_> {
             {
                 self.bytes_of(expr)
             }
-            ast::Expr::Subquery(query) => self.subquery(query, false).map(Some),
-            ast::Expr::Exists { subquery, negated } => self.subquery(subquery, *negated).map(Some),
+            ast::Expr::Subquery(query) => self.subquery(query, false, guard).map(Some),
+            ast::Expr::Exists { subquery, negated } => self.subquery(subquery, *negated, guard).map(Some),
             ast::Expr::In { target: ast::InTarget::Subquery(subquery), .. } => {
                 let message = "IN (SELECT …) is supported only as a condition of WHERE that AND combines; use EXISTS";
                 Err(SqlError::at(super::start_of(&subquery.body), message))
@@ -270,7 +284,10 @@ impl Scope for Resolver<'_, '_> {
         match found {
             Some(Found::Column(id, taken)) => Ok((self.known_column(id, name(taken))?, taken)),
             Some(Found::Field(objects, taken)) => Ok((self.undeclared_field(&objects, name(taken))?, taken)),
-            None if can_be_field => Ok((self.undeclared_field(&objects, first)?, 1)),
+            None if can_be_field => {
+                self.warn_of_outer_name(first);
+                Ok((self.undeclared_field(&objects, first)?, 1))
+            }
             None if second.is_some() => Err(self.frame.names.unknown_table(first)),
             None => Err(self.frame.names.unknown_column(None, first)),
         }

@@ -106,6 +106,8 @@ impl<'a> Planner<'a> {
         let Relation { mut node, names, .. } = self.from(&select.from, span)?;
         let is_correlated = matches!(purpose, Purpose::Test | Purpose::Value);
         let mut frame = Frame { named_windows: &select.named_window, is_correlated, ..Frame::new(names) };
+        frame.is_value = purpose == Purpose::Value;
+        frame.ordinalities = node.ordinalities();
         self.plan_subqueries(&mut frame, select, order)?;
         let mut correlated = Vec::new();
         let mut selection = select.selection.as_ref();
@@ -123,7 +125,8 @@ impl<'a> Planner<'a> {
         correlated.extend(self.apply_where(&mut frame, &mut node, selection)?);
         self.add_keys(&mut frame, &mut node, &mut groups, &keys, &outputs.items)?;
         self.add_keys(&mut frame, &mut node, &mut groups, &optional_keys, &outputs.items)?;
-        let nulled_keys = (sets.len() > 1).then(|| self.add_sets(&mut groups, optional_keys.len(), &sets));
+        let nulled_keys =
+            (sets.len() > 1).then(|| self.add_sets(&mut groups, [&keys, &optional_keys], &sets)).transpose()?;
 
         // The rows are grouped if there is GROUP BY, an aggregate or HAVING.
         let first_aggregate = frame

@@ -99,6 +99,10 @@ impl<'a> Planner<'a> {
                 self.only_value(&mut rows, keys.iter().map(|(key, _)| *key).collect(), column, span)
             }
         };
+        // A group that keeps its result sends nothing, so the join would forget a value that still holds.
+        if let Core::Keyed(aggregate) = &mut rows.core {
+            aggregate.is_lasting = true;
+        }
         Ok(Subquery { rows, keys, value, name, span })
     }
 
@@ -192,8 +196,8 @@ impl<'a> Planner<'a> {
 }
 
 impl Resolver<'_, '_> {
-    /// Binds a subquery that stands for a value, or `[NOT] EXISTS`.
-    pub(super) fn subquery(&mut self, query: &ast::Query, is_negated: bool) -> Result<Typed, SqlError> {
+    /// Binds a subquery that stands for a value, or `[NOT] EXISTS`. It is used only for the rows for which all of `guard` holds.
+    pub(super) fn subquery(&mut self, query: &ast::Query, is_negated: bool, guard: &[Expr]) -> Result<Typed, SqlError> {
         let span = start_of(&query.body);
         let Some((_, planned)) = self.frame.subqueries.iter().find(|(written, _)| std::ptr::eq(*written, query)) else {
             return Err(SqlError::at(
@@ -202,7 +206,11 @@ impl Resolver<'_, '_> {
             ));
         };
         let planned = Rc::clone(planned);
-        let inputs = planned.keys.iter().map(|(_, outer)| untyped(outer.clone())).collect();
+        let guarded = |(_, outer): &(Id, Expr)| match outer.can_fail() && !guard.is_empty() {
+            true => Expr::Call(Operation::Case, vec![Expr::and(guard.to_vec()), outer.clone(), NULL]),
+            false => outer.clone(),
+        };
+        let inputs = planned.keys.iter().map(guarded).map(untyped).collect();
         let mut value = planned.value.clone();
         let parts = used_columns(&value.expr);
         let columns = &self.planner.columns;

@@ -61,7 +61,7 @@ pub const FOREIGN_FUNCTIONS: &[(&str, &[Kind], &str)] = &[
     ("regexp", &[Text, Text], "$1 ~ java_pattern($2)"),
     ("regexp_extract", &[Text, Text], "regexp_substr($1, java_pattern($2))"),
     ("regexp_extract", &[Text, Text, Int], "regexp_substr($1, java_pattern($2), 1, 1, '', $3)"),
-    ("round", &[Double, Int], "round($1::text::numeric, $2)::double precision"),
+    ("round", &[Double, Int], "if($1 - $1 = 0, round($1::text::numeric, $2)::double precision, $1)"),
     ("second", &[Anything], "floor(extract(second FROM $1))::bigint"),
     (
         "split",
@@ -74,7 +74,7 @@ pub const FOREIGN_FUNCTIONS: &[(&str, &[Kind], &str)] = &[
     (
         "timestampdiff",
         &[Text, Anything, Anything],
-        "trunc(extract(epoch FROM $3::timestamp - $2::timestamp) / extract(epoch FROM fixed_unit($1)))::int",
+        "trunc(extract(epoch FROM $3::timestamp - $2::timestamp) / extract(epoch FROM fixed_unit($1)))::bigint",
     ),
     ("timestamptostring", &[BigInt, Text], "to_char(to_timestamp($1 / 1000.0), java_format($2))"),
     ("to_base64", &[Text], "replace(encode(convert_to($1, 'UTF8'), 'base64'), chr(10), '')"),
@@ -84,7 +84,7 @@ pub const FOREIGN_FUNCTIONS: &[(&str, &[Kind], &str)] = &[
     ("to_timestamp_ltz", &[Numeric, Int], "to_timestamp($1 / 10.0 ^ $2)"),
     ("truncate", &[Anything], "trunc($1)"),
     ("truncate", &[Numeric, Int], "trunc($1, $2)"),
-    ("truncate", &[Double, Int], "trunc($1::text::numeric, $2)::double precision"),
+    ("truncate", &[Double, Int], "if($1 - $1 = 0, trunc($1::text::numeric, $2)::double precision, $1)"),
     ("ucase", &[Text], "upper($1)"),
     ("unix_timestamp", &[Text], "floor(extract(epoch FROM $1::timestamptz))::bigint"),
     ("unix_timestamp", &[Text, Text], "floor(extract(epoch FROM to_timestamp($1, java_format($2))))::bigint"),

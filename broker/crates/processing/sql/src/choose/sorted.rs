@@ -51,7 +51,8 @@ impl Planner<'_> {
         self.close_by_window(&mut keyed);
         let input = keyed.input.traits.clone();
         let has_end = keyed.clock.is_some() || self.reads_stored_records();
-        if !(has_end || input.retracts || limit.is_some() || self.request.settings.expiry.is_some()) {
+        let expires = self.request.settings.expiry.is_some() && !keyed.keys.is_empty();
+        if !(has_end || input.retracts || limit.is_some() || expires) {
             let name = calls.first().map_or("OVER", |(id, _)| &self.columns[*id].name);
             let effect = format!("keeps the rows of each key, at most {}, and updates its results", Sorted::MAX_ROWS);
             self.warn(keyed.span, format!("{name} {effect}, because {reason}"));

@@ -9,7 +9,7 @@ use sql_plan::JoinKind;
 /// Returns true if the keys of an operator without a window expire.
 pub(super) fn expires(keyed: &Keyed) -> bool {
     match keyed.kind {
-        _ if keyed.keys.is_empty() => false,
+        _ if keyed.keys.is_empty() || keyed.is_lasting => false,
         KeyedKind::Collect => false,
         KeyedKind::Aggregate(_) => !retracts_old_rows(&keyed.input),
         _ => !lasts(&keyed.input),
