@@ -21,9 +21,12 @@ const ELECTION_MS: u64 = 15_000;
 const START_MS: u64 = 120_000;
 /// The time for which the controller must stay. The nodes replace the connections of their probes in it.
 const STEADY_MS: u64 = 16_000;
-/// The round trips within which the plugins must advance, after everything else has. A transaction takes 12. A plugin with a
-/// table can be in one, then wait for two of the plugin that fills the table, then read that, and then needs its own.
-const PLUGIN_ROUND_TRIPS: u64 = 60;
+/// The round trips within which the plugins must advance, after everything else has. A transaction takes 12, and a wait for a
+/// table three transactions of the plugin that fills it. The tasks of a node wait one after the other, so a turn of a task can
+/// have two waits and its transaction. A record that has just missed one turn needs two.
+const PLUGIN_ROUND_TRIPS: u64 = 2 * (2 * 36 + 12);
+/// The longest time of a run.
+pub const MOST_MS: u64 = 600_000;
 
 impl World {
     /// Runs the phases. Afterwards the links are fast again, and all nodes run.

@@ -181,7 +181,11 @@ impl World {
     /// Advances by one millisecond, in which faults can begin and end.
     pub fn step(&mut self, lanes: &mut [Lane]) -> Outcome<()> {
         self.tick()?;
-        let most_ms = if self.setup.crosses_queues { crossings::MOST_MS } else { MOST_MS };
+        let most_ms = match self.scenario.work {
+            Work::CrossQueues => crossings::MOST_MS,
+            Work::SlowLinks => crate::slow_links::MOST_MS,
+            _ => MOST_MS,
+        };
         if self.time.ms() > most_ms {
             return Err(format!("the clients are not done after {most_ms} ms"));
         }

@@ -14,7 +14,7 @@ use crate::backoff::{Attempt, Backoff};
 use crate::chain::{Chain, Step};
 use crate::changelog::{Changelog, StateCopy};
 use crate::claim::{Claim, OffsetKeys};
-use crate::portion::Portion;
+use crate::portion::{Portion, time_on_network};
 use crate::table_writers::Awaited;
 use crate::timekeeper::Timekeeper;
 use crate::{FollowError, lag};
@@ -102,7 +102,9 @@ impl Task {
             timekeeper.has_halted = matches!(error, FollowError::Halted { .. });
             let known = stop.as_ref().map(|stop| stop.record);
             stop = error.record().filter(|record| Some(*record) != known).map(Stop::at).or(stop);
-            let (pause, is_stuck) = backoff.after(attempt, began.elapsed());
+            // To begin, a task needs about two transactions.
+            let took = began.elapsed().saturating_sub(2 * time_on_network(self.io.cluster.round_trip()));
+            let (pause, is_stuck) = backoff.after(attempt, took);
             if is_stuck {
                 watch.note_failure(&error, pause + began.elapsed());
             }
