@@ -216,3 +216,38 @@ fn storage(file: &TopicFile, planned: &mut Planned) -> Result<Option<(&'static s
     }
     Ok(None)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_metadata::StartAt;
+
+    #[test]
+    fn a_running_join_gains_no_key_that_would_cost_its_state() {
+        let text = "SELECT a.x FROM a, b WHERE a.k = b.k AND a.x > 1 OR a.k = b.k AND b.x > 1";
+        let file = TopicFile::parse("out.toml", &format!("[topic]\nname = 'out'\nquery = '{text}'")).unwrap();
+        let sources = || ["a", "b"].map(|name| (name.to_owned(), TopicColumns::default())).into();
+        let new_planner = || planner(&file, query_of(&file).unwrap(), sources()).unwrap();
+        let state_id = |planner: &Planner<'_>| planner.plan(&Place::Topic).unwrap().plan.state_id;
+        let after = |present: &str| {
+            let present = Query {
+                text: text.to_owned(),
+                definition: String::new(),
+                state_id: present.to_owned(),
+                is_updating: false,
+                from: StartAt::Beginning,
+                partitions: None,
+                owner: None,
+                tasks: Vec::new(),
+            };
+            let mut planner = new_planner();
+            keep_earlier_plan(&mut planner, &present);
+            state_id(&planner)
+        };
+        let mut earlier = new_planner();
+        earlier.settings.ignores_keys_in_or = true;
+        let (earlier, new) = (state_id(&earlier), state_id(&new_planner()));
+        assert_ne!(earlier, new);
+        assert_eq!([after(&earlier), after(&new), after("another")], [earlier, new.clone(), new]);
+    }
+}
