@@ -61,7 +61,7 @@ await run({
 	async "below a path of a proxy, the provider leads back there, or the login says what is missing"(tab) {
 		const proxy = await startNginx();
 		tab.origins.push(proxy);
-		await tab.open("/topics", `${proxy}/ui/plain`);
+		await tab.open("/topics", `${proxy}/plain`);
 		await tab.click("Continue with single sign-on");
 		await tab.see("add its address with that path to origins");
 		await tab.open("/topics?search=ord", `${proxy}/tools/millrace`);

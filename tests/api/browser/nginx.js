@@ -10,7 +10,7 @@ import { nodes, until } from "./harness.js";
 
 const manual = readFileSync(new URL("../../../broker/docs/operating/console.md", import.meta.url), "utf8");
 
-/** Returns the origin of a proxy for the first node. It serves `/tools/millrace/`, and `/ui/plain/` with as little config as possible. */
+/** Returns the origin of a proxy for the first node. It serves `/tools/millrace/`, and `/plain/` and `/ui/plain/` with as little config as possible. */
 export async function startNginx() {
 	const probe = createServer().listen(0, "127.0.0.1");
 	await once(probe, "listening");
@@ -25,6 +25,7 @@ export async function startNginx() {
 			server {
 				listen 127.0.0.1:${port};
 				location / { return 404; }
+				location /plain/ { proxy_pass ${nodes[0]}/; proxy_set_header Host $http_host; }
 				location /ui/plain/ { proxy_pass ${nodes[0]}/; proxy_set_header Host $http_host; }
 				${/```nginx\n(.*?)```/s.exec(manual)[1].replace("http://127.0.0.1:8092", nodes[0])}
 			}
