@@ -1,6 +1,7 @@
 //! Work that decompresses or compresses many records. One job can take seconds and hundreds of megabytes, so it must not run on the
 //! threads that serve clients, and not many at once.
 
+use futures::FutureExt as _;
 use millrace_model::Offload;
 use millrace_shares::Pool;
 use millrace_storage::io::bulk;
@@ -28,11 +29,18 @@ impl HeavyWork {
 
     /// Runs a job when it is its turn. Returns `None` if the job panics or the node stops.
     pub async fn call<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-        let permit = self.turns.take(1).await;
+        let mut turn = self.turns.take(1);
+        let free_turn = (&mut turn).now_or_never();
+        // A tenant that has to wait fills all processors. Its jobs give way to the others, which therefore must not do so.
+        let has_waited = free_turn.is_none();
+        let permit = match free_turn {
+            Some(permit) => permit,
+            None => turn.await,
+        };
         let job = move || {
             // Held until the job ends, even if nobody waits for its result any more.
             let _permit = permit;
-            bulk::giving_way(job)
+            if has_waited { bulk::giving_way(job) } else { job() }
         };
         self.offload.call(job).await
     }
@@ -42,7 +50,6 @@ impl HeavyWork {
 mod tests {
     use super::*;
     use crate::tests::Held;
-    use futures::FutureExt;
     use futures::future::join_all;
 
     #[tokio::test]
