@@ -43,6 +43,11 @@ pub enum Stateful {
         /// The number of key columns.
         keys: usize,
     },
+    /// Keeps the rows of each key. Any retraction takes back all of them, whatever its other columns are.
+    Remember {
+        /// The number of key columns.
+        keys: usize,
+    },
     /// Appends a unique key as `TEXT`: a hash of the row, and its number among equal rows. These must be in one partition.
     Identify,
 }

@@ -227,3 +227,36 @@ fn a_tombstone_that_has_outlasted_its_event_is_compared_with_the_timestamps_of_o
     send(&broker, "events", &[(0, "3", 5, Value::Null), (1, "3", 5, creation(3))]);
     has(&ask(&broker, "SELECT id FROM APPLY_CHANGES(events)", &[]).1, &["so its current row is not known"]);
 }
+
+#[test]
+fn a_row_of_a_table_keeps_what_it_has_looked_up_until_it_changes() {
+    let Some(mut broker) = start() else { return };
+    let query = "query = 'SELECT o._key AS id, p.price FROM orders o \
+        JOIN prices FOR SYSTEM_TIME AS OF PROCTIME() p ON o.item::TEXT = p._key'";
+    apply(&broker, &[("orders", TABLE), ("prices", TABLE)]);
+    send(&broker, "prices", &[(0, "nail", 1, json!({"price": 1})), (1, "bolt", 1, json!({"price": 5}))]);
+    send(&broker, "orders", &[(0, "a", 2, json!({"item": "nail"})), (1, "b", 2, json!({"item": "nail"}))]);
+    apply(&broker, &[("priced", query)]);
+    let await_prices = |broker: &Broker, prices: &[(&str, i64)]| {
+        let expected = Vec::from_iter(prices.iter().map(|(id, price)| json!({"id": id, "price": price})));
+        until(|| ask(broker, "SELECT id, price FROM priced ORDER BY id", &[]).0, |rows| *rows == expected);
+    };
+    await_prices(&broker, &[("a", 1), ("b", 1)]);
+
+    send(&broker, "prices", &[(0, "nail", 3, Value::Null)]);
+    broker.kill();
+    broker.restart();
+    send(&broker, "orders", &[(0, "a", 4, json!({"item": "bolt"}))]);
+    await_prices(&broker, &[("a", 5), ("b", 1)]);
+    send(&broker, "orders", &[(1, "b", 5, Value::Null)]);
+    await_prices(&broker, &[("a", 5)]);
+}
+
+#[test]
+fn a_stream_is_sorted_by_its_time() {
+    let Some(broker) = start() else { return };
+    let sorted = "query = 'SELECT n FROM events ORDER BY $rowtime'\n[query]\ngrace = '10s'\nidle-timeout = '1h'";
+    apply(&broker, &[("events", "partitions = 1\nconfig = { 'retention.ms' = -1 }"), ("sorted", sorted)]);
+    send(&broker, "events", &[3, 1, 2, 60].map(|n| (0, "k", n, json!({"n": n}))));
+    expect(&broker, "sorted", &[1, 2, 3].map(|n| json!({"n": n})));
+}

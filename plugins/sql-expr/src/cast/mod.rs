@@ -27,6 +27,7 @@ pub fn exists(from: &Type, to: &Type) -> bool {
         | (Type::Date | Type::Timestamp | Type::TimestampTz, Type::Date | Type::Timestamp | Type::TimestampTz)
         | (Type::Timestamp | Type::TimestampTz | Type::Interval, Type::Time)
         | (Type::Time, Type::Interval) => true,
+        (Type::Bytes, integer) | (integer, Type::Bytes) if integer.is_integer() => true,
         _ => from == to || ((from.is_number() || *from == Type::Json) && to.is_number()),
     }
 }
@@ -73,6 +74,8 @@ pub(crate) fn convert(value: &Value, from: &Type, to: &Type, zone: &Zone) -> Res
         (Value::Array(parts), ..) => convert_parts(parts, from, to, zone).map(Value::array),
         (Value::Row(parts), ..) => convert_parts(parts, from, to, zone).map(Value::row),
         (&Value::Boolean(truth), _, Type::Integer) => Ok(Value::Integer(truth.into())),
+        (&Value::Integer(integer), _, Type::Bytes) => Ok(Value::bytes(&integer.to_be_bytes()[8 - width(from)..])),
+        (Value::Bytes(bytes), ..) if to.is_integer() => integer_of_bytes(bytes, to),
         (&Value::Integer(integer), ..) => from_integer(integer, to),
         (Value::Numeric(decimal), ..) => from_decimal(decimal, to),
         (&Value::Real(float), ..) => from_float(float.into(), 6, to),
@@ -204,6 +207,25 @@ fn from_json(json: &Json, to: &Type, zone: &Zone) -> Result<Value, Error> {
         }
         _ => Err(Error::new(format!("a JSON {} cannot be cast to {to}", json.kind_name()))),
     }
+}
+
+/// Returns the number of bytes of an integer type.
+const fn width(ty: &Type) -> usize {
+    match ty {
+        Type::SmallInt => 2,
+        Type::Integer => 4,
+        _ => 8,
+    }
+}
+
+/// Reads the two's complement, with the most significant byte first. Missing bytes are leading zeros.
+fn integer_of_bytes(bytes: &[u8], to: &Type) -> Result<Value, Error> {
+    if bytes.len() > width(to) {
+        return Err(Error::new(format!("{} bytes are too many for {to}, which has {}", bytes.len(), width(to))));
+    }
+    let bits = bytes.iter().fold(0, |bits, byte| bits << 8 | i64::from(*byte));
+    let unused = 64 - 8 * width(to);
+    Ok(Value::Integer(bits << unused >> unused))
 }
 
 fn from_integer(integer: i64, to: &Type) -> Result<Value, Error> {

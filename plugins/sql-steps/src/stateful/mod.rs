@@ -75,6 +75,7 @@ impl StatefulStep {
             Stateful::Current { has_events } => Box::new(current::Current { has_events }),
             Stateful::Collect { keys } => Box::new(tables::Collect { keys }),
             Stateful::Upsert { keys } => Box::new(tables::Upsert { keys }),
+            Stateful::Remember { keys } => Box::new(tables::Remember { keys }),
             Stateful::Identify => Box::new(tables::Identify),
             Stateful::Aggregate(aggregate) => Box::new(aggregate),
             Stateful::Sessions(sessions) => Box::new(sessions),

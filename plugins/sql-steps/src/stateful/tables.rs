@@ -94,6 +94,30 @@ impl StatefulOperator for Collect {
     }
 }
 
+/// See [`sql_plan::Stateful::Remember`].
+pub struct Remember {
+    pub keys: usize,
+}
+
+impl StatefulOperator for Remember {
+    fn process(&self, _: &Record, delta: Delta, context: &mut Context) -> Outcome {
+        for run in entries::runs(&delta.changes, self.keys) {
+            let head = context.group(&run[0].row[..self.keys], context.state.record_time())?;
+            let mut list = context.list(&head)?;
+            for change in run {
+                if change.is_insertion {
+                    context.emit(change.row.clone(), true);
+                    list.push(change.clone());
+                } else {
+                    list.drain(..).for_each(|old| context.emit(old.row, false));
+                }
+            }
+            context.set_list(&head, &list)?;
+        }
+        Ok(())
+    }
+}
+
 /// See [`sql_plan::Stateful::Upsert`].
 ///
 /// The head of a key has its latest row. Each earlier one has the members `a AGE ROW` and `r ROW AGE`, without values.

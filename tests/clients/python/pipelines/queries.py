@@ -125,6 +125,40 @@ class Query:
         text = f"SELECT {ALL} FROM {it} UNION ALL SELECT {ALL} FROM {other}"
         return self.define("union", text, appends=it.appends and other.appends, has_time=it.has_time)
 
+    def set_operation(self, it: Relation) -> Relation:
+        operator = self.rng.choice(["INTERSECT", "EXCEPT"]) + self.rng.choice(["", " ALL"])
+        columns = "k, g % 2 AS g, v % 2 AS v, d * 0 AS d, date_trunc('year', t) AS t"
+        text = f"SELECT {columns} FROM {it} {operator} SELECT {columns} FROM {self.other(has_time=False)}"
+        return self.define("set operation", text, appends=False)
+
+    def distinct_on(self, it: Relation) -> Relation:
+        keys = self.keys() or ["v"]
+        order = ", ".join([*keys, self.over(keys, "d DESC NULLS LAST").split("ORDER BY ")[1]])
+        text = f"SELECT DISTINCT ON ({', '.join(keys)}) {ALL} FROM {it} ORDER BY {order}"
+        return self.define("distinct on", text, appends=False)
+
+    def ties(self, it: Relation) -> Relation:
+        order, limit = "ORDER BY g DESC NULLS LAST, k NULLS FIRST", self.rng.choice([1, 3, 8])
+        ours = f"SELECT {ALL} FROM {it} {order} FETCH FIRST {limit} ROWS WITH TIES"
+        duckdb = f"SELECT {ALL} FROM {it} QUALIFY rank() OVER ({order}) <= {limit}"
+        return self.define("ties", ours, duckdb, appends=False)
+
+    def lateral(self, it: Relation) -> Relation:
+        rows = f"FROM {self.other(has_time=False)} AS o WHERE {self.rng.choice(['o.k = a.k', 'a.g = o.g AND o.v > 0'])}"
+        first = f"SELECT o.g, o.d {rows} ORDER BY o.d DESC NULLS LAST, o.g NULLS FIRST LIMIT 2"
+        subquery = self.rng.choice([first, f"SELECT count(*) AS g, max(o.d) AS d {rows}"])
+        join = f"{self.rng.choice(['INNER', 'LEFT'])} JOIN LATERAL ({subquery}) AS b ON TRUE"
+        return self.define("lateral", f"SELECT a.k, b.g, a.v, b.d, a.t FROM {it} AS a {join}", appends=False)
+
+    def asof_join(self, it: Relation) -> Relation:
+        """Of partners that are equally close, the results show nothing in which they differ."""
+        column, kind = self.rng.choice("vdt"), self.rng.choice(["", "LEFT "])
+        condition = f"a.{column} {self.rng.choice(['<', '<=', '>', '>='])} b.{column}"
+        condition = self.rng.choice(["a.k = b.k AND ", "b.g = a.g AND ", ""]) + condition
+        columns = ", ".join(f"{'b' if name == column else 'a'}.{name}" for name in "kgvdt")
+        text = f"SELECT {columns} FROM {it} AS a ASOF {kind}JOIN {self.other(has_time=False)} AS b ON {condition}"
+        return self.define("asof join", text, appends=False)
+
     def group(self, it: Relation) -> Relation:
         keys = self.keys()
         grouped = f" GROUP BY {', '.join(keys)}" if keys else ""
@@ -290,9 +324,12 @@ class Query:
         return self.define("window join", *map(text.format, left, right), appends=True)
 
     def look_up(self, it: Relation) -> Relation:
+        if not it.appends:
+            # Updated rows need a unique key.
+            it = self.rng.choice([self.group, self.top, self.distinct])(it)
         table, text = self.source(self, "table"), self.joined(self.rng.choice(["INNER", "LEFT"]), "")
         ours = text.format(it, f"{table} FOR SYSTEM_TIME AS OF PROCTIME()")
-        return self.define("look-up", ours, text.format(it, table), appends=True, has_time=it.has_time)
+        return self.define("look-up", ours, text.format(it, table), appends=it.appends, has_time=it.has_time)
 
     def temporal_join(self, it: Relation) -> Relation:
         table, kind = self.source(self, "versions"), self.rng.choice(["INNER", "LEFT"])
@@ -306,8 +343,9 @@ class Query:
         relation = self.source(self, self.rng.choice(["stream"] * 4 + ["table"]))
         for _ in range(self.rng.randint(1, 4)):
             kinds = [self.filter, self.project, self.unnest, self.union, self.distinct]
-            kinds += [self.group, self.top, self.join] * 2 + [self.look_up] * relation.appends
+            kinds += [self.group, self.top, self.join] * 2 + [self.look_up]
             kinds += [self.grouping_sets, self.subquery, self.series, self.rank, self.frame]
+            kinds += [self.set_operation, self.distinct_on, self.ties, self.lateral, self.asof_join]
             timed = [self.window] * 6 + [self.interval_join] * 3 + [self.lag, self.time_range, self.temporal_join] * 2
             relation = self.rng.choice(kinds + [*timed, self.first, self.window_join] * relation.has_time)(relation)
         return f"SELECT {self.rng.choice(['*', '*', 'v, d', 'k, t', 'g'])} FROM {relation}"

@@ -116,6 +116,11 @@ impl Columns {
         self.last_union
     }
 
+    /// Returns the number that was given last.
+    pub fn last_union(&self) -> usize {
+        self.last_union
+    }
+
     /// Adds a column, and returns its id.
     pub fn add(&mut self, name: &str, ty: Type, tags: Tags, fingerprint: usize) -> Id {
         self.all.push(ColumnInfo {

@@ -2,6 +2,7 @@
 
 use crate::Column;
 use sql_plan::StepConfig;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A planned query. The same request always gives the same plan.
@@ -23,6 +24,8 @@ pub struct Plan {
     pub offset: u64,
     /// The `LIMIT` of an ad hoc query.
     pub limit: Option<u64>,
+    /// By table, the only keys whose rows an ad hoc query over stored records needs, as the table's index has them.
+    pub wanted_keys: BTreeMap<String, BTreeSet<Vec<u8>>>,
     /// A plan can continue with the offsets, states and internal topics of another one if they agree in this.
     pub state_id: String,
     /// What the author should know, although the query is valid.

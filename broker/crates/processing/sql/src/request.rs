@@ -101,6 +101,19 @@ pub struct Source {
     pub loses_records: bool,
     /// Whether it has several partitions, or can get them while a query runs. A key can then be in more than one.
     pub has_partitions: bool,
+    /// What a look-up can find in it.
+    pub index: KeyIndex,
+}
+
+/// How the rows of a table can be found by their keys. The default is that they cannot.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyIndex {
+    /// Whether it finds a key by the bytes that a query reads.
+    pub finds_bytes: bool,
+    /// Whether it finds a key by its JSON, which has only one spelling for each value.
+    pub finds_json: bool,
+    /// The columns that equal the field of the key with the same name.
+    pub columns: Vec<String>,
 }
 
 impl Source {

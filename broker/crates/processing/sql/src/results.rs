@@ -33,8 +33,12 @@ fn unique_name(name: &str, taken: &mut BTreeSet<String>) -> String {
 impl Planner<'_> {
     /// Plans the outermost query, whose tree is `relation`.
     pub(crate) fn results(mut self, relation: Relation) -> Result<Plan, SqlError> {
-        let Relation { mut node, names, mut order, offset, limit, correlated: _, is_total: _ } = relation;
+        let Relation { mut node, names, mut order, offset, limit, endless_order, correlated: _, is_total: _ } =
+            relation;
         self.choose(&mut node, false)?;
+        if let Some(span) = endless_order {
+            node = self.sort_without_end(node, std::mem::take(&mut order), span)?;
+        }
         self.use_sort_values(&mut node, &mut order);
 
         // The key comes last, because a result without a unique key is identified by all its other parts.
@@ -61,10 +65,23 @@ impl Planner<'_> {
             Sink { columns: self.columns.sorted(columns_of(&results)), output: Output::Results(results), can_fail };
         let upserts = matches!(&node.core, Core::Keyed(last) if matches!(last.kind, KeyedKind::Upsert));
         let keys_may_repeat = parts.key.is_some() && (upserts || !is_updating);
+        let wanted_keys = self.wanted_keys(&node);
         let tasks = lower::tasks(self.request, &self.columns, node, &sink, keys_may_repeat)?;
         let state_id = lower::state_id(&tasks, &key_identity);
         let warnings = self.warnings;
-        Ok(Plan { tasks, columns, is_open, key, is_updating, is_ordered, offset, limit, state_id, warnings })
+        Ok(Plan {
+            tasks,
+            columns,
+            is_open,
+            key,
+            is_updating,
+            is_ordered,
+            offset,
+            limit,
+            wanted_keys,
+            state_id,
+            warnings,
+        })
     }
 
     fn is_ad_hoc(&self) -> bool {

@@ -114,6 +114,8 @@ pub(crate) enum KeyedKind {
     Collect,
     /// Keeps one result for each key.
     Upsert,
+    /// Keeps the results of a look-up for each key, until its row is retracted. The rows also have these columns.
+    Remember(Vec<Id>),
     /// Computes a key, in this column, for results that have no unique one.
     Identify(Id),
 }
@@ -413,7 +415,7 @@ impl KeyedKind {
             }
             Self::Over { calls, .. } | Self::Sorted { calls, .. } => calls.iter().map(|(id, _)| *id).collect(),
             Self::Rank { number: id, .. } | Self::Identify(id) => vec![*id],
-            Self::Collect | Self::Upsert => Vec::new(),
+            Self::Collect | Self::Upsert | Self::Remember(_) => Vec::new(),
         }
     }
 }

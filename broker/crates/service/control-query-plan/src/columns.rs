@@ -4,8 +4,8 @@ use super::results::{GivenSchema, results};
 use super::shapes::{AFTER, CommonShape, common_shape, shape_of_rows, shape_with_times};
 use super::tags::{self, SubjectTags};
 use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
-use millrace_schema::{Kin, Registered, Writer};
-use millrace_sql::{Column, Plan, Program, Source, TaskInput};
+use millrace_schema::{Format, Kin, Registered, Writer};
+use millrace_sql::{Column, KeyIndex, Plan, Program, Source, TaskInput};
 use sql_expr::Type;
 use sql_expr::json::{Field, Shape, Unit};
 use sql_plan::{Input, RecordPart, StepConfig};
@@ -77,7 +77,9 @@ impl TopicColumns {
         let loses_versions = is_table && configs.get("min.compaction.lag.ms").is_none_or(|lag| lag == "0");
         let deletes = !is_table || has_policy(configs, "delete");
         let loses_records = deletes && configs.get("retention.ms").is_none_or(|time| time.trim() != "-1");
-        Self { source: Source { key, is_table, loses_versions, loses_records, ..Source::default() }, ..Self::default() }
+        let index = KeyIndex { finds_bytes: true, ..KeyIndex::default() };
+        let source = Source { key, is_table, loses_versions, loses_records, index, ..Source::default() };
+        Self { source, ..Self::default() }
     }
 
     /// Returns the columns of a topic with these configs and schemas.
@@ -91,6 +93,7 @@ impl TopicColumns {
             columns.add_values(&value, values)?;
         }
         columns.has_typed_keys = key.format == RecordFormat::Registry;
+        columns.source.index.finds_bytes = !columns.has_typed_keys;
         let writers = keys.writers(&key);
         if columns.has_typed_keys && !writers.is_empty() {
             let CommonShape { shape, conflicts, .. } = common_shape(&writers);
@@ -98,6 +101,9 @@ impl TopicColumns {
             // A plugin gets a key whose schema is a string without quotes.
             columns.source.key = (shape != Shape::Plain(Type::Text)).then(|| key_column(shape, tags));
             columns.conflicts.extend(conflicts.into_values().next().map(|reason| (KEY.to_owned(), reason)));
+            // Other versions, and the writers of JSON, can have a key with other fields.
+            columns.source.index.finds_json =
+                matches!(keys.read.as_slice(), [only] if only.schema.format() == Format::Avro);
             columns.key_writers = writers.into();
         }
         Ok(columns)
@@ -183,6 +189,7 @@ impl TopicColumns {
 
     fn put(&mut self, column: Column) {
         if column.field.name == KEY {
+            self.source.index.finds_json &= self.source.key.as_ref().is_some_and(|key| key.field == column.field);
             self.source.key =
                 Some(column).filter(|it| it.field.shape != Shape::Plain(Type::Text) || !it.tags.is_empty());
             return;

@@ -9,11 +9,12 @@ use millrace_files::follow::{FollowOptions, TABLE_MEMORY};
 use millrace_files::query::{AGGREGATE, Definition, PLUGIN};
 use millrace_files::topic::{Component, PluginUse};
 use millrace_files::{Located, TopicFile};
-use millrace_metadata::{HostGrants, LookupTable, TimeOptions};
+use millrace_metadata::{HostGrants, Image, LookupTable, TimeOptions, Topic};
 use millrace_secrets::QUERY_STEP;
 use millrace_sql::{Plan, Program, StateBound, Step, StepState, Task, TaskInput, TaskOutput};
+use serde::Deserialize as _;
 use serde_json::json;
-use sql_plan::StepConfig;
+use sql_plan::{Member, ResultPart, Results, StepConfig};
 
 /// Returns what a step computes, unless it runs a function.
 pub fn sql_config(step: &Step) -> Option<&StepConfig> {
@@ -42,6 +43,28 @@ pub(super) fn config_with(
     );
     // Only a string can have these characters. In this spelling, no node takes them for a reference to a secret.
     Some((if config.stateful.is_some() { AGGREGATE } else { PLUGIN }, text.replace("${", "\\u0024{")))
+}
+
+/// Returns the columns of a topic that repeat fields of its keys, if its query writes those keys as JSON objects.
+pub(super) fn key_columns(image: &Image, topic: &Topic) -> Option<Vec<String>> {
+    // A plugin could change a key, or the copy of its field.
+    if topic.attachments.iter().any(|attachment| attachment.follow.is_none()) {
+        return None;
+    }
+    let mut repeated = None::<Vec<String>>;
+    for (_, attachment, _) in image.query_steps(topic).into_iter().filter(|(_, it, _)| it.outputs.contains(&topic.name))
+    {
+        let config: serde_json::Value = serde_json::from_str(&attachment.config).ok()?;
+        let Results { key, value, .. } = Results::deserialize(config.pointer("/step/output/Results")?).ok()?;
+        let (ResultPart::Object(key), ResultPart::Object(value)) = (key, value) else { return None };
+        let names = key.into_iter().filter(|member| value.contains(member)).filter_map(|member| match member {
+            Member::Field(_, field) => Some(field.name),
+            Member::All { .. } => None,
+        });
+        let names: Vec<_> = names.collect();
+        repeated.get_or_insert_with(|| names.clone()).retain(|name| names.contains(name));
+    }
+    repeated
 }
 
 /// Returns the plugin of a step, under the step's name and without outputs. `query` has the settings of its query.

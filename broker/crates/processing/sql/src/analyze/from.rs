@@ -1,6 +1,7 @@
 //! `FROM`, with its joins and `UNNEST`.
 
 use super::functions::positional;
+use super::joins::{check_asof, common_names};
 use super::scope::{Clause, Frame};
 use super::{Entry, Names, Purpose, Relation, Role, refuse, refuse_if, span_of, start_of};
 use crate::bind::{self, Scope, Typed};
@@ -52,7 +53,6 @@ fn join_kind(operator: &JoinOperator, span: Span) -> Result<(JoinKind, Option<&J
         JoinOperator::Right(on) | JoinOperator::RightOuter(on) => Ok((JoinKind::Right, Some(on))),
         JoinOperator::FullOuter(on) => Ok((JoinKind::Full, Some(on))),
         JoinOperator::CrossJoin(JoinConstraint::None) => Ok((JoinKind::Inner, None)),
-        JoinOperator::AsOf { .. } => Err(SqlError::at(span, "ASOF JOIN is not supported; use FOR SYSTEM_TIME AS OF")),
         _ => Err(SqlError::at(
             span,
             "only INNER, LEFT, RIGHT, FULL and CROSS JOIN are supported; for SEMI and ANTI, use [NOT] EXISTS",
@@ -81,22 +81,18 @@ impl<'a> Planner<'a> {
         for (position, ast::TableWithJoins { relation, joins }) in from.iter().enumerate() {
             let has_comma = position > 0;
             let mut joined = match left {
-                Some(left) => self.join(left, relation, JoinKind::Inner, None, start_of_factor(relation, span))?,
+                Some(left) => {
+                    self.join(left, relation, (JoinKind::Inner, None), false, start_of_factor(relation, span))?
+                }
                 None => self.factor(relation, false, start_of_factor(relation, span))?,
             };
-            for ast::Join { relation, global, join_operator } in joins {
+            for ast::Join { relation, global: is_asof, join_operator } in joins {
                 let span = start_of_factor(relation, span);
                 let (kind, constraint) = join_kind(join_operator, span)?;
                 // A comma binds less tightly than JOIN, which changes the results only of these two kinds.
                 let needs_parentheses = has_comma && preserves_right(kind);
-                refuse(
-                    span,
-                    &[
-                        (*global, "GLOBAL JOIN"),
-                        (needs_parentheses, "after a comma, RIGHT or FULL JOIN without parentheses"),
-                    ],
-                )?;
-                joined = self.join(joined, relation, kind, constraint, span)?;
+                refuse_if(span, needs_parentheses, "after a comma, RIGHT or FULL JOIN without parentheses")?;
+                joined = self.join(joined, relation, (kind, constraint), *is_asof, span)?;
             }
             left = Some(joined);
         }
@@ -139,12 +135,9 @@ impl<'a> Planner<'a> {
                 }
             }
             TableFactor::Derived { lateral, subquery, alias, sample } => {
-                if *lateral {
-                    let advice = "join it, and keep the first rows of each key with QUALIFY row_number() OVER (…) <= n";
-                    return Err(SqlError::at(span, format!("LATERAL with a subquery is not supported; {advice}")));
-                }
                 refuse_if(span, sample.is_some(), "TABLESAMPLE")?;
-                (self.query(subquery, Purpose::Subquery)?, alias)
+                let purpose = if *lateral && is_joined { Purpose::Lateral } else { Purpose::Subquery };
+                (self.query(subquery, purpose)?, alias)
             }
             TableFactor::NestedJoin { table_with_joins, alias } => {
                 (self.from(std::slice::from_ref(table_with_joins), span)?, alias)
@@ -167,11 +160,14 @@ impl<'a> Planner<'a> {
         &mut self,
         mut left: Relation,
         factor: &'a TableFactor,
-        kind: JoinKind,
-        constraint: Option<&JoinConstraint>,
+        (kind, constraint): (JoinKind, Option<&JoinConstraint>),
+        is_asof: bool,
         span: Span,
     ) -> Result<Relation, SqlError> {
         self.count_size(OPERATOR_COST, 0, span)?;
+        if is_asof {
+            check_asof(factor, kind, constraint, span)?;
+        }
         if let TableFactor::UNNEST { alias, array_exprs, with_offset, with_ordinality, with_offset_alias: _ } = factor {
             refuse(span, &[(*with_offset, "WITH OFFSET"), (preserves_right(kind), "RIGHT or FULL JOIN with UNNEST")])?;
             let [array] = array_exprs.as_slice() else {
@@ -181,18 +177,18 @@ impl<'a> Planner<'a> {
             let array = (self.bind(&mut frame, Clause::From, array)?, span_of(array));
             let form = Elements { name: "unnest", alias: alias.as_ref(), is_numbered: *with_ordinality };
             self.unnest(&mut left, &frame, array, form, kind == JoinKind::Left)?;
-            return self.filter_elements(left, kind, constraint, span);
+            return self.filter_joined(left, (kind, constraint), "UNNEST", span);
         }
         if let Some((arguments, form)) = series_of(factor) {
             refuse_if(span, preserves_right(kind), "RIGHT or FULL JOIN with generate_series")?;
             let mut frame = Frame::new(left.names.clone());
             let array = self.resolver(&mut frame, Clause::From).series(&positional(arguments, span)?, span)?;
             self.unnest(&mut left, &frame, (array, span), form, kind == JoinKind::Left)?;
-            return self.filter_elements(left, kind, constraint, span);
+            return self.filter_joined(left, (kind, constraint), "UNNEST", span);
         }
 
         self.refuse_if_attached(span, "a join")?;
-        // The right side cannot use the left one, but must not take its name for an undeclared field.
+        // Without LATERAL the right side cannot use the left one, but must not take its name for an undeclared field.
         self.outer.push(left.names.clone());
         let mut right = self.factor(factor, true, span)?;
         self.outer.pop();
@@ -202,8 +198,19 @@ impl<'a> Planner<'a> {
             return Err(SqlError::at(span, format!("FROM has `{table}` twice; give one of them another name with AS")));
         }
 
+        if !right.correlated.is_empty() {
+            refuse_if(span, preserves_right(kind), "RIGHT or FULL JOIN with a subquery that uses the left side")?;
+            if right.is_total {
+                let joined = self.join_total(left, right, span)?;
+                return self.filter_joined(joined, (kind, constraint), "LATERAL and an aggregate", span);
+            }
+        }
+
         let method = self.written_method(&mut left, &right, factor, kind, span)?;
         let mut join = Join::new(left.node, right.node, kind, method, span);
+        for condition in right.correlated {
+            join.add_condition(condition, &self.columns);
+        }
         let mut frame = Frame::new(left.names.joined(&right.names));
         let mut later_filters = Vec::new();
         let mut merged_columns = Vec::new();
@@ -219,9 +226,19 @@ impl<'a> Planner<'a> {
             }
             Some(JoinConstraint::None) => return Err(SqlError::at(span, "this JOIN needs ON or USING")),
             Some(JoinConstraint::Natural) => {
-                return Err(SqlError::at(span, "NATURAL JOIN is not supported; use USING"));
+                for name in common_names(&left.names, &right.names, span)? {
+                    merged_columns.push(self.apply_using(&mut join, &mut left.names, &mut right.names, &name)?);
+                }
             }
             Some(JoinConstraint::UsingAlias(..)) => return Err(SqlError::unsupported(span, "an alias after USING")),
+        }
+        if is_asof {
+            refuse_if(
+                span,
+                !later_filters.is_empty(),
+                "in ASOF JOIN, a function plugin with arguments from both sides",
+            )?;
+            self.keep_closest_partner(&mut join)?;
         }
 
         let mut node = join.into_node();
@@ -383,24 +400,24 @@ impl<'a> Planner<'a> {
         fields.map(|(name, value)| node.compute(value, Some(&name), &mut self.columns)).collect()
     }
 
-    /// Applies the `ON` that follows `UNNEST`.
-    fn filter_elements(
+    /// Applies `ON` to rows that are joined already, by this `feature`.
+    fn filter_joined(
         &mut self,
         mut rows: Relation,
-        kind: JoinKind,
-        constraint: Option<&JoinConstraint>,
+        (kind, constraint): (JoinKind, Option<&JoinConstraint>),
+        feature: &str,
         span: Span,
     ) -> Result<Relation, SqlError> {
         let mut frame = Frame::new(rows.names.clone());
         let conditions = match constraint {
             None | Some(JoinConstraint::None) => Vec::new(),
             Some(JoinConstraint::On(condition)) => self.conditions(&mut frame, Clause::On, condition)?,
-            Some(_) => return Err(SqlError::unsupported(span, "USING or NATURAL with UNNEST")),
+            Some(_) => return Err(SqlError::unsupported(span, &format!("USING or NATURAL with {feature}"))),
         };
         refuse_if(
             span,
             kind == JoinKind::Left && !conditions.is_empty(),
-            "LEFT JOIN UNNEST with another condition than ON TRUE",
+            &format!("LEFT JOIN {feature} with another condition than ON TRUE"),
         )?;
         for condition in conditions {
             frame.filter(&mut rows.node, condition, &mut self.columns);

@@ -4,7 +4,7 @@ use super::refuse_if;
 use crate::SqlError;
 use crate::columns::Id;
 use crate::error::suggestion;
-use crate::syntax::refers_to;
+use crate::syntax::{ROW_TIME, refers_to};
 use sqlparser::ast::{Ident, TableAlias, TableAliasColumnDef};
 use sqlparser::tokenizer::Span;
 
@@ -88,6 +88,10 @@ impl Names {
 
     /// Returns the column with this name, unless it is undeclared.
     pub fn find(&self, table: Option<&Ident>, name: &Ident) -> Result<Option<Entry>, SqlError> {
+        let is_own = |entry: &Entry| entry.name == ROW_TIME || entry.is_undeclared() && name.quote_style.is_some();
+        if name.value == ROW_TIME && !self.entries_of(table).any(is_own) {
+            return self.find(table, &Ident::with_span(name.span, "_timestamp"));
+        }
         let matches: Vec<_> =
             self.entries_of(table).filter(|entry| !entry.is_undeclared() && refers_to(name, &entry.name)).collect();
         // The exact spelling is better than another case, and a real column is better than a pseudo-column.

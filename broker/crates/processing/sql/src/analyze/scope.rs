@@ -31,7 +31,7 @@ pub(super) struct Frame<'a> {
     pub mentions: BTreeMap<Id, Ident>,
     /// Whether `WHERE` can use the columns of the query around it.
     pub is_correlated: bool,
-    /// Whether it is a subquery that stands for a value.
+    /// Whether it is a subquery that stands for a value, or follows `LATERAL`.
     pub is_value: bool,
     /// See [`crate::tree::Node::ordinalities`].
     pub ordinalities: Vec<Id>,
@@ -149,7 +149,7 @@ impl Resolver<'_, '_> {
             if depth == 0 && self.frame.is_correlated && self.clause == Clause::Where {
                 return Ok(Some(found));
             }
-            let rule = "which only the WHERE directly within EXISTS, IN or a subquery as a value can use";
+            let rule = "which only the WHERE directly within EXISTS, IN, LATERAL or a subquery as a value can use";
             return Err(SqlError::at(first.span, format!("`{}` belongs to an outer query, {rule}", first.value)));
         }
         Ok(None)

@@ -8,13 +8,14 @@ use super::names::PSEUDO_COLUMNS;
 use super::scope::{Clause, Frame, GroupWindow};
 use super::windows::{WindowCall, group_window_call};
 use super::{Entry, Names, Purpose, Relation, Role, refuse, refuse_if, span_of, start_of, tuple_items};
-use crate::bind::{self, Typed};
+use crate::bind::{self, Tags, Typed};
+use crate::columns::{Id, without_repeats};
 use crate::exprs::{TRUE, compare, used_columns};
 use crate::syntax::{SubqueryTest, conjuncts, subqueries_in};
 use crate::tree::{Join, KeyedKind, Method, Node, Op};
 use crate::{OPERATOR_COST, Planner, SqlError};
 use millrace_model::IntoOrdered as _;
-use sql_expr::{Comparison, Expr, Operation};
+use sql_expr::{Comparison, Expr, Operation, Type};
 use sql_plan::{JoinKind, SortKey};
 use sqlparser::ast::{self, Distinct, GroupByExpr};
 use sqlparser::tokenizer::Span;
@@ -25,12 +26,17 @@ struct Outputs {
     having: Vec<Expr>,
     qualify: Vec<Expr>,
     order: Vec<(Typed, SortKey)>,
+    distinct_on: Vec<Typed>,
 }
 
 impl Outputs {
     fn exprs(&mut self) -> impl Iterator<Item = &mut Expr> {
         let values = self.items.iter_mut().map(|item| &mut item.value).chain(self.order.iter_mut().map(|(key, _)| key));
-        values.map(|value| &mut value.expr).chain(&mut self.having).chain(&mut self.qualify)
+        values
+            .chain(&mut self.distinct_on)
+            .map(|value| &mut value.expr)
+            .chain(&mut self.having)
+            .chain(&mut self.qualify)
     }
 }
 
@@ -39,7 +45,6 @@ fn check_clauses(select: &ast::Select) -> Result<&[ast::Expr], SqlError> {
     let ast::Select {
         select_token,
         optimizer_hints,
-        distinct,
         select_modifiers,
         top,
         exclude,
@@ -53,6 +58,7 @@ fn check_clauses(select: &ast::Select) -> Result<&[ast::Expr], SqlError> {
         sort_by,
         value_table_mode,
         flavor,
+        distinct: _,
         projection: _,
         from: _,
         selection: _,
@@ -80,9 +86,6 @@ fn check_clauses(select: &ast::Select) -> Result<&[ast::Expr], SqlError> {
             (!matches!(flavor, ast::SelectFlavor::Standard), "FROM before SELECT"),
         ],
     )?;
-    if let Some(Distinct::On(_)) = distinct {
-        return Err(SqlError::at(span, "DISTINCT ON is not supported; use QUALIFY row_number() OVER (…) = 1"));
-    }
     match group_by {
         GroupByExpr::Expressions(keys, modifiers) if modifiers.is_empty() => Ok(keys),
         GroupByExpr::Expressions(..) => {
@@ -104,9 +107,9 @@ impl<'a> Planner<'a> {
         let span = select.select_token.0.span;
         self.count_size(OPERATOR_COST, 0, span)?;
         let Relation { mut node, names, .. } = self.from(&select.from, span)?;
-        let is_correlated = matches!(purpose, Purpose::Test | Purpose::Value);
+        let is_correlated = matches!(purpose, Purpose::Test | Purpose::Value | Purpose::Lateral);
         let mut frame = Frame { named_windows: &select.named_window, is_correlated, ..Frame::new(names) };
-        frame.is_value = purpose == Purpose::Value;
+        frame.is_value = matches!(purpose, Purpose::Value | Purpose::Lateral);
         frame.ordinalities = node.ordinalities();
         self.plan_subqueries(&mut frame, select, order)?;
         let mut correlated = Vec::new();
@@ -146,7 +149,8 @@ impl<'a> Planner<'a> {
                 (has_over, "OVER"),
                 (nulled_keys.is_some(), "a grouping set"),
                 (is_total && purpose == Purpose::Test, "an aggregate without GROUP BY"),
-                (is_distinct && purpose == Purpose::Value, "DISTINCT"),
+                (is_distinct && purpose != Purpose::Test, "DISTINCT"),
+                (!outputs.distinct_on.is_empty(), "DISTINCT ON"),
             ];
             for (is_present, feature) in features {
                 refuse_if(span, is_present, &format!("in this subquery that uses outer columns, {feature}"))?;
@@ -161,7 +165,7 @@ impl<'a> Planner<'a> {
             self.aggregate(&mut frame, &mut node, (groups, nulled_keys), &mut outputs, span)?;
         }
         let is_total = is_total && !is_distinct;
-        let mut relation = Relation { correlated, is_total, ..self.project(frame, node, outputs) };
+        let mut relation = Relation { correlated, is_total, ..self.project(frame, node, outputs, span) };
         // Duplicates do not change whether a row exists.
         if is_distinct && relation.correlated.is_empty() {
             self.distinct(&mut relation, span)?;
@@ -191,9 +195,16 @@ impl<'a> Planner<'a> {
         if let Some(call) = calls.find(|call| matches!(call.kind, DeferredKind::Over { .. } | DeferredKind::Unnest)) {
             return Err(SqlError::at(call.span, "HAVING cannot use the result of this function; use QUALIFY"));
         }
+        let mut distinct_on = Vec::new();
+        if let Some(Distinct::On(keys)) = &select.distinct {
+            self.refuse_if_attached(select.select_token.0.span, "DISTINCT")?;
+            for key in keys {
+                distinct_on.push(self.bind_key(frame, &items, Clause::AfterSelect, key)?);
+            }
+        }
         let order =
             order.iter().map(|key| Ok((self.bind_key(frame, &items, Clause::AfterSelect, &key.expr)?, sort_key(key)?)));
-        Ok(Outputs { order: order.collect::<Result<_, SqlError>>()?, items, having, qualify })
+        Ok(Outputs { order: order.collect::<Result<_, SqlError>>()?, items, having, qualify, distinct_on })
     }
 
     /// Applies `WHERE`, and returns the conditions that use columns of an outer query.
@@ -348,8 +359,8 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Adds the operators from `HAVING` to the list.
-    fn project(&mut self, frame: Frame<'a>, mut node: Node, mut outputs: Outputs) -> Relation {
+    /// Adds the operators from `HAVING` to `DISTINCT ON`.
+    fn project(&mut self, frame: Frame<'a>, mut node: Node, mut outputs: Outputs, span: Span) -> Relation {
         let columns = &mut self.columns;
         let inputs = outputs.exprs().flat_map(|expr| frame.inputs(expr)).into_set();
         for condition in outputs.having {
@@ -369,6 +380,13 @@ impl<'a> Planner<'a> {
         for (value, key) in outputs.order {
             order.push(SortKey { column: frame.compute(&mut node, &value, None, columns), ..key });
         }
+        if !outputs.distinct_on.is_empty() {
+            let keys = outputs.distinct_on.iter().map(|key| frame.compute(&mut node, key, None, columns));
+            let keys = without_repeats(keys);
+            let order = order.iter().copied().filter(|key| !keys.contains(&key.column)).collect();
+            let number = columns.add("row_number", Type::BigInt, Tags::new(), 0);
+            node.add_keyed(keys, KeyedKind::Rank { order, number, limit: Some(1), can_wait: false }, span);
+        }
 
         // The parts of the first topic's records stay available, under the meaning that their names have here.
         for entry in &frame.names.entries {
@@ -382,6 +400,13 @@ impl<'a> Planner<'a> {
     /// Removes duplicates by grouping the rows by all their columns.
     pub(super) fn distinct(&mut self, relation: &mut Relation, span: Span) -> Result<(), SqlError> {
         self.refuse_if_attached(span, "DISTINCT")?;
+        let keys = self.all_as_keys(relation, span)?;
+        relation.node.add_keyed(keys, KeyedKind::Aggregate(Vec::new()), span);
+        Ok(())
+    }
+
+    /// Returns the columns of `*`, for an aggregate that has no others.
+    pub(super) fn all_as_keys(&self, relation: &mut Relation, span: Span) -> Result<Vec<Id>, SqlError> {
         if let Some(star) = relation.names.visible().find(|entry| entry.is_undeclared()) {
             return Err(SqlError::at(
                 star.span,
@@ -393,7 +418,6 @@ impl<'a> Planner<'a> {
         if relation.order.iter().any(|key| !keys.contains(&key.column)) {
             return Err(SqlError::at(span, "with DISTINCT, each key of ORDER BY must be selected"));
         }
-        relation.node.add_keyed(keys, KeyedKind::Aggregate(Vec::new()), span);
-        Ok(())
+        Ok(keys)
     }
 }

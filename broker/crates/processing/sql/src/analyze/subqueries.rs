@@ -131,7 +131,7 @@ impl<'a> Planner<'a> {
 
     /// Moves what follows an aggregate without `GROUP BY` into one expression. After the join, that also gives the result
     /// for no rows, such as a count of 0. Without a column, it tells whether `HAVING` accepts the row.
-    fn value_of_total(&self, rows: &mut Node, column: Option<&Typed>, is_total: bool) -> Option<Typed> {
+    pub(super) fn value_of_total(&self, rows: &mut Node, column: Option<&Typed>, is_total: bool) -> Option<Typed> {
         let Core::Keyed(keyed) = &rows.core else { return None };
         let KeyedKind::Aggregate(calls) = &keyed.kind else { return None };
         let (mut value, otherwise) = match column.filter(|_| is_total) {

@@ -64,7 +64,7 @@ impl Typed {
         Self::constant(Value::Boolean(truth), Type::Boolean)
     }
 
-    fn integer(number: i32) -> Self {
+    pub fn integer(number: i32) -> Self {
         Self::constant(Value::Integer(number.into()), Type::Integer)
     }
 

@@ -115,7 +115,7 @@ impl Planner<'_> {
     }
 
     /// Returns a condition as `right operand, comparison, left operand`, if each operand is from one side.
-    pub(super) fn compared_sides<'a>(
+    pub(crate) fn compared_sides<'a>(
         &self,
         join: &Join,
         condition: &'a Expr,

@@ -1,10 +1,11 @@
 //! Chooses the method of a join, and derives the unique key of its results.
 
+use crate::bind::Tags;
 use crate::columns::Id;
-use crate::exprs::{untyped, used_columns};
+use crate::exprs::{TRUE, is_not_null, untyped, used_columns};
 use crate::tree::{Core, Join, KeyedKind, LookUp, Method, Node, Op, Traits, preserves_right};
 use crate::{Place, Planner, SqlError};
-use sql_expr::{Comparison, Expr, Operation};
+use sql_expr::{Comparison, Expr, Operation, Type};
 use sql_plan::JoinKind;
 use std::rc::Rc;
 
@@ -26,11 +27,58 @@ impl Planner<'_> {
             self.warn(join.span, format!("the look-up is in a stream, so it finds all records of a key; {advice}"));
         }
         let ops = match join.method {
-            Method::LookUp => return look_up(join),
+            Method::LookUp if join.left.traits.retracts => return self.look_up_from_table(join),
+            Method::LookUp => return Ok(look_up(join)),
             Method::Temporal { clock, version } => self.choose_temporal(&mut join, clock.time, version)?,
             Method::Regular | Method::Interval { .. } => Vec::new(),
         };
         Ok(Node { traits: self.join_traits(&join), ops, ..join.into_node() })
+    }
+
+    /// Looks up rows that are updated. A retraction would find other partners than its row has had, so an operator
+    /// remembers the results of each row.
+    fn look_up_from_table(&mut self, mut join: Join) -> Result<Node, SqlError> {
+        let Join { kind, span, .. } = join;
+        let Traits { unique_key: Some(key), is_racy, .. } = join.left.traits.clone() else {
+            let message = "PROCTIME() needs a stream on its left, or updated rows with a unique key; use a plain JOIN";
+            return Err(SqlError::at(span, format!("{AS_OF} {message}")));
+        };
+        // A retraction meets other partners than its row has, so no condition may fail before the rows are remembered.
+        let safe = join.conditions.iter().take_while(|condition| !condition.can_fail()).count();
+        let later_conditions = join.conditions.split_off(safe);
+        if kind != JoinKind::Inner && !later_conditions.is_empty() {
+            let message =
+                "can compare values of updated rows and their partners, but not calculate with them; do that in SELECT";
+            return Err(SqlError::at(span, format!("the condition of LEFT JOIN … {AS_OF} PROCTIME() {message}")));
+        }
+        let traits = Traits { retracts: true, unique_key: Some(key.clone()), is_racy: false, record_key: None };
+        if is_racy {
+            join.left.add_keyed(key.clone(), KeyedKind::Upsert, span);
+            join.left.traits = traits.clone();
+        }
+        let right_keys: Vec<_> = join.keys.iter().map(|(_, right)| *right).collect();
+        let right_key = join.right.traits.unique_key.clone();
+        let unique_key = right_key.map(|unique| match self.columns.determines(&right_keys, &unique) {
+            true => key.clone(),
+            false => [key.clone(), unique].concat(),
+        });
+
+        // A retraction must reach the operator also if it finds no partner, so an inner join drops its rows only after that.
+        let found = self.columns.add("found", Type::Boolean, Tags::new(), self.columns.fingerprint("found", []));
+        join.right.ops.push(Op::Compute(found, TRUE));
+        join.kind = JoinKind::Left;
+        // Without the columns that it looks up by, the halves of an update could cancel each other on their way.
+        let in_conditions =
+            join.conditions.iter().flat_map(used_columns).filter(|id| join.left.has(*id, &self.columns));
+        let inputs = join.keys.iter().map(|(left, _)| *left).chain(in_conditions).collect();
+        let mut node = look_up(join);
+        node.add_keyed(key, KeyedKind::Remember(inputs), span);
+        node.traits = Traits { unique_key, ..traits };
+        if kind == JoinKind::Inner {
+            node.ops.push(Op::Filter(is_not_null(Expr::Column(found))));
+        }
+        node.ops.extend(later_conditions.into_iter().map(Op::Filter));
+        Ok(node)
     }
 
     /// Lets a windowed stream look up a compacted topic, because windows could not close if the topic updated their
@@ -199,16 +247,12 @@ impl Planner<'_> {
 }
 
 /// Turns a join into an operator of its left side, which looks up a table that the right side fills.
-fn look_up(join: Join) -> Result<Node, SqlError> {
+fn look_up(join: Join) -> Node {
     let Join { mut left, mut right, kind, keys, conditions, span, method: _, is_for_value: _ } = join;
-    if left.traits.retracts {
-        let message = "PROCTIME() needs a stream on its left, but those rows are updated; use a plain JOIN";
-        return Err(SqlError::at(span, format!("{AS_OF} {message}")));
-    }
     let (key, right_keys) = keys.into_iter().unzip();
     right.add_keyed(right_keys, KeyedKind::Collect, span);
     let table = Rc::new(right);
     left.ops.push(Op::LookUp(LookUp { table, key, conditions, kind, name: String::new(), stored: Vec::new() }));
     left.traits.unique_key = None;
-    Ok(left)
+    left
 }

@@ -98,12 +98,18 @@ impl Planner<'_> {
             KeyedKind::Rank { order, number, limit, .. } => return self.choose_rank(keyed, order, number, limit),
             KeyedKind::Over { order, calls, .. } => return self.choose_over(keyed, order, calls),
             KeyedKind::Sorted { order, calls, limit } => {
-                return self.choose_sorted(keyed, (order, calls, limit), "it has no limit such as QUALIFY rank <= 10");
+                let reason = match calls.first() {
+                    Some((_, OverCall::Lag { .. })) => {
+                        "a row can get a closer partner; for streams, use FOR SYSTEM_TIME AS OF"
+                    }
+                    _ => "it has no limit such as QUALIFY rank <= 10",
+                };
+                return self.choose_sorted(keyed, (order, calls, limit), reason);
             }
             KeyedKind::Sessions(window, _) => {
                 keyed.clock = Some(self.require_clock(&mut keyed.input, window.time, "SESSION", keyed.span)?);
             }
-            KeyedKind::Collect | KeyedKind::Upsert | KeyedKind::Identify(_) => {}
+            KeyedKind::Collect | KeyedKind::Upsert | KeyedKind::Remember(_) | KeyedKind::Identify(_) => {}
         }
         Ok(with_traits(keyed.input.traits.clone(), keyed))
     }
@@ -245,7 +251,7 @@ fn with_traits(traits: Traits, keyed: Keyed) -> Node {
 }
 
 /// Returns the order of rows with the same time, which is that of their offsets.
-fn tie_breaker(input: &Node, time: SortKey) -> Option<SortKey> {
+pub(crate) fn tie_breaker(input: &Node, time: SortKey) -> Option<SortKey> {
     let Core::Scan(scan) = &input.core else { return None };
     Some(SortKey { column: scan.offset, ..time })
 }

@@ -7,6 +7,7 @@ use crate::tree::{Keyed, KeyedKind, Node, Op, Traits};
 use crate::{Planner, SqlError};
 use sql_expr::Type;
 use sql_plan::{Bound, Frame, OverCall, SortKey, Sorted};
+use sqlparser::tokenizer::Span;
 
 impl Planner<'_> {
     /// Returns why calls cannot take their rows one by one in the order of time, as far as their text tells.
@@ -30,6 +31,32 @@ impl Planner<'_> {
             }
             _ => None,
         })
+    }
+
+    /// Puts the results of a stream in the order of their time. Updated results are a table, which has no order.
+    pub(crate) fn sort_without_end(
+        &mut self,
+        mut input: Node,
+        order: Vec<SortKey>,
+        span: Span,
+    ) -> Result<Node, SqlError> {
+        if input.traits.retracts {
+            let advice = "sort them where you read them, or add LIMIT to keep the first ones";
+            self.warn(span, format!("the results are updated and have no order, so ORDER BY has no effect; {advice}"));
+            return Ok(input);
+        }
+        let Some(first) = order.first().filter(|it| !it.is_descending && self.columns[it.column].ty.is_timestamp())
+        else {
+            let message = "a stream has no end, so it can be sorted only by an ascending timestamp; add LIMIT to keep its first rows";
+            return Err(SqlError::at(span, message));
+        };
+        self.require_clock(&mut input, first.column, "ORDER BY", span)?;
+        let kind = KeyedKind::Over { order: order.clone(), calls: Vec::new(), keeps_first: false };
+        self.choose_over(
+            Keyed { input, keys: Vec::new(), kind, clock: None, is_lasting: false, span },
+            order,
+            Vec::new(),
+        )
     }
 
     /// Returns true if a column is a time that is moved by a length which no calendar changes.

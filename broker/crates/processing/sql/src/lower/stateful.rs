@@ -166,6 +166,9 @@ impl Lowering<'_> {
                 let content = if retracts { "all rows" } else { "the first rows of each key" };
                 ("top", format!("keeps the first {} of {each}", limit.unwrap_or(1)), content)
             }
+            KeyedKind::Over { calls, .. } if calls.is_empty() => {
+                ("over", format!("puts {each} in the order of time"), "the rows that wait for earlier ones")
+            }
             KeyedKind::Over { .. } => ("over", format!("{computes} in the order of time"), "the last rows of each key"),
             KeyedKind::Sorted { limit: Some(limit), .. } => {
                 let content = if retracts { "all rows" } else { "the first rows of each key" };
@@ -174,6 +177,7 @@ impl Lowering<'_> {
             KeyedKind::Sorted { .. } => ("sort", computes, "all rows"),
             KeyedKind::Collect => ("collect", format!("fills a table for {each}"), "all rows of the table"),
             KeyedKind::Upsert => ("upsert", format!("keeps one result for {each}"), "all results"),
+            KeyedKind::Remember(_) => ("remember", format!("keeps what was looked up for {each}"), "all results"),
             KeyedKind::Identify(_) => ("identify", "gives each result a key".to_owned(), "a count for each result"),
         };
         let bound = match (&keyed.kind, window) {
@@ -317,6 +321,7 @@ fn arguments(kind: &mut KeyedKind) -> Vec<&mut Id> {
             let of_calls = calls.iter_mut().flat_map(|(_, call)| over_columns(call));
             of_calls.chain(order.iter_mut().map(|key| &mut key.column)).collect()
         }
+        KeyedKind::Remember(inputs) => inputs.iter_mut().collect(),
         KeyedKind::Sessions(_, None) | KeyedKind::Collect | KeyedKind::Upsert | KeyedKind::Identify(_) => Vec::new(),
     }
 }
@@ -373,6 +378,7 @@ fn keyed_operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful,
         }),
         KeyedKind::Collect => Stateful::Collect { keys },
         KeyedKind::Upsert => Stateful::Upsert { keys },
+        KeyedKind::Remember(_) => Stateful::Remember { keys },
         KeyedKind::Identify(_) => Stateful::Identify,
     };
     Ok((stateful, results))

@@ -13,7 +13,7 @@ use sqlparser::keywords::ALL_KEYWORDS;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, Whitespace};
 pub(crate) use subqueries::{ValueSubquery, subqueries_in, value_subqueries};
-pub(crate) use tokens::{APPLY_CHANGES, EVENTS_QUOTE, PARTITION_ARGUMENT, WINDOW_FUNCTIONS};
+pub(crate) use tokens::{APPLY_CHANGES, EVENTS_QUOTE, PARTITION_ARGUMENT, ROW_TIME, WINDOW_FUNCTIONS};
 pub(crate) use topics::topics;
 
 /// Maximum length of a query in bytes.

@@ -8,6 +8,8 @@
 //! | `APPLY_CHANGES(t)` | `t` in [`EVENTS_QUOTE`] |
 //! | `SESSION(t PARTITION BY k, …)` | a named argument after `t` |
 //! | `LATERAL UNNEST(…)` | `UNNEST(…)` |
+//! | `ASOF JOIN` | `GLOBAL JOIN`, which no query may write |
+//! | `$rowtime` | an identifier |
 
 use crate::SqlError;
 use sqlparser::keywords::Keyword;
@@ -22,6 +24,12 @@ pub(crate) const WINDOW_FUNCTIONS: [&str; 4] = ["TUMBLE", "HOP", "CUMULATE", "SE
 
 /// The name of the argument that has the partition of a session window.
 pub(crate) const PARTITION_ARGUMENT: &str = "PARTITION BY";
+
+/// Confluent's name for `_timestamp`.
+pub(crate) const ROW_TIME: &str = "$rowtime";
+
+/// The words with which a join can begin.
+const JOIN_WORDS: [&str; 7] = ["JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS", "NATURAL"];
 
 /// Maximum depth of parentheses and brackets.
 const MAX_NESTING: usize = 48;
@@ -67,6 +75,16 @@ fn is_token(token: Option<&TokenWithSpan>, expected: &Token) -> bool {
     token.is_some_and(|token| token.token == *expected)
 }
 
+/// Returns true if a word between these tokens belongs to a join, and is no name.
+fn begins_join(before: Option<&TokenWithSpan>, after: Option<&TokenWithSpan>) -> bool {
+    let follows_operand = match before.map(|token| &token.token) {
+        Some(Token::Word(_)) => !is_word(before, &["AS", "ON", "AND", "OR", "NOT", "LIKE", "FROM", "JOIN"]),
+        Some(Token::RParen | Token::RBracket | Token::Number(..) | Token::SingleQuotedString(_)) => true,
+        _ => false,
+    };
+    follows_operand && is_word(after, &JOIN_WORDS)
+}
+
 fn identifier(value: String, span: Span) -> TokenWithSpan {
     TokenWithSpan::new(Token::Word(Word { value, quote_style: None, keyword: Keyword::NoKeyword }), span)
 }
@@ -97,6 +115,11 @@ struct Rewriter<'a> {
 /// Returns the tokens of the one query in `text`, in the forms that the parser knows.
 pub(super) fn rewrite(text: &str, tokens: &[TokenWithSpan]) -> Result<Vec<TokenWithSpan>, SqlError> {
     let mut rest = one_query(tokens)?;
+    let is_global =
+        |three: &&[TokenWithSpan]| is_word(three.get(1), &["GLOBAL"]) && begins_join(three.first(), three.get(2));
+    if let Some([_, global, _]) = rest.windows(3).find(is_global) {
+        return Err(SqlError::unsupported(global.span, "GLOBAL JOIN"));
+    }
     let mut rewriter =
         Rewriter { text, written: Vec::new(), context: Context::Expression, outer: Vec::new(), expects_topic: false };
     while let Some((token, following)) = rest.split_first() {
@@ -180,6 +203,14 @@ impl Rewriter<'_> {
                 self.written.push(identifier(word.value.clone(), token.span));
                 return 0;
             }
+            Token::Placeholder(name) if name == ROW_TIME => {
+                self.written.push(identifier(name.clone(), token.span));
+                return 0;
+            }
+            _ if has(&["ASOF"]) && begins_join(self.written.last(), following.first()) => {
+                self.written.push(TokenWithSpan::new(Token::make_keyword("GLOBAL"), token.span));
+                return 0;
+            }
             Token::LParen | Token::LBracket => self.enter(Context::Expression),
             Token::RParen | Token::RBracket => {
                 let ended = std::mem::replace(&mut self.context, self.outer.pop().unwrap_or(Context::Expression));
@@ -248,9 +279,8 @@ fn one_query(tokens: &[TokenWithSpan]) -> Result<&[TokenWithSpan], SqlError> {
         return Err(SqlError::at(first.span, format!("{first} is not supported; {message}")));
     }
     if is_word(Some(first), &["SHOW", "LIST", "DESCRIBE", "EXPLAIN", "PRINT"]) {
-        let commands =
-            "`millrace topic list`, `millrace topic describe`, `millrace sql --explain` or `millrace consume`";
-        return Err(SqlError::at(first.span, format!("{first} is not supported; run {commands}")));
+        let advice = "`millrace sql` has SHOW TABLES, DESCRIBE and EXPLAIN, and `millrace consume` prints records";
+        return Err(SqlError::at(first.span, format!("this {first} is not supported; {advice}")));
     }
     if !is_word(Some(first), &["SELECT", "WITH", "VALUES"]) && first.token != Token::LParen {
         return Err(SqlError::at(first.span, format!("a query must begin with SELECT or WITH, not `{first}`")));
@@ -280,8 +310,12 @@ pub(super) fn hint(tokens: &[TokenWithSpan]) -> Option<SqlError> {
         } else if is_word(Some(first), &["WITHIN"]) && matches!(second.token, Token::Number(..) | Token::LParen) {
             "WITHIN is not supported; add to ON: \
              AND b._timestamp BETWEEN a._timestamp AND a._timestamp + INTERVAL '1' HOUR"
-        } else if ["JOIN", "LEFT", "INNER"].into_iter().any(|next| has("ASOF", next)) {
-            "ASOF JOIN is not supported; write JOIN b FOR SYSTEM_TIME AS OF a.time ON a.key = b.key"
+        } else if is_word(Some(first), &["MATCH_CONDITION"]) {
+            "MATCH_CONDITION is not supported; write ASOF LEFT JOIN b ON a.id = b.id AND a.at >= b.at"
+        } else if has("AS", "CHANGELOG") {
+            "AS CHANGELOG is not supported; consume the topic of a query, whose records are its changes"
+        } else if ["UNION", "INTERSECT", "EXCEPT", "ALL"].into_iter().any(|before| has(before, "CORRESPONDING")) {
+            "CORRESPONDING is not supported; select the same columns in the same order on both sides"
         } else if second.token == Token::RArrow && first.token == Token::RParen {
             "a lambda is not supported; take the elements as rows with UNNEST, and collect them with array_agg"
         } else if second.token == Token::Assignment {

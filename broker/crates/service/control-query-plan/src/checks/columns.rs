@@ -1,6 +1,7 @@
 //! Finds the columns of topics for queries, and compares the queries that are in force with them.
 
 use super::SchemaChecks;
+use crate::steps::key_columns;
 use crate::{GivenSchema, StoredTypes, Target, TopicColumns, Versions, record_name};
 use futures::future::BoxFuture;
 use millrace_access::{Caller, Operation, Resource, Right};
@@ -13,6 +14,7 @@ use millrace_control_plan::Plan;
 use millrace_files::query::{Definition, plugin_tables};
 use millrace_metadata::{Command, Image, Property, Topic, topic_of_file};
 use millrace_schema::{Catalog as _, Query};
+use millrace_sql::KeyIndex;
 use std::collections::BTreeMap;
 
 /// Maximum number of versions of a subject whose types a query compares. They are the latest ones.
@@ -37,9 +39,15 @@ impl SchemaChecks {
             let topic = image.topic(name).ok_or_else(|| unknown_topic(name))?;
             if topic.view_of.is_none() {
                 self.authorize_subjects(caller, (name, &topic.config))?;
-                return self.columns_in_force(image, topic).await;
+                let mut columns = self.columns_in_force(image, topic).await?;
+                if let Some(repeated) = key_columns(image, topic).filter(|_| !columns.has_typed_keys) {
+                    columns.source.index = KeyIndex { finds_bytes: true, finds_json: true, columns: repeated };
+                }
+                return Ok(columns);
             }
             let mut columns = self.columns_in_force(image, image.source(topic)).await?;
+            // The plugins of a view can change its keys.
+            columns.source.index = KeyIndex::default();
             if columns.is_typed && TopicSchemas::of(name, &topic.config).value.format != RecordFormat::Json {
                 return Ok(columns);
             }
