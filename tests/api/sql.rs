@@ -48,7 +48,7 @@ fn rows(shell: &Shell, flags: &str, query: &str) -> String {
 }
 
 #[track_caller]
-fn follow(site: &Site, query: &str) -> Events {
+pub fn follow(site: &Site, query: &str) -> Events {
     let (head, mut events) = site.open_post("/v1/sql", &json!({"query": query, "follow": true}));
     assert!(head.contains("text/event-stream"), "{head}");
     events.next("plan");
@@ -56,7 +56,7 @@ fn follow(site: &Site, query: &str) -> Events {
 }
 
 #[track_caller]
-fn expect(events: &mut Events, expected: &[&str]) {
+pub fn expect(events: &mut Events, expected: &[&str]) {
     let mut all = Vec::new();
     while all.len() < expected.len() {
         let shown = |row: &Value| format!("{}{}", row["change"].as_str().unwrap_or(""), row["value"].as_str().unwrap());
@@ -263,7 +263,7 @@ fn the_limits_end_a_query_with_advice_and_a_client_that_leaves_frees_its_place()
     }
     assert_eq!(rows(&shell, "", &format!("{large} LIMIT 1")).len(), 100_000);
 
-    let mut all = Vec::from_iter((0..16).map(|_| follow(&site, "SELECT * FROM notes")));
+    let mut all = Vec::from_iter((0..16).map(|_| follow(&site, "SELECT DISTINCT n FROM notes")));
     assert!(run(&shell, "", "SELECT * FROM notes").2.contains("your share of the 16 queries"));
     all.truncate(1);
     patience::until(|| run(&shell, "", "SELECT * FROM notes"), |(code, ..)| *code == 0);

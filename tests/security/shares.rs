@@ -214,6 +214,17 @@ fn search(site: &Site, progress: &Progress) -> Vec<TcpStream> {
     repeat(40, progress, |_| drop(site.ask("bob", "GET /v1/topics/bob-in/records?text=absent", &Value::Null)))
 }
 
+/// Follows a topic with all the queries that he may have, and keeps writing to it.
+fn follow(site: &Site, progress: &Progress) -> Vec<TcpStream> {
+    let query = json!({"query": "SELECT * FROM bob-in WHERE n = 1", "follow": true});
+    let followers = open_all(site, "bob", "POST /v1/sql", &query);
+    repeat(1, progress, |_| {
+        site.produce("bob", "bob-in", r#"{"n": 2}"#, "");
+        delay::pace(Duration::from_millis(20));
+    });
+    followers
+}
+
 fn change_topics(site: &Site, progress: &Progress) -> Vec<TcpStream> {
     repeat(8, progress, |number| {
         for time in [1_000_000, 2_000_000] {
@@ -233,7 +244,7 @@ fn look_up_tables(site: &Site, progress: &Progress) -> Vec<TcpStream> {
 }
 
 /// What bob takes, the resource of which he must run short if that has a metric, and how he takes it.
-const GREEDS: [(&str, Option<&str>, Greed); 13] = [
+const GREEDS: [(&str, Option<&str>, Greed); 14] = [
     ("threads of plugins", None, |site, progress| obey(site, progress, 30, "loop")),
     ("memory of plugins", Some("plugin-memory-bytes"), |site, progress| obey(site, progress, 8, "hog 60")),
     ("planner", Some("plans"), |site, progress| {
@@ -249,8 +260,9 @@ const GREEDS: [(&str, Option<&str>, Greed); 13] = [
     ("waiting workers", Some("waiting-workers"), |site, _| wait_for_jobs(site)),
     ("streams", Some("streams"), |site, _| open_streams(site, "bob")),
     ("ad hoc queries", Some("queries"), |site, _| {
-        open_all(site, "bob", "POST /v1/sql", &json!({"query": "SELECT * FROM bob-in", "follow": true}))
+        open_all(site, "bob", "POST /v1/sql", &json!({"query": "SELECT DISTINCT n FROM bob-in", "follow": true}))
     }),
+    ("followers", Some("followers"), follow),
     ("uploads", Some("upload-bytes"), |site, _| {
         (0..24).map(|_| begin(site, "bob", "POST /v1/plan", &vec![b' '; 7 << 20], 8 << 20)).collect()
     }),

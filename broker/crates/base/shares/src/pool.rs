@@ -86,6 +86,11 @@ impl Pool {
         })
     }
 
+    /// Returns the amount that all tenants hold.
+    pub fn taken(&self) -> usize {
+        usize::try_from(used(&lock(&self.0.claims))).unwrap_or(usize::MAX)
+    }
+
     /// Returns true if more than half of the size is taken.
     pub fn is_half_taken(&self) -> bool {
         used(&lock(&self.0.claims)) > self.0.size / 2

@@ -32,7 +32,7 @@ use millrace_control::requests::invalid;
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PluginStore, required};
 use millrace_control_plan::settle_grants;
 use millrace_control_query_plan::{AdHocReads, SchemaChecks};
-use millrace_control_records::{RecordService, panicked};
+use millrace_control_records::{ReadLane, RecordService, panicked};
 use millrace_files::topic::Component;
 use millrace_metadata::{Attachment, Image};
 use millrace_model::{Clock, IntoOrdered as _};
@@ -66,6 +66,7 @@ struct PreparedQuery {
     /// What it expects of the schemas of each topic.
     reads: BTreeMap<String, AdHocReads>,
     time_limit: Option<Duration>,
+    lane: ReadLane,
     only_explains: bool,
 }
 
@@ -110,8 +111,11 @@ impl SqlService {
     pub async fn start(&self, caller: &Caller, request: SqlRequest) -> Result<(SqlQuery, Permit), ControlError> {
         self.guard.admit(caller)?;
         let plugins = required(&self.sandboxes)?;
-        let slot = self.records.budget().query()?;
         let SqlRequest { follow, on_fault, explain, .. } = request;
+        let budget = self.records.budget();
+        let slot = if follow { budget.follower()? } else { budget.query()? };
+        // Only a few of them are planned at a time.
+        let _turn = if follow { Some(budget.follower_turn().await) } else { None };
         // The jobs have the slot, because they continue if the client leaves.
         let (parsed, slot) =
             plugins.in_background(|_| (ParsedRequest::new(request), slot)).await.ok_or_else(panicked)?;
@@ -136,12 +140,24 @@ impl SqlService {
         let now = required(&self.clock)?.now();
         let (planned, slot) = plugins.in_background(move |_| (parsed.plan(now), slot)).await.ok_or_else(panicked)?;
         let (plan, description, reads) = planned?;
+        let has_state = plan.tasks.iter().flat_map(|task| &task.steps).any(|step| step.state.is_some());
+        let lane = if follow && !has_state { ReadLane::Followers } else { ReadLane::Searches };
+        let slot = if follow && has_state { budget.query()? } else { slot };
         if !explain {
             self.guard.authorizer().audit_statement(&image, caller, &topics, &sql);
         }
         let description = Some(description);
-        let prepared =
-            PreparedQuery { plan, description, options, times, tables, reads, time_limit, only_explains: explain };
+        let prepared = PreparedQuery {
+            plan,
+            description,
+            options,
+            times,
+            tables,
+            reads,
+            time_limit,
+            lane,
+            only_explains: explain,
+        };
         Ok((SqlQuery::new(Arc::clone(&self.records), plugins.clone(), caller.clone(), prepared), slot))
     }
 

@@ -12,7 +12,7 @@ use millrace_files::TopicFile;
 use millrace_files::query::GRACE;
 use millrace_metadata::Image;
 use millrace_model::{IntoOrdered as _, Timestamp};
-use millrace_sql::{Catalog, Column, Place, Plan, Program, Request, Settings, SqlError};
+use millrace_sql::{Catalog, Column, Place, Plan, Program, Request, Settings, SqlError, TaskInput};
 use sql_plan::Stateful;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -59,6 +59,7 @@ impl ParsedRequest {
         let mut plan = millrace_sql::plan(request).map_err(|error| wrong(QUERY_PLACE, "", error))?;
         if !follows {
             skip_updates(&mut plan);
+            describe_look_ups(&mut plan);
         }
         let column = |Column { field, .. }: &Column| SqlColumn {
             name: field.name.clone(),
@@ -146,6 +147,17 @@ fn skip_updates(plan: &mut Plan) {
             Some(Stateful::Aggregate(it)) => it.waits_for_end = it.window_end.is_none() && !it.calls.is_empty(),
             Some(Stateful::Sorted(it)) => it.waits_for_end = it.window_end.is_none(),
             _ => {}
+        }
+    }
+}
+
+fn describe_look_ups(plan: &mut Plan) {
+    for task in &mut plan.tasks {
+        if let TaskInput::Topic(topic) = &task.input
+            && let Some((keys, step)) = plan.wanted_keys.get(topic).zip(task.steps.first_mut())
+        {
+            let plural = if keys.len() == 1 { "" } else { "s" };
+            step.summary = format!("looks up {} key{plural}; {}", keys.len(), step.summary);
         }
     }
 }

@@ -9,7 +9,7 @@ use millrace_access::Caller;
 use millrace_api::{ErrorKind, SqlEvent, SqlProgress};
 use millrace_control::ControlError;
 use millrace_control_query_plan::sql_config;
-use millrace_control_records::{RecordService, SequentialReader, panicked, pause};
+use millrace_control_records::{ReadLane, RecordService, SequentialReader, panicked, pause};
 use millrace_model::PartitionId;
 use millrace_plugin_host::CancelToken;
 use millrace_plugins::Plugins;
@@ -57,6 +57,11 @@ impl SqlQuery {
         }
     }
 
+    /// Returns true if it is one of the many queries without state that follow new records.
+    pub fn is_follower(&self) -> bool {
+        self.prepared.lane == ReadLane::Followers
+    }
+
     /// Returns the bytes that `encode` makes of the next event, or `None` after `end` or `error`.
     pub async fn next_event(&mut self, encode: fn(&SqlEvent) -> Vec<u8>) -> Option<Vec<u8>> {
         if let Some(plan) = self.prepared.description.take() {
@@ -75,10 +80,12 @@ impl SqlQuery {
         };
         let event = match outcome {
             // A page takes milliseconds, for which the producers on this thread would wait.
-            Ok(rows @ SqlEvent::Rows(_)) => match self.records.compute(move |_| encode(&rows)).await {
-                Ok(bytes) => return Some(bytes),
-                Err(error) => SqlEvent::Error(error.into()),
-            },
+            Ok(rows @ SqlEvent::Rows(_)) => {
+                match self.records.compute_in(self.prepared.lane, move |_| encode(&rows)).await {
+                    Ok(bytes) => return Some(bytes),
+                    Err(error) => SqlEvent::Error(error.into()),
+                }
+            }
             other => other.unwrap_or_else(|error| SqlEvent::Error(error.into())),
         };
         self.has_ended = matches!(event, SqlEvent::End(_) | SqlEvent::Error(_));
@@ -87,7 +94,7 @@ impl SqlQuery {
 
     /// Starts the plugins, and finds the ends of the topics. Tasks that read the same topic get the same records.
     async fn start(&mut self) -> Result<(), ControlError> {
-        let PreparedQuery { plan, options, times, tables, .. } = &self.prepared;
+        let PreparedQuery { plan, options, times, tables, lane, .. } = &self.prepared;
         let runner = PlanRunner::start(&self.plugins, plan, options).await.map_err(refused)?;
         for input in runner.inputs() {
             let has_events = steps_on(plan, &input.topic).any(|step| step.has_events);
@@ -96,11 +103,16 @@ impl SqlQuery {
             let reader = match self.readers.iter().find(|(other, _)| other.topic == input.topic) {
                 Some((_, reader)) => reader.clone(),
                 None => {
-                    let mut reader = SequentialReader::open(&self.records, &self.caller, &input.topic, times).await?;
+                    let mut reader =
+                        SequentialReader::open(&self.records, &self.caller, &input.topic, times, *lane).await?;
                     if !options.follows {
                         reader.await_transactions().await?;
                     }
-                    if is_table && !has_events && !options.follows && !needs_versions(plan) {
+                    let is_looked_up = match plan.wanted_keys.get(&*input.topic) {
+                        Some(keys) => reader.look_up(keys).await?,
+                        None => false,
+                    };
+                    if is_table && !is_looked_up && !has_events && !options.follows && !needs_versions(plan) {
                         reader.skip_replaced(self.records.budget().query_bytes).await?;
                     }
                     reader
@@ -172,7 +184,9 @@ impl SqlQuery {
             };
             return self.compute(finish).await;
         }
-        pause(self.readers.iter().map(|(_, reader)| reader.partitions()).sum()).await;
+        // Each follower asks the leaders itself, so the more there are, the less often they may.
+        let others = if self.prepared.lane == ReadLane::Followers { self.records.budget().followers() } else { 0 };
+        pause(others + self.readers.iter().map(|(_, reader)| reader.partitions()).sum::<usize>()).await;
         // Tables come last, so they have every row that was written before a record that looks it up.
         for (_, reader) in self.readers.iter_mut().rev() {
             reader.extend().await?;
@@ -182,6 +196,7 @@ impl SqlQuery {
     }
 
     async fn read(&mut self, at: usize, partition: PartitionId) -> Result<(), ControlError> {
+        let _turn = if self.is_follower() { Some(self.records.budget().follower_turn().await) } else { None };
         let (input, reader) = self.readers.get_mut(at).ok_or_else(panicked)?;
         let mut reads = self.prepared.reads.get(&*input.topic).cloned().unwrap_or_default();
         let check = Box::new(move |part, writer: &_| reads.check(part, writer));
@@ -214,7 +229,8 @@ impl SqlQuery {
         job: impl FnOnce(&mut Execution, &CancelToken) -> Result<(), ControlError> + Send + 'static,
     ) -> Result<(), ControlError> {
         let mut execution = self.execution.take().ok_or_else(panicked)?;
-        let (outcome, execution) = self.records.compute(move |cancel| (job(&mut execution, cancel), execution)).await?;
+        let (outcome, execution) =
+            self.records.compute_in(self.prepared.lane, move |cancel| (job(&mut execution, cancel), execution)).await?;
         let bytes = self.execution.insert(execution).progress.memory_bytes;
         outcome?;
         drop(self.memory.take());

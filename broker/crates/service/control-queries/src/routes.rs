@@ -37,12 +37,14 @@ async fn columns(service: Arc<SqlService>, call: Call) -> Answer {
 async fn run(service: Arc<SqlService>, call: Call) -> Answer {
     let request = call.json().await?;
     let (query, slot) = service.start(&call.caller, request).await?;
-    events::response(
+    let is_follower = query.is_follower();
+    let response = events::response(
         &call,
         Box::new(slot),
         "run the query again on another node",
         Box::new(|send| Box::pin(write(query, send))),
-    )
+    )?;
+    Ok(if is_follower { events::beyond_connections(&call, response) } else { response })
 }
 
 /// Continues the query whenever the client has taken its last event.

@@ -19,7 +19,7 @@ mod trial;
 mod typed;
 
 pub use jobs::ReceivedJobs;
-pub use read::{SequentialReader, panicked, pause};
+pub use read::{ReadLane, SequentialReader, panicked, pause};
 pub use trial::TrialService;
 
 use millrace_access::quotas::Quotas;

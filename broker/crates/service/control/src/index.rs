@@ -27,6 +27,7 @@ pub fn query_of(query: &StateQuery, name: &str, stored: &Topic) -> Result<IndexQ
     Ok(IndexQuery {
         partition,
         key: bytes("key", query.key.as_deref())?,
+        keys: Vec::new(),
         prefix: bytes("prefix", query.prefix.as_deref())?,
         from: bytes("from", query.from.as_deref())?,
         after: bytes("after", query.after.as_deref())?,

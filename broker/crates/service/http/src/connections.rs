@@ -80,11 +80,19 @@ struct Connection {
     close: Arc<Notify>,
     /// Ends a request whose body is incomplete.
     closing: Arc<Notify>,
+    /// Its place among the [`MOST_CONNECTIONS`].
+    place: Arc<Mutex<Option<OwnedSemaphorePermit>>>,
 }
 
 impl Connection {
     fn new(idle: Arc<IdleConnections>) -> Self {
-        let connection = Self { idle, position: Arc::default(), close: Arc::default(), closing: Arc::default() };
+        let connection = Self {
+            idle,
+            position: Arc::default(),
+            close: Arc::default(),
+            closing: Arc::default(),
+            place: Arc::default(),
+        };
         connection.begin_wait();
         connection
     }
@@ -115,6 +123,11 @@ impl Lasting {
     /// Lets them replace it again, because the response has ended.
     pub(crate) fn release(&self) {
         self.0.iter().for_each(|(connection, _)| connection.begin_wait());
+    }
+
+    /// Gives the place of the connection to another one.
+    pub(crate) fn free_place(&self) {
+        self.0.iter().for_each(|(connection, _)| drop(lock(&connection.place).take()));
     }
 
     /// Completes when the port is closed.
@@ -205,8 +218,10 @@ pub fn serve_with(
             };
             match accepted {
                 Ok((stream, place)) => {
-                    let connection = open(stream, https.clone(), Arc::clone(&port), stop.clone(), Arc::clone(&idle));
-                    tokio::spawn(connection.map(|()| drop(place)));
+                    let state = Connection::new(Arc::clone(&idle));
+                    *lock(&state.place) = place;
+                    let connection = open(stream, https.clone(), Arc::clone(&port), stop.clone(), state.clone());
+                    tokio::spawn(connection.map(move |()| drop(lock(&state.place).take())));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "a connection to the HTTP port could not be accepted");
@@ -242,12 +257,11 @@ async fn open(
     https: Option<Arc<Https>>,
     port: Arc<HttpPort>,
     stop: Stop,
-    idle: Arc<IdleConnections>,
+    state: Connection,
 ) {
     close_if_unread(&stream);
     // The last piece of a response must not wait for the acknowledgement of the one before.
     drop(stream.set_nodelay(true));
-    let state = Connection::new(idle);
     let Some(https) = https else {
         return serve_connection(Box::new(stream), Peer::new(from), port, stop, state).await;
     };

@@ -6,8 +6,8 @@ use crate::call::Call;
 use crate::guard::KeptCredentials;
 use crate::routes::Answer;
 use axum::body::{Body, Bytes};
-use axum::http::header;
-use axum::response::IntoResponse;
+use axum::http::{HeaderValue, header};
+use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use millrace_api::{ErrorAnswer, ErrorKind};
@@ -66,6 +66,14 @@ pub fn response(call: &Call, slot: Box<dyn Send>, at_shutdown: &'static str, wri
         (header::HeaderName::from_static("x-accel-buffering"), "no"),
     ];
     Ok((headers, Body::from_stream(events.map(Ok::<_, Infallible>))).into_response())
+}
+
+/// Lets the connection of a response not count among those of the port, because its handler allows more such responses than
+/// the port has connections. It ends with the response.
+pub fn beyond_connections(call: &Call, mut response: Response) -> Response {
+    call.lasting().free_place();
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    response
 }
 
 fn shutdown(advice: &str) -> Bytes {

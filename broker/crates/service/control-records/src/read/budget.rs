@@ -16,12 +16,25 @@ const TRIALS: usize = 2;
 const STREAMS: usize = 64;
 /// Maximum number of ad hoc queries.
 const QUERIES: usize = 16;
+/// Maximum number of ad hoc queries without state that follow new records. They are not among the others.
+const FOLLOWERS: usize = 1000;
+/// The followers that have fetched batches in memory at the same time.
+const FOLLOWER_TURNS: usize = 8;
 /// The ad hoc queries have as much memory together as so many may have alone.
 const LARGEST_QUERIES: u64 = 2;
 /// The bytes of all large responses that their clients have not read yet.
 const UNREAD_BYTES: usize = 128 << 20;
 /// A response up to this size does not count, so that unread downloads keep nobody from browsing.
 const SMALL_RESPONSE: usize = 256 << 10;
+
+/// The line in which a job waits for its tenant's part of a processor. A search does not wait behind a thousand followers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadLane {
+    /// Searches, and most ad hoc queries.
+    Searches,
+    /// The ad hoc queries without state that follow new records.
+    Followers,
+}
 
 /// The limits that all readers of a node share.
 #[derive(Debug)]
@@ -34,6 +47,10 @@ pub struct ReadBudget {
     unread: Pool,
     streams: Pool,
     queries: Pool,
+    followers: Pool,
+    follower_turns: Pool,
+    /// One job of a tenant's followers runs at a time.
+    following: Pool,
     /// Maximum number of bytes of one query.
     pub query_bytes: u64,
     query_memory: Pool,
@@ -60,6 +77,9 @@ impl ReadBudget {
             unread: Pool::new("response-bytes", UNREAD_BYTES),
             streams: Pool::new("streams", STREAMS),
             queries: Pool::new("queries", QUERIES),
+            followers: Pool::new("followers", FOLLOWERS),
+            follower_turns: Pool::new("follower-turns", FOLLOWER_TURNS),
+            following: Pool::new("follower-jobs", 1),
             query_bytes,
             query_memory: Pool::new("query-memory-bytes", (query_bytes * LARGEST_QUERIES) as usize),
         }
@@ -70,8 +90,32 @@ impl ReadBudget {
         self.turns.take(1)
     }
 
-    pub(crate) fn search(&self) -> BoxFuture<'static, Permit> {
-        self.searching.take(1)
+    /// Waits until the caller may run a job in a lane.
+    pub(crate) fn job(&self, lane: ReadLane) -> BoxFuture<'static, Permit> {
+        match lane {
+            ReadLane::Searches => self.searching.take(1),
+            ReadLane::Followers => self.following.take(1),
+        }
+    }
+
+    /// Waits until a follower may fetch batches, and keep them until it has passed them on.
+    pub fn follower_turn(&self) -> BoxFuture<'static, Permit> {
+        self.follower_turns.take(1)
+    }
+
+    /// Takes a place among the followers of the node.
+    pub fn follower(&self) -> Result<Permit, ControlError> {
+        self.followers.try_take(1).ok_or_else(|| {
+            ControlError::Unavailable(format!(
+                "you have your share of the {FOLLOWERS} queries that follow new records on this node; stop one, or ask \
+                 another node"
+            ))
+        })
+    }
+
+    /// Returns the number of followers.
+    pub fn followers(&self) -> usize {
+        self.followers.taken()
     }
 
     pub(crate) fn request(&self) -> BoxFuture<'static, Permit> {

@@ -8,7 +8,7 @@
 //! - Every fetch has the rights of the caller, reads only committed records, and counts towards the caller's quota.
 //! - A cursor passes only records that were returned, that do not meet the condition, or that are counted as skipped.
 //! - Batches are in memory only during a turn of the [`budget`]. Between two pages, a reader keeps no record.
-//!   Only the [`sequential`] reader of a query keeps one fetch, and the budget limits the number of queries.
+//!   Only the [`sequential`] reader of a query keeps one fetch, and the budget limits the number of those that may.
 //! - No thread that serves sockets decompresses or decodes a record.
 
 pub(crate) mod budget;
@@ -31,6 +31,7 @@ mod sequential;
 pub(crate) mod show;
 mod stream;
 
+pub use budget::ReadLane;
 pub(crate) use cursor::reversed;
 pub(crate) use options::{LONGEST_CUT, ReadOptions};
 pub(crate) use reader::{Page, Reader};
@@ -51,6 +52,8 @@ use millrace_plugin_host::CancelToken;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The resolution of timers.
+const SHORTEST_SLEEP: Duration = Duration::from_millis(1);
 /// The time after which a response ends with the records that it has.
 const RESPONSE_TIME: Duration = Duration::from_secs(2);
 /// The time in which one record must be found.
@@ -128,10 +131,22 @@ impl RecordService {
         &self,
         job: impl FnOnce(&CancelToken) -> T + Send + 'static,
     ) -> Result<T, ControlError> {
-        let _searching = self.readers.search().await;
+        self.compute_in(ReadLane::Searches, job).await
+    }
+
+    /// Like [`Self::compute`], within the half of a processor that a tenant has in this lane.
+    pub async fn compute_in<T: Send + 'static>(
+        &self,
+        lane: ReadLane,
+        job: impl FnOnce(&CancelToken) -> T + Send + 'static,
+    ) -> Result<T, ControlError> {
+        let _turn = self.readers.job(lane).await;
         let began = tokio::time::Instant::now();
         let result = required(&self.sandboxes)?.in_background(job).await.ok_or_else(panicked)?;
-        tokio::time::sleep(began.elapsed()).await;
+        // The jobs of followers are many, and mostly far shorter than the shortest sleep.
+        if lane == ReadLane::Searches || began.elapsed() >= SHORTEST_SLEEP {
+            tokio::time::sleep(began.elapsed()).await;
+        }
         Ok(result)
     }
 

@@ -249,7 +249,7 @@ impl Reader {
     async fn round(&mut self, leaders: &Leaders, mut scan: Scan, chosen: &[usize]) -> Result<Scan, ControlError> {
         let readers = &self.service.readers;
         let plugins = required(&self.service.sandboxes)?;
-        let searching = if scan.is_search() { Some(readers.search().await) } else { None };
+        let searching = if scan.is_search() { Some(readers.job(super::ReadLane::Searches).await) } else { None };
         let mut turn = readers.turn().await;
         let from: Vec<_> = chosen.iter().filter_map(|at| fetch_offset(&scan.selection, *at)).collect();
         let fetched = leaders.fetch(&from).await?;

@@ -6,20 +6,22 @@
 mod current;
 mod portion;
 
+use super::budget::ReadLane;
 use super::decode::Decoder;
-use super::leaders::Leaders;
+use super::leaders::{Leaders, partition_bytes};
 use super::reader::FETCH_PARTITIONS;
 use super::stream::{PATIENCE, pause};
 use crate::RecordService;
-use current::Survey;
+use current::{Chosen, Survey};
 use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_api::SqlProgress;
 use millrace_client::{FetchedPartition, Isolation, OffsetSpec};
 use millrace_control::{ControlError, required};
+use millrace_follow::{IndexKind, IndexQuery};
 use millrace_model::{Offset, PartitionId, TopicId};
 use portion::{Backlog, Choice, Portion, WriterCheck};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +31,8 @@ use tokio::time::{Instant, sleep};
 const ACTIVE: Duration = Duration::from_secs(1);
 /// The longest wait for the caller's quota in one read, so that the client sees the progress.
 const QUOTA_WAIT: Duration = Duration::from_secs(1);
+/// The partitions and the bytes of a follower's fetch. It keeps no batches, so even compressed ones should fit into a portion.
+const FOLLOWER_FETCH: (usize, usize) = (16, 64 << 10);
 /// The longest wait for the transactions that are open when a query starts.
 const TRANSACTION_WAIT: Duration = Duration::from_secs(2);
 
@@ -39,6 +43,7 @@ pub struct SequentialReader {
     caller: Caller,
     topic: (String, TopicId),
     times: RangeInclusive<i64>,
+    lane: ReadLane,
     backlog: Backlog,
     /// When each partition has last returned batches.
     fetched_at: BTreeMap<PartitionId, Instant>,
@@ -49,6 +54,8 @@ pub struct SequentialReader {
     is_throttled: bool,
     /// Whether an open transaction keeps it from reading all stored records.
     is_held: bool,
+    /// Whether it needs only a few records, so that it fetches one batch at a time.
+    is_sparse: bool,
 }
 
 impl SequentialReader {
@@ -58,6 +65,7 @@ impl SequentialReader {
         caller: &'a Caller,
         name: &'a str,
         times: RangeInclusive<i64>,
+        lane: ReadLane,
     ) -> BoxFuture<'a, Result<Self, ControlError>> {
         Box::pin(async move {
             let mut reader = Self {
@@ -65,6 +73,7 @@ impl SequentialReader {
                 caller: caller.clone(),
                 topic: (name.to_owned(), Leaders::new(service, caller, name)?.topic.id),
                 times,
+                lane,
                 backlog: Backlog::default(),
                 fetched_at: BTreeMap::new(),
                 total: 0,
@@ -72,6 +81,7 @@ impl SequentialReader {
                 failure: None,
                 is_throttled: false,
                 is_held: false,
+                is_sparse: false,
             };
             reader.extend().await?;
             Ok(reader)
@@ -133,6 +143,31 @@ impl SequentialReader {
                 self.backlog.choice = Choice::Only(self.service.compute(|_| survey.finish().into()).await?);
             }
             Ok(())
+        })
+    }
+
+    /// Makes it read only the current rows of these keys of a compacted topic. Returns false, and changes nothing, if the
+    /// index cannot tell now where they are.
+    pub fn look_up<'a>(&'a mut self, keys: &'a BTreeSet<Vec<u8>>) -> BoxFuture<'a, Result<bool, ControlError>> {
+        Box::pin(async move {
+            if keys.is_empty() {
+                return Ok(false);
+            }
+            // With one request, all rows are from the same moment.
+            let query = IndexQuery { keys: keys.iter().cloned().collect(), limit: keys.len(), ..IndexQuery::default() };
+            let page = required(&self.service.indexes)?.read(self.topic.1, IndexKind::Compacted, query).await;
+            let Some(page) = page.ok().filter(|page| page.is_complete) else { return Ok(false) };
+            let chosen: Chosen = page.entries.iter().map(|entry| ((entry.partition, entry.offset), None)).collect();
+            self.backlog.offsets.values_mut().for_each(|rest| rest.end = rest.start);
+            for (partition, offset) in chosen.keys() {
+                // The index can be ahead of the reader, even by a partition.
+                let rest = self.backlog.offsets.entry(*partition).or_insert(*offset..*offset);
+                *rest = if rest.is_empty() { *offset } else { rest.start }..offset.next();
+            }
+            self.backlog.choice = Choice::Only(chosen.into());
+            self.total = self.backlog.remaining();
+            self.is_sparse = true;
+            Ok(true)
         })
     }
 
@@ -245,12 +280,16 @@ impl SequentialReader {
                 let job =
                     move |cancel: &_| (portion.fill(&mut backlog, &mut decoder, cancel), portion, backlog, decoder);
                 let outcome;
-                (outcome, portion, self.backlog, decoder) = self.service.compute(job).await?;
+                (outcome, portion, self.backlog, decoder) = self.service.compute_in(self.lane, job).await?;
                 outcome.map_err(ControlError::unavailable)?;
                 if !decoder.is_pending() {
                     break;
                 }
                 decoder.load().await;
+            }
+            // Followers are too many to keep a fetch each.
+            if self.lane == ReadLane::Followers {
+                self.backlog.batches.clear();
             }
             Ok(portion)
         })
@@ -269,11 +308,26 @@ impl SequentialReader {
             sleep(debt.min(QUOTA_WAIT)).await;
             return Ok(());
         }
+        if self.is_sparse {
+            self.backlog.skip_to_chosen(first);
+        }
+        let is_follower = self.lane == ReadLane::Followers;
+        let partitions = match (self.is_sparse, is_follower) {
+            (true, _) => 1,
+            (false, true) => FOLLOWER_FETCH.0,
+            (false, false) => FETCH_PARTITIONS,
+        };
         let others = self.unread().filter(|it| *it != first && leaders.leader(*it) == leaders.leader(first));
-        let chosen = [first].into_iter().chain(others).take(FETCH_PARTITIONS);
+        let chosen = [first].into_iter().chain(others).take(partitions);
         let from: Vec<_> = chosen.filter_map(|it| Some((it, self.backlog.offsets.get(&it)?.start))).collect();
-        let turn = self.service.readers.turn().await;
-        let all = leaders.fetch(&from).await?;
+        let bytes = match (self.is_sparse, is_follower) {
+            (true, _) => 1,
+            (false, true) => FOLLOWER_FETCH.1 / from.len().max(1),
+            (false, false) => partition_bytes(from.len()),
+        };
+        // A follower has a turn of its own kind.
+        let turn = if is_follower { None } else { Some(self.service.readers.turn().await) };
+        let all = leaders.fetch_at_most(&from, bytes).await?;
         drop(turn);
         let mut reason =
             "the leader returns no records: it is new, or the plugins of the view need more time".to_owned();

@@ -40,6 +40,15 @@ impl Backlog {
     pub fn remaining(&self) -> u64 {
         self.offsets.values().map(|rest| rest.end.since(rest.start).unsigned_abs()).sum()
     }
+
+    /// Passes the offsets of a partition that come before its next chosen record.
+    pub fn skip_to_chosen(&mut self, partition: PartitionId) {
+        if let (Choice::Only(chosen), Some(rest)) = (&self.choice, self.offsets.get_mut(&partition))
+            && let Some(((_, next), _)) = chosen.range((partition, rest.start)..(partition, rest.end)).next()
+        {
+            rest.start = *next;
+        }
+    }
 }
 
 /// Fails with the reason if a query cannot read a key or a value with this schema.
