@@ -25,7 +25,7 @@ const GROUPS: [&str; 7] = ["base", "security", "log", "cluster", "processing", "
 const CORE: [&str; 4] = ["base", "security", "log", "cluster"];
 
 /// The dependencies that only these crates may have, outside of their tests.
-const HOMES: [(&str, &str); 13] = [
+const HOMES: [(&str, &str); 12] = [
     ("axum", "http"),
     ("boon", "schema"),
     ("kafka-protocol", "protocol"),
@@ -35,7 +35,6 @@ const HOMES: [(&str, &str); 13] = [
     ("parquet", "iceberg-format"),
     ("prost-reflect", "schema"),
     ("protox", "schema"),
-    ("redb", "follow"),
     ("sqlparser", "sql"),
     ("toml", "files"),
     ("wasmtime", "plugin-host"),

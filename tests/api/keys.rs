@@ -234,10 +234,10 @@ fn a_further_index_displaces_the_least_recently_used_one_and_its_file() {
     for topic in ["a", "rows", "a", "b"] {
         assert_eq!(found(&site, topic, ""), format!("{topic}={large}"));
     }
-    await_files(["0.redb", "2.redb"]);
+    await_files(["0.state", "2.state"]);
     put(&site, 0, "new", Some("1"));
     assert_eq!(found(&site, "rows", ""), format!("new=1 rows={large}"));
-    await_files(["2.redb", "3.redb"]);
+    await_files(["2.state", "3.state"]);
 }
 
 /// Returns a batch with a value of 100 bytes for each of some keys.

@@ -1,26 +1,28 @@
-//! The file of a state or a table that is too large for memory: a B-tree of redb.
+//! The file of a state or a table that is too large for memory.
 //!
-//! The changelog is the only durable copy of a state. So the file has one transaction that is never committed, which lets redb change pages in
-//! place. It is never synced, and it is removed when its task ends or the node starts.
+//! The changelog is the only durable copy of a state. So the file has no transactions, and a node of its trees is changed in
+//! place. It is never synced, and it is removed when its task ends or the node starts. The libraries for such trees are made to
+//! survive a crash, and spend most of their time on that.
 //!
 //! After a failed read, the owner builds a new file.
 
+mod cache;
+mod node;
 mod sealed;
+mod tree;
 
 use crate::FollowError;
+use cache::NodeCache;
 use millrace_model::{Offload, Random};
 use millrace_plugins::{KeyedStore, StoredValue, TableFiles, Values, allocator};
 use millrace_problems::Problems;
 use millrace_storage::io::Disk;
-use redb::{AccessGuard, ReadableTable, Table, TableDefinition, WriteTransaction};
 use sealed::SealedFile;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-
-/// The expiry and the bytes of a value.
-type Stored = (Option<i64>, &'static [u8]);
+use tree::Tree;
 
 /// The directory of the files.
 #[derive(Debug)]
@@ -58,103 +60,107 @@ impl StateFiles {
         state.spill(self.memory, || self.create_for_table(self.memory)).map_err(FollowError::State)
     }
 
-    fn create(&self, cache: u64) -> Result<StateFile, redb::Error> {
+    fn create(&self, cache: u64) -> io::Result<StateFile> {
         self.disk.create_dir_all(&self.dir).map_err(|error| sealed::explain(&self.problems, error))?;
-        let path = self.dir.join(format!("{}.redb", self.next.fetch_add(1, Ordering::Relaxed)));
+        let path = self.dir.join(format!("{}.state", self.next.fetch_add(1, Ordering::Relaxed)));
         let file = SealedFile::create(Arc::clone(&self.disk), path, &*self.random, self.problems.clone())?;
-        let cache = usize::try_from(cache).unwrap_or(usize::MAX);
-        let database = redb::Builder::new().set_cache_size(cache).create_with_backend(file)?;
-        let tree = Tree::try_new((database.begin_write()?, database), |(transaction, _)| {
-            let values = transaction.open_table(TableDefinition::new("values"))?;
-            transaction.open_table(TableDefinition::new("expiry")).map(|expiry| Tables { values, expiry })
-        })?;
-        Ok(StateFile { tree: Some(tree), offload: Arc::clone(&self.offload) })
+        let mut cache = NodeCache::new(file, usize::try_from(cache).unwrap_or(usize::MAX));
+        let values = Tree::new(&mut cache)?;
+        let expiry = Tree::new(&mut cache)?;
+        Ok(StateFile { cache: Some(cache), values, expiry, buffer: Vec::new(), offload: Arc::clone(&self.offload) })
     }
 }
 
 impl TableFiles for StateFiles {
     fn create_for_table(&self, cache: u64) -> io::Result<Box<dyn Values>> {
-        Ok(Box::new(self.create(cache).map_err(io::Error::other)?))
+        Ok(Box::new(self.create(cache)?))
     }
 }
 
-struct Tables<'a> {
-    values: Table<'a, &'static [u8], Stored>,
-    expiry: Table<'a, (i64, &'static [u8]), ()>,
-}
-
-self_cell::self_cell! {
-    struct Tree {
-        owner: (WriteTransaction, redb::Database),
-        #[covariant]
-        dependent: Tables,
-    }
-}
+/// The last byte of a stored value before which its expiry stands. Without an expiry, that byte is 0.
+const EXPIRES: u8 = 1;
 
 struct StateFile {
     /// `None` only during the drop.
-    tree: Option<Tree>,
+    cache: Option<NodeCache>,
+    values: Tree,
+    /// Its keys are an expiry and a key of `values`.
+    expiry: Tree,
+    buffer: Vec<u8>,
     offload: Arc<dyn Offload>,
 }
 
-impl StateFile {
-    fn read<T>(&self, read: impl FnOnce(&Tables<'_>) -> redb::Result<T>) -> io::Result<T> {
-        read(self.tree.as_ref().ok_or(io::ErrorKind::NotFound)?.borrow_dependent()).map_err(io::Error::other)
-    }
+/// Returns bytes that have the order of times.
+const fn time_bytes(time: i64) -> [u8; 8] {
+    (time ^ i64::MIN).to_be_bytes()
 }
 
-fn decode(stored: AccessGuard<'_, Stored>) -> StoredValue {
-    let (expires, bytes) = stored.value();
-    StoredValue { bytes: bytes.into(), expires }
+const fn time_of(bytes: [u8; 8]) -> i64 {
+    i64::from_be_bytes(bytes) ^ i64::MIN
+}
+
+fn encode(value: &StoredValue, out: &mut Vec<u8>) {
+    out.clear();
+    out.extend_from_slice(&value.bytes);
+    out.extend(value.expires.into_iter().flat_map(time_bytes));
+    out.push(if value.expires.is_some() { EXPIRES } else { 0 });
+}
+
+fn decode(stored: &[u8]) -> StoredValue {
+    let (last, rest) = stored.split_last().unwrap_or((&0, &[]));
+    match rest.split_last_chunk().filter(|_| *last == EXPIRES) {
+        Some((bytes, time)) => StoredValue { bytes: bytes.into(), expires: Some(time_of(*time)) },
+        None => StoredValue { bytes: rest.into(), expires: None },
+    }
 }
 
 impl Values for StateFile {
-    fn get(&self, key: &[u8]) -> io::Result<Option<StoredValue>> {
-        self.read(|tables| Ok(tables.values.get(key)?.map(decode)))
+    fn get(&mut self, key: &[u8]) -> io::Result<Option<StoredValue>> {
+        let cache = self.cache.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        let value = self.values.get(cache, key)?.map(decode);
+        cache.trim().map(|()| value)
     }
 
     fn replace(&mut self, key: &Arc<[u8]>, value: Option<StoredValue>) -> io::Result<Option<StoredValue>> {
-        let key = &**key;
-        let tree = self.tree.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        let replaced: redb::Result<_> = tree.with_dependent_mut(|_, Tables { values, expiry }| {
-            let before = match &value {
-                Some(value) => values.insert(key, (value.expires, &*value.bytes))?.map(decode),
-                None => values.remove(key)?.map(decode),
-            };
-            if let Some(expires) = before.as_ref().and_then(|before| before.expires) {
-                expiry.remove((expires, key))?;
+        let cache = self.cache.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        value.iter().for_each(|value| encode(value, &mut self.buffer));
+        let stored = value.as_ref().map(|_| self.buffer.as_slice());
+        let mut before = None;
+        self.values.set(cache, (key, stored), &mut |former| before = Some(decode(former)))?;
+
+        let expired = before.as_ref().and_then(|before| before.expires);
+        let expires = value.and_then(|value| value.expires);
+        for (time, mark) in [(expired, None), (expires, Some([].as_slice()))] {
+            if let Some(time) = time.filter(|_| expired != expires) {
+                self.expiry.set(cache, (&[&time_bytes(time), &**key].concat(), mark), &mut |_| {})?;
             }
-            if let Some(expires) = value.and_then(|value| value.expires) {
-                expiry.insert((expires, key), ())?;
-            }
-            Ok(before)
-        });
-        replaced.map_err(io::Error::other)
+        }
+        cache.trim().map(|()| before)
     }
 
-    fn scan(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], &StoredValue) -> bool) -> io::Result<()> {
-        self.read(|tables| {
-            for entry in tables.values.range(start..)? {
-                let (key, value) = entry?;
-                if !visit(key.value(), &decode(value)) {
-                    break;
-                }
-            }
-            Ok(())
-        })
+    fn scan(&mut self, start: &[u8], visit: &mut dyn FnMut(&[u8], &StoredValue) -> bool) -> io::Result<()> {
+        let cache = self.cache.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        self.values.scan(cache, start, &mut |key, stored| visit(key, &decode(stored)))?;
+        cache.trim()
     }
 
-    fn first_to_expire(&self) -> io::Result<Option<(i64, Arc<[u8]>)>> {
-        self.read(|tables| Ok(tables.expiry.first()?.map(|(entry, _)| (entry.value().0, entry.value().1.into()))))
+    fn first_to_expire(&mut self) -> io::Result<Option<(i64, Arc<[u8]>)>> {
+        let cache = self.cache.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        let mut first = None;
+        self.expiry.scan(cache, b"", &mut |entry, _| {
+            first = entry.split_first_chunk().map(|(time, key)| (time_of(*time), key.into()));
+            false
+        })?;
+        cache.trim().map(|()| first)
     }
 }
 
-/// Closing and removing a large file takes a while. Its cache has many small blocks, which the allocator would keep.
+/// Removing a large file takes a while. Its cache has many small blocks, which the allocator would keep.
 impl Drop for StateFile {
     fn drop(&mut self) {
-        let tree = self.tree.take();
+        let cache = self.cache.take();
         self.offload.run(Box::new(move || {
-            drop(tree);
+            drop(cache);
             allocator::give_back_memory();
         }));
     }
@@ -166,6 +172,7 @@ mod tests {
     use millrace_model::SystemRandom;
     use millrace_problems::Repaired;
     use millrace_storage::io::sim::SimDisk;
+    use std::collections::BTreeMap;
     use std::path::Path;
 
     #[derive(Debug)]
@@ -177,16 +184,20 @@ mod tests {
         }
     }
 
-    const PATH: &str = "/state/0.redb";
+    const PATH: &str = "/state/0.state";
 
     fn text(number: u32) -> Vec<u8> {
         format!("owner-{number:05}").repeat(20).into_bytes()
     }
 
-    fn filled(disk: &SimDisk, problems: &Problems) -> StateFile {
+    fn empty(disk: &SimDisk, problems: &Problems) -> StateFile {
         let (disk, random) = (Arc::new(disk.clone()), Arc::new(SystemRandom));
         let files = StateFiles::open(disk, Arc::new(InPlace), random, problems.clone(), "/state".into(), 0);
-        let mut file = files.create(64 << 10).unwrap();
+        files.create(64 << 10).unwrap()
+    }
+
+    fn filled(disk: &SimDisk, problems: &Problems) -> StateFile {
+        let mut file = empty(disk, problems);
         for number in 0..5_000_u32 {
             let value = StoredValue { bytes: text(number).into(), expires: None };
             file.replace(&Arc::from(&number.to_be_bytes()[..]), Some(value)).unwrap();
@@ -195,24 +206,82 @@ mod tests {
     }
 
     #[test]
+    fn it_behaves_like_a_map_while_it_grows_and_becomes_empty() {
+        let mut file = empty(&SimDisk::new(1), &Problems::default());
+        let mut map = BTreeMap::<Arc<[u8]>, StoredValue>::new();
+        let mut seed = 1_u64;
+        let mut below = |limit: u64| {
+            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (seed >> 33) % limit
+        };
+        for step in 0..24_000 {
+            // Long keys with a common beginning make the tree high, and some entries are larger than a page.
+            let number = below(1500);
+            let padding = [0, 0, 0, 1, 300, 900, 900, 5000][number as usize % 8];
+            let mut key = Arc::<[u8]>::from([vec![0; padding], number.to_string().into_bytes()].concat());
+            let is_shrinking = step % 8000 >= 4000;
+            if is_shrinking && let Some((stored, _)) = map.range(key.clone()..).chain(&map).next() {
+                key = stored.clone();
+            }
+            match below(6) {
+                0 => assert_eq!(file.get(&key).unwrap().as_ref(), map.get(&key)),
+                1 => {
+                    let mut expected = map.range(key.clone()..).take(20).map(|(key, value)| (&**key, value)).peekable();
+                    let mut visit = |key: &[u8], value: &StoredValue| {
+                        assert_eq!(Some((key, value)), expected.next());
+                        expected.peek().is_some()
+                    };
+                    file.scan(&key, &mut visit).unwrap();
+                    assert_eq!(expected.next(), None);
+                }
+                choice if (choice == 2) == is_shrinking => {
+                    let length = [0, 20, 127, 128, 9000][below(5) as usize];
+                    let expires = (below(3) == 0).then(|| below(40) as i64 - 20);
+                    let value = StoredValue { bytes: vec![step as u8; length].into(), expires };
+                    assert_eq!(file.replace(&key, Some(value.clone())).unwrap(), map.insert(key, value));
+                }
+                _ => assert_eq!(file.replace(&key, None).unwrap(), map.remove(&key)),
+            }
+            if step % 100 == 0 {
+                let first = map.iter().filter_map(|(key, value)| Some((value.expires?, key.clone()))).min();
+                assert_eq!(file.first_to_expire().unwrap(), first);
+            }
+            assert!(step % 8000 != 7999 || map.len() < 5, "{} keys are left", map.len());
+        }
+    }
+
+    #[test]
+    fn a_queue_uses_the_room_of_its_old_entries_again() {
+        let disk = SimDisk::new(1);
+        let mut file = filled(&disk, &Problems::default());
+        let key = |number: u32| Arc::from(&number.to_be_bytes()[..]);
+        for number in 5_000..25_000 {
+            let oldest = file.replace(&key(number - 5_000), None).unwrap();
+            file.replace(&key(number), oldest).unwrap();
+        }
+        let size = disk.content(Path::new(PATH)).unwrap().len();
+        assert!(size < 5_000 * text(0).len() * 5 / 4, "{size} bytes");
+    }
+
+    #[test]
     fn the_file_shows_no_value() {
         let disk = SimDisk::new(1);
-        let file = filled(&disk, &Problems::default());
+        let mut file = filled(&disk, &Problems::default());
         let bytes = disk.content(Path::new(PATH)).unwrap();
-        assert!(bytes.len() > 1 << 20 && !bytes.windows(6).any(|it| it == b"owner-"));
+        assert!(bytes.len() > 900 << 10 && !bytes.windows(6).any(|it| it == b"owner-"));
         assert_eq!(*file.get(&100_u32.to_be_bytes()).unwrap().unwrap().bytes, text(100));
     }
 
     #[test]
     fn a_changed_bit_is_an_error_and_not_another_value() {
         let (disk, problems) = (SimDisk::new(1), Problems::default());
-        let file = filled(&disk, &problems);
+        let mut file = filled(&disk, &problems);
         let mut bytes = disk.content(Path::new(PATH)).unwrap();
         bytes.iter_mut().skip(2000).step_by(4096).for_each(|byte| *byte ^= 1);
         disk.replace_behind(Path::new(PATH), Some(bytes));
 
         let error = file.get(&100_u32.to_be_bytes()).err().unwrap();
-        assert!(error.to_string().contains("0.redb is damaged"), "{error}");
+        assert!(error.to_string().contains("0.state is damaged"), "{error}");
         assert_eq!(problems.repairs(Repaired::DerivedFile), 1);
     }
 }

@@ -76,7 +76,7 @@ impl KeyedStore {
     pub fn spill(&self, most: u64, create: impl FnOnce() -> io::Result<Box<dyn Values>>) -> Result<(), Fault> {
         let mut entries = self.lock();
         if entries.file.is_none() && entries.bytes > most {
-            let memory = std::mem::take(&mut entries.memory);
+            let mut memory = std::mem::take(&mut entries.memory);
             entries.file = entries.access(|_| {
                 let mut file = create()?;
                 let mut copied = Ok(None);

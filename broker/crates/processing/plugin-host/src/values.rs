@@ -17,13 +17,13 @@ pub struct StoredValue {
 /// An ordered map that also orders its keys by their expiry. The methods may block. After an error the content is undefined.
 pub trait Values: Send {
     /// Returns the value of a key.
-    fn get(&self, key: &[u8]) -> io::Result<Option<StoredValue>>;
+    fn get(&mut self, key: &[u8]) -> io::Result<Option<StoredValue>>;
     /// Sets or removes the value of a key. Returns the former one.
     fn replace(&mut self, key: &Arc<[u8]>, value: Option<StoredValue>) -> io::Result<Option<StoredValue>>;
     /// Calls `visit` with the entries from `start` on, until it returns false.
-    fn scan(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], &StoredValue) -> bool) -> io::Result<()>;
+    fn scan(&mut self, start: &[u8], visit: &mut dyn FnMut(&[u8], &StoredValue) -> bool) -> io::Result<()>;
     /// Returns a key that expires first, with that time.
-    fn first_to_expire(&self) -> io::Result<Option<(i64, Arc<[u8]>)>>;
+    fn first_to_expire(&mut self) -> io::Result<Option<(i64, Arc<[u8]>)>>;
 }
 
 #[derive(Default)]
@@ -34,7 +34,7 @@ pub(crate) struct InMemory {
 }
 
 impl Values for InMemory {
-    fn get(&self, key: &[u8]) -> io::Result<Option<StoredValue>> {
+    fn get(&mut self, key: &[u8]) -> io::Result<Option<StoredValue>> {
         Ok(self.values.get(key).cloned())
     }
 
@@ -61,12 +61,12 @@ impl Values for InMemory {
         Ok(before)
     }
 
-    fn scan(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], &StoredValue) -> bool) -> io::Result<()> {
+    fn scan(&mut self, start: &[u8], visit: &mut dyn FnMut(&[u8], &StoredValue) -> bool) -> io::Result<()> {
         self.values.iter_from(start).all(|(key, value)| visit(key, value));
         Ok(())
     }
 
-    fn first_to_expire(&self) -> io::Result<Option<(i64, Arc<[u8]>)>> {
+    fn first_to_expire(&mut self) -> io::Result<Option<(i64, Arc<[u8]>)>> {
         Ok(self.expiry.first().and_then(|&(time, position)| Some((time, Arc::clone(&self.values.at(position)?.0)))))
     }
 }

@@ -35,6 +35,8 @@ pub struct IndexQuery {
     pub partition: Option<PartitionId>,
     /// Only this key. If that is JSON and has no entry, the same JSON with other white space.
     pub key: Option<Vec<u8>>,
+    /// Unless it is empty, only these keys of a topic, in this order and in exactly this spelling.
+    pub keys: Vec<Vec<u8>>,
     /// Only keys that begin with this.
     pub prefix: Option<Vec<u8>>,
     /// Only this key and greater ones.
@@ -274,6 +276,9 @@ pub(super) fn select(
         Selection { store, partitions: &partitions, query, entries: Vec::new(), bytes: 0, is_complete: true };
     if is_state {
         partitions.iter().try_for_each(|it| page.add_range(query, Some(it.partition)))?;
+    } else if !query.keys.is_empty() {
+        let mut queries = query.keys.iter().map(|key| IndexQuery { key: Some(key.clone()), ..IndexQuery::default() });
+        queries.try_for_each(|query| page.add_range(&query, None))?;
     } else {
         page.add_range(query, None)?;
         // A later page belongs to other spellings, because one key has one entry.
