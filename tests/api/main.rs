@@ -40,5 +40,6 @@ mod sandbox_faults;
 mod scale;
 mod sql;
 mod sql_names;
+mod sql_reach;
 mod sql_trials;
 mod topics;

@@ -137,6 +137,7 @@ pub struct Client {
     url: HttpUrl,
     token: Option<Hidden>,
     credentials: Option<Credentials>,
+    survives_interrupts: bool,
 }
 
 impl Client {
@@ -150,7 +151,14 @@ impl Client {
         let tls = target.http_tls()?;
         let (url, credentials) = (target.http()?.clone(), target.http_credentials()?);
         let http = dial::client(url.address.to_string(), tls).map_err(no_threads)?;
-        Ok(Self { http, target, url, token: token.map(|token| Hidden(token.into())), credentials })
+        Ok(Self {
+            http,
+            target,
+            url,
+            token: token.map(|token| Hidden(token.into())),
+            credentials,
+            survives_interrupts: false,
+        })
     }
 
     /// Returns the port and the credentials for Kafka's requests.

@@ -93,6 +93,13 @@ impl Profiles {
         dir.map(Self).ok_or_else(|| CliError::new("there is no home directory").next("set MILLRACE_CONFIG_DIR"))
     }
 
+    /// Returns the file with the statements that the user has entered in `millrace sql`, and creates its directory.
+    pub fn sql_history() -> Result<PathBuf, CliError> {
+        let Self(dir) = Self::of(&variable)?;
+        crate::private::create_dir_all(&dir).map_err(|error| CliError::of_path(&dir, error))?;
+        Ok(dir.join("sql-history"))
+    }
+
     /// Returns the file of a profile that exists.
     pub fn existing(&self, name: &str) -> Result<PathBuf, CliError> {
         let file = self.file(name)?;

@@ -19,6 +19,11 @@ const SILENCE: Duration = Duration::from_secs(60);
 type EventHandler<'a> = &'a mut dyn FnMut(&[u8]) -> Result<ControlFlow<()>, CliError>;
 
 impl Client {
+    /// Lets Ctrl-C end only the events that it is reading, and not the process.
+    pub const fn survive_interrupts(&mut self) {
+        self.survives_interrupts = true;
+    }
+
     /// Sends a POST request, and calls `handle` with each event as `{"event": NAME, "data": DATA}`, until that breaks.
     ///
     /// # Errors
@@ -39,7 +44,7 @@ impl Client {
             let mut connection = Connection::open(stream.await.map_err(HttpError::Connect)?).await?;
             Ok(connection.send(request.map(|body| full(body.into()))).await?)
         };
-        in_runtime(async {
+        let read = async {
             let failed = |error| self.unreachable(&error, TIMEOUT);
             let response = timeout(TIMEOUT, send).await.unwrap_or(Err(HttpError::TimedOut)).map_err(failed)?;
             if !response.status().is_success() {
@@ -60,6 +65,16 @@ impl Client {
             Err(lost
                 .of_class("unavailable")
                 .next("run the command again; a broker also ends a response that is not read for 75 s"))
+        };
+        in_runtime(async {
+            tokio::select! {
+                biased;
+                // Asking for the signal replaces its default action, so the future is made only if it is awaited.
+                Ok(()) = async { tokio::signal::ctrl_c().await }, if self.survives_interrupts => {
+                    Err(CliError::new("the query was stopped"))
+                }
+                outcome = read => outcome,
+            }
         })
     }
 }

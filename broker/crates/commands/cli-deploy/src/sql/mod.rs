@@ -1,9 +1,13 @@
 //! `millrace sql`: sends a query to a broker, and prints its rows.
 
 mod bound;
+mod completion;
 mod csv;
 mod printer;
+mod shell;
 mod source;
+mod statement;
+mod tables;
 
 use crate::apply::upload;
 use bound::TimeBound;
@@ -18,6 +22,8 @@ use millrace_config::units::{duration, show_bytes};
 use millrace_model::IntoOrdered as _;
 use printer::{Format, RowPrinter};
 use source::QuerySource;
+use statement::Statement;
+use std::io::IsTerminal as _;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -25,7 +31,7 @@ use std::time::Duration;
 /// `millrace sql`
 #[derive(Clone, Debug, Args)]
 pub struct SqlOptions {
-    /// The query [default: that of --file, or else stdin]
+    /// A query, EXPLAIN with one, SHOW TABLES or DESCRIBE [default: that of --file, or else stdin; a terminal gets a shell]
     query: Option<String>,
     /// A file with the query, or a topic file (*.toml) with its columns, functions, zone and grace period
     #[arg(long, short, value_name = "FILE")]
@@ -108,10 +114,33 @@ impl SqlOptions {
 /// `millrace sql`
 pub fn run(options: &SqlOptions, output: &mut Output) -> Result<(), CliError> {
     output.divert_text();
+    if options.query.is_none() && options.file.is_none() && std::io::stdin().is_terminal() {
+        return shell::run(options, output);
+    }
     let source = QuerySource::read(options.query.as_deref(), options.file.as_deref(), output)?;
-    let request = options.request(&source)?;
-    let client = Client::new(&options.connection)?;
-    source.bundle.iter().try_for_each(|bundle| upload(bundle, &client))?;
+    execute(options, source, &Client::new(&options.connection)?, output)
+}
+
+fn execute(
+    options: &SqlOptions,
+    mut source: QuerySource,
+    client: &Client,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    match Statement::of(&source.text) {
+        Statement::ShowTables => tables::show(client, output),
+        Statement::Describe(name) => tables::describe(client, &name, output),
+        Statement::Explain(text) => {
+            source.text = text;
+            query(&SqlOptions { explain: true, ..options.clone() }, &source, client, output)
+        }
+        Statement::Query => query(options, &source, client, output),
+    }
+}
+
+fn query(options: &SqlOptions, source: &QuerySource, client: &Client, output: &mut Output) -> Result<(), CliError> {
+    let request = options.request(source)?;
+    source.bundle.iter().try_for_each(|bundle| upload(bundle, client))?;
     let format = match (output.is_json(), options.csv) {
         (true, _) => Format::Json,
         (false, true) => Format::Csv,

@@ -9,7 +9,7 @@ use millrace_config::Problem;
 use millrace_files::TopicFile;
 use millrace_files::directory::is_toml;
 use millrace_files::query::SqlText;
-use std::io::{IsTerminal as _, Read};
+use std::io::Read;
 use std::path::Path;
 
 /// Maximum number of bytes that are read. The broker has a lower limit for a query.
@@ -42,15 +42,15 @@ impl QuerySource {
                 let file = std::fs::File::open(path).map_err(|error| CliError::of_path(path, error))?;
                 Ok(Self { text: read_text(file, path)?, file: Some(path.display().to_string()), ..Self::default() })
             }
-            (None, None) if std::io::stdin().is_terminal() => {
-                Err(CliError::new("there is no query")
-                    .next("give one, as in millrace sql 'SELECT * FROM orders LIMIT 10'"))
-            }
             (None | Some("-"), _) => {
                 Ok(Self { text: read_text(std::io::stdin(), Path::new("stdin"))?, ..Self::default() })
             }
-            (Some(text), None) => Ok(Self { text: text.to_owned(), ..Self::default() }),
+            (Some(text), None) => Ok(Self::of_text(text)),
         }
+    }
+
+    pub fn of_text(text: &str) -> Self {
+        Self { text: text.to_owned(), ..Self::default() }
     }
 
     fn of_topic_file(query: Option<&str>, path: &Path, output: &mut Output) -> Result<Self, CliError> {
