@@ -20,6 +20,7 @@ from . import (
     replication,
     sql,
     starts,
+    states,
     streams,
     sustained,
     synced,
@@ -28,7 +29,7 @@ from . import (
 ON_WARM_BROKERS = ["produce", "consume", "fanout", "latency", "latency-load", "partitions", "connections"]
 ANY_BROKER = ["startup", "restart", *ON_WARM_BROKERS]
 MILLRACE_ONLY = ["headers", "view", "replication", "large-start", "first-start", "growth"]
-MILLRACE_ONLY += ["idle", "idle-connectors", "large-stop", "segments", "sql"]
+MILLRACE_ONLY += ["idle", "idle-connectors", "large-stop", "segments", "sql", "states", *states.NAMES]
 ON_DISK = [*sustained.VARIANTS, "synced"]
 PIPELINES = list(pipelines.PIPELINES)
 NEXMARK = ["nexmark", *nexmark.QUERIES]
@@ -62,6 +63,8 @@ def run_all(run: Run, singles: list[Broker], clusters: list[Broker]) -> None:
         nexmark.measure(run, singles)
     if run.wanted("sql"):
         run.each(millraces, "sql", partial(sql.measure, run))
+    if run.wanted("states", *states.NAMES):
+        states.measure_all(run, millraces)
     if run.wanted(*ICEBERG):
         iceberg.measure(run, singles)
     if run.wanted("replication"):
