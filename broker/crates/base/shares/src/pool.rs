@@ -21,6 +21,8 @@ struct Shared {
     name: &'static str,
     size: u64,
     reserve: u64,
+    /// The part of the size that a user without a quota leaves to its neighbours.
+    spare: u64,
     /// The tenants that hold or await something. One that was served moves to the end.
     claims: Mutex<Vec<Claim>>,
 }
@@ -48,8 +50,17 @@ struct Waiting {
 impl Pool {
     /// Creates a pool with a reserve of a third of its size, and of at least two. `name` is its label in the metrics.
     pub fn new(name: &'static str, size: usize) -> Self {
+        Self::with_spare(name, size as u64, 0)
+    }
+
+    /// Creates a pool with a turn for each processor. A reserve adds no processor, so a user leaves one if it has neighbours.
+    pub fn of_processors(name: &'static str, processors: usize) -> Self {
+        Self::with_spare(name, processors as u64, 1)
+    }
+
+    fn with_spare(name: &'static str, size: u64, spare: u64) -> Self {
         let reserve = size.div_ceil(3).max(2);
-        Self(Arc::new(Shared { name, size: size as u64, reserve: reserve as u64, claims: Mutex::default() }))
+        Self(Arc::new(Shared { name, size, reserve, spare, claims: Mutex::default() }))
     }
 
     /// Takes an amount for the current tenant, unless it would have to wait.
@@ -124,7 +135,8 @@ impl Pool {
     /// However small its quota is, a tenant may have one thing at a time.
     fn is_within_share(&self, tenant: &Tenant, held: u64, amount: u64) -> bool {
         let size = self.0.size;
-        let most = if held == 0 { size } else { tenant.quota_of(size).unwrap_or(size) };
+        let usual = if tenant.has_neighbours() { size.saturating_sub(self.0.spare) } else { size };
+        let most = if held == 0 { size } else { tenant.quota_of(size).unwrap_or(usual) };
         held.saturating_add(amount) <= most
     }
 

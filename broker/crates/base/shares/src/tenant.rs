@@ -5,6 +5,7 @@ use millrace_model::lock;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// With more accounts than this, a node forgets those that are not in use.
@@ -21,8 +22,15 @@ pub struct Tenant(Option<Arc<Account>>);
 #[derive(Debug)]
 struct Account {
     name: Arc<str>,
-    percentages: Arc<Mutex<Percentages>>,
+    common: Arc<Common>,
     usage: Mutex<BTreeMap<&'static str, Usage>>,
+}
+
+/// What holds for all accounts of a node.
+#[derive(Debug, Default)]
+struct Common {
+    percentages: Mutex<Percentages>,
+    has_several_users: AtomicBool,
 }
 
 /// What a user has of one resource.
@@ -46,7 +54,7 @@ pub struct Percentages {
 /// The accounts of a node's users.
 #[derive(Debug, Default)]
 pub struct Tenants {
-    percentages: Arc<Mutex<Percentages>>,
+    common: Arc<Common>,
     accounts: Mutex<BTreeMap<Arc<str>, Arc<Account>>>,
 }
 
@@ -60,15 +68,16 @@ impl Tenants {
         if accounts.len() >= MAX_ACCOUNTS {
             accounts.retain(|_, account| Arc::strong_count(account) > 1);
         }
-        let percentages = Arc::clone(&self.percentages);
-        let account = Arc::new(Account { name: name.into(), percentages, usage: Mutex::default() });
+        self.common.has_several_users.fetch_or(!accounts.is_empty(), Ordering::Relaxed);
+        let common = Arc::clone(&self.common);
+        let account = Arc::new(Account { name: name.into(), common, usage: Mutex::default() });
         accounts.insert(Arc::clone(&account.name), Arc::clone(&account));
         Tenant(Some(account))
     }
 
     /// Replaces the percentages. Users keep what they hold.
     pub fn set_percentages(&self, percentages: Percentages) {
-        *lock(&self.percentages) = percentages;
+        *lock(&self.common.percentages) = percentages;
     }
 
     /// Returns the name of a user and of a resource, with its usage, for all resources that the user holds or has lacked.
@@ -121,10 +130,15 @@ impl Tenant {
         self.0.is_some()
     }
 
+    /// Returns true if this is a user, and the node has also worked for another one.
+    pub(crate) fn has_neighbours(&self) -> bool {
+        self.0.as_ref().is_some_and(|account| account.common.has_several_users.load(Ordering::Relaxed))
+    }
+
     /// Returns the part of an amount to which an operator has limited the user, if there is such a limit.
     pub fn quota_of(&self, whole: u64) -> Option<u64> {
         let account = self.0.as_ref()?;
-        let percentages = lock(&account.percentages);
+        let percentages = lock(&account.common.percentages);
         let percentage = percentages.of_users.get(&*account.name).copied().or(percentages.default)?;
         Some(whole.min((whole as f64 * percentage / 100.0) as u64))
     }

@@ -29,6 +29,18 @@ fn one_tenant_gets_the_whole_size_and_others_get_halves_of_the_reserve() {
 }
 
 #[test]
+fn a_user_leaves_a_processor_once_it_has_a_neighbour_unless_its_quota_is_the_whole() {
+    let (pool, tenants) = (Pool::of_processors("jobs", 4), Tenants::default());
+    let user = tenants.user("first");
+    assert_eq!(take_all(&pool, &user).len(), 4);
+    tenants.user("second");
+    assert_eq!([&user, &Tenant::NODE].map(|tenant| take_all(&pool, tenant).len()), [3, 4]);
+    assert_eq!(take_all(&Pool::of_processors("jobs", 1), &user).len(), 1);
+    tenants.set_percentages(Percentages { default: Some(100.0), ..Percentages::default() });
+    assert_eq!(take_all(&pool, &user).len(), 4);
+}
+
+#[test]
 fn a_tenant_with_a_long_line_delays_nobody_else() {
     let pool = Pool::new("turns", 2);
     let [greedy, modest] = users(&Tenants::default());

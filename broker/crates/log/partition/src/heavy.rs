@@ -19,7 +19,7 @@ impl HeavyWork {
     pub(super) fn new(name: &'static str, offload: Arc<dyn Offload>) -> Self {
         // The runtime has one worker for each processor.
         let processors = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
-        Self { turns: Pool::new(name, processors), offload }
+        Self { turns: Pool::of_processors(name, processors), offload }
     }
 
     /// Returns the threads, for short jobs that need no turn.
@@ -31,7 +31,7 @@ impl HeavyWork {
     pub async fn call<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let mut turn = self.turns.take(1);
         let free_turn = (&mut turn).now_or_never();
-        // A tenant that has to wait fills all processors. Its jobs give way to the others, which therefore must not do so.
+        // A tenant that has to wait keeps processors busy. Its jobs give way to the others, which therefore must not do so.
         let has_waited = free_turn.is_none();
         let permit = match free_turn {
             Some(permit) => permit,
