@@ -104,5 +104,6 @@ def process(broker: Millrace, topic: str, lines: Iterable[str]) -> None:
 
 
 def results_of_witness(broker: Millrace) -> Rows:
-    with subprocess.Popen(command(broker, "consume", "results", "--values"), stdout=subprocess.PIPE, text=True) as consumer:
+    consume = command(broker, "consume", "results", "--values")
+    with subprocess.Popen(consume, stdout=subprocess.PIPE, text=True) as consumer:
         return [json.loads(line) for line in consumer.stdout or [] if line.startswith(f'{{"k":{WITNESS},')]
