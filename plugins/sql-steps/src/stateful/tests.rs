@@ -281,7 +281,7 @@ fn a_retraction_takes_back_what_was_looked_up_whatever_it_finds_itself() {
     let mut run = Run::new(Stateful::Remember { keys: 1 }, None);
     run.send_at(0, 0, &[([1, 10], true), ([1, 11], true), ([2, 20], true)]);
     run.send_at(1, 0, &[([1, 77], false), ([1, 78], false), ([1, 79], false), ([1, 12], true)]);
-    assert_eq!(run.rows(1), [[2, 20], [1, 12]]);
+    assert_eq!(run.rows(1), [[1, 12], [2, 20]]);
     run.send_at(2, 0, &[([1, 0], false), ([2, 0], false)]);
     assert_eq!((run.rows(2).len(), entries()), (0, 0));
 }
