@@ -24,7 +24,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 /// Work that runs on a guest thread.
@@ -36,13 +36,16 @@ pub struct Lane {
     id: u64,
     is_control: bool,
     tenant: Tenant,
+    /// Shows the queue whether further jobs can come.
+    alive: Arc<()>,
 }
 
 impl Lane {
     /// Creates a lane for batches of the current tenant.
     pub fn new() -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
-        Self { id: NEXT.fetch_add(1, Ordering::Relaxed), is_control: false, tenant: Tenant::current() }
+        let id = NEXT.fetch_add(1, Ordering::Relaxed);
+        Self { id, is_control: false, tenant: Tenant::current(), alive: Arc::new(()) }
     }
 
     /// Creates a lane of the control plane. Its jobs never wait for batches.
@@ -103,7 +106,7 @@ struct Pool {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// The lanes that have waiting or running jobs, or have used more than their share of time.
+    /// The lanes that have waiting or running jobs, or that still exist and have used more than their share of time.
     lanes: Vec<LaneQueue>,
     /// The `used` time with which a new lane begins.
     now: u64,
@@ -122,6 +125,7 @@ struct Queue {
 struct LaneQueue {
     id: u64,
     tenant: Tenant,
+    alive: Weak<()>,
     waiting: VecDeque<Job>,
     /// The number of jobs that hold a slot.
     running: usize,
@@ -129,6 +133,12 @@ struct LaneQueue {
     demoted: usize,
     /// The time that its jobs have run, in nanoseconds, plus `Queue::now` at the creation of the lane.
     used: u64,
+}
+
+impl LaneQueue {
+    fn has_jobs(&self) -> bool {
+        self.running + self.demoted + self.waiting.len() > 0
+    }
 }
 
 impl fmt::Debug for LaneQueue {
@@ -181,7 +191,7 @@ impl GuestThreads for OsThreads {
     fn run(&self, lane: &Lane, job: Job) {
         let pool = if lane.is_control { &self.control } else { &self.batches };
         let mut queue = pool.lock();
-        queue.push(lane.id, &lane.tenant, job);
+        queue.push(lane, job);
         if queue.call_idle() {
             drop(queue);
             pool.wake.notify_one();
@@ -411,14 +421,14 @@ impl Worker {
 }
 
 impl Queue {
-    fn push(&mut self, id: u64, tenant: &Tenant, job: Job) {
+    fn push(&mut self, &Lane { id, ref tenant, ref alive, .. }: &Lane, job: Job) {
         let now = self.now;
         let Some(lane) = self.lane(id) else {
-            let tenant = tenant.clone();
-            return self.lanes.push(LaneQueue { id, tenant, waiting: [job].into(), running: 0, demoted: 0, used: now });
+            let (tenant, alive, waiting) = (tenant.clone(), Arc::downgrade(alive), [job].into());
+            return self.lanes.push(LaneQueue { id, tenant, alive, waiting, running: 0, demoted: 0, used: now });
         };
         // A lane gets no credit for the time in which it had no jobs.
-        if lane.waiting.is_empty() && lane.running + lane.demoted == 0 {
+        if !lane.has_jobs() {
             lane.used = lane.used.max(now);
         }
         lane.waiting.push_back(job);
@@ -471,8 +481,7 @@ impl Queue {
     /// Returns the number of lanes with jobs that share their time with this one, including itself.
     fn sharing_time(&self, id: u64) -> u64 {
         let Some(own) = self.lanes.iter().find(|lane| lane.id == id && lane.tenant.is_user()) else { return 1 };
-        let has_jobs = |lane: &&LaneQueue| lane.running + lane.demoted + lane.waiting.len() > 0;
-        self.lanes.iter().filter(has_jobs).filter(|lane| lane.tenant == own.tenant).count() as u64
+        self.lanes.iter().filter(|lane| lane.has_jobs() && lane.tenant == own.tenant).count() as u64
     }
 
     /// Notes that a running job of the lane continues without its slot.
@@ -503,9 +512,9 @@ impl Queue {
             lane.used = lane.used.saturating_add(charged);
         }
         let now = self.now;
-        let forgotten =
-            |lane: &LaneQueue| lane.running + lane.demoted == 0 && lane.waiting.is_empty() && lane.used <= now;
-        self.lanes.retain(|lane| !forgotten(lane));
+        // New lanes do not advance `now`, so it might never reach those that have had a single job.
+        let owes_time = |lane: &LaneQueue| lane.used > now && lane.alive.strong_count() > 0;
+        self.lanes.retain(|lane| lane.has_jobs() || owes_time(lane));
         for lane in &mut self.lanes {
             lane.used = lane.used.min(now.saturating_add(MEMORY_NS));
         }
@@ -519,6 +528,13 @@ mod tests {
 
     fn after(cpu: Duration, wall: Duration) -> ThreadTime {
         ThreadTime { cpu: cpu.as_nanos() as u64, wall: wall.as_nanos() as u64 }
+    }
+
+    /// Returns a lane that the queue never sees dropped.
+    fn lasting(id: u64, tenant: &Tenant) -> Lane {
+        let lane = Lane { id, tenant: tenant.clone(), ..Lane::new() };
+        let _ = Arc::into_raw(Arc::clone(&lane.alive));
+        lane
     }
 
     /// Returns the priority of a job's thread after it has computed for [`LONG`] within `wall`.
@@ -587,17 +603,28 @@ mod tests {
     fn the_lane_that_used_least_goes_first() {
         let mut queue = Queue::default();
         let job = || Box::new(|| {}) as Job;
-        queue.push(1, &Tenant::NODE, job());
+        queue.push(&lasting(1, &Tenant::NODE), job());
         assert_eq!(queue.take(4).unwrap().0, 1);
-        queue.push(1, &Tenant::NODE, job());
+        queue.push(&lasting(1, &Tenant::NODE), job());
         queue.done(1, 20_000_000, false);
-        queue.push(2, &Tenant::NODE, job());
-        queue.push(2, &Tenant::NODE, job());
+        queue.push(&lasting(2, &Tenant::NODE), job());
+        queue.push(&lasting(2, &Tenant::NODE), job());
         assert_eq!(queue.take(4).unwrap().0, 2);
         queue.done(2, 1_000_000, false);
         assert_eq!(queue.take(4).unwrap().0, 2);
         assert_eq!(queue.take(4).unwrap().0, 1);
         assert!(queue.take(4).is_none());
+    }
+
+    #[test]
+    fn a_lane_that_is_dropped_leaves_the_queue_with_its_last_job() {
+        let mut queue = Queue::default();
+        for _ in 0..100 {
+            queue.push(&Lane::new(), Box::new(|| {}));
+            let (id, _) = queue.take(4).unwrap();
+            queue.done(id, 1_000_000, false);
+        }
+        assert_eq!(queue.lanes.len(), 0);
     }
 
     #[test]
@@ -668,14 +695,14 @@ mod tests {
     fn a_lane_gets_no_more_slots_while_many_long_jobs_run() {
         let mut queue = Queue::default();
         for _ in 0..9 {
-            queue.push(1, &Tenant::NODE, Box::new(|| {}));
+            queue.push(&lasting(1, &Tenant::NODE), Box::new(|| {}));
         }
         for _ in 0..4 {
             assert_eq!(queue.take(4).unwrap().0, 1);
             queue.demote(1);
         }
         assert!(queue.take(4).is_none());
-        queue.push(2, &Tenant::NODE, Box::new(|| {}));
+        queue.push(&lasting(2, &Tenant::NODE), Box::new(|| {}));
         assert_eq!(queue.take(4).unwrap().0, 2);
         queue.done(1, 1, true);
         assert_eq!(queue.take(4).unwrap().0, 1);
@@ -687,13 +714,13 @@ mod tests {
         let [bob, hr] = ["bob", "hr"].map(|name| tenants.user(name));
         let mut queue = Queue::default();
         for id in (1..=10).cycle().take(1000) {
-            queue.push(id, &bob, Box::new(|| {}));
+            queue.push(&lasting(id, &bob), Box::new(|| {}));
         }
         let running: Vec<_> = std::iter::from_fn(|| queue.take(4)).map(|(id, _)| id).collect();
         assert_eq!(running.len(), 3);
         running.into_iter().for_each(|id| queue.done(id, 1_000_000, false));
 
-        (0..1000).for_each(|_| queue.push(11, &hr, Box::new(|| {})));
+        (0..1000).for_each(|_| queue.push(&lasting(11, &hr), Box::new(|| {})));
         let mut of_hr = 0;
         for _ in 0..400 {
             let (id, _) = queue.take(4).unwrap();
