@@ -19,7 +19,8 @@ use crate::limits::{
 };
 use millrace_model::{lock, uses_linux_calls};
 use rustix::process::{
-    Resource, Rlimit, Signal, getpid, getppid, getrlimit, kill_process, setpriority_process, setrlimit,
+    Resource, Rlimit, Signal, getpid, getppid, getpriority_process, getrlimit, kill_process, setpriority_process,
+    setrlimit,
 };
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -102,7 +103,7 @@ fn restrict_this_process() -> io::Result<()> {
         // If the machine runs out of memory, the system should end this process and not the broker.
         drop(std::fs::write("/proc/self/oom_score_adj", "1000"));
     }
-    setpriority_process(None, PRIORITY)?;
+    lower_priority()?;
     lower_limit(Resource::Cpu, COMPILER_CPU_SECONDS)?;
     lower_limit(Resource::Fsize, COMPILER_CODE)?;
     lower_limit(Resource::Core, 0)?;
@@ -112,6 +113,11 @@ fn restrict_this_process() -> io::Result<()> {
     } else {
         watch_this_process()
     }
+}
+
+/// A broker that was started with `nice` may have a lower priority already, and raising it needs privileges.
+fn lower_priority() -> io::Result<()> {
+    Ok(setpriority_process(None, getpriority_process(None)?.max(PRIORITY))?)
 }
 
 fn lower_limit(resource: Resource, most: u64) -> io::Result<()> {
@@ -311,5 +317,16 @@ mod tests {
         assert_eq!(child.wait(&cancel), Err(cancelled()));
         drop(child);
         assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists());
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_compiler_keeps_the_lowest_priority_of_its_broker() {
+        let check = || {
+            setpriority_process(None, 19).unwrap();
+            lower_priority().unwrap();
+            assert_eq!(getpriority_process(None).unwrap(), 19);
+        };
+        thread::spawn(check).join().unwrap();
     }
 }
