@@ -2,6 +2,9 @@
 //!
 //! An entry is the length of its key, that of its value, its key and its value. A length has seven bits in each byte, the
 //! lowest first, and the highest bit of a byte says that another one follows.
+//!
+//! In a large state, each look at an entry misses the processor's cache. So a search compares the *heads* of the keys, which lie
+//! together: their first four bytes after those that all keys of the node share.
 
 use std::ops::Range;
 
@@ -11,8 +14,29 @@ const SLACK: usize = 192;
 #[derive(Debug, Default)]
 pub(super) struct Node {
     bytes: Vec<u8>,
-    /// Where each entry begins.
-    starts: Vec<u32>,
+    marks: Vec<Mark>,
+    /// A number of leading bytes in which all keys agree.
+    shared: usize,
+}
+
+/// Where an entry begins, and the head of its key.
+#[derive(Clone, Copy, Debug)]
+struct Mark {
+    start: u32,
+    head: u32,
+}
+
+/// Returns the number of leading bytes in which two keys agree.
+pub(super) fn common_length(one: &[u8], other: &[u8]) -> usize {
+    one.iter().zip(other).take_while(|(one, other)| one == other).count()
+}
+
+/// Returns the head of a key. One that is too short is filled with zeros.
+#[inline]
+fn head_of(key: &[u8], shared: usize) -> u32 {
+    let rest = key.get(shared..).unwrap_or_default();
+    let short = || rest.iter().zip([24, 16, 8]).map(|(byte, shift)| u32::from(*byte) << shift).sum();
+    rest.first_chunk().copied().map_or_else(short, u32::from_be_bytes)
 }
 
 fn push_length(mut length: usize, out: &mut impl FnMut(u8)) {
@@ -44,17 +68,34 @@ fn take_entry<'a>(bytes: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     Some((bytes.split_off(..key_length)?, bytes.split_off(..value_length)?))
 }
 
+#[inline]
+fn entry_at(bytes: &[u8], mark: Mark) -> Option<(&[u8], &[u8])> {
+    take_entry(&mut bytes.get(mark.start as usize..)?)
+}
+
 impl Node {
     /// Reverses [`Self::bytes`].
     pub fn of_bytes(bytes: Vec<u8>, entries: usize) -> Self {
-        let mut starts = Vec::with_capacity(entries);
+        let mut marks = Vec::with_capacity(entries);
         let mut rest = bytes.as_slice();
         while let start = bytes.len() - rest.len()
             && take_entry(&mut rest).is_some()
         {
-            starts.push(start as u32);
+            marks.push(Mark { start: start as u32, head: 0 });
         }
-        Self { bytes, starts }
+        let mut node = Self { bytes, marks, shared: 0 };
+        node.renew_heads();
+        node
+    }
+
+    fn renew_heads(&mut self) {
+        // The first key of a branch need not be in order.
+        let last = self.key(self.len().saturating_sub(1));
+        let others = (0..self.len().min(2)).map(|position| common_length(self.key(position), last));
+        self.shared = others.min().unwrap_or(0);
+        for mark in &mut self.marks {
+            mark.head = head_of(entry_at(&self.bytes, *mark).unwrap_or_default().0, self.shared);
+        }
     }
 
     pub fn bytes(&self) -> &[u8] {
@@ -63,39 +104,54 @@ impl Node {
 
     /// Returns the memory that it takes.
     pub const fn memory(&self) -> usize {
-        size_of::<Self>() + self.bytes.capacity() + size_of::<u32>() * self.starts.capacity()
+        size_of::<Self>() + self.bytes.capacity() + size_of::<Mark>() * self.marks.capacity()
     }
 
     /// Returns the number of its entries.
     pub const fn len(&self) -> usize {
-        self.starts.len()
+        self.marks.len()
     }
 
     /// Returns the key and the value at a position.
     pub fn entry(&self, position: usize) -> Option<(&[u8], &[u8])> {
-        self.entry_at(*self.starts.get(position)?)
+        entry_at(&self.bytes, *self.marks.get(position)?)
     }
 
-    #[inline]
-    fn entry_at(&self, start: u32) -> Option<(&[u8], &[u8])> {
-        take_entry(&mut self.bytes.get(start as usize..)?)
+    /// Returns the key at a position, or an empty one.
+    pub fn key(&self, position: usize) -> &[u8] {
+        self.entry(position).unwrap_or_default().0
+    }
+
+    /// Returns the bytes with which all keys begin.
+    fn prefix(&self) -> &[u8] {
+        take_entry(&mut self.bytes.as_slice()).and_then(|(key, _)| key.get(..self.shared)).unwrap_or_default()
     }
 
     /// Returns the position of a key among the entries from `first` on, or else the position that it would get.
     pub fn search(&self, key: &[u8], first: usize) -> Result<usize, usize> {
-        let starts = self.starts.get(first..).unwrap_or_default();
-        let found = starts.binary_search_by(|start| self.entry_at(*start).unwrap_or_default().0.cmp(key));
-        found.map(|position| first + position).map_err(|position| first + position)
+        let marks = self.marks.get(first..).unwrap_or_default();
+        let head = head_of(key, self.shared);
+        // Unlike the steps of a binary search, these reads do not wait for each other.
+        let smaller = marks.iter().filter(|mark| mark.head < head).count();
+        let prefix = self.prefix();
+        if !key.starts_with(prefix) {
+            return Err(if key < prefix { first } else { first + marks.len() });
+        }
+        let later = marks.get(smaller..).unwrap_or_default();
+        let equal = later.get(..later.partition_point(|mark| mark.head == head)).unwrap_or_default();
+        let found = equal.binary_search_by(|mark| entry_at(&self.bytes, *mark).unwrap_or_default().0.cmp(key));
+        found.map(|position| first + smaller + position).map_err(|position| first + smaller + position)
     }
 
     fn start(&self, position: usize) -> usize {
-        self.starts.get(position).map_or(self.bytes.len(), |start| *start as usize)
+        self.marks.get(position).map_or(self.bytes.len(), |mark| mark.start as usize)
     }
 
-    /// Replaces the entries at some positions by one or none.
+    /// Inserts an entry, removes one, or replaces one by another with its key.
     pub fn splice(&mut self, positions: Range<usize>, entry: Option<(&[u8], &[u8])>) {
         let old = self.start(positions.start)..self.start(positions.end);
         let (key, value) = entry.unwrap_or_default();
+        let keeps_prefix = entry.is_none() || self.len() > 0 && key.starts_with(self.prefix());
         let mut lengths = [0; 10];
         let mut unused = lengths.iter_mut();
         for part in entry.into_iter().flat_map(<[_; 2]>::from) {
@@ -108,8 +164,8 @@ impl Node {
         // Most updates keep the size of their entry, and move nothing.
         if size != old.len() {
             self.resize_range(old.clone(), size);
-            for start in self.starts.iter_mut().skip(positions.end) {
-                *start = (*start as usize + size - old.len()) as u32;
+            for mark in self.marks.iter_mut().skip(positions.end) {
+                mark.start = (mark.start as usize + size - old.len()) as u32;
             }
         }
         let mut room = self.bytes.get_mut(old.start..).unwrap_or_default();
@@ -117,7 +173,11 @@ impl Node {
             room.split_off_mut(..part.len()).into_iter().for_each(|place| place.copy_from_slice(part));
         }
         if positions.len() != usize::from(entry.is_some()) {
-            self.starts.splice(positions, entry.map(|_| old.start as u32));
+            let mark = Mark { start: old.start as u32, head: head_of(key, self.shared) };
+            self.marks.splice(positions, entry.map(|_| mark));
+        }
+        if !keeps_prefix {
+            self.renew_heads();
         }
     }
 
@@ -138,15 +198,16 @@ impl Node {
 
     /// Returns the position of the first entry that begins in the second half of its bytes.
     pub fn middle(&self) -> usize {
-        self.starts.partition_point(|start| (*start as usize) < self.bytes.len() / 2)
+        self.marks.partition_point(|mark| (mark.start as usize) < self.bytes.len() / 2)
     }
 
     /// Removes the entries from a position on, and returns them.
     pub fn split_off(&mut self, position: usize) -> Self {
         let right = Self::of_bytes(self.bytes.split_off(self.start(position)), self.len() - position);
-        self.starts.truncate(position);
+        self.marks.truncate(position);
         self.bytes.shrink_to_fit();
-        self.starts.shrink_to_fit();
+        self.marks.shrink_to_fit();
+        self.renew_heads();
         right
     }
 }

@@ -5,7 +5,7 @@
 //! small one also takes little room, both in memory and in the file.
 
 use super::cache::{NodeCache, NodeId, Rounds};
-use super::node::Node;
+use super::node::{Node, common_length};
 use super::sealed::PAGE_CONTENT;
 use std::io;
 
@@ -133,10 +133,9 @@ fn splice(
         // Ascending keys would otherwise leave all nodes half empty.
         let position = if is_appended { node.len() } else { node.middle() };
         let right = node.split_off(position.clamp(least, node.len() - least));
-        let first = right.entry(0).unwrap_or_default().0;
+        let first = right.key(0);
         // Between leaves, a beginning of the first key is enough.
-        let last = node.entry(node.len() - 1).unwrap_or_default().0;
-        let common = first.iter().zip(last).take_while(|(one, other)| one == other).count();
+        let common = common_length(first, node.key(node.len() - 1));
         let bound = first.get(..=common).filter(|_| height == 0).unwrap_or(first).to_vec();
         (node.len(), Some((bound, right)))
     })?;
