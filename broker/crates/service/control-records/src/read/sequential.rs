@@ -126,7 +126,12 @@ impl SequentialReader {
                 first.caller = Caller::Node(required(&self.service.io)?.cluster.node_id());
             }
             first.backlog.choice = Choice::Surveying(Survey::new(leaders.topic.view_of.is_some()).into());
+            let mut is_extended = false;
             loop {
+                // Compaction can remove a row before it is read, if the record that replaces it is beyond the ends.
+                if first.unread().next().is_none() && !std::mem::replace(&mut is_extended, true) {
+                    first.extend().await?;
+                }
                 let Some(partition) = first.unread().next() else { break };
                 if matches!(&first.backlog.choice, Choice::Surveying(survey) if survey.memory() > memory) {
                     let reason = format!(
@@ -139,6 +144,11 @@ impl SequentialReader {
                 }
                 first.read(partition, (0, Box::new(|_, _| Ok(()))), false).await?;
             }
+            for (partition, surveyed) in &first.backlog.offsets {
+                let rest = self.backlog.offsets.entry(*partition).or_insert(Offset::ZERO..Offset::ZERO);
+                rest.end = surveyed.end;
+            }
+            self.total = self.backlog.remaining();
             if let Choice::Surveying(survey) = first.backlog.choice {
                 self.backlog.choice = Choice::Only(self.service.compute(|_| survey.finish().into()).await?);
             }
@@ -271,6 +281,7 @@ impl SequentialReader {
         Box::pin(async move {
             let leaders = self.leaders().await?;
             let mut portion = Portion::new(topic, check, self.times.clone(), halts);
+            self.backlog.is_view = leaders.topic.view_of.is_some();
             if self.backlog.batches.is_empty() {
                 self.fetch(&leaders, first, &mut portion).await?;
             }

@@ -24,6 +24,8 @@ pub(super) struct Backlog {
     /// The fetched batches, each with false if it has no records for consumers.
     pub batches: VecDeque<(PartitionId, Batch, bool)>,
     pub choice: Choice,
+    /// Whether it reads a view, which can leave out a chosen record.
+    pub is_view: bool,
 }
 
 /// The records that a reader returns.
@@ -66,6 +68,8 @@ pub struct Portion {
     check: WriterCheck,
     times: RangeInclusive<i64>,
     halts: bool,
+    /// The chosen offsets of the present batch that have a record, in their order.
+    found: Vec<Offset>,
     /// The size of the batches that were decompressed, whose records may all be left out.
     plain_bytes: usize,
 }
@@ -80,6 +84,7 @@ impl Portion {
             check,
             times,
             halts,
+            found: Vec::new(),
             plain_bytes: 0,
         }
     }
@@ -117,12 +122,28 @@ impl Portion {
                 true => self.add_batch((*partition, batch), &wanted, decoder, &mut backlog.choice)?,
                 false => wanted.end,
             };
+            if let Choice::Only(chosen) = &backlog.choice
+                && !backlog.is_view
+            {
+                self.report_missing(chosen, *partition, wanted.start..rest.start);
+            }
+            self.found.clear();
             if rest.start < wanted.end {
                 break;
             }
             backlog.batches.pop_front();
         }
         Ok(())
+    }
+
+    /// Reports the chosen records that compaction has removed since the choice. Their keys would otherwise have no row.
+    fn report_missing(&mut self, chosen: &Chosen, partition: PartitionId, passed: Range<Offset>) {
+        for ((_, offset), _) in chosen.range((partition, passed.start)..(partition, passed.end)) {
+            if self.found.binary_search(offset).is_err() {
+                let reason = "it was replaced and compacted while the query ran; run the query again";
+                self.fault(partition, *offset..offset.next(), reason);
+            }
+        }
     }
 
     /// Returns the first of the wanted offsets that it has not passed.
@@ -142,6 +163,10 @@ impl Portion {
                 Err(reason) => {
                     self.plain_bytes += DECOMPRESSED_BYTES;
                     self.fault(partition, wanted.clone(), &format!("its batch cannot be read: {reason}"));
+                    if let Choice::Only(chosen) = choice {
+                        let unreadable = chosen.range((partition, wanted.start)..(partition, wanted.end));
+                        self.found.extend(unreadable.map(|((_, offset), _)| *offset));
+                    }
                     return Ok(wanted.end);
                 }
             };
@@ -160,7 +185,7 @@ impl Portion {
             next = offset.next();
             let is_chosen = match choice {
                 Choice::All => true,
-                Choice::Only(chosen) => match chosen.get(&(partition, offset)) {
+                Choice::Only(chosen) => match chosen.get(&(partition, offset)).inspect(|_| self.found.push(offset)) {
                     Some(Some(tie)) => {
                         self.fault(partition, offset..next, &tie.to_string());
                         false
