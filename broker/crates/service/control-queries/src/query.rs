@@ -73,9 +73,9 @@ impl SqlQuery {
         let outcome = match self.prepared.time_limit.map(|limit| (limit, limit.checked_sub(self.began.elapsed()))) {
             _ if self.prepared.only_explains => Ok(SqlEvent::End(SqlProgress::default())),
             Some((limit, Some(left))) => {
-                timeout(left, self.run().boxed()).await.unwrap_or_else(|_| Err(too_slow(limit)))
+                timeout(left, self.run().boxed()).await.unwrap_or_else(|_| Err(self.too_slow(limit)))
             }
-            Some((limit, None)) => Err(too_slow(limit)),
+            Some((limit, None)) => Err(self.too_slow(limit)),
             None => self.run().boxed().await,
         };
         let event = match outcome {
@@ -128,6 +128,18 @@ impl SqlQuery {
         self.execution =
             Some(Execution { plugins, runner, rows, progress, memory_limit, halts, is_busy: true, fault: None });
         Ok(())
+    }
+
+    fn too_slow(&self, limit: Duration) -> ControlError {
+        let mut progress = SqlProgress::default();
+        self.readers.iter().for_each(|(_, reader)| reader.report(&mut progress));
+        let cause = progress.waiting.map(|reason| format!(", because {reason}")).unwrap_or_default();
+        let reason = format!(
+            "the query has not ended within its timeout of {limit:?}{cause}; read a shorter time, raise the timeout to at \
+             most {} minutes, or define a topic by the query",
+            LONGEST_TIME.as_secs() / 60
+        );
+        ControlError::Other { kind: ErrorKind::TimedOut, reason }
     }
 
     async fn run(&mut self) -> Result<SqlEvent, ControlError> {
@@ -261,13 +273,4 @@ fn furthest_behind(readers: &[(PlanInput, SequentialReader)], runner: &PlanRunne
 
 fn refused(reason: String) -> ControlError {
     ControlError::Other { kind: ErrorKind::Refused, reason }
-}
-
-fn too_slow(limit: Duration) -> ControlError {
-    let reason = format!(
-        "the query has not ended within its timeout of {limit:?}; read a shorter time, raise the timeout to at most {} \
-         minutes, or define a topic by the query",
-        LONGEST_TIME.as_secs() / 60
-    );
-    ControlError::Other { kind: ErrorKind::TimedOut, reason }
 }
