@@ -7,6 +7,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -63,12 +64,15 @@ public final class Client {
         if (request.has("end")) {
             return Map.of("offsets", ends(request.get("end").asText()).values().stream().reduce(0L, Long::sum));
         }
-        List<String> rows = read(request.get("read").asText(), request.path("is_updating").asBoolean());
-        if (request.path("has_windows").asBoolean()) {
+        Summary summary = new Summary(request.path("column").textValue());
+        boolean hasWindows = request.path("has_windows").asBoolean();
+        read(request.get("read").asText(), request.path("is_updating").asBoolean(), row -> {
             // Flink closes the windows of the last records, too, because its input ends.
-            rows.removeIf(row -> row.contains(Events.LAST_DAY));
-        }
-        return summarize(rows, request.path("column").textValue(), request.path("file").textValue());
+            if (!hasWindows || !row.contains(Events.LAST_DAY)) {
+                summary.add(row);
+            }
+        });
+        return summary.finish(request.path("file").textValue());
     }
 
     private void fill(String kind, int count, long seed) throws Exception {
@@ -92,10 +96,9 @@ public final class Client {
         return consumer.endOffsets(List.of(new TopicPartition(topic, 0), new TopicPartition(topic, 1)));
     }
 
-    /** Returns the values that are committed now, or of an updating result the last one of each key. */
-    private List<String> read(String topic, boolean isUpdating) {
+    /** Reads the values that are committed now, or of an updating result the last one of each key. */
+    private void read(String topic, boolean isUpdating, Receiver receiver) throws IOException {
         Map<TopicPartition, Long> ends = ends(topic);
-        List<String> rows = new ArrayList<>();
         Map<String, String> table = new HashMap<>();
         consumer.assign(ends.keySet());
         consumer.seekToBeginning(ends.keySet());
@@ -106,27 +109,49 @@ public final class Client {
                 } else if (isUpdating) {
                     table.compute(record.key(), (key, earlier) -> record.value());
                 } else {
-                    rows.add(String.valueOf(record.value()));
+                    receiver.accept(String.valueOf(record.value()));
                 }
             }
         }
         consumer.unsubscribe();
-        rows.addAll(table.values());
-        return rows;
+        for (String row : table.values()) {
+            receiver.accept(row);
+        }
     }
 
-    /** Returns the number of rows, and a digest that does not depend on their order. Column and file may be null. */
-    private static Map<String, Object> summarize(List<String> rows, String column, String file) throws Exception {
-        MessageDigest hash = MessageDigest.getInstance("SHA-256");
-        long sum = 0;
-        for (int at = 0; at < rows.size(); at++) {
-            rows.set(at, canonical(rows.get(at), column));
-            sum += ByteBuffer.wrap(hash.digest(rows.get(at).getBytes(StandardCharsets.UTF_8))).getLong();
+    private interface Receiver {
+        void accept(String row) throws IOException;
+    }
+
+    /** The number of rows, and a digest that does not depend on their order. */
+    private static final class Summary {
+        private final MessageDigest hash;
+        private final String column;
+        private final List<String> firstRows = new ArrayList<>();
+        private long rows;
+        private long sum;
+
+        /** With a column, only that counts. */
+        Summary(String column) throws NoSuchAlgorithmException {
+            this.hash = MessageDigest.getInstance("SHA-256");
+            this.column = column;
         }
-        if (file != null && rows.size() <= SAVED_ROWS) {
-            Files.write(Path.of(file), rows.stream().sorted().toList());
+
+        void add(String row) throws IOException {
+            String text = canonical(row, column);
+            sum += ByteBuffer.wrap(hash.digest(text.getBytes(StandardCharsets.UTF_8))).getLong();
+            if (++rows <= SAVED_ROWS) {
+                firstRows.add(text);
+            }
         }
-        return Map.of("rows", rows.size(), "digest", Long.toHexString(sum));
+
+        /** Saves a small result in a file, unless that is null. */
+        Map<String, Object> finish(String file) throws IOException {
+            if (file != null && rows <= SAVED_ROWS) {
+                Files.write(Path.of(file), firstRows.stream().sorted().toList());
+            }
+            return Map.of("rows", rows, "digest", Long.toHexString(sum));
+        }
     }
 
     /** Returns a row, or one column of it, with sorted names and one spelling of each number and time. */

@@ -19,7 +19,8 @@ from ..programs import TARGET, Failure, Report, note
 from ..queries import SOURCES, Service, client_of, create, idleness, last_commit, service
 from ..run import Run
 
-EVENTS = 1_000_000
+EVENTS = 10_000_000
+FLINK_HEAP_MB = 12_288
 QUERIES = [f"q{number}" for number in range(23)]
 # The unique keys of the updating results.
 KEYS = {
@@ -66,7 +67,7 @@ def flink_of(run: Run, broker: Broker) -> AbstractContextManager[Service]:
         download = ["dependency:copy-dependencies", f"-DoutputDirectory={jars}"]
         subprocess.run(["mvn", "-q", "-B", "-f", str(pom), *download], check=True)
         shutil.copy(pom, jars)
-    options = [f"-Xmx{max(run.scaled(2048), 2048)}m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
+    options = [f"-Xmx{max(run.scaled(FLINK_HEAP_MB), 2048)}m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
     arguments = [f"127.0.0.1:{broker.ports[0]}", SOURCES / "flink.sql", broker.dir / "checkpoints"]
     return service(run, "Flink", jars, options, *arguments)
 
@@ -89,15 +90,16 @@ class System:
         elif self.flink:
             create(self.broker, "warm")
             for query in queries:
-                self.flink.ask(query=query, topic="warm", key=KEYS.get(query, []), events=self.run.scaled(EVENTS) // 10)
+                self.flink.ask(query=query, topic="warm", key=KEYS.get(query, []), events=self.run.scaled(EVENTS) // 100)
         self.broker.load("admin", "delete", "--topic", "warm")
 
     def measure(self, query: str) -> None:
-        pids = self.broker.pids()
+        pids, start_cpu_s, start_s = self.broker.pids(), 0.0, 0.0
         if self.flink:
+            pids.append(self.flink.process.pid)
+            start_cpu_s, start_s = self.start_of_job(query, pids)
             create(self.broker, query, is_compacted=query in KEYS)
             self.flink.ask()
-            pids.append(self.flink.process.pid)
         self.broker.settle()
         linux.reset_peak_memory(pids)
         with self.broker.metered(query) as usage:
@@ -106,11 +108,24 @@ class System:
             cpu_s, peak_mb = linux.cpu_seconds(pids) - before, linux.memory_bytes(pids, "VmHWM") / MB
         raw = {"broker_cpu_s": usage.cpu_s, "broker_peak_mb": self.broker.memory("VmHWM")}
         raw["other_cores"] = max(usage.busy_s - cpu_s, 0) / usage.wall_s
+        raw |= {"start_cpu_s": start_cpu_s, "start_s": start_s}
         try:
             raw |= self.check(query)
         finally:
             self.broker.load("admin", "delete", "--topic", query)
-        self.run.record(query, self.broker.name, raw, cpu_s=cpu_s, peak_mb=peak_mb, wall_s=wall_s)
+        self.run.record(query, self.broker.name, raw, cpu_s=cpu_s - start_cpu_s, peak_mb=peak_mb, wall_s=wall_s - start_s)
+
+    def start_of_job(self, query: str, pids: list[int]) -> tuple[float, float]:
+        """Returns the CPU time and the elapsed time that Flink needs for a query without any events."""
+        assert self.flink
+        create(self.broker, "empty")
+        self.flink.ask()
+        self.broker.settle()
+        began, before = time.monotonic(), linux.cpu_seconds(pids)
+        self.flink.ask(query=query, topic="empty", key=KEYS.get(query, []), events=0)
+        cost = linux.cpu_seconds(pids) - before, time.monotonic() - began
+        self.broker.load("admin", "delete", "--topic", "empty")
+        return cost
 
     def execute(self, query: str) -> float:
         """Runs a query to the end of its input, and returns the time of its last commit."""
