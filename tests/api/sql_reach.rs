@@ -98,6 +98,30 @@ fn the_results_of_a_query_are_looked_up_by_the_columns_of_their_groups() {
     check(&site, "SELECT day FROM totals", "day = 2", r#"{"day":2}"#, false);
     // The key has the day before the addition, under the same name.
     check(&site, "SELECT day FROM shifted", "day = 2 AND shop = 'Ö'", r#"{"day":2}"#, false);
+    // A changed query that keeps its state also keeps those results.
+    site.apply(&[&query("shifted", "shop, day")]);
+    check(&site, "SELECT day FROM shifted", "day = 9 AND shop = 'Ö'", r#"{"day":9}"#, false);
+}
+
+#[test]
+fn a_row_that_compaction_removes_before_a_query_reads_it_is_a_fault() {
+    let (broker, site) = start(&[("log.cleaner.backoff.ms", "50")]);
+    let eager = "'cleanup.policy' = 'compact'\n'segment.ms' = 1\n'min.cleanable.dirty.ratio' = 0.01";
+    site.apply(&["[topic]\nname = 'first'", &format!("[topic]\nname = 'hot'\n[topic.config]\n{eager}")]);
+    site.put("first", "{}");
+    put(&site, "hot", "k", Some(json!({"n": "old"})));
+    // The results of the first topic fill the connection, so the query waits before it reads the table.
+    let query = "SELECT repeat('x', 4000) || g AS n FROM first, generate_series(1, 5000) AS g \
+                 UNION ALL SELECT n::TEXT FROM hot WHERE _key = 'k'";
+    let (_, mut events) = site.open_post("/v1/sql", &json!({"query": query}));
+    events.next_after(&["plan", "progress"], "rows");
+    let stored = || {
+        put(&site, "hot", "k", Some(json!({"n": "new"})));
+        String::from_utf8(Shell::new(broker.http()).run("consume hot --values", b"").1).unwrap()
+    };
+    until(stored, |values| values.contains("new") && !values.contains("old"));
+    let error = events.next_after(&["rows", "progress"], "error").to_string();
+    assert!(error.contains("it was replaced and compacted while the query ran"), "{error}");
 }
 
 #[test]

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use sql_expr::json::{Field, Shape};
 use sql_expr::{Direction, Expr};
 pub use stateful::{
-    Aggregate, AggregateCall, Bound, Frame, Interval, Join, JoinKind, Over, OverCall, Rank, Sessions, Sorted, Stateful,
-    TemporalJoin,
+    Aggregate, AggregateCall, Bound, Extreme, Frame, Interval, Join, JoinKind, Over, OverCall, Rank, Sessions, Sorted,
+    Stateful, TemporalJoin,
 };
 
 /// The header with the order-preserving bytes of [`Results::order`].

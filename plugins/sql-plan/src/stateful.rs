@@ -33,6 +33,10 @@ pub enum Stateful {
     Over(Over),
     /// Functions of all rows of a key, in any order of columns.
     Sorted(Sorted),
+    /// The rows of each window that have its largest or its smallest value.
+    Extreme(Extreme),
+    /// Yields its rows as they are. It begins a task that needs no other state.
+    Pass,
     /// Gathers all rows of each key for a table, which has them without the key.
     Collect {
         /// The number of key columns.
@@ -196,6 +200,17 @@ pub struct Rank {
     pub retracts: bool,
     /// The key column with the end of a window, as for [`Aggregate`].
     pub window_end: Option<usize>,
+}
+
+/// Yields the rows of each key that are first in an order, however many they are, when their window closes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Extreme {
+    /// The number of key columns.
+    pub keys: usize,
+    /// The order.
+    pub order: SortKey,
+    /// The key column with the end of the window.
+    pub window_end: usize,
 }
 
 /// Appends a column for each call, once no earlier row can arrive. A result has its time as its timestamp.

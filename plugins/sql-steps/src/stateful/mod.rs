@@ -7,6 +7,7 @@ mod aggregate;
 mod current;
 mod distinct;
 mod entries;
+mod extreme;
 mod frames;
 mod join;
 mod over;
@@ -53,6 +54,16 @@ trait StatefulOperator {
     }
 }
 
+/// See [`Stateful::Pass`].
+struct Pass;
+
+impl StatefulOperator for Pass {
+    fn process(&self, _: &Record, delta: Delta, context: &mut Context) -> Outcome {
+        context.changes = delta.changes;
+        Ok(())
+    }
+}
+
 /// What the plugin `sql-aggregate` runs.
 pub struct StatefulStep {
     source: RowSource,
@@ -76,6 +87,8 @@ impl StatefulStep {
             Stateful::Collect { keys } => Box::new(tables::Collect { keys }),
             Stateful::Upsert { keys } => Box::new(tables::Upsert { keys }),
             Stateful::Remember { keys } => Box::new(tables::Remember { keys }),
+            Stateful::Extreme(extreme) => Box::new(extreme),
+            Stateful::Pass => Box::new(Pass),
             Stateful::Identify => Box::new(tables::Identify),
             Stateful::Aggregate(aggregate) => Box::new(aggregate),
             Stateful::Sessions(sessions) => Box::new(sessions),

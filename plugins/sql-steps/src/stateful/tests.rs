@@ -7,8 +7,8 @@ use millrace::testing::{self, TestBatch, TestRecord};
 use sql_expr::aggregate::AggregateFunction;
 use sql_expr::{Expr, Operation, Type, Value};
 use sql_plan::{
-    Aggregate, AggregateCall, Bound, Frame, Input, Interval, Join, JoinKind, Output, Over, OverCall, Rank, Sessions,
-    SortKey, Sorted, TemporalJoin,
+    Aggregate, AggregateCall, Bound, Extreme, Frame, Input, Interval, Join, JoinKind, Output, Over, OverCall, Rank,
+    Sessions, SortKey, Sorted, TemporalJoin,
 };
 
 /// A step, and the changes that it has written. A time is its milliseconds there, and null is -1.
@@ -284,6 +284,31 @@ fn a_retraction_takes_back_what_was_looked_up_whatever_it_finds_itself() {
     assert_eq!(run.rows(1), [[1, 12], [2, 20]]);
     run.send_at(2, 0, &[([1, 0], false), ([2, 0], false)]);
     assert_eq!((run.rows(2).len(), entries()), (0, 0));
+}
+
+#[test]
+fn any_number_of_rows_can_have_the_extreme_of_a_window() {
+    let order = SortKey { column: 1, is_descending: true, nulls_first: false };
+    let mut run = Run::new(Stateful::Extreme(Extreme { keys: 1, order, window_end: 0 }), None);
+    let mut send = |end: i64, value, number| {
+        let mut bytes = vec![FORMAT, 0];
+        rows::write_change(
+            &[Value::TimestampTz(end * 1000), Value::Integer(value), Value::Integer(number)],
+            true,
+            &mut bytes,
+        );
+        let batch = TestBatch::from([TestRecord::new().value(bytes).timestamp(0)]);
+        batch.aggregate(|record, state| run.note(run.step.process(record, state)));
+    };
+    // More rows lose their place than one call deletes, and more keep it than one call yields.
+    for value in [1, 7, 3] {
+        (0..2500).for_each(|number| send(10, value, number));
+    }
+    [4, 5, 5, 2].into_iter().for_each(|value| send(20, value, 0));
+    assert_eq!(run.rows(10), Vec::from_iter((0..2500).map(|number| vec![10, 7, number])));
+    assert_eq!(run.rows(20)[2500..], [[20, 5, 0], [20, 5, 0]]);
+    assert!(run.largest_call <= 2 * ROWS_PER_CALL);
+    assert_eq!(entries(), 0);
 }
 
 #[test]

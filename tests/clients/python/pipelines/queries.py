@@ -323,6 +323,26 @@ class Query:
         text = self.joined(self.join_kind(), " AND a.window_start = b.window_start AND a.window_end = b.window_end")
         return self.define("window join", *map(text.format, left, right), appends=True)
 
+    def extreme(self, it: Relation) -> Relation:
+        """Joins the rows of each window with their own maximum or minimum."""
+        keys, value = self.keys(), self.rng.choice("vdg")
+        function, reaches = self.rng.choice([("max", "="), ("max", ">="), ("min", "="), ("min", "<="), ("min", ">=")])
+        groups = [*keys, "window_start", "window_end"]
+        peaks = f"SELECT {', '.join(groups)}, {function}({value}) AS peak FROM {{0}} GROUP BY {', '.join(groups)}"
+        on = "".join(f"a.{key} = b.{key} AND " for key in groups) + f"a.{value} {reaches} b.peak"
+        text = f"SELECT a.k, a.g, a.v, b.peak + a.d AS d, a.t FROM {{0}} AS a JOIN ({peaks}) AS b ON {on}"
+        sources = self.windows(self.rng.choice(["tumble", "hop"]), it, [], self.rng.choice([2, 5]))
+        return self.define("extreme", *map(text.format, sources), appends=True, has_time=True)
+
+    def twice(self, it: Relation) -> Relation:
+        """Uses a relation with state in two ways."""
+        it = self.rng.choice([self.window, self.interval_join] if it.has_time else [self.group, self.top, self.join])(it)
+        other = self.rng.choice([self.project, self.filter, self.window if it.has_time else self.group])(it)
+        if self.rng.random() < 0.5:
+            return self.define("twice", self.joined(self.join_kind(), "").format(it, other), appends=False)
+        text = f"SELECT {ALL} FROM {it} UNION ALL SELECT {ALL} FROM {other}"
+        return self.define("twice", text, appends=it.appends and other.appends, has_time=it.has_time)
+
     def look_up(self, it: Relation) -> Relation:
         if not it.appends:
             # Updated rows need a unique key.
@@ -343,9 +363,9 @@ class Query:
         relation = self.source(self, self.rng.choice(["stream"] * 4 + ["table"]))
         for _ in range(self.rng.randint(1, 4)):
             kinds = [self.filter, self.project, self.unnest, self.union, self.distinct]
-            kinds += [self.group, self.top, self.join] * 2 + [self.look_up]
+            kinds += [self.group, self.top, self.join, self.twice] * 2 + [self.look_up]
             kinds += [self.grouping_sets, self.subquery, self.series, self.rank, self.frame]
             kinds += [self.set_operation, self.distinct_on, self.ties, self.lateral, self.asof_join]
             timed = [self.window] * 6 + [self.interval_join] * 3 + [self.lag, self.time_range, self.temporal_join] * 2
-            relation = self.rng.choice(kinds + [*timed, self.first, self.window_join] * relation.has_time)(relation)
+            relation = self.rng.choice(kinds + [*timed, self.first, self.window_join, self.extreme] * relation.has_time)(relation)
         return f"SELECT {self.rng.choice(['*', '*', 'v, d', 'k, t', 'g'])} FROM {relation}"

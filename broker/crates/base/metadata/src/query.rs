@@ -78,6 +78,8 @@ pub enum QueryInput {
         /// Whether that has exactly one partition.
         is_single: bool,
     },
+    /// The merged topic of the task with this name. Both get all its rows.
+    Shared(String),
 }
 
 /// What a task writes to.
@@ -200,8 +202,13 @@ impl QueryTask {
     pub fn source(&self) -> Option<&str> {
         match &self.input {
             QueryInput::Topic(name) => Some(name),
-            QueryInput::Merged { .. } => None,
+            QueryInput::Merged { .. } | QueryInput::Shared(_) => None,
         }
+    }
+
+    /// Returns the name by which other tasks write to its merged topic.
+    pub fn merged_name(&self) -> &str {
+        if let QueryInput::Shared(owner) = &self.input { owner } else { &self.name }
     }
 }
 

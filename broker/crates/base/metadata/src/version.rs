@@ -59,7 +59,7 @@ pub enum MetadataVersion {
     V12 = 12,
     /// A node can return with an empty data directory. A partition can come back from the bucket, and a damaged archive can be
     /// written again. An attachment has the traits that its plugin has declared, and its results can name their outputs.
-    /// A change of a topic can override its dependents.
+    /// A change of a topic can override its dependents. Several tasks of a query can read one merged topic.
     V13 = 13,
 }
 

@@ -11,6 +11,7 @@ mod analyze;
 mod bind;
 mod choose;
 mod columns;
+mod content;
 mod error;
 mod exprs;
 mod look_ups;

@@ -58,6 +58,13 @@ pub struct Task {
     pub output: TaskOutput,
 }
 
+impl Task {
+    /// Returns the name by which other tasks write to its merged topic.
+    pub fn merged_name(&self) -> &str {
+        if let TaskInput::Shared(owner) = &self.input { owner } else { &self.name }
+    }
+}
+
 /// What a task reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TaskInput {
@@ -68,6 +75,8 @@ pub enum TaskInput {
         /// Whether that topic must have exactly one partition.
         is_single: bool,
     },
+    /// The merged topic of the task with this name. Both get all its rows.
+    Shared(String),
 }
 
 /// What a task writes to.
@@ -138,6 +147,8 @@ pub enum StateBound {
     Window(String),
     /// The query's expiry.
     Expiry(Duration),
+    /// It has no entries.
+    Empty,
     /// Only the limit on its size.
     Size,
 }

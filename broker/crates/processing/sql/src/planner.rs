@@ -20,7 +20,7 @@ pub(crate) const OPERATOR_COST: usize = 15;
 const MAX_TERMS: usize = 200_000;
 
 /// Maximum number of columns, including those of the topics.
-const MAX_COLUMNS: usize = 10_000;
+pub(crate) const MAX_COLUMNS: usize = 10_000;
 
 /// Maximum number of warnings.
 const MAX_WARNINGS: usize = 20;
@@ -51,7 +51,7 @@ pub(crate) struct Planner<'a> {
 impl<'a> Planner<'a> {
     pub fn new(request: Request<'a>) -> Self {
         let mut columns = Columns::default();
-        columns.finds_keys_in_or = !request.settings.ignores_keys_in_or;
+        columns.finds_keys_in_or = !request.settings.plans_as_before;
         Self {
             request,
             columns,

@@ -2,6 +2,7 @@
 
 use crate::analyze::{Entry, Relation, Role};
 use crate::bind::{self, Tags};
+use crate::choose::replace_joins_with_extremes;
 use crate::columns::{Id, derived_tags, without_repeats};
 use crate::exprs::tagged_input;
 use crate::lower::{self, Sink, output_columns};
@@ -66,7 +67,14 @@ impl Planner<'_> {
         let upserts = matches!(&node.core, Core::Keyed(last) if matches!(last.kind, KeyedKind::Upsert));
         let keys_may_repeat = parts.key.is_some() && (upserts || !is_updating);
         let wanted_keys = self.wanted_keys(&node);
-        let tasks = lower::tasks(self.request, &self.columns, node, &sink, keys_may_repeat)?;
+        // Only a query that reads a topic several times can repeat an operator.
+        let shares =
+            self.topics.values().into_set().len() < self.topics.len() && !self.request.settings.plans_as_before;
+        if shares {
+            self.offer_fields_to_all_scans();
+            replace_joins_with_extremes(&mut node, &self.columns);
+        }
+        let tasks = lower::tasks(self.request, &self.columns, (&node, shares), &sink, keys_may_repeat)?;
         let state_id = lower::state_id(&tasks, &key_identity);
         let warnings = self.warnings;
         Ok(Plan {

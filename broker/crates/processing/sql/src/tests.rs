@@ -56,7 +56,7 @@ fn planned(options: &str, text: &str) -> Result<Plan, SqlError> {
         skips_faults: has("skips"),
         repartitions: has("repartitions"),
         has_mini_batches: has("batches"),
-        ignores_keys_in_or: has("earlier"),
+        plans_as_before: has("earlier"),
         allows_tags_in_key: has("allows"),
         has_typed_results: has("typed"),
         now: has("stored").then_some(0),
@@ -117,6 +117,7 @@ fn show(plan: &Plan) -> Vec<String> {
         let input = match &task.input {
             TaskInput::Topic(topic) => topic,
             TaskInput::Merged { is_single } => ["merged", "single"][usize::from(*is_single)],
+            TaskInput::Shared(reader) => &format!("as {reader}"),
         };
         let output = if let TaskOutput::Task(name) | TaskOutput::Table(name) = &task.output { name } else { "results" };
         lines.push(format!("{input} > {} > {output}", Vec::from_iter(steps).join(" > ")));

@@ -110,6 +110,8 @@ pub(crate) enum KeyedKind {
         calls: Vec<(Id, OverCall)>,
         limit: Option<usize>,
     },
+    /// Keeps the rows of each window that have the first value in this order.
+    Extreme(SortKey),
     /// Gathers the rows of each key for the table of a look-up.
     Collect,
     /// Keeps one result for each key.
@@ -415,7 +417,7 @@ impl KeyedKind {
             }
             Self::Over { calls, .. } | Self::Sorted { calls, .. } => calls.iter().map(|(id, _)| *id).collect(),
             Self::Rank { number: id, .. } | Self::Identify(id) => vec![*id],
-            Self::Collect | Self::Upsert | Self::Remember(_) => Vec::new(),
+            Self::Extreme(_) | Self::Collect | Self::Upsert | Self::Remember(_) => Vec::new(),
         }
     }
 }

@@ -13,7 +13,7 @@ const MAX_TOPICS: usize = 3;
 /// What the titles need to know about a task of a query.
 #[derive(Debug)]
 pub struct TaskOutline<'a> {
-    /// Its name.
+    /// The name by which other tasks write to it.
     pub name: &'a str,
     /// The source that it reads, unless it gets the rows of other tasks.
     pub source: Option<&'a str>,
@@ -71,6 +71,7 @@ fn title(step: &StepOutline<'_>, inputs: &[Topics<'_>], table: &[&str]) -> Strin
         ("scan", _) => format!("read {topics}"),
         ("latest", _) if first == "applies the change events" => format!("apply the changes of {topics}"),
         ("latest", _) => format!("keep latest rows of {topics}"),
+        ("reuse", _) => format!("reuse results of {topics}"),
         ("collect", Some(keys)) => format!("index {topics} by {keys}"),
         ("collect", None) => format!("collect {topics}"),
         ("group" | "session", _) => group_title(step, &topics),
@@ -144,7 +145,7 @@ pub fn titles_of_query(query: &Query) -> BTreeMap<&str, String> {
             QueryOutput::Task(name) | QueryOutput::Table(name) => Some(name.as_str()),
             QueryOutput::Results => None,
         };
-        tasks.push(TaskOutline { name: &task.name, source: task.source(), output, steps: steps.collect() });
+        tasks.push(TaskOutline { name: task.merged_name(), source: task.source(), output, steps: steps.collect() });
     }
     let names = tasks.iter().flat_map(|task| &task.steps).map(|step| step.name);
     names.zip(step_titles(&tasks)).into_map()

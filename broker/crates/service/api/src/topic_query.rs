@@ -59,7 +59,7 @@ impl QueryInfo {
         };
         for task in &query.tasks {
             let source = task.source().map(str::to_owned);
-            let mut next = Vec::from_iter(writers(QueryOutput::Task(task.name.clone())).chain(source));
+            let mut next = Vec::from_iter(writers(QueryOutput::Task(task.merged_name().to_owned())).chain(source));
             for step @ QueryStep { attachment, summary, state, .. } in &task.steps {
                 let name = step.name().to_owned();
                 let mut reads = std::mem::replace(&mut next, vec![name.clone()]);

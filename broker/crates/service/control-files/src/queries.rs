@@ -299,7 +299,14 @@ impl QueryPlanner<'_> {
         }
         let other_topics = if sources.len() < named.len() { self.visible_topics(own) } else { Vec::new() };
         let present = self.schemas.image.topic(own).and_then(|it| Some(Arc::clone(&it.build.as_ref()?.query)));
-        Ok(Surroundings { typed: self.target(own, &configs, file).await?, sources, other_topics, present })
+        let is_upgrading = self.schemas.image.version() < MetadataVersion::V13;
+        Ok(Surroundings {
+            typed: self.target(own, &configs, file).await?,
+            sources,
+            other_topics,
+            present,
+            is_upgrading,
+        })
     }
 
     /// Returns false if a topic has one partition after the files are applied, and gets no others behind a query's back.

@@ -196,8 +196,10 @@ impl PlanRunner {
                 state.advance_time(time);
                 owes_results = task.uses_time && state.is_due(i64::MAX);
             }
-            if let Some(merged) = task.writes_to.and_then(|next| watermarks.get_mut(next)) {
-                *merged = Some(task.output(input, owes_results).merge(*merged));
+            for next in &task.writes_to {
+                if let Some(merged) = watermarks.get_mut(*next) {
+                    *merged = Some(task.output(input, owes_results).merge(*merged));
+                }
             }
         }
         None

@@ -90,6 +90,7 @@ fn task(task: &Task, steps: Vec<QueryStep>) -> QueryTask {
     let input = match &task.input {
         TaskInput::Topic(name) => QueryInput::Topic(name.clone()),
         TaskInput::Merged { is_single } => QueryInput::Merged { is_single: *is_single },
+        TaskInput::Shared(owner) => QueryInput::Shared(owner.clone()),
     };
     let output = match &task.output {
         TaskOutput::Task(name) => QueryOutput::Task(name.clone()),

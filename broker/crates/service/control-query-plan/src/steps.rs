@@ -51,6 +51,9 @@ pub(super) fn key_columns(image: &Image, topic: &Topic) -> Option<Vec<String>> {
     if topic.attachments.iter().any(|attachment| attachment.follow.is_none()) {
         return None;
     }
+    // The results of an earlier query can have other keys. Only a build of updated results begins by deleting them.
+    let build = topic.build.as_ref()?;
+    let has_only_own_rows = build.query.is_updating && build.uncleared.is_empty() && topic.generation <= build.number;
     let mut repeated = None::<Vec<String>>;
     for (_, attachment, _) in image.query_steps(topic).into_iter().filter(|(_, it, _)| it.outputs.contains(&topic.name))
     {
@@ -64,7 +67,7 @@ pub(super) fn key_columns(image: &Image, topic: &Topic) -> Option<Vec<String>> {
         let names: Vec<_> = names.collect();
         repeated.get_or_insert_with(|| names.clone()).retain(|name| names.contains(name));
     }
-    repeated
+    repeated.map(|names| if has_only_own_rows { names } else { Vec::new() })
 }
 
 /// Returns the plugin of a step, under the step's name and without outputs. `query` has the settings of its query.
@@ -121,7 +124,7 @@ fn outline(task: &Task) -> TaskOutline<'_> {
         TaskOutput::Task(name) | TaskOutput::Table(name) => Some(name.as_str()),
         TaskOutput::Results => None,
     };
-    TaskOutline { name: &task.name, source, output, steps: steps.collect() }
+    TaskOutline { name: task.merged_name(), source, output, steps: steps.collect() }
 }
 
 /// Returns the steps of a plan as `plan` shows them.
@@ -132,6 +135,7 @@ pub fn describe_steps(plan: &Plan) -> Vec<QueryStep> {
             "{content}; bounded by an expiry of {}",
             duration(u64::try_from(expiry.as_millis()).unwrap_or(u64::MAX))
         ),
+        StateBound::Empty => "empty".to_owned(),
         StateBound::Size => format!("{content}; bounded only by the limit on its size"),
     };
     let mut titles = step_titles(&plan.tasks.iter().map(outline).collect::<Vec<_>>()).into_iter();

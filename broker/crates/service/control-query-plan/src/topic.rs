@@ -30,6 +30,8 @@ pub struct Surroundings {
     pub typed: Target,
     /// The query that the topic has now.
     pub present: Option<Arc<Query>>,
+    /// Whether some nodes can still run the last release.
+    pub is_upgrading: bool,
 }
 
 /// Plans the query of a topic file without a broker. A topic that is not among `sources` has plain JSON, and so do the results.
@@ -52,6 +54,7 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
     let mut planner = planner(file, query, around.sources)?;
     planner.other_topics = around.other_topics;
     let trusted = around.present.map(|present| keep_earlier_plan(&mut planner, &present)).unwrap_or_default();
+    planner.settings.plans_as_before |= around.is_upgrading;
     let mut planned = planner.plan(&Place::Topic)?;
     let has_typed_source = planner.sources.values().any(|source| source.is_typed);
     let is_typed = match formats.value.is_declared {
@@ -98,8 +101,8 @@ fn keep_earlier_plan(planner: &mut Planner<'_>, present: &Query) -> Vec<String> 
     let partitioned = Vec::from_iter(planner.sources.values().map(|it| it.source.has_partitions));
     // The last attempt is the first again, for a query that is rebuilt either way.
     let mut trusted = Vec::new();
-    for ignores_keys_in_or in [false, true, false] {
-        planner.settings.ignores_keys_in_or = ignores_keys_in_or;
+    for plans_as_before in [false, true, false] {
+        planner.settings.plans_as_before = plans_as_before;
         planner.sources.values_mut().zip(&partitioned).for_each(|(it, before)| it.source.has_partitions = *before);
         trusted = keep_trusting(planner, present);
         if planner.plan(&Place::Topic).is_ok_and(|it| super::desired::state_id(&it.plan, &steps) == present.state_id) {
@@ -245,7 +248,7 @@ mod tests {
             state_id(&planner)
         };
         let mut earlier = new_planner();
-        earlier.settings.ignores_keys_in_or = true;
+        earlier.settings.plans_as_before = true;
         let (earlier, new) = (state_id(&earlier), state_id(&new_planner()));
         assert_ne!(earlier, new);
         assert_eq!([after(&earlier), after(&new), after("another")], [earlier, new.clone(), new]);

@@ -1,11 +1,11 @@
 //! The commands that set, remove, pause and rebuild the query of a topic.
 
 use super::derive::internal_config;
-use super::{Query, QueryBuild, QueryChange, QueryMark, QueryOutput};
+use super::{Query, QueryBuild, QueryChange, QueryInput, QueryMark, QueryOutput, QueryTask};
 use crate::dependents::HOW_TO_OVERRIDE;
 use crate::{
-    ApplyError, ContentHash, DependentPart, FollowAction, INBOXES, Image, InternalTopic, MAX_TOPIC_NAME, NewTopic,
-    Placement, Response, Stage, StartAt, Topic,
+    ApplyError, ContentHash, DependentPart, FollowAction, INBOXES, Image, InternalTopic, MAX_TOPIC_NAME,
+    MetadataVersion, NewTopic, Placement, Response, Stage, StartAt, Topic,
 };
 use millrace_model::{IntoOrdered as _, TopicId};
 use std::collections::BTreeSet;
@@ -16,10 +16,15 @@ impl Query {
     /// Returns true if its steps have unique names, and each task writes to a later one or reads an earlier table.
     fn is_well_formed(&self) -> bool {
         let is_name = |name: &str| !name.is_empty() && !name.contains(['.', ',', '/', ' ']);
+        let owns = |task: &QueryTask, name: &str| task.name == name && matches!(task.input, QueryInput::Merged { .. });
         let (mut steps, mut tables, mut awaited, mut tasks) =
             <(BTreeSet<_>, BTreeSet<_>, BTreeSet<_>, BTreeSet<_>)>::default();
         let are_valid = self.tasks.iter().all(|task| {
-            let has_input = task.source().is_some() || awaited.remove(&task.name);
+            let has_input = match &task.input {
+                QueryInput::Topic(_) => true,
+                QueryInput::Merged { .. } => awaited.remove(&task.name),
+                QueryInput::Shared(owner) => self.tasks.iter().any(|it| owns(it, owner)),
+            };
             let has_steps = task.steps.iter().all(|step| {
                 let has_table = step.attachment.lookup_table().is_none_or(|table| tables.contains(&table.topic));
                 has_table && step.attachment.stage == Stage::Follow && is_name(step.name()) && steps.insert(step.name())
@@ -82,6 +87,9 @@ impl Image {
     /// Returns the build of a topic that gets this query.
     fn build_for(&mut self, topic: &Topic, query: &Arc<Query>) -> Result<QueryBuild, ApplyError> {
         self.check_not_a_view(topic)?;
+        if query.tasks.iter().any(|task| matches!(task.input, QueryInput::Shared(_))) {
+            self.require(MetadataVersion::V13)?;
+        }
         self.check_query(topic, query).map_err(ApplyError::request)?;
         query.attachments().try_for_each(|step| self.check_registered(&step.plugin))?;
         match topic.build.as_ref().filter(|build| query.continues(&build.query) && !topic.has_stopped_query()) {

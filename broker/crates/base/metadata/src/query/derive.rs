@@ -37,7 +37,7 @@ impl QueryBuild {
 
     /// Returns the topic that a task reads. `results` is the topic that has this build.
     pub fn input_of(&self, results: &str, task: &QueryTask) -> String {
-        task.source().map_or_else(|| self.merged_topic(results, &task.name), str::to_owned)
+        task.source().map_or_else(|| self.merged_topic(results, task.merged_name()), str::to_owned)
     }
 
     /// Returns the topic that a task writes to.
@@ -53,7 +53,7 @@ impl QueryBuild {
     fn name_of(&self, results: &str, task: &QueryTask, step: &QueryStep) -> String {
         match task.input {
             QueryInput::Topic(_) => format!("{}_{}_of_{}", step.name(), self.number, results.replace('.', "_")),
-            QueryInput::Merged { .. } => step.name().to_owned(),
+            QueryInput::Merged { .. } | QueryInput::Shared(_) => step.name().to_owned(),
         }
     }
 

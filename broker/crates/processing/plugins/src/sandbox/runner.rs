@@ -36,8 +36,8 @@ pub enum Destination {
     Caller,
     /// To the later step at this position.
     Step(usize),
-    /// The same, without the records that only carry a time. Those have neither a value nor headers.
-    Task(usize),
+    /// To each of these later steps, without the records that only carry a time. Those have neither a value nor headers.
+    Tasks(Vec<usize>),
     /// Into a table.
     Table(KeyedStore),
 }
@@ -252,11 +252,11 @@ impl Runner {
         }
         let next = match &step.destination {
             Destination::Caller => return Ok(output),
-            Destination::Step(next) => *next,
-            Destination::Task(next) => {
+            Destination::Step(next) => vec![*next],
+            Destination::Tasks(next) => {
                 let without_ticks = records.select(&|_, it| it.value().is_some() || !it.headers().is_empty());
                 records = without_ticks.map_err(StepError::of)?;
-                *next
+                next.clone()
             }
             Destination::Table(table) => {
                 for (record, _) in records.iter() {
@@ -266,7 +266,8 @@ impl Runner {
                 return Ok(output);
             }
         };
-        self.push(next, Portion { records, source: from.source, caller: from.caller.clone() });
+        let portion = Portion { records, source: from.source, caller: from.caller.clone() };
+        std::iter::repeat_n(portion, next.len()).zip(next).for_each(|(portion, at)| self.push(at, portion));
         Ok(output)
     }
 }

@@ -3,6 +3,7 @@
 //! An operator that can wait for the stream time gets a clock, and yields final results. Without a clock, most
 //! operators update their results, which means that they retract earlier rows.
 
+mod extreme;
 mod interval;
 mod join;
 mod sorted;
@@ -12,6 +13,7 @@ use crate::columns::{Id, Window, WindowKind};
 use crate::exprs::{compare, integer, without_functions};
 use crate::tree::{Core, Keyed, KeyedKind, Node, Op, Traits};
 use crate::{Planner, SqlError, bind};
+pub(crate) use extreme::replace_joins_with_extremes;
 use millrace_model::IntoOrdered as _;
 use sql_expr::{Comparison, Expr, Type, Value};
 use sql_plan::{OverCall, SortKey};
@@ -109,7 +111,11 @@ impl Planner<'_> {
             KeyedKind::Sessions(window, _) => {
                 keyed.clock = Some(self.require_clock(&mut keyed.input, window.time, "SESSION", keyed.span)?);
             }
-            KeyedKind::Collect | KeyedKind::Upsert | KeyedKind::Remember(_) | KeyedKind::Identify(_) => {}
+            KeyedKind::Extreme(_)
+            | KeyedKind::Collect
+            | KeyedKind::Upsert
+            | KeyedKind::Remember(_)
+            | KeyedKind::Identify(_) => {}
         }
         Ok(with_traits(keyed.input.traits.clone(), keyed))
     }

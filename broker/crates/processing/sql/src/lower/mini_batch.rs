@@ -21,6 +21,7 @@ impl Lowering<'_> {
         }
         let window_end = match stateful {
             Stateful::Aggregate(Aggregate { window_end, .. }) | Stateful::Rank(Rank { window_end, .. }) => *window_end,
+            Stateful::Extreme(extreme) => Some(extreme.window_end),
             Stateful::Join(Join { interval: None, condition, .. }) if !condition.iter().any(Expr::can_fail) => None,
             _ => return None,
         };

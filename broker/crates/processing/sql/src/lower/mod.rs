@@ -7,6 +7,7 @@ mod cast_names;
 mod expiry;
 mod mini_batch;
 mod operators;
+mod shared;
 mod state_id;
 mod stateful;
 mod steps;
@@ -17,9 +18,11 @@ use crate::tree::{Call, Core, LookUp, Node, Op, Scan};
 use crate::{Request, SqlError, StepRows, StepState, Task, TaskInput, TaskOutput};
 use millrace_model::IntoOrdered as _;
 pub(crate) use operators::{output_columns, part_columns};
+use shared::Sharing;
 use sql_plan::{Input, Operator, Output, Stateful};
 use sqlparser::tokenizer::Span;
 pub(crate) use state_id::state_id;
+pub(crate) use stateful::operator_by_positions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -81,22 +84,30 @@ struct Lowering<'a> {
     tables: Vec<LookUp>,
     /// Whether several results can have one key, so that their order decides which one a compacted topic keeps.
     keys_may_repeat: bool,
+    sharing: Sharing,
 }
 
-/// Returns the tasks that write the rows of `node` to the results.
+/// Returns the tasks that write the rows of `node` to the results. With `shares`, operators that are repeated run once.
 pub(crate) fn tasks(
     request: Request<'_>,
     columns: &Columns,
-    node: Node,
+    (node, shares): (&Node, bool),
     sink: &Sink,
     keys_may_repeat: bool,
 ) -> Result<Vec<Task>, SqlError> {
-    let mut lowering =
-        Lowering { request, columns, tasks: Vec::new(), counts: BTreeMap::new(), tables: Vec::new(), keys_may_repeat };
-    for task in lowering.lower_node(node, &sink.columns, false)? {
-        lowering.finish(task, sink, TaskOutput::Results)?;
-    }
-    Ok(lowering.tasks)
+    let pass = |sharing| {
+        let (tasks, counts, tables) = Default::default();
+        let mut lowering = Lowering { request, columns, tasks, counts, tables, keys_may_repeat, sharing };
+        for task in lowering.lower_node(node.clone(), &sink.columns, false)? {
+            lowering.finish(task, sink, TaskOutput::Results)?;
+        }
+        Ok::<_, SqlError>(lowering)
+    };
+    let first =
+        pass(if shares { Sharing::Survey { found: BTreeMap::new(), is_hidden: false } } else { Sharing::Never })?;
+    let Some(sharing) = first.sharing.after_survey(columns) else { return Ok(first.tasks) };
+    // The steps that read shared rows can exceed the limit which the first plan has kept.
+    Ok(pass(sharing).map_or(first.tasks, |second| second.tasks))
 }
 
 impl Lowering<'_> {
@@ -126,8 +137,9 @@ impl Lowering<'_> {
                 return Ok(vec![self.current_rows(scan, ops, wanted, is_timed)?]);
             }
             Core::Scan(scan) => (TaskInput::Topic(scan.topic.clone()), Head::Scan(scan)),
-            Core::Keyed(keyed) => self.keyed(*keyed, &needed, is_timed)?,
-            Core::Join(join) => self.join(*join, &needed, is_timed)?,
+            core @ (Core::Keyed(_) | Core::Join(_)) => {
+                self.stateful(Node { core, ops: Vec::new(), traits: node.traits.clone() }, &needed, is_timed)?
+            }
             Core::Union(_, branches) => {
                 let mut tasks = Vec::new();
                 for branch in branches {
@@ -148,7 +160,10 @@ impl Lowering<'_> {
             look_up.name.clone_from(&filled.name);
             return Ok(());
         }
+        // A table is filled before the rows that look it up are read, so it shares no operator with them.
+        let sharing = std::mem::take(&mut self.sharing);
         let tasks = self.lower_node(Node::clone(&look_up.table), &look_up.stored, false)?;
+        self.sharing = sharing;
         look_up.name = format!("table-{}", self.tables.len() + 1);
         self.tables.push(look_up.clone());
         let sink = Sink { columns: Vec::new(), output: Output::Table, can_fail: false };

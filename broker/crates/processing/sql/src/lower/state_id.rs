@@ -16,6 +16,7 @@ pub(crate) fn state_id(tasks: &[Task], keys: &str) -> String {
         let input = match &task.input {
             TaskInput::Topic(topic) => json!(topic),
             TaskInput::Merged { is_single } => json!(is_single),
+            TaskInput::Shared(reader) => json!([reader]),
         };
         let output = match &task.output {
             TaskOutput::Task(name) | TaskOutput::Table(name) => Some(name),

@@ -24,8 +24,10 @@ impl Lowering<'_> {
         let (stateful, result_columns) = keyed_operator(&keyed, &operator_columns, needed)?;
 
         // A window that closes is no part of the partition key, so one partition has all windows of a key.
-        let closes_windows =
-            matches!(keyed.kind, KeyedKind::Aggregate(_) | KeyedKind::Rank { .. } | KeyedKind::Sorted { .. });
+        let closes_windows = matches!(
+            keyed.kind,
+            KeyedKind::Aggregate(_) | KeyedKind::Rank { .. } | KeyedKind::Sorted { .. } | KeyedKind::Extreme(_)
+        );
         let window =
             keyed.clock.filter(|_| closes_windows).and_then(|clock| self.columns[clock.time].window.as_deref());
         let mut partition_key = keyed.keys.clone();
@@ -175,6 +177,11 @@ impl Lowering<'_> {
                 ("sort", format!("keeps the rows up to the rank {limit} of {each}"), content)
             }
             KeyedKind::Sorted { .. } => ("sort", computes, "all rows"),
+            KeyedKind::Extreme(order) => {
+                let extreme = if order.is_descending { "largest" } else { "smallest" };
+                let value = self.columns.names(&[order.column]);
+                ("extreme", format!("keeps the rows with the {extreme} {value} of {each}"), "those rows")
+            }
             KeyedKind::Collect => ("collect", format!("fills a table for {each}"), "all rows of the table"),
             KeyedKind::Upsert => ("upsert", format!("keeps one result for {each}"), "all results"),
             KeyedKind::Remember(_) => ("remember", format!("keeps what was looked up for {each}"), "all results"),
@@ -280,7 +287,7 @@ impl Lowering<'_> {
 }
 
 /// Returns the end of a task that sends rows to an operator with state.
-fn keyed_sink(row: &[Id], key: &[Id], port: u8, splits: bool) -> Sink {
+pub(super) fn keyed_sink(row: &[Id], key: &[Id], port: u8, splits: bool) -> Sink {
     let output = Output::Rows { port, key: Some(key.to_vec()), splits, mini_batch: None };
     Sink { columns: row.to_vec(), output, can_fail: false }
 }
@@ -321,9 +328,18 @@ fn arguments(kind: &mut KeyedKind) -> Vec<&mut Id> {
             let of_calls = calls.iter_mut().flat_map(|(_, call)| over_columns(call));
             of_calls.chain(order.iter_mut().map(|key| &mut key.column)).collect()
         }
+        KeyedKind::Extreme(order) => vec![&mut order.column],
         KeyedKind::Remember(inputs) => inputs.iter_mut().collect(),
         KeyedKind::Sessions(_, None) | KeyedKind::Collect | KeyedKind::Upsert | KeyedKind::Identify(_) => Vec::new(),
     }
+}
+
+/// Returns an operator without any ids, and the columns that its positions stand for.
+pub(crate) fn operator_by_positions(keyed: &Keyed) -> (Option<Stateful>, Vec<Id>) {
+    let mut row = keyed.keys.clone();
+    row.extend(arguments(&mut keyed.kind.clone()).into_iter().map(|id| *id));
+    row.extend(keyed.clock.map(|clock| clock.time));
+    (keyed_operator(keyed, &row, &keyed.kind.results()).ok().map(|(operator, _)| operator), row)
 }
 
 /// Returns the operator for rows with the columns `row`, and the columns of its results.
@@ -376,6 +392,9 @@ fn keyed_operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful,
             window_end: time,
             waits_for_end: false,
         }),
+        KeyedKind::Extreme(order) => {
+            Stateful::Extreme(plan::Extreme { keys, order, window_end: time.ok_or_else(lost_column)? })
+        }
         KeyedKind::Collect => Stateful::Collect { keys },
         KeyedKind::Upsert => Stateful::Upsert { keys },
         KeyedKind::Remember(_) => Stateful::Remember { keys },

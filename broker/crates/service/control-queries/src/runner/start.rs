@@ -44,10 +44,10 @@ impl PlanRunner {
         let mut tasks = Vec::new();
         let mut tables = BTreeMap::new();
         let mut table = |name: &String| tables.entry(name.clone()).or_insert_with(|| KeyedStore::table(None)).clone();
+        let first_step = |task: usize| plan.tasks.iter().take(task).map(|it| it.steps.len()).sum();
         for ((position, task), phase) in plan.tasks.iter().enumerate().zip(phases) {
-            let writes_to = reader_of(plan, task);
             tasks.push(TaskTime {
-                writes_to,
+                writes_to: readers_of(plan, task).collect(),
                 timing_step: task.steps.iter().rposition(sets_time).map(|at| steps.len() + at),
                 uses_time: task.steps.iter().flat_map(|step| &step.state).any(|state| state.uses_time),
                 ..TaskTime::default()
@@ -63,9 +63,7 @@ impl PlanRunner {
                 }
                 let destination = match &task.output {
                     _ if at + 1 < task.steps.len() => Destination::Step(steps.len() + 1),
-                    TaskOutput::Task(_) => {
-                        Destination::Task(plan.tasks.iter().take(writes_to.unwrap_or(0)).map(|it| it.steps.len()).sum())
-                    }
+                    TaskOutput::Task(_) => Destination::Tasks(readers_of(plan, task).map(first_step).collect()),
                     TaskOutput::Table(name) => Destination::Table(table(name)),
                     TaskOutput::Results => Destination::Caller,
                 };
@@ -93,17 +91,17 @@ fn new_state(options: &RunnerOptions) -> KeyedStore {
     state
 }
 
-/// Returns the position of the task to which another one writes.
-fn reader_of(plan: &Plan, task: &Task) -> Option<usize> {
-    let TaskOutput::Task(name) = &task.output else { return None };
-    plan.tasks.iter().position(|other| other.name == *name)
+/// Returns the positions of the tasks to which another one writes. They are all in one phase.
+fn readers_of(plan: &Plan, task: &Task) -> impl Iterator<Item = usize> {
+    let reads = |other: &Task| matches!(&task.output, TaskOutput::Task(name) if name == other.merged_name());
+    plan.tasks.iter().enumerate().filter(move |(_, other)| reads(other)).map(|(position, _)| position)
 }
 
 /// Returns the phase of each task.
 fn phases(plan: &Plan) -> Vec<usize> {
     let fillers: Vec<_> = plan.tasks.iter().filter(|task| matches!(task.output, TaskOutput::Table(_))).collect();
     let phase_of = |task: &millrace_sql::Task| {
-        let last = std::iter::successors(Some(task), |task| plan.tasks.get(reader_of(plan, task)?)).last();
+        let last = std::iter::successors(Some(task), |task| plan.tasks.get(readers_of(plan, task).next()?)).last();
         fillers.iter().take_while(|filler| last.is_none_or(|last| last.name != filler.name)).count()
     };
     plan.tasks.iter().map(phase_of).collect()

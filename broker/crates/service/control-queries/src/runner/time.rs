@@ -28,8 +28,8 @@ impl Watermark {
 /// What decides the stream time of a task, and of the one after it.
 #[derive(Debug, Default)]
 pub(super) struct TaskTime {
-    /// The position of the task that gets its results.
-    pub writes_to: Option<usize>,
+    /// The positions of the tasks that get its results.
+    pub writes_to: Vec<usize>,
     /// The position of the step that takes the time from a column.
     pub timing_step: Option<usize>,
     /// Whether its step with state waits for the stream time.
