@@ -155,7 +155,9 @@ fn nth_match(call: &Call) -> Outcome {
             break;
         }
     }
-    Ok(group(call, &search, if number == 1 { regex(call)?.groups.min(1) } else { clamped(number) }))
+    // In PostgreSQL, the group 1 of a pattern without groups is the whole match.
+    let can_be_whole = number == 1 && !call.text(4).contains('j');
+    Ok(group(call, &search, if can_be_whole { regex(call)?.groups.min(1) } else { clamped(number) }))
 }
 
 fn count_matches(call: &Call) -> Outcome {

@@ -35,6 +35,18 @@ impl Member {
         }))
     }
 
+    /// Like [`Self::escaped`], for Java, whose spaces and words are ASCII.
+    pub fn escaped_in_java(letter: char) -> Option<Self> {
+        Some(Self::Property(match letter {
+            's' => |it| it.is_ascii() && it.is_whitespace(),
+            'S' => |it| !(it.is_ascii() && it.is_whitespace()),
+            'w' => |it| it.is_ascii() && is_word(it),
+            'W' => |it| !(it.is_ascii() && is_word(it)),
+            'b' | 'B' | 'v' => return None,
+            _ => return Self::escaped(letter),
+        }))
+    }
+
     /// Returns the member that is written as a backslash and this letter.
     pub fn escaped(letter: char) -> Option<Self> {
         Some(match letter {

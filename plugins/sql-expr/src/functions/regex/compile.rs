@@ -2,8 +2,9 @@
 
 use super::class::{Class, Member};
 use super::groups::{Division, Part};
-use super::{Anchor, Instruction, Preference, Regex};
+use super::{Anchor, Instruction, JAVA_LINE_BREAKS, Preference, Regex};
 use crate::Error;
+use std::collections::BTreeSet;
 
 const MAX_PATTERN_BYTES: usize = 4096;
 const MAX_INSTRUCTIONS: usize = 10_000;
@@ -20,14 +21,25 @@ const ANCHORS: [(&str, Anchor); 8] = [
     (r"\Y", Anchor::NoWordEdge),
 ];
 
+const JAVA_ANCHORS: [(&str, Anchor); 7] = [
+    ("^", Anchor::Start),
+    ("$", Anchor::LastLineEnd),
+    (r"\A", Anchor::Start),
+    (r"\Z", Anchor::LastLineEnd),
+    (r"\z", Anchor::End),
+    (r"\b", Anchor::WordEdge),
+    (r"\B", Anchor::NoWordEdge),
+];
+
 impl Regex {
     /// Compiles a pattern with flags such as `i`.
     pub fn new(pattern: &str, flags: &str) -> Result<Self, Error> {
         if pattern.len() > MAX_PATTERN_BYTES {
             return Err(invalid(&format!("is longer than {MAX_PATTERN_BYTES} bytes")));
         }
-        let mut compiler = Compiler { rest: pattern, ..Compiler::default() };
-        compiler.set_flags(flags)?;
+        let is_java = flags.contains('j');
+        let mut compiler = Compiler { rest: pattern, is_java, stops_at_lines: is_java, ..Compiler::default() };
+        compiler.set_flags(&flags.replace('j', ""))?;
         if let Some((flags, rest)) = pattern.strip_prefix("(?").and_then(|rest| rest.split_once(')'))
             && !flags.is_empty()
             && flags.bytes().all(|flag| flag.is_ascii_alphabetic())
@@ -35,9 +47,12 @@ impl Regex {
             compiler.rest = rest;
             compiler.set_flags(flags)?;
         }
+        if is_java && compiler.ignore_case && !pattern.is_ascii() {
+            return Err(unsupported_in_java("the flag i and characters beyond ASCII"));
+        }
         let (Leaning { preference, .. }, division) = compiler.alternatives(0)?;
-        let (preference, division) =
-            (preference.unwrap_or(Preference::Longest), division.filter(|_| compiler.has_choices));
+        let preference = if is_java { Preference::First } else { preference.unwrap_or(Preference::Longest) };
+        let division = division.filter(|_| compiler.has_choices && !is_java);
         let Compiler { rest: "", mut code, classes, groups, .. } = compiler else {
             return Err(invalid("has a `)` without a `(`"));
         };
@@ -82,12 +97,34 @@ fn first_bytes(code: &[Instruction], classes: &[Class]) -> Box<[bool; 256]> {
     bytes
 }
 
+/// Returns true if a path through the code consumes no character.
+fn can_be_empty(code: &[Instruction]) -> bool {
+    let mut reached = BTreeSet::from([0]);
+    for (at, instruction) in code.iter().enumerate() {
+        let distances = match *instruction {
+            _ if !reached.contains(&at) => continue,
+            Instruction::Byte(_) | Instruction::Class(_) => continue,
+            Instruction::Fork { first, second, .. } => [first, second],
+            Instruction::Jump(to) => [to; 2],
+            Instruction::Assert(_) | Instruction::Save(_) => [1; 2],
+        };
+        reached.extend(distances.map(|to| at.wrapping_add_signed(to)));
+    }
+    reached.contains(&code.len())
+}
+
 fn invalid(problem: &str) -> Error {
     Error::new(format!("the regular expression {problem}"))
 }
 
 fn unsupported(feature: &str) -> Error {
     invalid(&format!("has {feature}, which is not supported"))
+}
+
+fn unsupported_in_java(feature: &str) -> Error {
+    invalid(&format!(
+        "has {feature}, which is not supported in Java's syntax; use PostgreSQL's, with ~ or regexp_substr"
+    ))
 }
 
 /// Returns a fork that prefers `more` unless it is lazy.
@@ -149,7 +186,8 @@ struct Compiler<'a> {
     /// Whether it has alternatives, a lazy quantifier, or a quantifier after parentheses.
     has_choices: bool,
     ignore_case: bool,
-    /// Whether `.` and `[^a]` exclude the line break.
+    is_java: bool,
+    /// Whether `.` excludes the line break. In PostgreSQL, `[^a]` then does too.
     stops_at_lines: bool,
     /// Whether `^` and `$` match at line breaks.
     anchors_at_lines: bool,
@@ -159,6 +197,9 @@ impl Compiler<'_> {
     fn set_flags(&mut self, flags: &str) -> Result<(), Error> {
         for flag in flags.chars() {
             match flag {
+                _ if self.is_java && !matches!(flag, 'i' | 's') => {
+                    return Err(unsupported_in_java("a flag other than i and s"));
+                }
                 'c' | 'i' => self.ignore_case = flag == 'i',
                 'm' | 'n' | 'p' | 's' | 'w' => {
                     self.stops_at_lines = matches!(flag, 'm' | 'n' | 'p');
@@ -237,7 +278,8 @@ impl Compiler<'_> {
     }
 
     fn anchor(&mut self) -> bool {
-        let anchor = match ANCHORS.iter().find(|(spelling, _)| self.eat(spelling)) {
+        let anchors: &[_] = if self.is_java { &JAVA_ANCHORS } else { &ANCHORS };
+        let anchor = match anchors.iter().find(|(spelling, _)| self.eat(spelling)) {
             Some((_, Anchor::LineStart)) if !self.anchors_at_lines => Anchor::Start,
             Some((_, Anchor::LineEnd)) if !self.anchors_at_lines => Anchor::End,
             Some((_, anchor)) => *anchor,
@@ -256,6 +298,10 @@ impl Compiler<'_> {
             if is_group { self.group(depth + 1)? } else { self.one_character().map(|()| Compiled::default())? };
         let Some(Quantifier { fewest, most, preference }) = self.quantifier()? else { return Ok((inner, division)) };
         let body = self.code.split_off(start);
+        // Java ends a loop after an empty repetition, whereas a search drops that path.
+        if self.is_java && most != Some(1) && can_be_empty(&body) {
+            return Err(unsupported_in_java("a repeated group that can be empty"));
+        }
         let (copies, lazy) = (most.unwrap_or(fewest.max(1)), preference == Some(Preference::Shortest));
         if start + copies * (body.len() + 1) > MAX_INSTRUCTIONS {
             return Err(invalid("is too large; use smaller counts in its repetitions"));
@@ -321,13 +367,14 @@ impl Compiler<'_> {
 
     fn one_character(&mut self) -> Result<(), Error> {
         let (negated, mut members) = if self.eat(".") {
-            (true, Vec::new())
+            let line_breaks = JAVA_LINE_BREAKS.into_iter().filter(|_| self.is_java && self.stops_at_lines);
+            (true, line_breaks.map(Member::single).collect())
         } else if self.eat("[") {
             (self.eat("^"), self.brackets()?)
         } else {
             (false, vec![self.member()?])
         };
-        members.extend((negated && self.stops_at_lines).then_some(Member::single('\n')));
+        members.extend((negated && self.stops_at_lines && !self.is_java).then_some(Member::single('\n')));
         match members[..] {
             [Member::Range(first, last)] if first == last && !negated && !self.ignore_case => {
                 self.code.extend(first.encode_utf8(&mut [0; 4]).bytes().map(Instruction::Byte));
@@ -358,7 +405,9 @@ impl Compiler<'_> {
     }
 
     fn member_in_brackets(&mut self) -> Result<Member, Error> {
-        if self.eat("[.") || self.eat("[=") {
+        if self.is_java && (self.eat("[") || self.eat("&&")) {
+            return Err(unsupported_in_java("`[` or `&&` within brackets"));
+        } else if self.eat("[.") || self.eat("[=") {
             return Err(unsupported("a collating element or an equivalence class"));
         } else if !self.eat("[:") {
             return self.member();
@@ -375,10 +424,14 @@ impl Compiler<'_> {
         let code = match character {
             _ if !escaped || !character.is_ascii_alphanumeric() => return Ok(Member::single(character)),
             '0'..='9' => return Err(unsupported("a backreference or an octal escape")),
+            'x' if self.is_java => self.number(16, 2, 2),
             'x' => self.number(16, 1, 255),
             'u' => self.number(16, 4, 4),
             'U' => self.number(16, 8, 8),
-            letter => return Member::escaped(letter).ok_or_else(|| unsupported(&format!("the escape \\{letter}"))),
+            letter => {
+                let member = if self.is_java { Member::escaped_in_java(letter) } else { Member::escaped(letter) };
+                return member.ok_or_else(|| unsupported(&format!("the escape \\{letter}")));
+            }
         };
         code.and_then(char::from_u32).map(Member::single).ok_or_else(|| invalid("has an invalid code of a character"))
     }

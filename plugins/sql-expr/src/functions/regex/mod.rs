@@ -1,7 +1,8 @@
 //! PostgreSQL's regular expressions, without backreferences and lookaround.
 //!
 //! Of the matches that begin first, PostgreSQL takes the longest, or the shortest if the first quantifier is lazy. The
-//! `regex` crates take the first alternative that matches instead, which is why they are not used here.
+//! `regex` crates take the first alternative that matches instead, which is why they are not used here. With the flag
+//! `j`, a pattern has its meaning in Java, which also takes the first alternative.
 //!
 //! A pattern is compiled to instructions ([`compile`]). A search backtracks, but takes each fork at most once at each
 //! position, so its time is linear in the length of the text.
@@ -23,6 +24,8 @@ const MAX_STACK: usize = 1 << 20;
 const MAX_STEPS: u32 = 50_000_000;
 /// The bound of a group that has not matched.
 const UNSET: usize = usize::MAX;
+/// The characters that end a line in Java.
+const JAVA_LINE_BREAKS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
 
 /// Distances are relative to the instruction, so the compiler can move and repeat code.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -46,6 +49,8 @@ enum Instruction {
 enum Anchor {
     Start,
     End,
+    /// The end of the text, or the line break that ends it. This is Java's `$`.
+    LastLineEnd,
     LineStart,
     LineEnd,
     WordStart,
@@ -60,6 +65,8 @@ impl Anchor {
         match self {
             Self::Start => before.is_empty(),
             Self::End => after.is_empty(),
+            Self::LastLineEnd if after == "\n" => !before.ends_with('\r'),
+            Self::LastLineEnd => after == "\r\n" || after.strip_prefix(JAVA_LINE_BREAKS).unwrap_or(after).is_empty(),
             Self::LineStart => before.is_empty() || before.ends_with('\n'),
             Self::LineEnd => after.is_empty() || after.starts_with('\n'),
             Self::WordStart => words() == (false, true),
@@ -75,6 +82,8 @@ impl Anchor {
 enum Preference {
     Longest,
     Shortest,
+    /// The one that the forks prefer.
+    First,
     Any,
 }
 
@@ -201,7 +210,7 @@ impl Search<'_> {
     fn follow(&mut self, mut next: usize, mut position: usize) -> Result<(), Error> {
         let (regex, text) = (self.regex, self.text);
         let limit = match (self.preference, self.best.get(1)) {
-            (Preference::Any, Some(_)) => return Ok(()),
+            (Preference::First | Preference::Any, Some(_)) => return Ok(()),
             (Preference::Longest, Some(end)) if *end == text.len() => return Ok(()),
             (Preference::Shortest, Some(end)) => *end,
             _ => usize::MAX,
