@@ -26,6 +26,9 @@ pub(crate) use template::Template;
 pub(crate) use unit::Unit;
 pub use zone::Zone;
 
+/// What stands before the name of a zone, or a format to read, that follows the rules of Java.
+pub const JAVA_PREFIX: &str = "java:";
+
 /// A second in microseconds.
 pub const SECOND: i64 = 1_000_000;
 /// A minute in microseconds.

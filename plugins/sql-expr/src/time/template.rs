@@ -1,7 +1,7 @@
 //! The formats of `to_char`, `to_timestamp` and `to_date`, such as `YYYY-MM-DD HH24:MI`.
 
 use super::parse::Scanner;
-use super::{Civil, DAY, HOUR, MINUTE, SECOND, Unit, Zone, time_of_day};
+use super::{Civil, DAY, HOUR, JAVA_PREFIX, MINUTE, SECOND, Unit, Zone, time_of_day};
 use crate::{Error, Text, digits};
 
 const MAX_FORMAT_BYTES: usize = 1024;
@@ -109,7 +109,11 @@ enum Item {
 
 /// A parsed format.
 #[derive(Debug)]
-pub(crate) struct Template(Vec<Item>);
+pub(crate) struct Template {
+    items: Vec<Item>,
+    /// Whether it reads as Java does: a year has all its digits, `YY` counts from 2000, and no text is left over.
+    is_strict: bool,
+}
 
 /// Returns the first of the spellings that a text begins with.
 fn prefix(text: &str, spellings: &'static str) -> Option<&'static str> {
@@ -137,12 +141,13 @@ impl Template {
             }
             rest = characters.as_str();
         }
-        Ok(Self(items))
+        Ok(Self { items, is_strict: false })
     }
 
     pub fn for_parsing(format: &str) -> Result<Self, Error> {
-        let template = Self::for_printing(format)?;
-        for item in &template.0 {
+        let strict = format.strip_prefix(JAVA_PREFIX);
+        let template = Self { is_strict: strict.is_some(), ..Self::for_printing(strict.unwrap_or(format))? };
+        for item in &template.items {
             if let Item::Pattern(pattern) = item
                 && !pattern.can_be_parsed()
             {
@@ -158,7 +163,7 @@ impl Template {
     /// Prints a local timestamp that is `offset` ahead of UTC.
     pub fn print(&self, local: i64, offset: i64) -> Text {
         let (mut out, date) = (Vec::with_capacity(64), Civil::of(local.div_euclid(DAY)));
-        for item in &self.0 {
+        for item in &self.items {
             match item {
                 Item::Literal(character) if character.is_ascii() => out.push(*character as u8),
                 Item::Literal(character) => out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes()),
@@ -182,11 +187,16 @@ impl Template {
 
     /// As in PostgreSQL, any separator stands for any other, and either the text or the format may end first.
     fn scan(&self, text: &[u8]) -> Option<Parts> {
-        let (mut scanner, mut parts) = (Scanner(text), Parts::default());
-        for (index, item) in self.0.iter().enumerate() {
+        let mut scanner = Scanner(text);
+        let mut parts = Parts { is_strict: self.is_strict, ..Parts::default() };
+        for (index, item) in self.items.iter().enumerate() {
             scanner.skip_spaces();
-            let Some(first) = scanner.0.first() else { break };
-            let next = self.0.get(index + 1);
+            let Some(first) = scanner.0.first() else {
+                // Flink also takes a date without its time.
+                let is_date = parts.day.is_some() && parts.hour.is_none();
+                return (!self.is_strict || is_date).then_some(parts);
+            };
+            let next = self.items.get(index + 1);
             match item {
                 Item::Pattern(pattern) => pattern.scan(&mut scanner, next, &mut parts)?,
                 Item::Literal(literal) if literal.is_ascii_punctuation() || literal.is_ascii_whitespace() => {
@@ -198,7 +208,8 @@ impl Template {
                 Item::Literal(literal) => scanner.eat_word(literal.encode_utf8(&mut [0; 4])).then_some(())?,
             }
         }
-        Some(parts)
+        scanner.skip_spaces();
+        (!self.is_strict || scanner.0.is_empty()).then_some(parts)
     }
 }
 
@@ -346,6 +357,7 @@ struct Parts {
     has_12_hours: bool,
     offset: Option<i64>,
     is_west: bool,
+    is_strict: bool,
 }
 
 impl Parts {
@@ -353,6 +365,8 @@ impl Parts {
     fn set(&mut self, pattern: &Pattern, value: i64, digits: usize) -> Option<()> {
         self.has_12_hours |= matches!(pattern.field, Field::Hour12 | Field::Meridiem);
         let (part, value) = match pattern.field {
+            Field::Number(Unit::Year) if self.is_strict && digits != pattern.width => return None,
+            Field::Number(Unit::Year) if self.is_strict && digits == 2 => (&mut self.year, 2000 + value),
             Field::Number(Unit::Year) if pattern.width == 2 && digits < 4 => {
                 (&mut self.year, (value < 100).then_some(1970 + (value + 30) % 100)?)
             }

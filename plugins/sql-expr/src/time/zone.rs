@@ -1,6 +1,6 @@
 //! Time zones. The IANA database is part of the program, so all nodes agree whatever their operating system has.
 
-use super::{DAY, HOUR, SECOND, check_timestamp, tzif};
+use super::{DAY, HOUR, JAVA_PREFIX, MINUTE, SECOND, check_timestamp, tzif};
 use crate::Error;
 
 /// Abbreviations with their hours ahead of UTC.
@@ -22,6 +22,15 @@ const ABBREVIATIONS: [(&str, i64); 17] = [
     ("MST", -7),
     ("PDT", -7),
     ("PST", -8),
+];
+
+/// The common short names of Java's `TimeZone` that the IANA database lacks.
+const JAVA_NAMES: [(&str, &str); 5] = [
+    ("CST", "America/Chicago"),
+    ("CTT", "Asia/Shanghai"),
+    ("IST", "Asia/Kolkata"),
+    ("JST", "Asia/Tokyo"),
+    ("PST", "America/Los_Angeles"),
 ];
 
 /// A time zone. The default is UTC.
@@ -48,10 +57,22 @@ impl Zone {
         }
     }
 
-    /// Like [`Self::named`], but an abbreviation such as `CET` stands for a fixed offset, as in PostgreSQL.
+    /// Like [`Self::named`], but an abbreviation such as `CET` stands for a fixed offset, as in PostgreSQL. A name
+    /// after [`JAVA_PREFIX`] is one of Java.
     pub(crate) fn named_or_abbreviated(name: &str) -> Result<Self, Error> {
+        if let Some(name) = name.strip_prefix(JAVA_PREFIX) {
+            return Self::named_in_java(name);
+        }
         let found = ABBREVIATIONS.iter().find(|(abbreviation, _)| abbreviation.eq_ignore_ascii_case(name));
         found.map_or_else(|| Self::named(name), |(_, hours)| Ok(Self::fixed(hours * HOUR)))
+    }
+
+    fn named_in_java(name: &str) -> Result<Self, Error> {
+        if let Some(offset) = java_offset(name) {
+            return Ok(Self::fixed(offset));
+        }
+        let found = JAVA_NAMES.iter().find(|(short, _)| *short == name);
+        Self::named(found.map_or(name, |(_, long)| long))
     }
 
     pub(crate) const fn fixed(offset: i64) -> Self {
@@ -83,4 +104,20 @@ impl Zone {
         }
         check_timestamp(local.saturating_sub(offset * SECOND))
     }
+}
+
+/// Returns the microseconds by which a zone such as `GMT+8`, `GMT+0800` or `GMT+08:00` is ahead of UTC.
+fn java_offset(name: &str) -> Option<i64> {
+    let (sign, digits) = match name.split_at_checked(4)? {
+        ("GMT+", digits) => (1, digits),
+        ("GMT-", digits) => (-1, digits),
+        _ => return None,
+    };
+    let (hours, minutes) = match digits.split_once(':') {
+        Some(parts) => parts,
+        None if digits.len() > 2 => digits.split_at_checked(digits.len() - 2)?,
+        None => (digits, "0"),
+    };
+    let below = |limit, text: &str| text.parse::<u8>().ok().filter(|number| *number < limit).map(i64::from);
+    Some(sign * (below(24, hours)? * HOUR + below(60, minutes)? * MINUTE))
 }
