@@ -72,9 +72,11 @@ const FOREIGN: &str = "
 
 Each stands for an expression, in which `$1` is its first argument. Formats, patterns, paths and units must be constants:
 
-- `java_format` translates a format such as `yyyy-MM-dd HH:mm:ss.SSS`, and refuses weeks and zones.
-- `java_pattern` translates `\\b` and `\\B`. Otherwise a [regular expression](expressions.md#regular-expressions) is PostgreSQL's.
-- `json_path` takes names and positions, as in `$.items[0].name`.
+- `java_format` translates a format such as `yyyy-MM-dd HH:mm:ss.SSS`, and refuses weeks, zones and optional sections.
+  With `strict_format`, a year must have all its digits, `yy` counts from 2000, and no text may be left over.
+- The flag `j` selects [Java's regular expressions](expressions.md#regular-expressions).
+- A zone after `java:` is a name of the IANA database, an offset such as `GMT+08:00`, or `CST`, `CTT`, `IST`, `JST` or `PST`.
+- `json_path` and `json_at` take names and positions, as in `$.items[0].name`.
 - A unit is a word from `MILLISECOND` to `YEAR`, and for `timestampdiff` at most `WEEK`.
 
 A text that is no time is a fault, where Flink gives null. `timestampadd` of a date is a timestamp.

@@ -65,3 +65,12 @@ pub(crate) fn suggestion<'a>(name: &str, candidates: impl IntoIterator<Item = &'
         .min()
         .map_or_else(String::new, |(_, nearest)| format!("; did you mean `{nearest}`?"))
 }
+
+/// Returns true if `written` is probably a misspelling of `known`. Among hundreds of functions, a looser test finds one
+/// for almost any name.
+pub(crate) fn is_misspelling(written: &str, known: &str) -> bool {
+    let limit = if known.len() < 12 { 1 } else { 2 };
+    written.len() > 3
+        && written.len().abs_diff(known.len()) <= limit
+        && strsim::osa_distance(written, &known.to_lowercase()) <= limit
+}

@@ -125,6 +125,10 @@ impl Binder<'_> {
                     .ok_or_else(|| format!("{name} does not take the type {}; add a cast", value.ty))?;
                 (function, Some(self.builder().cast(value, &parameter)?), ty)
             }
+            ("count", [_, _, ..]) if call.is_distinct => {
+                let ours = "count(DISTINCT (a, b)) FILTER (WHERE a IS NOT NULL AND b IS NOT NULL)";
+                return Err(format!("count(DISTINCT a, b) is not supported; write {ours}").into());
+            }
             _ => return Err(format!("{name} needs one argument").into()),
         };
         Ok((function, argument, ty, Finish::None))
@@ -132,6 +136,10 @@ impl Binder<'_> {
 
     /// Returns the fraction of a percentile.
     pub fn fraction(&mut self, written: &ast::Expr) -> Result<f64, SqlError> {
+        if let ast::Expr::Array(_) = written {
+            let message = "an array of fractions is not supported; call the function once for each fraction";
+            return Err(SqlError::at(written.span(), message));
+        }
         match self.bind_as(written, &Type::Double)?.expr.as_constant() {
             Some(Value::Double(fraction @ 0.0..=1.0)) => Ok(*fraction),
             _ => Err(SqlError::at(written.span(), "the fraction must be a constant from 0 to 1, such as 0.95")),

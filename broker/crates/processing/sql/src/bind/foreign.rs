@@ -11,8 +11,11 @@ use super::{Binder, Scope, Typed};
 use crate::SqlError;
 use crate::error::Locate;
 use crate::syntax::{parser, parser_error};
-use sql_expr::functions::Kind::{self, Anything, BigInt, Double, Int, Json, Numeric, Text};
-use sql_expr::{Expr, Value};
+use formats::JsonStep;
+use sql_expr::functions::Kind::{
+    self, Anything, BigInt, Double, Int, Json, Numeric, Real, Text, Timestamp, TimestampTz,
+};
+use sql_expr::{Expr, Type, Value};
 use sqlparser::ast::{self, Expr as Ast};
 use sqlparser::tokenizer::Span;
 
@@ -20,13 +23,16 @@ use sqlparser::tokenizer::Span;
 /// overload that accepts its arguments.
 pub const FOREIGN_FUNCTIONS: &[(&str, &[Kind], &str)] = &[
     ("array_contains", &[Anything, Anything], "CASE WHEN $1 IS NOT NULL THEN array_position($1, $2) IS NOT NULL END"),
+    ("array_join", &[Anything], "array_to_string($1, ',', 'null')"),
     ("array_join", &[Anything, Text], "array_to_string($1, $2)"),
     ("array_join", &[Anything, Text, Text], "array_to_string($1, $2, $3)"),
     ("array_length", &[Anything], "cardinality($1)"),
+    ("array_max", &[Anything], "(array_reverse(array_sort(array_remove($1, NULL))))[1]"),
+    ("array_min", &[Anything], "(array_sort($1))[1]"),
     (
         "convert_tz",
         &[Text, Text, Text],
-        "to_char($1::timestamp AT TIME ZONE $2 AT TIME ZONE $3, 'YYYY-MM-DD HH24:MI:SS')",
+        "to_char($1::timestamp AT TIME ZONE ('java:' || $2) AT TIME ZONE ('java:' || $3), 'YYYY-MM-DD HH24:MI:SS')",
     ),
     ("date_format", &[Anything, Text], "to_char($1, java_format($2))"),
     ("date_format", &[Text, Text], "to_char($1::timestamp, java_format($2))"),
@@ -38,29 +44,40 @@ pub const FOREIGN_FUNCTIONS: &[(&str, &[Kind], &str)] = &[
     ("extractjsonfield", &[Text, Text], "TRY_CAST($1 AS jsonb) #>> json_path($2)"),
     ("format_date", &[Anything, Text], "to_char($1, java_format($2))"),
     ("format_timestamp", &[Anything, Text], "to_char($1, java_format($2))"),
+    ("format_timestamp", &[TimestampTz, Text, Text], "to_char($1 AT TIME ZONE ('java:' || $3), java_format($2))"),
     ("from_base64", &[Text], "convert_from(decode($1, 'base64'), 'UTF8')"),
     ("from_unixtime", &[BigInt], "to_char(to_timestamp($1), 'YYYY-MM-DD HH24:MI:SS')"),
     ("from_unixtime", &[BigInt, Text], "to_char(to_timestamp($1), java_format($2))"),
+    ("hex", &[BigInt], "upper(to_hex($1))"),
+    ("hex", &[Text], "upper(encode(convert_to($1, 'UTF8'), 'hex'))"),
     ("hour", &[Anything], "extract(hour FROM $1)::bigint"),
     ("instr", &[Text, Text], "strpos($1, $2)"),
+    ("is_digit", &[Text], "coalesce($1 ~ '^[0-9]+$', false)"),
     ("json_value", &[Text, Text], "json_value(TRY_CAST($1 AS jsonb), $2)"),
     (
         "json_value",
         &[Json, Text],
-        "CASE WHEN jsonb_typeof($1 #> json_path($2)) NOT IN ('object', 'array') THEN $1 #>> json_path($2) END",
+        "CASE WHEN jsonb_typeof(json_at($1, $2)) NOT IN ('object', 'array') THEN $1 #>> json_path($2) END",
     ),
     ("lcase", &[Text], "lower($1)"),
     ("len", &[Text], "length($1)"),
     ("locate", &[Text, Text], "strpos($2, $1)"),
+    (
+        "locate",
+        &[Text, Text, Int],
+        "strpos(substr($2, $3), $1) + if($3 > 1 AND $1 <> '' AND strpos(substr($2, $3), $1) > 0, $3 - 1, 0)",
+    ),
     ("log2", &[Double], "ln($1) / ln(2::double precision)"),
     ("minute", &[Anything], "extract(minute FROM $1)::bigint"),
     ("month", &[Anything], "extract(month FROM $1)::bigint"),
-    ("parse_date", &[Text, Text], "to_date($1, java_format($2))"),
-    ("parse_timestamp", &[Text, Text], "to_timestamp($1, java_format($2))"),
+    ("nvl", &[Anything, Anything], "coalesce($1, $2)"),
+    ("parse_date", &[Text, Text], "to_date($1, strict_format($2))"),
+    ("parse_timestamp", &[Text, Text], "to_timestamp($1, strict_format($2))"),
     ("quarter", &[Anything], "extract(quarter FROM $1)::bigint"),
-    ("regexp", &[Text, Text], "$1 ~ java_pattern($2)"),
-    ("regexp_extract", &[Text, Text], "regexp_substr($1, java_pattern($2))"),
-    ("regexp_extract", &[Text, Text, Int], "regexp_substr($1, java_pattern($2), 1, 1, '', $3)"),
+    ("regexp", &[Text, Text], "regexp_like($1, $2, 'j')"),
+    ("regexp_extract", &[Text, Text], "regexp_substr($1, $2, 1, 1, 'j')"),
+    ("regexp_extract", &[Text, Text, Int], "regexp_substr($1, $2, 1, 1, 'j', $3)"),
+    ("round", &[Real, Int], "if($1 - $1 = 0, round($1::text::numeric, $2)::real, $1)"),
     ("round", &[Double, Int], "if($1 - $1 = 0, round($1::text::numeric, $2)::double precision, $1)"),
     ("second", &[Anything], "floor(extract(second FROM $1))::bigint"),
     (
@@ -68,13 +85,18 @@ pub const FOREIGN_FUNCTIONS: &[(&str, &[Kind], &str)] = &[
         &[Text, Text],
         "CASE WHEN $2 IS NULL THEN NULL WHEN $1 = '' THEN ARRAY[''] ELSE string_to_array($1, nullif($2, '')) END",
     ),
-    ("split_index", &[Text, Text, Int], "(string_to_array($1, $2))[$3 + 1]"),
+    ("split_index", &[Text, Text, Int], "CASE WHEN $2 IS NOT NULL THEN (string_to_array($1, $2))[$3 + 1] END"),
     ("startswith", &[Text, Text], "starts_with($1, $2)"),
     ("timestampadd", &[Text, BigInt, Anything], "$3 + $2 * unit($1)"),
     (
         "timestampdiff",
-        &[Text, Anything, Anything],
-        "trunc(extract(epoch FROM $3::timestamp - $2::timestamp) / extract(epoch FROM fixed_unit($1)))::bigint",
+        &[Text, Timestamp, Timestamp],
+        "div(extract(epoch FROM $3 - $2), extract(epoch FROM fixed_unit($1)))::bigint",
+    ),
+    (
+        "timestampdiff",
+        &[Text, TimestampTz, TimestampTz],
+        "div(extract(epoch FROM $3 - $2), extract(epoch FROM fixed_unit($1)))::bigint",
     ),
     ("timestamptostring", &[BigInt, Text], "to_char(to_timestamp($1 / 1000.0), java_format($2))"),
     ("to_base64", &[Text], "replace(encode(convert_to($1, 'UTF8'), 'base64'), chr(10), '')"),
@@ -82,8 +104,10 @@ pub const FOREIGN_FUNCTIONS: &[(&str, &[Kind], &str)] = &[
     ("to_timestamp", &[Text], "$1::timestamp"),
     ("to_timestamp_ltz", &[Numeric], "to_timestamp($1 / 1000)"),
     ("to_timestamp_ltz", &[Numeric, Int], "to_timestamp($1 / 10.0 ^ $2)"),
-    ("truncate", &[Anything], "trunc($1)"),
+    ("to_timestamp_ltz", &[Double, Int], "to_timestamp($1 / 10.0 ^ $2)"),
+    ("truncate", &[Anything], "truncate($1, 0)"),
     ("truncate", &[Numeric, Int], "trunc($1, $2)"),
+    ("truncate", &[Real, Int], "if($1 - $1 = 0, trunc($1::text::numeric, $2)::real, $1)"),
     ("truncate", &[Double, Int], "if($1 - $1 = 0, trunc($1::text::numeric, $2)::double precision, $1)"),
     ("ucase", &[Text], "upper($1)"),
     ("unix_timestamp", &[Text], "floor(extract(epoch FROM $1::timestamptz))::bigint"),
@@ -94,6 +118,20 @@ pub const FOREIGN_FUNCTIONS: &[(&str, &[Kind], &str)] = &[
 
 pub(super) fn exists(name: &str) -> bool {
     FOREIGN_FUNCTIONS.iter().any(|(known, ..)| *known == name)
+}
+
+/// Returns the function that a call means. PostgreSQL would take the minutes in a format of Java for the month.
+pub(super) fn meant_function<'a>(name: &'a str, arguments: &[Typed]) -> Result<&'a str, String> {
+    let format = arguments.get(1).and_then(|format| format.expr.as_constant()?.as_text());
+    match name {
+        _ if !format.is_some_and(formats::is_java_format) => Ok(name),
+        "to_timestamp" => Ok("parse_timestamp"),
+        "to_date" => Ok("parse_date"),
+        "to_char" => {
+            Err("in to_char, `mm` is the month; write HH24:MI, or use date_format for a format of Java".to_owned())
+        }
+        _ => Ok(name),
+    }
 }
 
 impl Binder<'_> {
@@ -108,14 +146,19 @@ impl Binder<'_> {
 
     /// Applies a function of this module, if an overload has parameters for the arguments.
     pub fn foreign(&self, name: &str, arguments: &[Typed]) -> Option<Result<Typed, String>> {
-        if let ("regexp_extract", [text, pattern, ..]) = (name, arguments)
-            && text.expr.as_constant().is_some()
+        if let ("regexp_extract", [_, pattern, ..]) = (name, arguments)
             && pattern.expr.as_constant().is_none()
         {
-            return Some(Err("regexp_extract takes the text first and then the pattern, unlike in ksqlDB".to_owned()));
+            return Some(Err(
+                "regexp_extract takes the text first and then a constant pattern, unlike in ksqlDB".to_owned()
+            ));
         }
-        let fits =
-            |(kind, value): (&Kind, &Typed)| *kind == Anything || is_implicit(&value.ty, &type_of(*kind, &value.ty));
+        let fits = |(kind, value): (&Kind, &Typed)| match (kind, &value.ty) {
+            (Anything, _) => true,
+            // An undeclared time is an instant.
+            (Timestamp, Type::Any) => false,
+            (_, ty) => is_implicit(ty, &type_of(*kind, ty)),
+        };
         let mut first_error = None;
         for (known, kinds, meaning) in FOREIGN_FUNCTIONS {
             if *known == name && kinds.len() == arguments.len() && kinds.iter().zip(arguments).all(fits) {
@@ -162,11 +205,25 @@ impl Arguments<'_> {
 
     /// Applies one of the functions in [`formats`], which translate constants.
     fn translated(&self, call: &ast::Function) -> Option<Result<Typed, String>> {
-        let translate = formats::translator(&name(call))?;
-        let constant = self.value(scalar_arguments(call).ok()?.first()?)?.expr.as_constant();
-        Some(match constant.and_then(Value::as_text) {
-            Some(text) => translate(text),
-            None => Err("the format, pattern, path or unit must be a constant".to_owned()),
+        let name = name(call);
+        let written = scalar_arguments(call).ok()?;
+        let constant = self.value(written.last()?)?.expr.as_constant().and_then(Value::as_text);
+        let constant = constant.ok_or_else(|| "the format, path or unit must be a constant".to_owned());
+        if name == "json_at" {
+            let json = self.value(written.first()?)?;
+            return Some(constant.and_then(|path| self.json_at(json.clone(), path)));
+        }
+        Some(constant.and_then(formats::translator(&name)?))
+    }
+
+    /// Follows a path with `->`, for which a name is no position.
+    fn json_at(&self, json: Typed, path: &str) -> Result<Typed, String> {
+        formats::json_steps(path)?.into_iter().try_fold(json, |json, step| {
+            let key = match step {
+                JsonStep::Name(name) => Typed::text(&name),
+                JsonStep::Position(position) => Typed::integer(position),
+            };
+            super::call("->", vec![json, key], self.zone)
         })
     }
 }

@@ -2,8 +2,8 @@
 
 use super::walk::{BindError, unsupported};
 use super::{Binder, Typed, aggregate, foreign, overload};
-use crate::error::suggestion;
-use sql_expr::functions;
+use crate::error::{is_misspelling, suggestion};
+use sql_expr::{Interval, Type, Value, functions};
 use sqlparser::ast::{
     self, CeilFloorKind, DateTimeField, Expr as Ast, FunctionArg, FunctionArgExpr, FunctionArguments, TrimWhereField,
 };
@@ -11,21 +11,38 @@ use sqlparser::ast::{
 /// The scalar functions that are not in the registry.
 const BUILT_IN: [&str; 7] = ["coalesce", "greatest", "if", "ifnull", "least", "nullif", "row"];
 /// Functions of other dialects that have no equal here, and what to write instead.
-const OF_OTHER_DIALECTS: [(&[&str], &str); 14] = [
+const OF_OTHER_DIALECTS: [(&[&str], &str); 22] = [
     (&["tumble"], "FROM TUMBLE(topic, INTERVAL '1' HOUR), and select and group by window_start"),
     (&["hop"], "FROM HOP(topic, INTERVAL '5' MINUTE, INTERVAL '1' HOUR), and select and group by window_start"),
     (&["cumulate"], "FROM CUMULATE(topic, INTERVAL '1' HOUR, INTERVAL '1' DAY), and group by window_end"),
     (&["session"], "FROM SESSION(topic PARTITION BY id, INTERVAL '5' MINUTE), and group by id, window_start"),
     (&["datediff"], "later - earlier, or timestampdiff(DAY, earlier, later)"),
-    (&["latest_by_offset"], "last_value(value ORDER BY _offset), or last_value(value) for the latest by time"),
-    (&["earliest_by_offset"], "first_value(value ORDER BY _offset), or first_value(value) for the earliest by time"),
+    (
+        &["latest_by_offset"],
+        "last_value(x ORDER BY _offset) FILTER (WHERE x IS NOT NULL), or last_value(x) for the latest by time",
+    ),
+    (
+        &["earliest_by_offset"],
+        "first_value(x ORDER BY _offset) FILTER (WHERE x IS NOT NULL), or first_value(x) for the earliest by time",
+    ),
     (&["topk", "topkdistinct"], "QUALIFY row_number() OVER (PARTITION BY … ORDER BY … DESC) <= k"),
     (
         &["transform", "filter", "reduce"],
         "FROM topic, UNNEST(array) in place of the lambda, and collect the rows with array_agg",
     ),
     (&["struct", "named_struct"], "ROW(…) for a row, and jsonb_build_object('name', value) for an object"),
-    (&["map", "as_map", "str_to_map"], "jsonb_build_object('name', value)"),
+    (&["map", "as_map", "str_to_map", "json_object"], "jsonb_build_object('name', value)"),
+    (&["json_array"], "jsonb_build_array(value, …)"),
+    (&["json_query"], "value::jsonb #> '{items,0}'"),
+    (&["json_exists"], "value::jsonb #> '{items,0}' IS NOT NULL"),
+    (
+        &["json_objectagg", "json_object_agg", "jsonb_object_agg"],
+        "jsonb_agg(jsonb_build_object(name, value)), which is an array of objects",
+    ),
+    (&["jsonb_array_elements", "json_array_elements"], "FROM topic, UNNEST(value::JSON[])"),
+    (&["array_concat"], "first || second"),
+    (&["array_slice", "slice"], "array[first:last]"),
+    (&["sha2"], "encode(sha256(convert_to(text, 'UTF8')), 'hex')"),
     (&["collect", "histogram"], "count(*) with the value as a further key of GROUP BY, or array_agg(value)"),
     (&["current_watermark"], "`late` in [query], which says where late records go"),
     (
@@ -53,6 +70,9 @@ pub(super) fn argument_list(call: &ast::Function) -> Result<(&[FunctionArg], boo
             let order = match list.clauses.as_slice() {
                 [] => &call.within_group,
                 [ast::FunctionArgumentClause::OrderBy(order)] if call.within_group.is_empty() => order,
+                [.., ast::FunctionArgumentClause::JsonReturningClause(_)] => {
+                    return Err("RETURNING is not supported; write CAST(json_value(…) AS type)".to_owned().into());
+                }
                 [.., clause] => {
                     return Err(BindError::unsupported(&format!("`{:.200}` in a call", clause.to_string())));
                 }
@@ -101,6 +121,13 @@ impl Binder<'_> {
         if aggregate::is_aggregate(&name) {
             return Err(format!("the aggregate function {name} is not allowed here").into());
         }
+        if name == "array" {
+            return Err("ARRAY(SELECT …) is not supported; write (SELECT array_agg(value) FROM …)".to_owned().into());
+        }
+        if matches!(name.as_str(), "rollup" | "cube") {
+            let advice = "write it directly after GROUP BY, or list its sets in GROUPING SETS";
+            return Err(format!("{} is not supported at this place; {advice}", name.to_uppercase()).into());
+        }
         let is_known = BUILT_IN.contains(&name.as_str()) || functions::overloads(&name).next().is_some();
         if !(is_known || foreign::exists(&name)) || overload::is_operator(&name) {
             return Err(self.unknown_function(&name).into());
@@ -110,14 +137,14 @@ impl Binder<'_> {
             ("coalesce" | "ifnull", arguments) => self.coalesce(&name, arguments),
             ("if", [condition, result, otherwise]) => self.case(None, &[(condition, result)], Some(otherwise)),
             ("if", _) => Err("if needs three arguments: a condition and two results".to_owned().into()),
-            (_, arguments) if !foreign::exists(&name) => self.call(&name, arguments),
             (_, arguments) => {
                 let arguments = self.arguments(&name, arguments)?;
-                let own = match is_known {
-                    true => self.builder().call(&name, arguments.clone()),
-                    false => Err(foreign::no_overload(&name, &arguments)),
+                let meant = foreign::meant_function(&name, &arguments)?;
+                let own = match is_known && meant == name {
+                    true => self.builder().call(meant, arguments.clone()),
+                    false => Err(foreign::no_overload(meant, &arguments)),
                 };
-                Ok(own.or_else(|error| self.foreign(&name, &arguments).unwrap_or(Err(error)))?)
+                Ok(own.or_else(|error| self.foreign(meant, &arguments).unwrap_or(Err(error)))?)
             }
         }
     }
@@ -133,6 +160,7 @@ impl Binder<'_> {
                 names
                     .extend(functions::ALIASES.iter().map(|(alias, _)| *alias).chain(BUILT_IN).chain(aggregate::NAMES));
                 names.extend(foreign::FOREIGN_FUNCTIONS.iter().map(|(name, ..)| *name));
+                names.retain(|known| is_misspelling(name, known));
                 suggestion(name, names)
             }
         };
@@ -152,6 +180,7 @@ impl Binder<'_> {
             Ast::Ceil { expr, field: CeilFloorKind::DateTimeField(DateTimeField::NoDateTime) } => {
                 self.call("ceil", &[expr])
             }
+            Ast::Ceil { expr, field: CeilFloorKind::DateTimeField(unit) } => self.ceil_time(unit, expr),
             Ast::Floor { expr, field: CeilFloorKind::DateTimeField(DateTimeField::NoDateTime) } => {
                 self.call("floor", &[expr])
             }
@@ -181,6 +210,19 @@ impl Binder<'_> {
             }
             _ => Err(unsupported(whole)),
         }
+    }
+
+    /// Binds `CEIL(time TO unit)`, which is the end of the unit that has the microsecond before the time.
+    fn ceil_time(&mut self, unit: &DateTimeField, time: &Ast) -> Result<Typed, BindError> {
+        let time = self.bind(time)?;
+        let builder = self.builder();
+        let unit = unit_name(unit);
+        let length = if unit == "quarter" { "3 months".to_owned() } else { format!("1 {unit}") };
+        let length = builder.cast(Typed::text(&length), &Type::Interval)?;
+        let microsecond = Typed::constant(Value::Interval(Interval { months: 0, days: 0, micros: 1 }), Type::Interval);
+        let before = builder.call("-", vec![time, microsecond])?;
+        let start = builder.call("date_trunc", vec![Typed::text(&unit), before])?;
+        Ok(builder.call("+", vec![start, length])?)
     }
 
     fn call_with_unit(&mut self, name: &str, unit: &DateTimeField, time: &Ast) -> Result<Typed, BindError> {

@@ -1,7 +1,8 @@
-//! Parses the types that PostgreSQL's grammar lacks: `ANY`, `TIMESTAMP_LTZ`, `ARRAY<…>`, `MAP<…>`, `ROW<…>` and
-//! `STRUCT<…>`.
+//! Parses the types that PostgreSQL's grammar lacks: `ANY`, `TIMESTAMP_LTZ`, `TIMESTAMP WITH LOCAL TIME ZONE`,
+//! `ARRAY<…>`, `MAP<…>`, `ROW<…>` and `STRUCT<…>`.
 
 use sqlparser::ast::{ArrayElemTypeDef, DataType, MapBracketKind, StructBracketKind, StructField, TimezoneInfo};
+use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
 use std::cell::Cell;
@@ -28,6 +29,7 @@ impl TypeParser {
                 parser.advance_token();
                 DataType::Timestamp(parser.parse_optional_precision()?, TimezoneInfo::Tz)
             }
+            ("TIMESTAMP", _) if let Some(parsed) = parser.maybe_parse(with_local_zone)? => parsed,
             ("ARRAY" | "MAP" | "ROW" | "STRUCT", Token::Lt) | ("ROW", Token::LParen) => {
                 self.composite(&name, parser)?
             }
@@ -60,6 +62,13 @@ impl TypeParser {
         }
         Ok(parsed)
     }
+}
+
+fn with_local_zone(parser: &mut Parser) -> Result<DataType, ParserError> {
+    parser.advance_token();
+    let precision = parser.parse_optional_precision()?;
+    parser.expect_keywords(&[Keyword::WITH, Keyword::LOCAL, Keyword::TIME, Keyword::ZONE])?;
+    Ok(DataType::Timestamp(precision, TimezoneInfo::Tz))
 }
 
 fn array(element: DataType) -> DataType {

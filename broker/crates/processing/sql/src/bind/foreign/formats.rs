@@ -1,7 +1,7 @@
-//! Translates the formats, patterns, paths and units that Flink and ksqlDB take to those of PostgreSQL.
+//! Translates the formats, paths and units that Flink and ksqlDB take to those of PostgreSQL.
 
 use crate::bind::Typed;
-use sql_expr::time::{HOUR, MINUTE, SECOND};
+use sql_expr::time::{HOUR, JAVA_PREFIX, MINUTE, SECOND};
 use sql_expr::{Interval, Type, Value};
 
 type Translator = fn(&str) -> Result<Typed, String>;
@@ -36,8 +36,8 @@ const FIELDS: [(&str, &str); 23] = [
 /// Returns the function with this name in the meaning of a foreign one.
 pub(super) fn translator(name: &str) -> Option<Translator> {
     Some(match name {
-        "java_format" => java_format,
-        "java_pattern" => java_pattern,
+        "java_format" => |format| Ok(Typed::text(&java_format(format)?)),
+        "strict_format" => |format| Ok(Typed::text(&format!("{JAVA_PREFIX}{}", java_format(format)?))),
         "json_path" => json_path,
         "unit" => |name| unit(name).map(interval),
         "fixed_unit" => |name| match unit(name)? {
@@ -48,7 +48,14 @@ pub(super) fn translator(name: &str) -> Option<Translator> {
     })
 }
 
-fn java_format(format: &str) -> Result<Typed, String> {
+/// Returns true if `mm` stands for minutes in a format, where PostgreSQL would take it for the month.
+pub(super) fn is_java_format(format: &str) -> bool {
+    let has = |parts: &[&str]| parts.iter().any(|part| format.contains(part));
+    let has_minutes = has(&["HH:mm", "hh:mm"]) || (has(&["HHmm", "HH.mm", "HH-mm"]) && has(&["MM"]));
+    has_minutes && !has(&["MI", "mi"])
+}
+
+fn java_format(format: &str) -> Result<String, String> {
     let mut translated = String::new();
     let mut is_quoted = false;
     let characters = Vec::from_iter(format.chars());
@@ -62,8 +69,17 @@ fn java_format(format: &str) -> Result<Typed, String> {
             }
             Some(letter) if letter.is_ascii_alphabetic() && !is_quoted => {
                 let field = FIELDS.iter().find(|(java, _)| *java == text);
+                // Empty quotes keep two fields from becoming another one, as `DD` and `Dy` would.
+                if translated.ends_with(char::is_alphanumeric) {
+                    translated += "\"\"";
+                }
                 translated += field.ok_or(format!("`{text}` is not supported in a format; use to_char"))?.1;
                 continue;
+            }
+            Some('[' | ']') if !is_quoted => {
+                return Err("an optional section is not supported in a format; choose a format with CASE, or write \
+                            a plain bracket in apostrophes"
+                    .to_owned());
             }
             _ => text,
         };
@@ -73,17 +89,25 @@ fn java_format(format: &str) -> Result<Typed, String> {
             translated += &format!("\"{}\"", plain.replace('\\', "\\\\").replace('"', "\\\""));
         }
     }
-    Ok(Typed::text(&translated))
+    Ok(translated)
 }
 
-/// In PostgreSQL, `\b` is a backspace and `\B` a backslash.
-fn java_pattern(pattern: &str) -> Result<Typed, String> {
-    let parts = pattern.split(r"\\").map(|part| part.replace(r"\b", r"\y").replace(r"\B", r"\Y"));
-    Ok(Typed::text(&Vec::from_iter(parts).join(r"\\")))
+/// Returns the steps of a path as `#>` takes them, which does not tell names from positions.
+fn json_path(path: &str) -> Result<Typed, String> {
+    let steps = json_steps(path)?.into_iter().map(|step| match step {
+        JsonStep::Name(name) => Value::text(&name),
+        JsonStep::Position(position) => Value::text(&position.to_string()),
+    });
+    Ok(Typed::constant(Value::array(steps.collect()), Type::array(Type::Text)))
+}
+
+pub(super) enum JsonStep {
+    Name(String),
+    Position(i32),
 }
 
 /// Returns the steps of a path such as `$.items[0].name`.
-fn json_path(path: &str) -> Result<Typed, String> {
+pub(super) fn json_steps(path: &str) -> Result<Vec<JsonStep>, String> {
     let wrong =
         || format!("the path '{path}' is not supported; it can have names and positions, as in '$.items[0].name'");
     let rest = path.trim_start_matches("lax ").trim_start_matches("strict ").strip_prefix('$').ok_or_else(wrong)?;
@@ -91,16 +115,19 @@ fn json_path(path: &str) -> Result<Typed, String> {
     let mut steps = Vec::new();
     for step in rest.split_inclusive(['.', '[']).skip(1).map(|step| step.trim_end_matches(['.', '['])) {
         let name = match step.strip_suffix(']') {
-            Some(position) if position.parse::<u32>().is_ok() => Some(position),
+            Some(digits) if let Ok(position @ 0..) = digits.parse::<i32>() => {
+                steps.push(JsonStep::Position(position));
+                continue;
+            }
             Some(quoted) => quoted.strip_prefix('\'').and_then(|name| name.strip_suffix('\'')),
             None => Some(step).filter(|name| name.chars().all(|it| it.is_alphanumeric() || "_-@".contains(it))),
         };
-        steps.push(Value::text(name.filter(|name| !name.is_empty()).ok_or_else(wrong)?));
+        steps.push(JsonStep::Name(name.filter(|name| !name.is_empty()).ok_or_else(wrong)?.to_owned()));
     }
     if !rest.is_empty() && (steps.is_empty() || !rest.starts_with(['.', '[']) || rest.ends_with(['.', '['])) {
         return Err(wrong());
     }
-    Ok(Typed::constant(Value::array(steps), Type::array(Type::Text)))
+    Ok(steps)
 }
 
 fn unit(name: &str) -> Result<Interval, String> {
