@@ -74,7 +74,12 @@ impl Dialect for QueryDialect {
         // The parser would take these for columns, and report a missing operand at some later token or not at all.
         let clauses = [Keyword::FROM, Keyword::WHERE, Keyword::SELECT, Keyword::AND, Keyword::OR, Keyword::AS];
         let is_clause = clauses.into_iter().any(|keyword| parser.peek_keyword(keyword));
-        is_clause.then(|| parser.expected("an expression", parser.peek_token()))
+        // `BETWEEN SYMMETRIC -1 AND 1` would subtract from a column.
+        let follows_between =
+            matches!(&parser.get_current_token().token, Token::Word(it) if it.keyword == Keyword::BETWEEN);
+        let is_modifier =
+            follows_between && [Keyword::SYMMETRIC, Keyword::ASYMMETRIC].into_iter().any(|it| parser.peek_keyword(it));
+        (is_clause || is_modifier).then(|| parser.expected("an expression", parser.peek_token()))
     }
 
     fn parse_data_type(&self, parser: &mut Parser) -> Option<Result<DataType, ParserError>> {

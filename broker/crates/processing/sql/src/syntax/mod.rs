@@ -1,6 +1,7 @@
 //! Parses the text of a query, within limits that bound the time and the stack of all later phases.
 
 mod dialect;
+mod forms;
 mod subqueries;
 mod tokens;
 mod topics;
@@ -33,7 +34,7 @@ pub(crate) fn query(text: &str) -> Result<Box<ast::Query>, SqlError> {
     parse(&tokens).map_err(|error| {
         // The parser reads a wrong subquery again as something else, and reports the error of that attempt.
         let inner = tokens::subqueries(&tokens).into_iter().find_map(|subquery| parse(subquery).err());
-        tokens::hint(&tokens).or(inner).unwrap_or(error)
+        forms::unsupported(&tokens).or_else(|| tokens::hint(&tokens)).or(inner).unwrap_or(error)
     })
 }
 
@@ -116,7 +117,7 @@ pub(crate) fn conjuncts(condition: &ast::Expr) -> Vec<&ast::Expr> {
     found
 }
 
-/// `[NOT] EXISTS (query)` or `operand [NOT] IN (query)`.
+/// `[NOT] EXISTS (query)` or `operand [NOT] IN (query)`, which is also written with `= ANY` and `<> ALL`.
 pub(crate) struct SubqueryTest<'a> {
     pub query: &'a ast::Query,
     pub operand: Option<&'a ast::Expr>,
@@ -135,6 +136,12 @@ impl<'a> SubqueryTest<'a> {
             }
             ast::Expr::In { expr, target: ast::InTarget::Subquery(query), negated, global: false } => {
                 Some(Self { query, operand: Some(expr), is_negated: *negated })
+            }
+            ast::Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. }
+            | ast::Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right }
+                if let ast::Expr::Subquery(query) = &**right =>
+            {
+                Some(Self { query, operand: Some(left), is_negated: matches!(condition, ast::Expr::AllOp { .. }) })
             }
             _ => None,
         }
