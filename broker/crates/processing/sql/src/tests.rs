@@ -363,3 +363,19 @@ fn the_listed_parts_of_a_record_have_the_types_that_a_query_gets() {
         assert_eq!(plan.columns[0].field.shape.sql_type(), listed, "{name}");
     }
 }
+
+#[test]
+fn any_and_all_with_a_subquery_are_in_and_not_in() {
+    let plan =
+        |test| show(&planned("", &format!("SELECT id FROM orders WHERE id {test} (SELECT id FROM payments)")).unwrap());
+    assert_eq!(plan("= ANY"), plan("IN"));
+    assert_eq!(plan("<> ALL"), plan("NOT IN"));
+}
+
+#[test]
+fn an_undeclared_field_with_the_name_of_a_time_of_another_dialect_gets_a_warning() {
+    let warnings = |text| format!("{:?}", planned("", text).unwrap().warnings);
+    assert!(warnings("SELECT ROWTIME FROM flights").contains("_timestamp"));
+    let join = "SELECT f.a FROM flights f JOIN airlines FOR SYSTEM_TIME AS OF f.proctime c ON c._key = f.a";
+    assert!(warnings(join).contains("PROCTIME()"));
+}

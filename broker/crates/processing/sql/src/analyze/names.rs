@@ -129,7 +129,9 @@ impl Names {
         if advice.is_empty() {
             let visible = self.entries_of(table).filter(|entry| entry.role != Role::Pseudo && !entry.is_undeclared());
             let names: Vec<_> = visible.map(|entry| entry.name.as_str()).collect();
-            advice = match name.value.as_str() {
+            advice = match name.value.to_lowercase().as_str() {
+                "rowtime" => "; the time of a record is _timestamp".to_owned(),
+                "proctime" | "proc_time" => "; write PROCTIME()".to_owned(),
                 "window_start" | "window_end" | "window_time" => {
                     "; it needs a window in FROM, such as TUMBLE".to_owned()
                 }

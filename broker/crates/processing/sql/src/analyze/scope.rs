@@ -180,6 +180,10 @@ impl Resolver<'_, '_> {
 
     /// Returns the field `name` of the values of topics without declared columns.
     fn undeclared_field(&mut self, objects: &[Entry], name: &Ident) -> Result<Typed, SqlError> {
+        if name.value == "ROWTIME" && name.quote_style.is_none() {
+            let message = "`ROWTIME` is a field of the value here; the time of a record is _timestamp";
+            self.planner.warn(name.span, message.to_owned());
+        }
         let mut values = Vec::new();
         for object in objects {
             let id = self.planner.field(object.id, &name.value, objects.len() > 1);
@@ -260,6 +264,13 @@ impl Scope for Resolver<'_, '_> {
             ast::Expr::In { target: ast::InTarget::Subquery(subquery), .. } => {
                 let message = "IN (SELECT …) is supported only as a condition of WHERE that AND combines; use EXISTS";
                 Err(SqlError::at(super::start_of(&subquery.body), message))
+            }
+            ast::Expr::AnyOp { right, .. } | ast::Expr::AllOp { right, .. }
+                if let ast::Expr::Subquery(query) = &**right =>
+            {
+                let message = "ANY and ALL with a subquery are supported only as = ANY and <> ALL in a condition of \
+                               WHERE that AND combines; use EXISTS, or compare with (SELECT max(…) …)";
+                Err(SqlError::at(super::start_of(&query.body), message))
             }
             _ => Ok(None),
         }

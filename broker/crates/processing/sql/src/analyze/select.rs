@@ -204,7 +204,18 @@ impl<'a> Planner<'a> {
         }
         let order =
             order.iter().map(|key| Ok((self.bind_key(frame, &items, Clause::AfterSelect, &key.expr)?, sort_key(key)?)));
-        Ok(Outputs { order: order.collect::<Result<_, SqlError>>()?, items, having, qualify, distinct_on })
+        let order: Vec<_> = order.collect::<Result<_, SqlError>>()?;
+
+        // With ORDER BY, PostgreSQL expands an array after DISTINCT ON, unless a key needs its elements.
+        let unnest = frame.deferred.iter().find(|(_, call)| call.kind == DeferredKind::Unnest);
+        if let Some((id, call)) = unnest.filter(|_| !distinct_on.is_empty() && !order.is_empty()) {
+            let mut keys = distinct_on.iter().chain(order.iter().map(|(key, _)| key));
+            if !keys.any(|key| frame.inputs(&key.expr).contains(id)) {
+                let problem = "unnest or generate_series in the list of DISTINCT ON is not supported";
+                return Err(SqlError::at(call.span, format!("{problem}; put DISTINCT ON into a subquery")));
+            }
+        }
+        Ok(Outputs { items, having, qualify, order, distinct_on })
     }
 
     /// Applies `WHERE`, and returns the conditions that use columns of an outer query.

@@ -121,7 +121,10 @@ impl<'a> Planner<'a> {
             ));
         }
         if !WINDOW_FUNCTIONS.contains(&function.as_str()) {
-            let advice = suggestion(&function, WINDOW_FUNCTIONS.into_iter().chain(["UNNEST", APPLY_CHANGES]));
+            let advice = match function.contains("_ARRAY_ELEMENTS") {
+                true => "; write UNNEST(value::JSON[]), or UNNEST(value::TEXT[]) for texts".to_owned(),
+                false => suggestion(&function, WINDOW_FUNCTIONS.into_iter().chain(["UNNEST", APPLY_CHANGES])),
+            };
             return Err(SqlError::at(span, format!("the function `{}` is not supported in FROM{advice}", name.value)));
         }
 
