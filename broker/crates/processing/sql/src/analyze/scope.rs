@@ -245,7 +245,10 @@ impl Resolver<'_, '_> {
         let Expr::Column(id) = bind::bind(expr, self)?.expr else { return Ok(None) };
         let has_record =
             self.frame.names.entries.iter().any(|entry| entry.id == id && entry.role == super::Role::Pseudo);
-        Ok(self.planner.columns[id].bytes.filter(|_| has_record).map(|bytes| self.planner.columns.typed(bytes)))
+        // A typed key with a cast of its own has no use for the bytes of its JSON.
+        let column = &self.planner.columns[id];
+        let has_own_cast = column.ty == Type::Bytes || column.ty.is_integer();
+        Ok(column.bytes.filter(|_| has_record && !has_own_cast).map(|bytes| self.planner.columns.typed(bytes)))
     }
 }
 
