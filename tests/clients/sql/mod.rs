@@ -6,6 +6,7 @@ mod files;
 mod guesses;
 mod names;
 mod operating;
+mod repeated;
 mod rows;
 mod sources;
 mod times;
