@@ -52,7 +52,10 @@ impl Builder<'_> {
         if let Some(operator) = arithmetic(name)
             && let Some(ty) = number_type(&arguments)
         {
-            return self.calculate(operator, arguments, ty);
+            // Undeclared fields count as numbers here, so only a literal shows that texts were meant.
+            let may_join = name == "+" && arguments.iter().any(|argument| argument.ty == Type::Unknown);
+            let advice = if may_join { "; join texts with ||" } else { "" };
+            return self.calculate(operator, arguments, ty).map_err(|error| error + advice);
         }
         match (name, arguments.as_slice()) {
             ("coalesce", [_, ..]) | ("ifnull", [_, _]) => {

@@ -183,6 +183,8 @@ fn no_overload(name: &str, arguments: &[Typed]) -> String {
     let forms: Vec<_> = functions::overloads(name).map(Function::id).collect();
     if forms.is_empty() && name != "%" {
         format!("the operator {name} is not supported")
+    } else if name == "+" && matches!(types.as_slice(), [a, b] if a == b && *a == Type::Text.to_string()) {
+        "the operator + does not take texts; join them with ||, or cast them to numbers".to_owned()
     } else if is_operator(name) {
         format!("the operator {name} does not take {}; add a cast", types.join(" and "))
     } else {

@@ -273,14 +273,8 @@ fn one_query(tokens: &[TokenWithSpan]) -> Result<&[TokenWithSpan], SqlError> {
     let Some(query @ [first, ..]) = statements.next() else {
         return Err(SqlError::at(Span::empty(), "the query is empty; it must begin with SELECT or WITH"));
     };
-    if is_word(Some(first), &["CREATE", "INSERT"]) {
-        let message =
-            "write only the SELECT, as the `query` of a topic file, which also names the topic of the results";
-        return Err(SqlError::at(first.span, format!("{first} is not supported; {message}")));
-    }
-    if is_word(Some(first), &["SHOW", "LIST", "DESCRIBE", "EXPLAIN", "PRINT"]) {
-        let advice = "`millrace sql` has SHOW TABLES, DESCRIBE and EXPLAIN, and `millrace consume` prints records";
-        return Err(SqlError::at(first.span, format!("this {first} is not supported; {advice}")));
+    if let Some(message) = statement_advice(query) {
+        return Err(SqlError::at(first.span, message));
     }
     if !is_word(Some(first), &["SELECT", "WITH", "VALUES"]) && first.token != Token::LParen {
         return Err(SqlError::at(first.span, format!("a query must begin with SELECT or WITH, not `{first}`")));
@@ -289,6 +283,29 @@ fn one_query(tokens: &[TokenWithSpan]) -> Result<&[TokenWithSpan], SqlError> {
         return Err(SqlError::at(second.span, "a second statement is not supported; name subqueries with WITH"));
     }
     Ok(query)
+}
+
+/// Explains what takes the place of a statement that is no query.
+fn statement_advice(statement: &[TokenWithSpan]) -> Option<String> {
+    let first = statement.first()?;
+    let begins = |words: &[&str]| is_word(Some(first), words);
+    let has = |word| statement.iter().any(|token| is_word(Some(token), &[word]));
+    Some(if begins(&["INSERT"]) && has("VALUES") && !has("SELECT") {
+        "INSERT … VALUES is not supported; write records with `millrace produce`".to_owned()
+    } else if begins(&["CREATE"]) && is_word(statement.get(2), &["CONNECTOR"]) {
+        "CREATE … CONNECTOR is not supported; declare the connector in a topic file, and run `millrace apply`"
+            .to_owned()
+    } else if begins(&["CREATE", "INSERT"]) {
+        let advice = "write only the SELECT, as the `query` of a topic file, which also names the topic of the results";
+        format!("{first} is not supported; {advice}")
+    } else if begins(&["SET", "UNSET", "RESET"]) {
+        format!("{first} is not supported; settings such as `from` and `zone` are in [query] of the topic file")
+    } else if begins(&["SHOW", "LIST", "DESCRIBE", "EXPLAIN", "PRINT"]) {
+        let advice = "`millrace sql` has SHOW TABLES, DESCRIBE and EXPLAIN, and `millrace consume` prints records";
+        format!("this {first} is not supported; {advice}")
+    } else {
+        return None;
+    })
 }
 
 /// Explains a form of another dialect in a query that does not parse.
@@ -308,8 +325,8 @@ pub(super) fn hint(tokens: &[TokenWithSpan]) -> Option<SqlError> {
             "WINDOW SESSION is not supported; write FROM SESSION(topic PARTITION BY id, INTERVAL '5' MINUTE) and \
              GROUP BY id, window_start"
         } else if is_word(Some(first), &["WITHIN"]) && matches!(second.token, Token::Number(..) | Token::LParen) {
-            "WITHIN is not supported; add to ON: \
-             AND b._timestamp BETWEEN a._timestamp AND a._timestamp + INTERVAL '1' HOUR"
+            "WITHIN is not supported; for WITHIN 1 HOUR, add to ON: \
+             AND b._timestamp BETWEEN a._timestamp - INTERVAL '1' HOUR AND a._timestamp + INTERVAL '1' HOUR"
         } else if is_word(Some(first), &["MATCH_CONDITION"]) {
             "MATCH_CONDITION is not supported; write ASOF LEFT JOIN b ON a.id = b.id AND a.at >= b.at"
         } else if has("AS", "CHANGELOG") {
