@@ -291,7 +291,9 @@ fn date_bin(call: &Call) -> Outcome {
 }
 
 fn format_to_print(call: &Call) -> Result<Compiled, Error> {
-    Template::for_printing(call.text(1)).map(Compiled::Template)
+    let template = Template::for_printing(call.text(1))?;
+    template.check_zone(call.zone)?;
+    Ok(Compiled::Template(template))
 }
 
 fn format_to_parse(call: &Call) -> Result<Compiled, Error> {

@@ -162,6 +162,16 @@ impl<'a> Scanner<'a> {
         }
     }
 
+    /// Reads a zone such as `-0330`, `Z`, `PDT` or `GMT+08:00`, and returns its offset.
+    pub fn java_zone(&mut self) -> Option<i64> {
+        match self.take_while(u8::is_ascii_alphabetic) {
+            "" => self.offset(),
+            "GMT" | "UTC" if matches!(self.0, [b'+' | b'-', ..]) => self.offset(),
+            "GMT" | "UTC" => Some(0),
+            name => Zone::abbreviated(name).map(|zone| zone.offset(0)),
+        }
+    }
+
     /// Reads an offset from UTC, such as `+02`, `-0330` or `+05:30`.
     pub fn offset(&mut self) -> Option<i64> {
         let (sign, length) = (self.sign(), self.0.len());

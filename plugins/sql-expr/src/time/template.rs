@@ -42,10 +42,32 @@ enum Field {
     Offset,
     OffsetHour,
     OffsetMinute,
+    /// The week as Java counts it in English: weeks begin on Sunday, and the first has January 1.
+    JavaWeek,
+    /// The year to which that week belongs.
+    JavaWeekYear,
+    /// Reading accepts an offset, `Z` or an abbreviation, whatever the style.
+    JavaZone(ZoneStyle),
+}
+
+/// How Java writes a zone.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum ZoneStyle {
+    /// `+0100` and `+0000`
+    Digits,
+    /// `+0100` and `Z`
+    IsoBasic,
+    /// `+01:00` and `Z`
+    IsoExtended,
+    /// `UTC`. The names of other zones are unknown.
+    Name,
 }
 
 /// The spellings of each field, and its width. A pattern stands before those that it begins with.
-const PATTERNS: [(&str, Field, usize); 39] = [
+///
+/// The planner writes the patterns in `J{…}` for letters of Java's formats. A `J` is refused otherwise, so they change
+/// the meaning of no other format.
+const PATTERNS: [(&str, Field, usize); 47] = [
     ("YYYY yyyy", Field::Number(Unit::Year), 4),
     ("YYY yyy", Field::Number(Unit::Year), 3),
     ("YY yy", Field::Number(Unit::Year), 2),
@@ -85,7 +107,18 @@ const PATTERNS: [(&str, Field, usize); 39] = [
     ("TZH tzh", Field::OffsetHour, 2),
     ("TZM tzm", Field::OffsetMinute, 2),
     ("CC cc", Field::Number(Unit::Century), 2),
+    ("J{YYYY}", Field::JavaWeekYear, 4),
+    ("J{YY}", Field::JavaWeekYear, 2),
+    ("J{ww}", Field::JavaWeek, 2),
+    (JAVA_MERIDIEM, Field::Meridiem, 2),
+    ("J{Z}", Field::JavaZone(ZoneStyle::Digits), 0),
+    ("J{XX}", Field::JavaZone(ZoneStyle::IsoBasic), 0),
+    ("J{XXX}", Field::JavaZone(ZoneStyle::IsoExtended), 0),
+    ("J{z}", Field::JavaZone(ZoneStyle::Name), 0),
 ];
+
+/// Unlike `AM`, this does not change an hour from 0 to 23.
+const JAVA_MERIDIEM: &str = "J{A}";
 
 /// PostgreSQL's other patterns, which must not pass as plain text.
 const UNSUPPORTED: &str = "Y,YYY y,yyy AD ad A.D. a.d. BC bc B.C. b.c. J j RM rm TZ tz TM tm FX fx SP";
@@ -160,6 +193,15 @@ impl Template {
         Ok(template)
     }
 
+    /// Fails if the format has the name of the zone, and that is unknown.
+    pub fn check_zone(&self, zone: &Zone) -> Result<(), Error> {
+        let is_name = |item: &Item| matches!(item, Item::Pattern(it) if it.field == Field::JavaZone(ZoneStyle::Name));
+        if !zone.is_utc() && self.items.iter().any(is_name) {
+            return Err(Error::new("`z` is supported only in the zone UTC; write XXX for the offset"));
+        }
+        Ok(())
+    }
+
     /// Prints a local timestamp that is `offset` ahead of UTC.
     pub fn print(&self, local: i64, offset: i64) -> Text {
         let (mut out, date) = (Vec::with_capacity(64), Civil::of(local.div_euclid(DAY)));
@@ -200,8 +242,7 @@ impl Template {
             match item {
                 Item::Pattern(pattern) => pattern.scan(&mut scanner, next, &mut parts)?,
                 Item::Literal(literal) if literal.is_ascii_punctuation() || literal.is_ascii_whitespace() => {
-                    let before_offset =
-                        matches!(next, Some(Item::Pattern(Pattern { field: Field::Offset | Field::OffsetHour, .. })));
+                    let before_offset = matches!(next, Some(Item::Pattern(next)) if next.has_sign());
                     let is_sign = before_offset && matches!(scanner.0, [b'-', b'0'..=b'9', ..]);
                     scanner.0 = &scanner.0[usize::from(first.is_ascii_punctuation() && !is_sign)..];
                 }
@@ -236,6 +277,7 @@ impl Pattern {
             Field::Number(unit) => {
                 matches!(unit, Unit::Month | Unit::Day | Unit::DayOfYear | Unit::Hour | Unit::Minute)
             }
+            Field::JavaWeek | Field::JavaWeekYear => false,
             field => !matches!(field, Field::SecondOfDay | Field::Weekday | Field::WeekBy(_) | Field::IsoDayOfYear),
         }
     }
@@ -255,6 +297,7 @@ impl Pattern {
     /// Returns the number to print, or the index of the word.
     fn value(&self, date: Civil, local: i64, offset: i64) -> i64 {
         let of = |unit: Unit| unit.of_timestamp(local, offset);
+        let of_saturday = |unit: Unit| unit.of_timestamp(local + (6 - of(Unit::DayOfWeek)) * DAY, offset);
         match self.field {
             Field::Number(Unit::Year) if self.width == 4 => date.year,
             Field::Number(Unit::Month) => date.month,
@@ -273,6 +316,10 @@ impl Pattern {
             Field::Meridiem => of(Unit::Hour) / 12,
             Field::Offset | Field::OffsetHour => of(Unit::OffsetHour).abs(),
             Field::OffsetMinute => of(Unit::OffsetMinute).abs(),
+            Field::JavaWeek => (of_saturday(Unit::DayOfYear) + 6) / 7,
+            Field::JavaWeekYear if self.width == 2 => of_saturday(Unit::Year) % 100,
+            Field::JavaWeekYear => of_saturday(Unit::Year),
+            Field::JavaZone(_) => 0,
         }
     }
 
@@ -281,6 +328,9 @@ impl Pattern {
             && value < 100
         {
             return out.extend_from_slice(&[b'0' + value as u8 / 10, b'0' + value as u8 % 10]);
+        }
+        if let Field::JavaZone(style) = self.field {
+            return style.print(offset, out);
         }
         if let Some(word) = self.words().nth(value as usize) {
             push_in_case_of(self.spelling, word, out);
@@ -311,6 +361,7 @@ impl Pattern {
         let length = scanner.0.len();
         let value = match (self.field, next) {
             (Field::Offset, _) => scanner.offset()?,
+            (Field::JavaZone(_), _) => scanner.java_zone()?,
             (Field::OffsetHour, _) => scanner.sign() * scanner.digits(1, 2).filter(|hours| *hours < 16)? * HOUR,
             _ if self.words().next().is_some() => self.words().position(|word| scanner.eat_word(word))? as i64,
             // Only its width separates a number from the next one.
@@ -327,7 +378,26 @@ impl Pattern {
     }
 
     fn begins_with_digit(&self) -> bool {
-        self.words().next().is_none() && !matches!(self.field, Field::Offset | Field::OffsetHour)
+        self.words().next().is_none() && !self.has_sign()
+    }
+
+    fn has_sign(&self) -> bool {
+        matches!(self.field, Field::Offset | Field::OffsetHour | Field::JavaZone(_))
+    }
+}
+
+impl ZoneStyle {
+    fn print(self, offset: i64, out: &mut Vec<u8>) {
+        match (self, offset) {
+            (Self::Name, _) => out.extend_from_slice(b"UTC"),
+            (Self::IsoBasic | Self::IsoExtended, 0) => out.push(b'Z'),
+            _ => {
+                out.push(if offset < 0 { b'-' } else { b'+' });
+                digits::write((offset / HOUR).unsigned_abs(), 2, out);
+                out.extend((self == Self::IsoExtended).then_some(b':'));
+                digits::write((offset / MINUTE % 60).unsigned_abs(), 2, out);
+            }
+        }
     }
 }
 
@@ -363,7 +433,8 @@ struct Parts {
 impl Parts {
     /// Fails if the field has another value already.
     fn set(&mut self, pattern: &Pattern, value: i64, digits: usize) -> Option<()> {
-        self.has_12_hours |= matches!(pattern.field, Field::Hour12 | Field::Meridiem);
+        self.has_12_hours |=
+            matches!(pattern.field, Field::Hour12 | Field::Meridiem) && pattern.spelling != JAVA_MERIDIEM;
         let (part, value) = match pattern.field {
             Field::Number(Unit::Year) if self.is_strict && digits != pattern.width => return None,
             Field::Number(Unit::Year) if self.is_strict && digits == 2 => (&mut self.year, 2000 + value),
@@ -382,7 +453,7 @@ impl Parts {
                 (&mut self.micros, (digits <= pattern.width).then(|| value * 10_i64.pow(6 - digits as u32))?)
             }
             Field::Meridiem => (&mut self.half_day, value),
-            Field::Offset | Field::OffsetHour => (&mut self.offset, value),
+            Field::Offset | Field::OffsetHour | Field::JavaZone(_) => (&mut self.offset, value),
             Field::OffsetMinute => {
                 let minutes = (value < 60).then_some(if self.is_west { -value } else { value })?;
                 *self.offset.get_or_insert(0) += minutes * MINUTE;
@@ -398,6 +469,8 @@ impl Parts {
             [self.hour, self.minute, self.second, self.micros, self.half_day].map(Option::unwrap_or_default);
         if self.has_12_hours {
             hour = (1..=12).contains(&hour).then_some(hour % 12 + 12 * half_day)?;
+        } else if self.is_strict && self.half_day.is_some_and(|half_day| half_day != hour / 12) {
+            return None;
         }
         time_of_day(hour, minute, second * SECOND + micros).filter(|_| hour < 24 && second < 60)
     }

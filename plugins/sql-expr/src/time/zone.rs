@@ -63,8 +63,16 @@ impl Zone {
         if let Some(name) = name.strip_prefix(JAVA_PREFIX) {
             return Self::named_in_java(name);
         }
+        Self::abbreviated(name).map_or_else(|| Self::named(name), Ok)
+    }
+
+    pub(crate) fn abbreviated(name: &str) -> Option<Self> {
         let found = ABBREVIATIONS.iter().find(|(abbreviation, _)| abbreviation.eq_ignore_ascii_case(name));
-        found.map_or_else(|| Self::named(name), |(_, hours)| Ok(Self::fixed(hours * HOUR)))
+        found.map(|(_, hours)| Self::fixed(hours * HOUR))
+    }
+
+    pub(crate) fn is_utc(&self) -> bool {
+        self.rules.is_none() && self.fixed == 0
     }
 
     fn named_in_java(name: &str) -> Result<Self, Error> {
