@@ -3,14 +3,18 @@
 
 use crate::{expect_generated, expect_listed};
 use millrace_sql::{Catalog, FOREIGN_FUNCTIONS, Place, Program, Request, Settings, Source};
-use sql_expr::functions::{ALIASES, Function, SECTIONS};
+use sql_expr::functions::{self, ALIASES, Function, SECTIONS};
 use sql_expr::time::Zone;
 use sql_expr::{Value, cast};
 use sql_plan::{Operator, Stateful, StepConfig};
 
 /// The names, the description and an example of each aggregate function.
-const AGGREGATES: [(&str, &str, &str); 20] = [
-    ("count", "The number of values, or with `*` of rows, as `BIGINT`.", "count(x)"),
+const AGGREGATES: [(&str, &str, &str); 22] = [
+    (
+        "count",
+        "The number of values, or with `*` of rows, as `BIGINT`. `count(DISTINCT a, b)` counts pairs without a null.",
+        "count(x)",
+    ),
     (
         "sum",
         "The sum of numbers or intervals. That of `INT` is a `BIGINT`, and that of `BIGINT` a `NUMERIC`.",
@@ -18,6 +22,7 @@ const AGGREGATES: [(&str, &str, &str); 20] = [
     ),
     ("avg", "The mean of numbers or intervals. That of integers is a `NUMERIC`.", "avg(x)"),
     ("min max", "The smallest or the largest value.", "max(x)"),
+    ("any_value", "One of the values.", "any_value(x)"),
     ("bool_and every", "Whether all values are true.", "bool_and(x > 1)"),
     ("bool_or", "Whether any value is true.", "bool_or(x > 1)"),
     ("var_samp variance", "The variance of a sample.", "variance(x)"),
@@ -33,6 +38,11 @@ const AGGREGATES: [(&str, &str, &str); 20] = [
         "json_agg jsonb_agg json_arrayagg",
         "The same as JSON. `json_arrayagg` leaves nulls out.",
         "json_agg(x ORDER BY x)",
+    ),
+    (
+        "json_object_agg jsonb_object_agg",
+        "An object from names and values. The last value of a name wins, and a name must not be null.",
+        "jsonb_object_agg(x, x > 1 ORDER BY x)",
     ),
     (
         "string_agg listagg",
@@ -72,12 +82,16 @@ const FOREIGN: &str = "
 
 Each stands for an expression, in which `$1` is its first argument. Formats, patterns, paths and units must be constants:
 
-- `java_format` translates a format such as `yyyy-MM-dd HH:mm:ss.SSS`, and refuses weeks, zones and optional sections.
-  With `strict_format`, a year must have all its digits, `yy` counts from 2000, and no text may be left over.
+- `java_format` translates a format such as `yyyy-MM-dd HH:mm:ss.SSS`, and refuses optional sections.
+  The weeks of `YYYY` and `ww` are those of Java in English: they begin on Sunday, and the first has January 1.
+  `Z`, `XX` and `XXX` write the offset. `z` can be written only in UTC.
+- `lenient_format` and `strict_format` do the same for reading. They have no weeks, and take an offset or an abbreviation
+  such as `PDT`, which is a fixed offset, for a zone. With `strict_format`, a year must have all its digits, `yy` counts
+  from 2000, and no text may be left over.
 - The flag `j` selects [Java's regular expressions](expressions.md#regular-expressions).
 - A zone after `java:` is a name of the IANA database, an offset such as `GMT+08:00`, or `CST`, `CTT`, `IST`, `JST` or `PST`.
 - `json_path` and `json_at` take names and positions, as in `$.items[0].name`.
-- A unit is a word from `MILLISECOND` to `YEAR`, and for `timestampdiff` at most `WEEK`.
+- A unit is a word from `MILLISECOND` to `YEAR`. `timestampdiff` counts whole units, also backwards.
 
 A text that is no time is a fault, where Flink gives null. `timestampadd` of a date is a timestamp.
 
@@ -158,7 +172,7 @@ fn signature(function: &Function) -> String {
 #[test]
 fn the_reference_has_each_function_of_sql_with_the_result_of_an_example() {
     let mut text = String::new();
-    for (title, functions) in SECTIONS {
+    for (title, functions) in SECTIONS.into_iter().chain([("Functions that PostgreSQL lacks", functions::FOREIGN)]) {
         text += &format!("\n## {title}\n\n{HEAD}");
         for overloads in functions.chunk_by(|_, next| next.description.is_empty()) {
             let first = overloads.first().unwrap();

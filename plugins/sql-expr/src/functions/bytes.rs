@@ -65,7 +65,7 @@ fn md5(call: &Call) -> Outcome {
     text(&hex(&<md5::Md5 as md5::Digest>::digest(call.bytes(0))))
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(super) fn hex(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(2 * bytes.len());
     for byte in bytes {
         out.extend([byte >> 4, byte & 15].map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])));

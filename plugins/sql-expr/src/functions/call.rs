@@ -12,7 +12,9 @@ use crate::{Decimal, Error, Json, Value};
 pub(super) enum Compiled {
     Like(Like),
     Regex(Regex),
+    Separators(Box<[Regex; 2]>),
     Template(Template),
+    TemplateInZone(Template, Zone),
     NumberFormat(NumberFormat),
     Unit(Unit, Zone),
     Zone(Zone),

@@ -81,7 +81,7 @@ fn as_text(json: Option<&Json>) -> Outcome {
 }
 
 /// Returns a new value unless it is too large. Values share their parts, so a small one in memory can be huge as text.
-fn bounded(json: Json) -> Outcome {
+pub(super) fn bounded(json: Json) -> Outcome {
     fn visit(json: &Json, depth: u32, elements: &mut usize, bytes: &mut usize) -> Result<(), Error> {
         *elements += 1;
         check_elements(*elements)?;

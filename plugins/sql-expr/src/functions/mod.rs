@@ -9,6 +9,7 @@
 mod array;
 mod bytes;
 mod call;
+mod foreign;
 mod format;
 mod json;
 mod like;
@@ -39,6 +40,9 @@ pub static SECTIONS: [(&str, &[Function]); 7] = [
     ("Arrays", array::FUNCTIONS),
 ];
 
+/// The functions that PostgreSQL lacks: some of Flink, and those with which the planner defines others.
+pub static FOREIGN: &[Function] = foreign::FUNCTIONS;
+
 /// Other names of functions, each with the name in the registry.
 pub const ALIASES: [(&str, &str); 6] = [
     ("ceiling", "ceil"),
@@ -49,7 +53,7 @@ pub const ALIASES: [(&str, &str); 6] = [
     ("to_json", "to_jsonb"),
 ];
 
-/// Returns all overloads of all functions.
+/// Returns all overloads of all functions of PostgreSQL.
 pub fn all() -> impl Iterator<Item = &'static Function> {
     SECTIONS.iter().flat_map(|(_, functions)| *functions)
 }
@@ -58,7 +62,7 @@ pub fn all() -> impl Iterator<Item = &'static Function> {
 pub fn overloads(name: &str) -> impl Iterator<Item = &'static Function> {
     let name = ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, name)| name);
     let json = name.strip_prefix("json_");
-    all().filter(move |it| it.name == name || json.is_some() && it.name.strip_prefix("jsonb_") == json)
+    all().chain(FOREIGN).filter(move |it| it.name == name || json.is_some() && it.name.strip_prefix("jsonb_") == json)
 }
 
 /// Returns the overload that has this [`Function::id`].

@@ -42,7 +42,7 @@ fn extremes(kind: Kind) -> Vec<Value> {
 
 #[test]
 fn extreme_arguments_cause_no_panic_and_only_the_errors_that_the_registry_declares() {
-    for function in all() {
+    for function in all().chain(FOREIGN) {
         assert!(std::ptr::eq(find(&function.id()).unwrap(), function), "{} is not unique", function.id());
         let mut calls = vec![Vec::new()];
         for values in function.parameters.iter().map(|kind| extremes(*kind)) {

@@ -10,7 +10,8 @@ use sql_expr::{Direction, Operation, Type, Value};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, Spanned};
 
 /// The names of the aggregate functions.
-pub const NAMES: [&str; 32] = [
+pub const NAMES: [&str; 35] = [
+    "any_value",
     "approx_count_distinct",
     "approx_percentile",
     "array_agg",
@@ -25,7 +26,9 @@ pub const NAMES: [&str; 32] = [
     "first_value",
     "json_agg",
     "json_arrayagg",
+    "json_object_agg",
     "jsonb_agg",
+    "jsonb_object_agg",
     "last_value",
     "listagg",
     "max",
@@ -126,12 +129,23 @@ impl Binder<'_> {
                 (function, Some(self.builder().cast(value, &parameter)?), ty)
             }
             ("count", [_, _, ..]) if call.is_distinct => {
-                let ours = "count(DISTINCT (a, b)) FILTER (WHERE a IS NOT NULL AND b IS NOT NULL)";
-                return Err(format!("count(DISTINCT a, b) is not supported; write {ours}").into());
+                (AggregateFunction::Count, Some(self.row_without_nulls(call.arguments)?), Type::BigInt)
             }
             _ => return Err(format!("{name} needs one argument").into()),
         };
         Ok((function, argument, ty, Finish::None))
+    }
+
+    /// Binds the arguments of `count(DISTINCT a, b)` as one row, which is null if any of them is.
+    fn row_without_nulls(&mut self, arguments: &[FunctionArg]) -> Result<Typed, BindError> {
+        let written = arguments.iter().map(positional).collect::<Result<Vec<_>, _>>()?;
+        let values = self.bind_all(written.iter().copied())?;
+        let builder = self.builder();
+        let tests = values.iter().map(|value| builder.test(Operation::IsNull, vec![value.clone()]));
+        let has_null = builder.test(Operation::Or, tests.collect::<Result<_, _>>()?)?;
+        let row = builder.call("row", values)?;
+        let ty = row.ty.clone();
+        Ok(builder.apply(Operation::Case, vec![has_null, Typed::null(), row], ty)?)
     }
 
     /// Returns the fraction of a percentile.
@@ -155,7 +169,8 @@ fn overload(name: &str, argument: &Type) -> Option<(AggregateFunction, Type, Typ
         "approx_count_distinct" | "count_distinct" => {
             (AggregateFunction::ApproxCountDistinct, argument.clone(), Type::BigInt)
         }
-        "min" => (AggregateFunction::Min, argument.clone(), argument.clone()),
+        // The least value is the same after a restart, and whatever the order of the rows.
+        "min" | "any_value" => (AggregateFunction::Min, argument.clone(), argument.clone()),
         "max" => (AggregateFunction::Max, argument.clone(), argument.clone()),
         "bool_and" | "every" => is_boolean.then_some((AggregateFunction::BoolAnd, Type::Boolean, Type::Boolean))?,
         "bool_or" => is_boolean.then_some((AggregateFunction::BoolOr, Type::Boolean, Type::Boolean))?,

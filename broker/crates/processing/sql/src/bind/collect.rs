@@ -23,6 +23,8 @@ pub(crate) enum Finish {
     /// It takes the value out of the row with its place.
     Unwrap,
     ToJson,
+    /// It merges objects of one field each.
+    ToObject,
 }
 
 impl Finish {
@@ -33,6 +35,7 @@ impl Finish {
                 builder.apply(Operation::Field(1), vec![result], ty.clone())
             }
             (Self::ToJson, _) => builder.call("to_jsonb", vec![result]),
+            (Self::ToObject, _) => builder.call("merge_objects", vec![result]),
             _ => Ok(result),
         }
     }
@@ -62,6 +65,12 @@ impl Binder<'_> {
             }
             ("listagg", [value]) => (self.text_of(value)?, Some(Typed::text(","))),
             ("string_agg" | "listagg", _) => return Err(format!("{name} needs a text and a separator").into()),
+            ("json_object_agg" | "jsonb_object_agg", [key, value]) => {
+                (self.call("jsonb_build_object", &[positional(key)?, positional(value)?])?, None)
+            }
+            ("json_object_agg" | "jsonb_object_agg", _) => {
+                return Err(format!("{name} needs a name and a value").into());
+            }
             _ if !SEQUENCES.contains(&name) => return Ok(None),
             (_, [value]) => (self.bind(positional(value)?)?.resolved(), None),
             _ => return Err(format!("{name} needs one argument").into()),
@@ -84,6 +93,7 @@ impl Binder<'_> {
             "last_value" => (AggregateFunction::Max, placed_type(&value.ty), Finish::Unwrap),
             "string_agg" | "listagg" => (collect(Collected::Text), Type::Text, Finish::None),
             "json_agg" | "jsonb_agg" | "json_arrayagg" => (collect(Collected::Array), array()?, Finish::ToJson),
+            "json_object_agg" | "jsonb_object_agg" => (collect(Collected::Array), array()?, Finish::ToObject),
             _ => (collect(Collected::Array), array()?, Finish::None),
         };
         // Without an order, `first_value` and `last_value` are those of Flink.

@@ -11,7 +11,7 @@ use sqlparser::ast::{
 /// The scalar functions that are not in the registry.
 const BUILT_IN: [&str; 7] = ["coalesce", "greatest", "if", "ifnull", "least", "nullif", "row"];
 /// Functions of other dialects that have no equal here, and what to write instead.
-const OF_OTHER_DIALECTS: [(&[&str], &str); 22] = [
+const OF_OTHER_DIALECTS: [(&[&str], &str); 23] = [
     (&["tumble"], "FROM TUMBLE(topic, INTERVAL '1' HOUR), and select and group by window_start"),
     (&["hop"], "FROM HOP(topic, INTERVAL '5' MINUTE, INTERVAL '1' HOUR), and select and group by window_start"),
     (&["cumulate"], "FROM CUMULATE(topic, INTERVAL '1' HOUR, INTERVAL '1' DAY), and group by window_end"),
@@ -31,18 +31,16 @@ const OF_OTHER_DIALECTS: [(&[&str], &str); 22] = [
         "FROM topic, UNNEST(array) in place of the lambda, and collect the rows with array_agg",
     ),
     (&["struct", "named_struct"], "ROW(…) for a row, and jsonb_build_object('name', value) for an object"),
-    (&["map", "as_map", "str_to_map", "json_object"], "jsonb_build_object('name', value)"),
+    (&["map", "as_map", "json_object"], "jsonb_build_object('name', value)"),
     (&["json_array"], "jsonb_build_array(value, …)"),
     (&["json_query"], "value::jsonb #> '{items,0}'"),
     (&["json_exists"], "value::jsonb #> '{items,0}' IS NOT NULL"),
-    (
-        &["json_objectagg", "json_object_agg", "jsonb_object_agg"],
-        "jsonb_agg(jsonb_build_object(name, value)), which is an array of objects",
-    ),
+    (&["json_objectagg"], "jsonb_object_agg(name, value)"),
     (&["jsonb_array_elements", "json_array_elements"], "FROM topic, UNNEST(value::JSON[])"),
-    (&["array_concat"], "first || second"),
-    (&["array_slice", "slice"], "array[first:last]"),
-    (&["sha2"], "encode(sha256(convert_to(text, 'UTF8')), 'hex')"),
+    (&["slice"], "array[first:last]"),
+    (&["map_values", "map_entries"], "FROM topic, UNNEST(map), which yields each key and value"),
+    (&["regexp_split_to_table"], "unnest(regexp_split_to_array(text, pattern))"),
+    (&["regexp_matches"], "regexp_match(text, pattern) for the first match, or regexp_substr for a later one"),
     (&["collect", "histogram"], "count(*) with the value as a further key of GROUP BY, or array_agg(value)"),
     (&["current_watermark"], "`late` in [query], which says where late records go"),
     (
@@ -156,12 +154,16 @@ impl Binder<'_> {
             None => {
                 let of_scope = self.scope.function_names();
                 let mut names: Vec<_> = of_scope.iter().map(String::as_str).collect();
-                names.extend(functions::all().map(|function| function.name));
+                names.extend(functions::all().chain(functions::FOREIGN).map(|function| function.name));
                 names
                     .extend(functions::ALIASES.iter().map(|(alias, _)| *alias).chain(BUILT_IN).chain(aggregate::NAMES));
                 names.extend(foreign::FOREIGN_FUNCTIONS.iter().map(|(name, ..)| *name));
                 names.retain(|known| is_misspelling(name, known));
-                suggestion(name, names)
+                if names.is_empty() {
+                    "; a [[function]] in the topic file adds one of your own, see sql/own-functions.md".to_owned()
+                } else {
+                    suggestion(name, names)
+                }
             }
         };
         format!("there is no function `{name}`{advice}")

@@ -13,11 +13,7 @@ const FORMS: [(&str, &str, &str); 19] = [
     ),
     ("TIMECOL =>", "a named argument", "write TUMBLE(TABLE topic, DESCRIPTOR(time), INTERVAL '1' HOUR)"),
     ("JSON_OBJECT ( … VALUE|:", "JSON_OBJECT", "write jsonb_build_object('name', value)"),
-    (
-        "JSON_OBJECTAGG (",
-        "JSON_OBJECTAGG",
-        "write jsonb_agg(jsonb_build_object(name, value)), which is an array of objects",
-    ),
+    ("JSON_OBJECTAGG (", "JSON_OBJECTAGG", "write jsonb_object_agg(name, value)"),
     (
         "JSON_VALUE ( … ON EMPTY|ERROR",
         "ON EMPTY or ON ERROR in JSON_VALUE",

@@ -7,7 +7,7 @@ use sql_expr::{Interval, Type, Value};
 type Translator = fn(&str) -> Result<Typed, String>;
 
 /// The fields of Java's formats of times, and those of `to_char`.
-const FIELDS: [(&str, &str); 23] = [
+const FIELDS: [(&str, &str); 28] = [
     ("yyyy", "YYYY"),
     ("uuuu", "YYYY"),
     ("yy", "YY"),
@@ -25,24 +25,50 @@ const FIELDS: [(&str, &str); 23] = [
     ("H", "FMHH24"),
     ("hh", "HH12"),
     ("h", "FMHH12"),
-    ("a", "AM"),
+    ("a", "J{A}"),
     ("mm", "MI"),
     ("m", "FMMI"),
     ("ss", "SS"),
+    ("s", "FMSS"),
     ("SSS", "MS"),
     ("SSSSSS", "US"),
+    ("Z", "J{Z}"),
+    ("XX", "J{XX}"),
+    ("XXX", "J{XXX}"),
+    ("z", "J{z}"),
 ];
+
+/// What a format is for, with the further fields that it can have.
+struct Purpose {
+    fields: &'static [(&'static str, &'static str)],
+    /// What to do about any other field.
+    advice: &'static str,
+}
+
+const PRINTING: Purpose = Purpose {
+    fields: &[("YYYY", "J{YYYY}"), ("YY", "J{YY}"), ("ww", "J{ww}"), ("w", "FMJ{ww}"), ("S", "FF1"), ("SS", "FF2")],
+    advice: "in a format; use to_char",
+};
+const PARSING: Purpose = Purpose {
+    fields: &[("X", "J{XX}"), ("S", "MS"), ("SS", "MS")],
+    advice: "for reading a time; the year is yyyy, and to_timestamp also takes the formats of PostgreSQL",
+};
 
 /// Returns the function with this name in the meaning of a foreign one.
 pub(super) fn translator(name: &str) -> Option<Translator> {
     Some(match name {
-        "java_format" => |format| Ok(Typed::text(&java_format(format)?)),
-        "strict_format" => |format| Ok(Typed::text(&format!("{JAVA_PREFIX}{}", java_format(format)?))),
+        "java_format" => |format| Ok(Typed::text(&java_format(format, &PRINTING)?)),
+        "lenient_format" => |format| Ok(Typed::text(&java_format(format, &PARSING)?)),
+        "strict_format" => |format| Ok(Typed::text(&format!("{JAVA_PREFIX}{}", java_format(format, &PARSING)?))),
         "json_path" => json_path,
         "unit" => |name| unit(name).map(interval),
         "fixed_unit" => |name| match unit(name)? {
-            Interval { months: 1.., .. } => Err("months differ in length; use age(later, earlier)".to_owned()),
+            Interval { months: 1.., .. } => Err("months differ in length".to_owned()),
             fixed => Ok(interval(fixed)),
+        },
+        "months" => |name| match unit(name)? {
+            Interval { months: months @ 1.., .. } => Ok(Typed::integer(months)),
+            _ => Err("the unit is shorter than a month".to_owned()),
         },
         _ => return None,
     })
@@ -55,7 +81,7 @@ pub(super) fn is_java_format(format: &str) -> bool {
     has_minutes && !has(&["MI", "mi"])
 }
 
-fn java_format(format: &str) -> Result<String, String> {
+fn java_format(format: &str, purpose: &Purpose) -> Result<String, String> {
     let mut translated = String::new();
     let mut is_quoted = false;
     let characters = Vec::from_iter(format.chars());
@@ -68,12 +94,12 @@ fn java_format(format: &str) -> Result<String, String> {
                 "'".repeat(run.len() / 2)
             }
             Some(letter) if letter.is_ascii_alphabetic() && !is_quoted => {
-                let field = FIELDS.iter().find(|(java, _)| *java == text);
+                let field = FIELDS.iter().chain(purpose.fields).find(|(java, _)| *java == text);
                 // Empty quotes keep two fields from becoming another one, as `DD` and `Dy` would.
                 if translated.ends_with(char::is_alphanumeric) {
                     translated += "\"\"";
                 }
-                translated += field.ok_or(format!("`{text}` is not supported in a format; use to_char"))?.1;
+                translated += field.ok_or(format!("`{text}` is not supported {}", purpose.advice))?.1;
                 continue;
             }
             Some('[' | ']') if !is_quoted => {
