@@ -44,7 +44,8 @@ pub(super) fn complete(client: &Client, line: &str, cursor: usize) -> (usize, Ve
             candidates.extend(known.columns.into_iter().chain(known.record_columns).map(|it| (it.name, it.identifier)));
         }
         if !before.get(..start).is_some_and(|before| before.ends_with('.')) {
-            let functions = sql_expr::functions::all().map(|it| it.name).filter(|name| name.chars().all(is_in_word));
+            let functions = sql_expr::functions::all().chain(sql_expr::functions::FOREIGN);
+            let functions = functions.map(|it| it.name).filter(|name| name.chars().all(is_in_word));
             candidates.extend(KEYWORDS.split_whitespace().chain(functions).map(|it| (it.to_owned(), it.to_owned())));
         }
     }
