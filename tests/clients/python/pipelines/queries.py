@@ -30,6 +30,9 @@ INTEGERS += [
     "percentile_disc(0.25) WITHIN GROUP (ORDER BY v)",
     "4 * percentile_cont(0.25) WITHIN GROUP (ORDER BY g)",
 ]
+# DuckDB counts rows, and these can have nulls.
+PAIRS = ("count(DISTINCT k, g)", "count(DISTINCT (k, g)) FILTER (WHERE k IS NOT NULL AND g IS NOT NULL)")
+INTEGERS.append(PAIRS[0])
 TEXTS = ["min(k)", "max(k)", "md5(string_agg(k, ', ' ORDER BY g NULLS FIRST, k DESC))"]
 FRAMES = [
     "ROWS BETWEEN 1 PRECEDING AND 2 FOLLOWING",
@@ -77,7 +80,7 @@ class Query:
     def define(self, kind: str, ours: str, duckdb: str = "", *, appends: bool, has_time: bool = False) -> Relation:
         relation = Relation(f"r{len(self.relations)}", appends, has_time)
         self.ours.append(f"{relation} AS ({ours})")
-        self.duckdb.append(re.sub(r"(first|last)_value\(v ORDER", r"\1(v ORDER", duckdb or ours))
+        self.duckdb.append(re.sub(r"(first|last)_value\(v ORDER", r"\1(v ORDER", duckdb or ours).replace(*PAIRS))
         self.kinds.append(kind)
         self.relations.append(relation)
         return relation
