@@ -123,6 +123,7 @@ impl Node {
     }
 
     /// Returns the bytes with which all keys begin.
+    #[inline]
     fn prefix(&self) -> &[u8] {
         take_entry(&mut self.bytes.as_slice()).and_then(|(key, _)| key.get(..self.shared)).unwrap_or_default()
     }

@@ -15,8 +15,8 @@ use std::sync::Arc;
 /// A block that fits into a page of the operating system lies within one.
 const PAGE: usize = 4096;
 const TAG: usize = 16;
-/// Maximum number of bytes of such a block.
-pub(super) const PAGE_CONTENT: usize = PAGE - TAG;
+/// Maximum number of bytes of a block that takes half a page. A scattered key reads and writes one, so a whole page costs more.
+pub(super) const HALF_PAGE: usize = PAGE / 2 - TAG;
 /// The size of the smallest slots.
 const SMALLEST_SLOT: usize = 256;
 

@@ -1,12 +1,12 @@
 //! An ordered map of bytes: a B+tree whose nodes are in a [`NodeCache`].
 //!
 //! The values of a branch are the ids of its children. Its keys are their lower bounds, except for the first one, which has
-//! no meaning. A node is divided when it outgrows a page, and removed when it is empty. Nodes are never merged, because a
+//! no meaning. A node is divided when it outgrows half a page, and removed when it is empty. Nodes are never merged, because a
 //! small one also takes little room, both in memory and in the file.
 
 use super::cache::{NodeCache, NodeId, Rounds};
 use super::node::{Node, common_length};
-use super::sealed::PAGE_CONTENT;
+use super::sealed::HALF_PAGE;
 use std::io;
 
 const LEAF: Rounds = Rounds(1);
@@ -127,7 +127,7 @@ fn splice(
     let (entries, right) = cache.change(id, rounds, |node| {
         let is_appended = positions.start == node.len();
         node.splice(positions, entry);
-        if entry.is_none() || node.bytes().len() <= PAGE_CONTENT || node.len() < 2 * least {
+        if entry.is_none() || node.bytes().len() <= HALF_PAGE || node.len() < 2 * least {
             return (node.len(), None);
         }
         // Ascending keys would otherwise leave all nodes half empty.
