@@ -69,12 +69,14 @@ impl StatefulOperator for Aggregate {
         if self.window_end.is_some() && self.calls.iter().any(|call| call.is_distinct) {
             context.rows += context.delete_members(&entry.name, ROWS_PER_CALL);
             if context.rows >= ROWS_PER_CALL {
-                return Ok(());
+                return context.flush(Some(entry.time - 1));
             }
         }
         context.state.delete(&entry.name);
         context.emit(Group::read(&self.calls, &entry.value)?.result(&self.calls)?, true);
-        context.flush(Some(entry.time - 1))
+        // The results of one window are written together, so that they can share a mini-batch.
+        let has_more = context.rows < ROWS_PER_CALL && context.due.last().is_some_and(|next| next.time == entry.time);
+        if has_more { Ok(()) } else { context.flush(Some(entry.time - 1)) }
     }
 
     fn resume(&self, context: &mut Context) -> Outcome {

@@ -46,7 +46,10 @@ impl OpenTask {
     /// Returns true if it can write mini-batches. Where the time matters, each row must have that of its record.
     pub(super) fn can_write_mini_batches(&self) -> bool {
         let reads_stream = matches!(self.head, Head::Scan(Scan { is_table: false, .. }));
-        !self.is_timed || reads_stream && !self.ops.iter().any(|op| matches!(op, Op::Unnest { .. } | Op::Windows(..)))
+        let closes_windows = matches!(&self.head, Head::Stateful(head, _)
+            if matches!(head.stateful, Stateful::Aggregate(Aggregate { window_end: Some(_), .. })));
+        let repeats_rows = self.ops.iter().any(|op| matches!(op, Op::Unnest { .. } | Op::Windows(..)));
+        !self.is_timed || (reads_stream || closes_windows) && !repeats_rows
     }
 }
 
