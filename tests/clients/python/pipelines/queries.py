@@ -339,7 +339,8 @@ class Query:
 
     def twice(self, it: Relation) -> Relation:
         """Uses a relation with state in two ways."""
-        it = self.rng.choice([self.window, self.interval_join] if it.has_time else [self.group, self.top, self.join])(it)
+        kinds = [self.window, self.interval_join] if it.has_time else [self.group, self.top, self.join]
+        it = self.rng.choice(kinds)(it)
         other = self.rng.choice([self.project, self.filter, self.window if it.has_time else self.group])(it)
         if self.rng.random() < 0.5:
             return self.define("twice", self.joined(self.join_kind(), "").format(it, other), appends=False)
@@ -370,5 +371,6 @@ class Query:
             kinds += [self.grouping_sets, self.subquery, self.series, self.rank, self.frame]
             kinds += [self.set_operation, self.distinct_on, self.ties, self.lateral, self.asof_join]
             timed = [self.window] * 6 + [self.interval_join] * 3 + [self.lag, self.time_range, self.temporal_join] * 2
-            relation = self.rng.choice(kinds + [*timed, self.first, self.window_join, self.extreme] * relation.has_time)(relation)
+            timed += [self.first, self.window_join, self.extreme]
+            relation = self.rng.choice(kinds + timed * relation.has_time)(relation)
         return f"SELECT {self.rng.choice(['*', '*', 'v, d', 'k, t', 'g'])} FROM {relation}"
