@@ -89,8 +89,9 @@ class System:
             self.broker.apply(WARM_UP)
         elif self.flink:
             create(self.broker, "warm")
+            events = self.run.scaled(EVENTS) // 100
             for query in queries:
-                self.flink.ask(query=query, topic="warm", key=KEYS.get(query, []), events=self.run.scaled(EVENTS) // 100)
+                self.flink.ask(query=query, topic="warm", key=KEYS.get(query, []), events=events)
         self.broker.load("admin", "delete", "--topic", "warm")
 
     def measure(self, query: str) -> None:
@@ -113,7 +114,8 @@ class System:
             raw |= self.check(query)
         finally:
             self.broker.load("admin", "delete", "--topic", query)
-        self.run.record(query, self.broker.name, raw, cpu_s=cpu_s - start_cpu_s, peak_mb=peak_mb, wall_s=wall_s - start_s)
+        times = {"cpu_s": cpu_s - start_cpu_s, "wall_s": wall_s - start_s}
+        self.run.record(query, self.broker.name, raw, peak_mb=peak_mb, **times)
 
     def start_of_job(self, query: str, pids: list[int]) -> tuple[float, float]:
         """Returns the CPU time and the elapsed time that Flink needs for a query without any events."""
