@@ -277,7 +277,7 @@ mod tests {
         let (disk, problems) = (SimDisk::new(1), Problems::default());
         let mut file = filled(&disk, &problems);
         let mut bytes = disk.content(Path::new(PATH)).unwrap();
-        bytes.iter_mut().skip(2000).step_by(4096).for_each(|byte| *byte ^= 1);
+        bytes.iter_mut().skip(1000).step_by(2048).for_each(|byte| *byte ^= 1);
         disk.replace_behind(Path::new(PATH), Some(bytes));
 
         let error = file.get(&100_u32.to_be_bytes()).err().unwrap();
