@@ -108,18 +108,25 @@ fn a_row_that_compaction_removes_before_a_query_reads_it_is_a_fault() {
     let (broker, site) = start(&[("log.cleaner.backoff.ms", "50")]);
     let eager = "'cleanup.policy' = 'compact'\n'segment.ms' = 1\n'min.cleanable.dirty.ratio' = 0.01";
     site.apply(&["[topic]\nname = 'first'", &format!("[topic]\nname = 'hot'\n[topic.config]\n{eager}")]);
-    site.put("first", "{}");
+    site.put("first", &json!({"n": "x".repeat(500_000)}).to_string());
     put(&site, "hot", "k", Some(json!({"n": "old"})));
-    // The results of the first topic fill the connection, so the query waits before it reads the table.
-    let query = "SELECT repeat('x', 4000) || g AS n FROM first, generate_series(1, 5000) AS g \
-                 UNION ALL SELECT n::TEXT FROM hot WHERE _key = 'k'";
-    let (_, mut events) = site.open_post("/v1/sql", &json!({"query": query}));
-    events.next_after(&["plan", "progress"], "rows");
-    let stored = || {
-        put(&site, "hot", "k", Some(json!({"n": "new"})));
-        String::from_utf8(Shell::new(broker.http()).run("consume hot --values", b"").1).unwrap()
+    let shell = Shell::new(broker.http());
+    let run = |line: &str| {
+        let (code, _, err) = shell.run(line, b"");
+        assert_eq!(code, 0, "{line}: {err}");
     };
-    until(stored, |values| values.contains("new") && !values.contains("old"));
+
+    // The first topic uses up the quota, so the query waits before it reads the row that it has chosen.
+    run("quota set --user * --consume-rate 1000");
+    let query = "SELECT length(n) FROM first UNION ALL SELECT length(n) FROM hot WHERE _key = 'k'";
+    let (_, mut events) = site.open_post("/v1/sql", &json!({"query": query}));
+    until(|| events.next_after(&["plan"], "progress"), |progress| progress["waiting"].is_string());
+    let log = || {
+        put(&site, "hot", "k", Some(json!({"n": "new"})));
+        broker.log()
+    };
+    until(log, |log| log.contains("log cleaned partition=hot-0 from=1"));
+    run("quota remove --user *");
     let error = events.next_after(&["rows", "progress"], "error").to_string();
     assert!(error.contains("it was replaced and compacted while the query ran"), "{error}");
 }

@@ -8,10 +8,9 @@ fn a_name_from_with_that_is_used_twice_has_one_state_also_after_a_restart() {
     let Some(mut broker) = start() else { return };
     let query = "WITH totals AS (SELECT shop, sum(n) AS total FROM sales GROUP BY shop) \
                  SELECT shop, total FROM totals WHERE total = (SELECT max(total) FROM totals)";
-    let steps = done(&broker, &["topics", "create", "sales", "--partitions", "2"], "")
-        + &done(&broker, &["sql", query, "--explain"], "");
+    apply(&broker, &[("sales", "partitions = 2"), ("best", &format!("partitions = 2\nquery = '{query}'"))]);
+    let steps = done(&broker, &["sql", query, "--explain"], "");
     assert_eq!(steps.matches("from sales").count(), 1, "{steps}");
-    apply(&broker, &[("best", &format!("partitions = 2\nquery = '{query}'"))]);
     let sale = |shop: &str, n: i64| json!({"shop": shop, "n": n});
     for (sales, best, total) in [([sale("a", 5), sale("b", 3)], "a", 5), ([sale("b", 4), sale("a", 1)], "b", 7)] {
         produce(&broker, "sales", &sales);
