@@ -127,16 +127,13 @@ pub(super) fn exists(name: &str) -> bool {
 }
 
 /// Returns the function that a call means. PostgreSQL would take the minutes in a format of Java for the month.
-pub(super) fn meant_function<'a>(name: &'a str, arguments: &[Typed]) -> Result<&'a str, String> {
+pub(super) fn meant_function<'a>(name: &'a str, arguments: &[Typed]) -> &'a str {
     let format = arguments.get(1).and_then(|format| format.expr.as_constant()?.as_text());
     match name {
-        _ if !format.is_some_and(formats::is_java_format) => Ok(name),
-        "to_timestamp" => Ok("parse_timestamp"),
-        "to_date" => Ok("parse_date"),
-        "to_char" => {
-            Err("in to_char, `mm` is the month; write HH24:MI, or use date_format for a format of Java".to_owned())
-        }
-        _ => Ok(name),
+        _ if !format.is_some_and(formats::is_java_format) => name,
+        "to_timestamp" => "parse_timestamp",
+        "to_date" => "parse_date",
+        _ => name,
     }
 }
 

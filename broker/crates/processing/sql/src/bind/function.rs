@@ -137,7 +137,7 @@ impl Binder<'_> {
             ("if", _) => Err("if needs three arguments: a condition and two results".to_owned().into()),
             (_, arguments) => {
                 let arguments = self.arguments(&name, arguments)?;
-                let meant = foreign::meant_function(&name, &arguments)?;
+                let meant = foreign::meant_function(&name, &arguments);
                 let own = match is_known && meant == name {
                     true => self.builder().call(meant, arguments.clone()),
                     false => Err(foreign::no_overload(meant, &arguments)),
