@@ -41,8 +41,8 @@ pub struct State {
     pub(crate) has_read_time: Cell<bool>,
     /// The index of the current record in its batch, or `None` in a call without records.
     pub(crate) index: Option<u32>,
-    /// The earliest time for which this call has asked to be woken.
-    wakes_at: i64,
+    /// The earliest and the latest time for which this call has asked to be woken.
+    wakes_at: (i64, i64),
     /// The number of windows that were closed in this call.
     pub(crate) closed_windows: usize,
     /// This call knows that no window ends before this time.
@@ -59,7 +59,7 @@ impl State {
             timestamp: 0,
             has_read_time: Cell::new(false),
             index: None,
-            wakes_at: i64::MAX,
+            wakes_at: (i64::MAX, i64::MIN),
             closed_windows: 0,
             first_end: i64::MIN,
             window_name: WindowName::default(),
@@ -93,8 +93,10 @@ impl State {
     /// Asks for a call of the function that `wake` names in [`aggregate`](macro@crate::aggregate), when the stream time has reached `time`.
     /// Only the earliest request is kept, so that function must make the next one.
     pub fn wake_at(&mut self, time: i64) {
-        if time < self.wakes_at {
-            self.wakes_at = time;
+        // The latest request tells the broker how far an `idle-timeout` has to advance the time.
+        let (earliest, latest) = self.wakes_at;
+        if time < earliest || time > latest {
+            self.wakes_at = (earliest.min(time), latest.max(time));
             event_time::wake_at(time);
         }
     }

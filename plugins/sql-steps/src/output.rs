@@ -147,6 +147,11 @@ impl Writer {
     }
 }
 
+/// Returns true if further steps of the query get what a step with this output writes.
+pub const fn has_later_steps(output: &Output) -> bool {
+    matches!(output, Output::Rows { .. } | Output::Call { is_attached: false, .. })
+}
+
 fn key_of(columns: Option<&[usize]>, row: &[Value]) -> Option<Option<Vec<u8>>> {
     columns.map(|columns| Some(rows::key_bytes(&[FORMAT], columns.iter().map(|column| &row[*column]))))
 }

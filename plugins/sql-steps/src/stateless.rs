@@ -3,7 +3,7 @@
 use crate::input::{RowSource, is_of_caller};
 use crate::mini_batch::MiniBatch;
 use crate::operators::Operators;
-use crate::output::{Inherited, Writer, Written};
+use crate::output::{Inherited, Writer, Written, has_later_steps};
 use crate::tombstones::Tombstones;
 use crate::{Outcome, nested, placeholders, split, versions};
 use json_scan::unavailable::{self, is_meant};
@@ -39,12 +39,11 @@ impl StatelessStep {
         let keeps_rows = config.before.iter().all(|it| matches!(it, Operator::Filter(_) | Operator::Project(_)));
         let sets_time = config.before.iter().any(|it| matches!(it, Operator::SetTime(_)));
         let has_own_times = sets_time || !matches!(config.input, Input::Record(_));
-        let has_later_steps = matches!(config.output, Output::Rows { .. } | Output::Call { is_attached: false, .. });
         Ok(Self {
             lists_fields: matches!(&config.output, Output::Results(Results { value: ResultPart::Object(members), .. })
                 if members.iter().all(|member| matches!(member, Member::Field(..)))),
             sets_time,
-            ticks: has_own_times && has_later_steps && !config.any_order,
+            ticks: has_own_times && has_later_steps(&config.output) && !config.any_order,
             source: RowSource::new(&config),
             operators: Operators::new(&config.before)?,
             tombstones: Tombstones::new(&config),

@@ -9,7 +9,8 @@
 //! | `x TIME KEY` | nothing. The key had a row at this time, so it is checked one expiry later |
 //! | `e HASH` | the time of the last row of a key that has expired, for one further expiry |
 //! | `b` | the stream time from which it has `l`. The state of an earlier release lacks those before |
-//! | `l HASH` | for a day or an expiry, the latest time of a key's rows, by which a late row is found to be in order |
+//! | `l HASH` | for a day or an expiry, the latest time of a key's rows that have ended their wait, by which a late row is found to be in order |
+//! | `u HASH DUE TIME` | nothing. A row of the key with this time waits until the watermark reaches `DUE` |
 //! | `n` | the last number that was given to a waiting row |
 //! | `c` | the time of the last entry that has ended its wait |
 //!
@@ -28,6 +29,7 @@ const LAST_ROW: u8 = b't';
 const EXPIRING: u8 = b'x';
 const EXPIRED: u8 = b'e';
 const LATEST: u8 = b'l';
+const UPCOMING: u8 = b'u';
 const LATEST_SINCE: &[u8] = b"b";
 const SEQUENCE: &[u8] = b"n";
 pub const CLOSED: &[u8] = b"c";
@@ -54,6 +56,14 @@ pub struct Waiting {
     pub value: Vec<u8>,
 }
 
+impl Waiting {
+    /// Returns the `order` with which it was [held](Context::hold).
+    pub fn order(&self) -> &[u8] {
+        // Its name has a letter and two times before that, and a number after it.
+        self.name.get(17..self.name.len().saturating_sub(8)).unwrap_or_default()
+    }
+}
+
 /// Returns the key of an entry that waits for a time, which the caller completes.
 pub fn waiting<'a>(time: i64, key: impl IntoIterator<Item = &'a Value>) -> Vec<u8> {
     let mut prefix = [WAITING; 9];
@@ -71,6 +81,16 @@ pub fn retagged(tag: u8, name: &[u8]) -> Vec<u8> {
 /// Returns the key of an entry about another one, which does not show the columns in that one's key.
 pub fn hashed(tag: u8, name: &[u8]) -> Vec<u8> {
     [&[tag], &Sha256::digest(&name[1..])[..16]].concat()
+}
+
+/// Returns the key of the entry with the latest time of a key's rows.
+fn latest_name(key: &[Value]) -> Vec<u8> {
+    hashed(LATEST, &rows::key_bytes(&[GROUP], key))
+}
+
+/// Returns the key of the entry for a waiting row of the key that has the entry `latest`.
+fn upcoming_name(latest: &[u8], due: i64, time: i64) -> Vec<u8> {
+    [&[UPCOMING], &latest[1..], &number_bytes(due), &number_bytes(time)].concat()
 }
 
 /// Returns the first key after all that have a prefix.
@@ -137,9 +157,15 @@ impl Context<'_> {
         })
     }
 
-    /// Notes that a key has a row of this time.
-    pub(super) fn note_latest(&mut self, key: &[Value], time: i64) -> Outcome {
-        let name = hashed(LATEST, &rows::key_bytes(&[GROUP], key));
+    /// Notes that a key has a row of this time, which waits until the watermark reaches `due`.
+    pub(super) fn note_upcoming(&mut self, key: &[Value], due: i64, time: i64) {
+        self.state.put(upcoming_name(&latest_name(key), due, time), []);
+    }
+
+    /// Notes that such a row has ended its wait.
+    pub(super) fn note_latest(&mut self, key: &[Value], due: i64, time: i64) -> Outcome {
+        let name = latest_name(key);
+        self.state.delete(upcoming_name(&name, due, time));
         let latest = self.latest(&name)?;
         if latest.is_none() && self.state.get(LATEST_SINCE).is_none() {
             self.state.put(LATEST_SINCE, number_bytes(self.latest_since()?));
@@ -164,9 +190,16 @@ impl Context<'_> {
         self.state.kept(name).map(|(value, _)| read_number(&mut &*value)).transpose()
     }
 
-    /// Returns true if a key has had no [row](Self::note_latest) after a time, and `None` if that is no longer known.
+    /// Returns true if no row of a key after a time is final, and `None` if that is no longer known. A row is final from
+    /// the watermark at which it is due, however much later it is taken from the state.
     pub(super) fn is_latest(&self, key: &[Value], time: i64) -> Outcome<Option<bool>> {
-        let latest = self.latest(&hashed(LATEST, &rows::key_bytes(&[GROUP], key)))?;
+        let name = latest_name(key);
+        let [start, end] = [time, self.watermark().max(time)].map(|due| upcoming_name(&name, due + 1, i64::MIN));
+        let is_later = |row: &[u8]| row.last_chunk() > Some(&number_bytes(time));
+        if self.state.scan(&start, Some(&end)).any(|(row, _)| is_later(&row)) {
+            return Ok(Some(false));
+        }
+        let latest = self.latest(&name)?;
         let is_known = time > self.latest_since()?.max(self.watermark().saturating_sub(self.memory()));
         Ok(latest.map(|latest| latest <= time).or(is_known.then_some(true)))
     }
@@ -261,13 +294,13 @@ impl Context<'_> {
 
     /// Keeps a value until no row can arrive that is not after a time in microseconds. Values of one time come back in the order
     /// of `order`, and then of their arrival. One that is late waits for the next advance of the time, so that its turn does not
-    /// depend on when the others are taken.
-    pub(super) fn hold(&mut self, micros: i64, order: &[u8], value: &[u8]) -> Outcome {
+    /// depend on when the others are taken. Returns the watermark at which it is due.
+    pub(super) fn hold(&mut self, micros: i64, order: &[u8], value: &[u8]) -> Outcome<i64> {
         let due = micros.div_euclid(1000).max(self.watermark()) + 1;
         let name = [&waiting(due, &[])[..], &number_bytes(micros), order, &self.next_sequence()?].concat();
         self.state.put(name, value);
         self.wake_for(due);
-        Ok(())
+        Ok(due)
     }
 
     /// Asks for a call when the watermark has reached a time.

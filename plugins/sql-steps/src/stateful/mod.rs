@@ -23,7 +23,7 @@ mod tests;
 use crate::Outcome;
 use crate::input::{Delta, RowSource};
 use crate::operators::Operators;
-use crate::output::{Inherited, Writer, Written};
+use crate::output::{Inherited, Writer, Written, has_later_steps};
 use crate::rows::{self, FAILED, FORMAT, Row, RowChange, number_bytes};
 use millrace::{Reads, Record, State, inputs};
 use sql_expr::Value;
@@ -73,6 +73,8 @@ pub struct StatefulStep {
     writer: Writer,
     grace: i64,
     expiry: Option<i64>,
+    /// Whether a later step needs the stream time at which a row is written.
+    ticks: bool,
 }
 
 impl StatefulStep {
@@ -105,7 +107,8 @@ impl StatefulStep {
             inputs::declare_delay(Duration::from_millis((grace + delay + 1).unsigned_abs()));
         }
         let (before, after) = (Operators::new(&before)?, Operators::new(&after)?);
-        Ok(Self { source, before, operator, after, writer: Writer::new(output), grace, expiry })
+        let ticks = !any_order && has_later_steps(&output);
+        Ok(Self { source, before, operator, after, writer: Writer::new(output), grace, expiry, ticks })
     }
 
     /// Returns the parts of records that the step reads.
@@ -202,6 +205,15 @@ impl<'a> Context<'a> {
         self.written.push(Written { key, value, headers: Some(Vec::new()), timestamp: Some(timestamp.max(0)) });
         self.rows += 1;
         Ok(())
+    }
+
+    /// Tells later steps the stream time at which an entry was due, if its row with this time was behind the watermark.
+    /// Otherwise the batches would decide how far behind it is there.
+    fn tick_if_behind(&mut self, entry: &entries::Waiting, time: i64) {
+        if self.step.ticks && time + 1 < entry.time {
+            let timestamp = Some(entry.time + self.step.grace);
+            self.written.push(Written { key: Some(None), value: Some(None), headers: Some(Vec::new()), timestamp });
+        }
     }
 
     /// Writes the yielded changes as one update.

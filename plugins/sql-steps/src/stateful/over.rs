@@ -17,7 +17,7 @@ impl StatefulOperator for Over {
     fn process(&self, _: &Record, delta: Delta, context: &mut Context) -> Outcome {
         for RowChange { row, .. } in &delta.changes {
             let (key, time) = (&row[..self.keys], rows::millis(&row[self.time])?);
-            // A row that is behind the others still has its result if it is the latest one of its key.
+            // A row that is behind the others still has its result, unless a later one of its key is final.
             let is_new = |context: &Context| context.state.get(rows::key_bytes(&[GROUP], key)).is_none();
             let is_timely = context.is_open(time + 1)
                 || match self.keeps_first {
@@ -25,12 +25,12 @@ impl StatefulOperator for Over {
                     false => context.is_latest(key, time)?.unwrap_or_else(|| is_new(context)),
                 };
             if context.note_row(is_timely) {
-                if !self.keeps_first {
-                    context.note_latest(key, time)?;
-                }
                 let mut order = Vec::new();
                 rows::write_order(row, &self.order, &mut order);
-                context.hold(micros_of(self, row)?, &order, &rows::row_bytes(row))?;
+                let due = context.hold(micros_of(self, row)?, &order, &rows::row_bytes(row))?;
+                if !self.keeps_first {
+                    context.note_upcoming(key, due, time);
+                }
                 for position in 0..self.calls.len() {
                     range_call(self, position).map_or(Ok(()), |call| call.note(row, context))?;
                 }
@@ -42,7 +42,12 @@ impl StatefulOperator for Over {
     fn close(&self, entry: &Waiting, context: &mut Context) -> Outcome {
         context.state.delete(&entry.name);
         let mut row = rows::read_row(&mut &*entry.value)?;
-        let (time, head) = (rows::millis(&row[self.time])?, context.group(&row[..self.keys], entry.time - 1)?);
+        let time = rows::millis(&row[self.time])?;
+        if !self.keeps_first {
+            context.note_latest(&row[..self.keys], entry.time, time)?;
+        }
+        context.tick_if_behind(entry, time);
+        let head = context.group(&row[..self.keys], entry.time - 1)?;
         let (stored, mut updated) = (context.state.get(&head), Vec::new());
         let mut stored = stored.as_deref();
         let mut fault = None;

@@ -150,6 +150,8 @@ fn add(sessions: &Sessions, row: &[Value], context: &mut Context) -> Outcome {
         context.state.put(entries::waiting(closes_at(end), key), rows::row_bytes(&waiting));
         context.wake_for(closes_at(end));
     }
+    // This tells an `idle-timeout` how far the session reaches now.
+    context.wake_for(closes_at(session.end));
     if sessions.calls.is_none() {
         context.count(&[name_of(ROW, key, time), rows::row_bytes(row)].concat(), 1)?;
     }

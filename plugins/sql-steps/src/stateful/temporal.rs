@@ -20,19 +20,35 @@ use sql_plan::{JoinKind, TemporalJoin};
 const VERSION: u8 = b'v';
 const NEWEST: &[u8] = b"z";
 const JOINED_EARLY: u8 = b'j';
+/// The first byte of [`order_by_time`], and the order of a left row that is in time.
+const BY_TIME: u8 = 0;
+const AFTER_VERSIONS: u8 = 1;
 
 fn early_row(key: &[Value]) -> Vec<u8> {
     entries::hashed(JOINED_EARLY, &rows::key_bytes(&[GROUP], key))
 }
 
-/// Returns the time from which an update of the right side holds, and notes it for the new rows.
+/// Returns the order of a waiting version, or of a left row that is behind the watermark. All that are behind wait for
+/// the same time, so this puts them into the order of their own times, with the versions first.
+fn order_by_time(time: i64, port: u8) -> Vec<u8> {
+    [&[BY_TIME][..], &rows::number_bytes(time), &[1 - port]].concat()
+}
+
+fn waiting_value(port: u8, row: &[Value], is_insertion: bool) -> Vec<u8> {
+    let mut value = vec![FORMAT, port];
+    rows::write_change(row, is_insertion, &mut value);
+    value
+}
+
+/// Returns the time of an update of the right side, and notes it for the new rows.
 fn time_of_update(mut time: i64, changes: &[RowChange], context: &mut Context) -> Outcome<i64> {
     // The retractions come first.
     for RowChange { row, is_insertion } in changes {
         let mut name = vec![VERSION];
         rows::write_row(row, &mut name);
         if *is_insertion {
-            context.state.keep_until(name, rows::number_bytes(time), time.saturating_add(context.step.grace + 1));
+            let until = time.max(context.watermark()).saturating_add(context.step.grace + 1);
+            context.state.keep_until(name, rows::number_bytes(time), until);
         } else {
             time = time.max(context.number(&name)?.unwrap_or(time));
         }
@@ -49,6 +65,37 @@ pub struct TemporalJoiner {
 impl TemporalJoiner {
     pub fn new(join: TemporalJoin) -> Outcome<Self> {
         Ok(Self { condition: Condition::new(join.condition.as_ref())?, join })
+    }
+
+    /// Lets a left row wait. If it is behind, the present version is right unless a later one of its key has taken effect.
+    fn hold_row(&self, RowChange { row, is_insertion }: &RowChange, context: &mut Context) -> Outcome {
+        let time = rows::millis(&row[self.join.time])?;
+        let is_in_time = context.is_open(time + 1);
+        let is_timely = is_in_time || context.is_latest(&row[..self.join.keys], time)? == Some(true);
+        if context.note_row(is_timely) {
+            let order = if is_in_time { vec![AFTER_VERSIONS] } else { order_by_time(time, 0) };
+            let micros = rows::micros(&row[self.join.time])?.max(context.watermark().saturating_mul(1000));
+            context.hold(micros, &order, &waiting_value(0, row, *is_insertion))?;
+        }
+        Ok(())
+    }
+
+    /// Lets a right row wait, which has a timestamp and holds from a time on. A late one still holds for later rows.
+    fn hold_version(&self, change: RowChange, (timestamp, time): (i64, i64), context: &mut Context) -> Outcome {
+        let RowChange { mut row, is_insertion } = change;
+        let keys = self.join.keys;
+        if row[..keys].iter().any(Value::is_null) {
+            return Ok(());
+        }
+        if timestamp <= context.watermark() {
+            let early = context.number(&early_row(&row[..keys]))?;
+            context.note_row(early.is_none_or(|early| early < timestamp));
+        }
+        row.extend((!self.join.retracts).then(|| Value::TimestampTz(timestamp.saturating_mul(1000))));
+        let micros = time.max(context.watermark()).saturating_mul(1000);
+        let due = context.hold(micros, &order_by_time(time, 1), &waiting_value(1, &row, is_insertion))?;
+        context.note_upcoming(&row[..keys], due, time);
+        Ok(())
     }
 
     fn change_version(&self, change: RowChange, time: i64, context: &mut Context) -> Outcome {
@@ -89,40 +136,18 @@ impl TemporalJoiner {
 
 impl StatefulOperator for TemporalJoiner {
     fn process(&self, record: &Record, Delta { port, changes, .. }: Delta, context: &mut Context) -> Outcome {
-        // A late version is not dropped, because it still holds for later rows.
-        let mut since = record.timestamp().max(context.watermark());
-        if port == 1 && self.join.retracts {
-            since = time_of_update(since, &changes, context)?;
-        }
+        let time_of_versions = match port == 1 && self.join.retracts {
+            true => time_of_update(record.timestamp(), &changes, context)?,
+            false => record.timestamp(),
+        };
         if context.number(NEWEST)?.is_none_or(|newest| newest < record.timestamp()) {
             context.state.put(NEWEST, rows::number_bytes(record.timestamp()));
         }
-        for RowChange { mut row, is_insertion } in changes {
-            // A row that is behind the others must not wait for the versions that arrive after it.
-            let mut order = 0;
-            let micros = if port == 0 {
-                // For a row that is behind the others, the present version is right unless its key has had a later one.
-                let time = rows::millis(&row[self.join.time])?;
-                order = context.is_open(time + 1).into();
-                let is_timely = order == 1 || context.is_latest(&row[..self.join.keys], time)? == Some(true);
-                if !context.note_row(is_timely) {
-                    continue;
-                }
-                rows::micros(&row[self.join.time])?.max(context.watermark().saturating_mul(1000))
-            } else if row[..self.join.keys].iter().any(Value::is_null) {
-                continue;
-            } else {
-                context.note_latest(&row[..self.join.keys], record.timestamp())?;
-                if record.timestamp() <= context.watermark() {
-                    let early = context.number(&early_row(&row[..self.join.keys]))?;
-                    context.note_row(early.is_none_or(|time| time < record.timestamp()));
-                }
-                row.extend((!self.join.retracts).then(|| Value::TimestampTz(record.timestamp().saturating_mul(1000))));
-                since.saturating_mul(1000)
-            };
-            let mut value = vec![FORMAT, port];
-            rows::write_change(&row, is_insertion, &mut value);
-            context.hold(micros, &[order], &value)?;
+        for change in changes {
+            match port {
+                0 => self.hold_row(&change, context)?,
+                _ => self.hold_version(change, (record.timestamp(), time_of_versions), context)?,
+            }
         }
         Ok(())
     }
@@ -131,7 +156,15 @@ impl StatefulOperator for TemporalJoiner {
         context.state.delete(&entry.name);
         let (port, mut change) = rows::open(Some(&entry.value))?;
         let (change, time) = (rows::read_change(&mut change)?, entry.time - 1);
-        if port == 0 { self.look_up(change.row, time, context) } else { self.change_version(change, time, context) }
+        if port == 0 {
+            context.tick_if_behind(entry, rows::millis(&change.row[self.join.time])?);
+            return self.look_up(change.row, time, context);
+        }
+        // The entries of earlier releases have no time in their order.
+        if let [BY_TIME, own_time @ .., _] = entry.order() {
+            context.note_latest(&change.row[..self.join.keys], entry.time, rows::read_number(&mut &*own_time)?)?;
+        }
+        self.change_version(change, time, context)
     }
 
     fn delay(&self) -> Option<i64> {

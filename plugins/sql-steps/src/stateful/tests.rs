@@ -17,6 +17,7 @@ struct Run {
     changes: Vec<(Vec<i64>, bool)>,
     /// The reasons for which the next step would reject records.
     faults: Vec<String>,
+    ticks: Vec<i64>,
     largest_call: usize,
 }
 
@@ -38,7 +39,8 @@ impl Run {
             has_events: false,
             has_compacted_events: false,
         };
-        Self { step: StatefulStep::new(config).unwrap(), changes: Vec::new(), faults: Vec::new(), largest_call: 0 }
+        let step = StatefulStep::new(config).unwrap();
+        Self { step, changes: Vec::new(), faults: Vec::new(), ticks: Vec::new(), largest_call: 0 }
     }
 
     fn note(&mut self, written: Outcome<Vec<Written>>) -> Option<NewRecord> {
@@ -46,8 +48,12 @@ impl Run {
             if let Value::Integer(number) = value { *number } else { rows::millis(value).unwrap_or(-1) }
         };
         self.largest_call = self.largest_call.max(written.as_ref().unwrap().len());
-        for value in written.unwrap().into_iter().map(|written| written.value.unwrap()) {
-            match rows::read_change(&mut rows::open(value.as_deref()).unwrap().1) {
+        for Written { value, timestamp, .. } in written.unwrap() {
+            let Some(value) = value.unwrap() else {
+                self.ticks.extend(timestamp);
+                continue;
+            };
+            match rows::read_change(&mut rows::open(Some(&value)).unwrap().1) {
                 Ok(change) => self.changes.push((change.row.iter().map(number).collect(), change.is_insertion)),
                 Err(reason) => self.faults.push(reason),
             }
@@ -261,6 +267,37 @@ fn a_row_that_is_behind_gets_no_version_from_after_its_time() {
     run.send(0, [1, 150], true);
     run.send(1, [1, 180], true);
     assert_eq!(run.rows(300), [[1, 150, 1, 100]]);
+}
+
+#[test]
+fn rows_and_versions_that_are_behind_at_one_time_take_their_turns_by_their_own_times() {
+    for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0]] {
+        let join = TemporalJoin { keys: 1, time: 1, width: 2, kind: JoinKind::Inner, condition: None, retracts: false };
+        let mut run = Run::new(Stateful::TemporalJoin(join), None);
+        run.send(1, [2, 200], true);
+        for (port, time) in order.map(|at| [(1, 120), (0, 150), (1, 180)][at]) {
+            run.send(port, [1, time], true);
+        }
+        assert_eq!((run.rows(300), testing::late_records()), (vec![vec![1, 150, 1, 120]], 0), "{order:?}");
+    }
+}
+
+#[test]
+fn a_row_is_late_only_if_a_later_one_of_its_key_is_due_whether_or_not_that_was_taken() {
+    for is_woken in [false, true] {
+        let calls = vec![OverCall::RowNumber];
+        let over = Over { keys: 1, time: 1, order: Vec::new(), calls, keeps_first: false };
+        let mut run = Run::new(Stateful::Over(over), None);
+        run.step.grace = 10;
+        [[1, 50], [1, 100], [2, 100]].into_iter().for_each(|row| run.send(0, row, true));
+        if is_woken {
+            run.rows(100);
+        }
+        [[1, 40], [1, 70], [1, 60]].into_iter().for_each(|row| run.send(0, row, true));
+        assert_eq!(run.rows(200), [[1, 50, 1], [1, 60, 2], [1, 70, 3], [1, 100, 4], [2, 100, 1]]);
+        // The next step gets both rows that were behind at the time at which they were due.
+        assert_eq!((testing::late_records(), &run.ticks[..], entries()), (1, &[101, 101][..], 4), "{is_woken}");
+    }
 }
 
 #[test]

@@ -61,6 +61,7 @@ impl Entries {
 
     pub(crate) fn wake_at(&mut self, time: i64) {
         self.event_time.wake_at = Some(self.event_time.wake_at.map_or(time, |earlier| earlier.min(time)));
+        self.event_time.last_request = self.event_time.last_request.max(time);
     }
 
     pub(crate) fn report_late(&mut self, index: u32) -> Result<(), Fault> {
@@ -97,6 +98,11 @@ impl KeyedStore {
     pub fn is_due(&self, until: i64) -> bool {
         let entries = self.lock();
         entries.event_time.wake_at.is_some_and(|wake_at| wake_at <= entries.due_until(until))
+    }
+
+    /// Returns the latest time for which the guest has asked to be woken since the state was restored.
+    pub fn last_request(&self) -> i64 {
+        self.lock().event_time.last_request
     }
 
     /// Returns false if the guest has been called and has never scanned the state. It then cannot find the windows that a later time closes.

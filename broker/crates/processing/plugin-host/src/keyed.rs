@@ -204,6 +204,8 @@ pub(crate) struct EventTime {
     pub timestamp: i64,
     /// The earliest time for which the guest has asked to be woken.
     pub wake_at: Option<i64>,
+    /// The latest time for which it has asked since the state was restored.
+    pub last_request: i64,
     /// Whether the next call has no records.
     pub is_waking: bool,
     /// Whether the guest scans the state, if it has been called.
