@@ -140,8 +140,8 @@ pub use names::{
 };
 pub use native::{ICEBERG, IN_TOPIC_FILE, MIRROR};
 pub use query::{
-    QUERY_STAGE, Query, QueryBuild, QueryChange, QueryInput, QueryMark, QueryOutput, QueryStep, QueryTask, StepInput,
-    is_query_table, may_write_results, query_of_internal, query_of_step,
+    QUERY_STAGE, Query, QueryBuild, QueryChange, QueryInput, QueryMark, QueryOutput, QueryStep, QueryTask, QueryTime,
+    StepInput, is_query_table, is_time_log, may_write_results, query_of_internal, query_of_step,
 };
 pub use queues::{HOLD_RETENTION, QUEUE_CONFIGS_OF_V12, QueueChange};
 pub use recover::RecoveryCost;

@@ -12,10 +12,14 @@
 //! Invariants:
 //! - The internal topics, the states and the offsets of a *build* have its number in their names. So a task of an earlier
 //!   build that still runs on some node cannot reach them.
-//! - The command that ends a build deletes its internal topics, its changelogs and its inboxes.
+//! - The command that ends a build deletes its internal topics, its changelogs and its inboxes. Its time logs stay if the
+//!   next build has the same [`QueryTime`].
 
 mod change;
 mod derive;
+mod time;
+
+pub use time::{QueryTime, is_time_log};
 
 use crate::security::Owner;
 use crate::{Attachment, Follow, FollowAction, Image, REPARTITION_PREFIX, StartAt, Topic, topic_of_file};
@@ -50,6 +54,9 @@ pub struct Query {
     pub owner: Option<Owner>,
     /// Its tasks. Each comes after all that write to it or to its tables.
     pub tasks: Vec<QueryTask>,
+    /// It is there if the results depend on the stream time, unless the query was planned before metadata version 13.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<QueryTime>,
 }
 
 /// A chain of steps, of which at most one has state.
@@ -149,6 +156,9 @@ pub struct QueryBuild {
     /// The groups of the steps that have written those rows, each with the number of its partitions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_writers: Vec<(String, usize)>,
+    /// The topic of an equal query whose time logs it follows, because it is the first build and has none of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub twin: Option<String>,
 }
 
 /// What the attachment that is derived from a step knows about its query.

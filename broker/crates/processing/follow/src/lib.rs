@@ -58,6 +58,10 @@
 //! on the time that it has reached, with or without results, and its plan allows for rows that are behind that
 //! (`follow/stamp.rs`). The leaders of an updating result delete its old rows before a new build writes (`follow/query.rs`).
 //!
+//! Only the tasks on the sources advance that time during a pause, when a later task asks for it
+//! (`follow/timekeeper/pauses.rs`). They record each advance that leaves a record behind, and a rebuild repeats it
+//! (`follow/time_log.rs`).
+//!
 //! # Stream time
 //!
 //! With its offset, each task commits the times that it has read and written (`follow/progress.rs`). If other plugins
@@ -95,6 +99,7 @@ mod state_file;
 mod table_writers;
 mod task;
 mod task_starts;
+mod time_log;
 mod timekeeper;
 mod tombstones;
 mod upstream;

@@ -1,17 +1,21 @@
 //! The place of an attachment among the plugins at the follow stage: which of them write to its topic, and which depend on its time.
 
 use crate::progress::Progress;
+use crate::{FollowError, VersionHistory};
+use millrace_client::{GroupOffset, PendingOffsets};
 use millrace_metadata::{
-    Follow, Image, MetadataVersion, REPARTITION_PREFIX, Stage, Topic, is_merged, query_of_internal,
+    Follow, Image, MetadataVersion, QueryBuild, REPARTITION_PREFIX, Stage, Topic, is_merged, query_of_internal,
 };
 use millrace_model::TopicId;
+use millrace_topic_io::TopicIo;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The default of `upstream-idle`.
 const UPSTREAM_IDLE: Duration = Duration::from_millis(millrace_metadata::TimeOptions::UPSTREAM_IDLE_MS);
 
-/// An attachment that writes to a topic.
+/// An attachment whose progress another one reads, usually because it writes to the topic of that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Feeder {
     /// The topic that it reads.
@@ -36,11 +40,58 @@ impl Feeder {
         all.map(|writer| Self::new(image, writer)).collect()
     }
 
+    /// Returns the committed offsets of this attachment, without those of an earlier one with its name.
+    pub async fn offsets(&self, io: &TopicIo, topic: &Topic) -> Result<Vec<GroupOffset>, FollowError> {
+        let name: Arc<str> = topic.name.as_str().into();
+        let wanted: Vec<_> = topic.numbered().map(|(index, _)| (Arc::clone(&name), index.get())).collect();
+        let group = self.follow.group(&topic.name);
+        let mut offsets = io.client.group_offsets(&group, Some(&wanted), PendingOffsets::Ignore).await?;
+        let since = topic.followed_since.get(&self.follow.name).copied();
+        offsets.retain(|it| VersionHistory::parse(&it.metadata).0 == since);
+        Ok(offsets)
+    }
+
     /// Returns the progress in the offset metadata of this attachment. Times from before a reset of a plugin upstream
     /// of it do not count.
     pub fn progress(&self, metadata: &str) -> Progress {
         let progress = Progress::parse(metadata);
         if progress.lineage >= self.since { progress } else { Progress { waits: self.is_fed, ..Progress::default() } }
+    }
+}
+
+/// What the task on a source of a query needs to advance the time during a pause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SourceRole {
+    /// The name of its time log.
+    pub log: String,
+    /// The one that it follows instead, in the first build of a query.
+    pub log_of_twin: Option<String>,
+    /// How far records may be out of order.
+    pub grace: i64,
+    /// The later steps of its query that can ask for a time.
+    pub askers: Vec<Feeder>,
+    /// The shortest pause after which one of them does.
+    pub least_pause: Duration,
+}
+
+impl SourceRole {
+    fn of(image: &Image, topic: &Topic, follow: &Follow) -> Option<Self> {
+        let mark = follow.query.as_deref()?;
+        let build = build_of(image, follow)?;
+        let task = build.query.task_of(&mark.step)?;
+        let is_of_query = |(_, it): &(&Topic, &Follow)| it.query.as_ref().is_some_and(|it| it.topic == mark.topic);
+        let askers = Vec::from_iter(aggregates_after(image, topic, follow).into_iter().filter(is_of_query));
+        if askers.is_empty() && follow.state_bytes.is_none() {
+            return None;
+        }
+        let timeouts = askers.iter().filter_map(|(_, it)| it.time.idle_timeout_ms).map(Duration::from_millis);
+        Some(Self {
+            log: build.time_log(&mark.topic, task)?,
+            log_of_twin: image.time_log_of_twin(build, task),
+            grace: i64::try_from(build.query.time.as_ref()?.grace_ms).unwrap_or(i64::MAX),
+            least_pause: askers.iter().map(|(_, it)| upstream_idle(it)).chain(timeouts).min().unwrap_or_default(),
+            askers: askers.into_iter().map(|asker| Feeder::new(image, asker)).collect(),
+        })
     }
 }
 
@@ -59,6 +110,10 @@ pub(crate) struct Lineage {
     pub feeds_aggregate: bool,
     /// The time without records after which an upstream partition is idle. A plugin without state takes it from the aggregates after it.
     pub upstream_idle: Duration,
+    /// Whether it belongs to a query in which only the tasks on the sources advance the time during a pause.
+    pub has_time_logs: bool,
+    /// It is there for such a task.
+    pub source: Option<SourceRole>,
 }
 
 impl Lineage {
@@ -68,17 +123,28 @@ impl Lineage {
         let Some(topic) = image.topic_by_id(topic).filter(|_| image.version() >= MetadataVersion::V8) else {
             return Self::default();
         };
-        let idle = |follow: &Follow| follow.time.upstream_idle_ms.map_or(UPSTREAM_IDLE, Duration::from_millis);
-        let longest = aggregates_after(image, topic, follow).into_iter().map(idle).max();
+        let longest = aggregates_after(image, topic, follow).into_iter().map(|(_, it)| upstream_idle(it)).max();
         Self {
             since: since(image, topic, follow),
             feeders: writers(image, topic).map(|writer| Feeder::new(image, writer)).collect(),
             is_mixed: is_mixed(image, topic),
             may_change_times: topic.attachments.iter().any(|it| it.stage == Stage::Produce),
             feeds_aggregate: longest.is_some(),
-            upstream_idle: longest.filter(|_| follow.state_bytes.is_none()).unwrap_or_else(|| idle(follow)),
+            upstream_idle: longest.filter(|_| follow.state_bytes.is_none()).unwrap_or_else(|| upstream_idle(follow)),
+            has_time_logs: build_of(image, follow).is_some_and(|build| build.query.time.is_some()),
+            source: SourceRole::of(image, topic, follow),
         }
     }
+}
+
+fn upstream_idle(follow: &Follow) -> Duration {
+    follow.time.upstream_idle_ms.map_or(UPSTREAM_IDLE, Duration::from_millis)
+}
+
+/// Returns the build of the query of which an attachment is a step, unless that has ended.
+fn build_of<'a>(image: &'a Image, follow: &Follow) -> Option<&'a QueryBuild> {
+    let mark = follow.query.as_deref()?;
+    image.topic(&mark.topic)?.build.as_ref().filter(|build| build.number == mark.build)
 }
 
 /// Returns the attachments that have a topic among their outputs.
@@ -136,16 +202,18 @@ fn is_mixed(image: &Image, topic: &Topic) -> bool {
     chain.any(|topic| topic.partitions.len() > 1 || writers(image, topic).count() > 1)
 }
 
-/// Returns the aggregates that the records of an attachment reach.
-fn aggregates_after<'a>(image: &'a Image, topic: &'a Topic, follow: &Follow) -> Vec<&'a Follow> {
+/// Returns the aggregates that the records of an attachment reach, each with the topic that it reads.
+fn aggregates_after<'a>(image: &'a Image, topic: &'a Topic, follow: &Follow) -> Vec<(&'a Topic, &'a Follow)> {
     let mut next = topic.chain_of(&follow.name);
     let mut seen = BTreeSet::new();
     let mut found = Vec::new();
     while let Some(attachment) = next.pop() {
         let outputs = attachment.outputs.iter().filter(|name| seen.insert(*name)).filter_map(|name| image.topic(name));
-        for (reader, follow) in outputs.flat_map(|topic| topic.followers()) {
-            found.extend(follow.state_bytes.map(|_| follow));
-            next.push(reader);
+        for output in outputs {
+            for (reader, follow) in output.followers() {
+                found.extend(follow.state_bytes.map(|_| (&**output, follow)));
+                next.push(reader);
+            }
         }
     }
     found

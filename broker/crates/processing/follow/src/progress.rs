@@ -36,6 +36,16 @@ pub(crate) struct Progress {
     /// Whether a result with a stamp has had another timestamp than its record. Unlike `sets_times`, this changes at a
     /// certain result, however the records are batched.
     pub has_new_timestamps: bool,
+    /// The time to which the task on a source of a query has advanced during a [pause](crate::timekeeper::pauses).
+    pub advanced: i64,
+    /// The last time in its [time log](crate::time_log).
+    pub logged: i64,
+    /// Whether a time log has further advances for it.
+    pub replays: bool,
+    /// The time to which a later task of a query asks its sources to advance. It is at least its stream time.
+    pub asks: i64,
+    /// The latest time for which the step of a query has asked to be woken, if it has an `idle-timeout`.
+    pub last_due: i64,
 }
 
 impl Progress {
@@ -49,6 +59,11 @@ impl Progress {
                 ("written", time) => progress.written = time.parse().unwrap_or(0),
                 ("time", time) => progress.time = time.parse().unwrap_or(0),
                 ("stamp", time) => progress.stamp = time.parse().unwrap_or(0),
+                ("advanced", time) => progress.advanced = time.parse().unwrap_or(0),
+                ("logged", time) => progress.logged = time.parse().unwrap_or(0),
+                ("asks", time) => progress.asks = time.parse().unwrap_or(0),
+                ("last-due", time) => progress.last_due = time.parse().unwrap_or(0),
+                ("replays", _) => progress.replays = true,
                 ("sets-times", _) => progress.sets_times = true,
                 ("new-timestamps", _) => progress.has_new_timestamps = true,
                 ("waits", _) => progress.waits = true,
@@ -118,13 +133,15 @@ pub(crate) fn timestamps(records: &Batch) -> Result<Vec<i64>, FollowError> {
 impl fmt::Display for Progress {
     /// Writes each word after a space.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { lineage, read, written, time, stamp, .. } = *self;
+        let Self { lineage, read, written, time, stamp, advanced, logged, asks, last_due, .. } = *self;
         if lineage == 0 {
             return Ok(());
         }
         write!(f, " lineage={lineage} read={read} written={written} time={time}")?;
-        if stamp > 0 {
-            write!(f, " stamp={stamp}")?;
+        let times =
+            [("stamp", stamp), ("advanced", advanced), ("logged", logged), ("asks", asks), ("last-due", last_due)];
+        for (word, time) in times.into_iter().filter(|(_, time)| *time > 0) {
+            write!(f, " {word}={time}")?;
         }
         let flags = [
             (self.sets_times, " sets-times"),
@@ -132,6 +149,7 @@ impl fmt::Display for Progress {
             (self.has_open_windows, " open-windows"),
             (self.stamps_windows, " stamps-windows"),
             (self.has_new_timestamps, " new-timestamps"),
+            (self.replays, " replays"),
         ];
         flags.into_iter().filter(|(is_set, _)| *is_set).try_for_each(|(_, word)| f.write_str(word))
     }
@@ -164,9 +182,14 @@ pub(crate) mod tests {
             stamps_windows: true,
             stamp: 6,
             has_new_timestamps: true,
+            advanced: 5,
+            logged: 4,
+            replays: true,
+            asks: 3,
+            last_due: 2,
         };
-        let text = "17 0:p@1:00 lineage=17 read=9 written=8 time=7 stamp=6 sets-times waits open-windows \
-             stamps-windows new-timestamps";
+        let text = "17 0:p@1:00 lineage=17 read=9 written=8 time=7 stamp=6 advanced=5 logged=4 asks=3 last-due=2 \
+             sets-times waits open-windows stamps-windows new-timestamps replays";
         assert_eq!((format!("17 0:p@1:00{progress}").as_str(), Progress::parse(text)), (text, progress));
         assert_eq!(VersionHistory::parse(text), VersionHistory::parse("17 0:p@1:00"));
         assert_eq!(Progress::parse("17 0:p@1:00"), Progress::default());

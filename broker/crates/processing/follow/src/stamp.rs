@@ -96,12 +96,10 @@ pub(crate) struct Cause {
 /// What gives the stamps of a query's task their times. They never decrease, so no retraction overtakes its row.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum QueryClock {
-    /// The records of its source, including those that it drops.
-    Records,
     /// A column. A result without a value only has the time of a dropped record, and is not written.
     Column,
-    /// Its results, as far as the stream time has reached them.
-    Results {
+    /// The stream time at the cause of a result, or else the result's own time, as far as the stream time has reached it.
+    Stream {
         /// The stream time, for results without a record.
         now: i64,
         /// Whether earlier results are due, which those of records must not make late.
@@ -132,11 +130,11 @@ impl Stamper {
         let progress = &mut self.progress;
         if let Some(clock) = self.clock {
             let time = match (clock, cause) {
-                (QueryClock::Records, Some(cause)) => cause.reached,
-                (QueryClock::Column, _) if !self.is_mixed => timestamp,
-                (QueryClock::Results { now, .. }, None) => timestamp.min(now),
-                (QueryClock::Results { owes_earlier: true, .. }, _) | (_, None) => 0,
-                (_, Some(cause)) => timestamp.min(cause.reached),
+                (QueryClock::Column, _) if !self.is_mixed => timestamp.max(progress.advanced),
+                (QueryClock::Column, _) => timestamp.min(cause.map_or(0, |it| it.reached)).max(progress.advanced),
+                (QueryClock::Stream { now, .. }, None) => timestamp.min(now),
+                (QueryClock::Stream { owes_earlier: true, .. }, Some(_)) => 0,
+                (QueryClock::Stream { .. }, Some(cause)) => cause.reached,
             };
             progress.stamp = progress.stamp.max(progress.time).max(time);
             return progress.stamp;

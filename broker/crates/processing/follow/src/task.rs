@@ -202,6 +202,7 @@ impl Task {
         if self.is_merged() {
             timekeeper.begin_merge(self.restore_merge(&partition, offset, &mut claim.cursor).await?);
         }
+        timekeeper.begin_time_log(self, offset, claim.progress).await?;
         let mut took = Duration::ZERO;
         let mut inbox = InboxWatch::default();
         let mut awaited: Vec<_> = self.chain.steps.iter().map(|_| Awaited::default()).collect();
@@ -384,8 +385,9 @@ impl Task {
             if offset > start && !matches!(timeout_at(began + time, partition.download(offset)).await, Ok(Ok(()))) {
                 break;
             }
+            let next_advance = work.timekeeper.repeat_advances(self, offset.max(partition.log_start())).await?;
             let Chunk { records, offsets, codec, mut next, unreadable, .. } =
-                self.read_in_time(partition, offset..end, work).await?;
+                self.read_in_time(partition, offset..end.min(next_advance), work).await?;
             work.codec = codec;
             if next == offset {
                 let Some((error, after)) = unreadable else { break };
@@ -400,8 +402,9 @@ impl Task {
             if let Some(records) = records {
                 let topic = topic_of_file(&self.keys.main.topic);
                 let called = Instant::now();
-                let passage =
-                    self.with_causes(Passage::stored(records, offsets, topic, self.at.partition.get()), work)?;
+                let stream_time = work.timekeeper.begin_records(offsets.first().copied().unwrap_or(offset));
+                let passage = Passage::stored(records, offsets, (topic, self.at.partition.get()), stream_time);
+                let passage = self.with_causes(passage, work)?;
                 let processed = match self.call(0, &passage, work).await {
                     Ok(processed) => processed,
                     // The records before these do not wait until the plugin accepts these.
@@ -412,6 +415,7 @@ impl Task {
                 self.chain.moved_keys.note(self, &passage.records, handled)?;
                 self.pass_on((0, passage, processed), work).await?;
                 self.chain.measure(handled, called.elapsed());
+                work.timekeeper.log_advance(self, &mut work.claim.producer, partition.log_start()).await?;
             }
             if let Some(changelog) = changelog {
                 self.close_windows(next, work).await?;

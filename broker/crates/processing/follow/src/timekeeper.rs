@@ -7,7 +7,9 @@
 //! - A task that owes the results of open windows is never idle, because those results have the times of their windows.
 //! - The results of closed windows are committed with the state from which they are removed.
 
+pub(crate) mod pauses;
 mod query;
+mod requests;
 
 use crate::FollowError;
 use crate::chain::Step;
@@ -23,7 +25,9 @@ use millrace_partition::{PartitionHandle, Waiter};
 use millrace_plugins::{KeyedStore, Processed, ResultOrdering, window_lifetime};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::chunk::{self, Chunk};
+use pauses::Pauses;
 use query::QueryRole;
+use requests::Requests;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -45,6 +49,7 @@ pub(crate) struct SharedTime {
     /// The lineage in the metadata with this index.
     lineage: Mutex<(u64, Arc<Lineage>)>,
     watcher: Mutex<Weak<Watcher>>,
+    requests: Mutex<Weak<Requests>>,
 }
 
 impl SharedTime {
@@ -62,6 +67,13 @@ impl SharedTime {
         let watcher = known.upgrade().unwrap_or_else(|| Arc::new(Watcher::start(task, lists_holders)));
         *known = Arc::downgrade(&watcher);
         watcher
+    }
+
+    fn requests(&self, task: &Task) -> Arc<Requests> {
+        let mut known = lock(&self.requests);
+        let requests = known.upgrade().unwrap_or_else(|| Arc::new(Requests::watch(task)));
+        *known = Arc::downgrade(&requests);
+        requests
     }
 }
 
@@ -101,6 +113,8 @@ pub(crate) struct Timekeeper {
     /// When it last had records, by the monotonic clock. Unlike the timers, that moves with the clock of a sandbox.
     last_read: Timestamp,
     clock: Arc<dyn Clock>,
+    /// Whether it has an `idle-timeout`.
+    can_time_out: bool,
     /// The time up to which `idle-timeout` closes windows.
     timed_out: i64,
     last_record: Option<LastRecord>,
@@ -112,6 +126,7 @@ pub(crate) struct Timekeeper {
     /// Whether a plugin has stopped the last attempt of the task.
     pub has_halted: bool,
     query: Option<QueryRole>,
+    pauses: Pauses,
 }
 
 impl Timekeeper {
@@ -121,6 +136,7 @@ impl Timekeeper {
         Self {
             window_lifetime: follow.state_bytes.and_then(|_| window_lifetime(attachment.traits().windows.as_ref()?)),
             query: QueryRole::of(&task.chain),
+            can_time_out: follow.time.idle_timeout_ms.is_some(),
             stamps_windows: attachment.has(Property::StampsWindows),
             ..Self::without_windows(Arc::clone(&task.io.clock), slot)
         }
@@ -142,6 +158,7 @@ impl Timekeeper {
             dropped: 0,
             last_read: clock.monotonic(),
             clock,
+            can_time_out: false,
             timed_out: 0,
             last_record: None,
             late: slot(Code::RecordsLate),
@@ -150,6 +167,7 @@ impl Timekeeper {
             has_failed: false,
             has_halted: false,
             query: None,
+            pauses: Pauses::default(),
         }
     }
 
@@ -169,6 +187,7 @@ impl Timekeeper {
             self.follow_lineage(task, committed, state);
             self.read_upstream(task, partition, offset, committed).await?;
             self.timed_out = self.time_out(task, partition, offset).unwrap_or(0);
+            let has_advanced = self.pass_pause(task, offset >= partition.log_end(), state);
             let stable = partition.last_stable_offset();
             let postponed = self.postponed(offset, stable, state);
             // The time of a plugin that only clients write to changes only with its records.
@@ -183,18 +202,20 @@ impl Timekeeper {
                 }
                 None => stable > offset && postponed.is_none(),
             };
-            if has_records || is_news || is_due {
+            if has_records || is_news || is_due || has_advanced {
                 return Ok(());
             }
             self.note_if_overdue(task, state);
             let may_time_out =
                 task.chain.main.follow.time.idle_timeout_ms.is_some() && state.is_some_and(|it| it.is_due(i64::MAX));
-            let timer = postponed.into_iter().chain(may_time_out.then(|| Instant::now() + IDLE_CHECK)).min();
+            let check = (may_time_out || self.is_asked()).then(|| Instant::now() + IDLE_CHECK);
+            let timer = postponed.into_iter().chain(check).min();
             let surveyed = async { self.watcher.as_mut()?.1.changed().await.ok() };
             tokio::select! {
                 biased;
                 () = waiter.woken() => {}
                 Some(()) = surveyed => {}
+                Some(()) = self.pauses.next_request() => {}
                 Ok(()) = images.changed() => {}
                 () = sleep_until(timer.unwrap_or_else(Instant::now)), if timer.is_some() => {}
             }
@@ -248,6 +269,10 @@ impl Timekeeper {
                 let is_any_order = self.ordering.is_any_order;
                 let end = partition.log_end();
                 match self.query {
+                    Some(_) if self.asks_for_time() => {
+                        self.pauses.expected = time;
+                        self.releases.update_in_query(survey, survey.reached(), is_any_order, end);
+                    }
                     Some(_) => self.releases.update_in_query(survey, time, is_any_order, end),
                     None => self.releases.update(survey, (time, idle), is_any_order, end),
                 }
@@ -303,7 +328,7 @@ impl Timekeeper {
 
     /// Returns the moment until which the records at an offset wait for their time, if they do.
     fn postponed(&self, offset: Offset, stable: Offset, state: Option<&KeyedStore>) -> Option<Instant> {
-        let for_survey = self.lineage.is_mixed && state.is_some() && self.survey.is_none();
+        let for_survey = self.lineage.is_mixed && state.is_some() && self.survey.is_none() || self.awaits_requests();
         let last = self.last_record.filter(|last| (last.offset, last.stable) == (offset, stable));
         let for_time = last.filter(|last| self.lineage.is_mixed && self.watermark.at(offset) < last.timestamp);
         let deadlines = for_survey.then_some(self.first_survey_by).into_iter().chain(for_time.map(|it| it.deadline));
@@ -315,13 +340,18 @@ impl Timekeeper {
         self.lineage.is_mixed
     }
 
-    /// Returns the stream time for the records from an offset on, or 0 if they set it themselves.
+    /// Returns the stream time for the records from an offset on. Unless the topic is mixed, they raise it themselves.
     pub fn stream_time(&self, offset: Offset) -> i64 {
         match &self.merge {
             Some(merge) => self.releases.current.time.min(merge.next_time().unwrap_or(i64::MAX)),
-            None if self.lineage.is_mixed => self.watermark.at(offset),
-            None => 0,
+            None if self.lineage.is_mixed => self.watermark.at(offset).max(self.progress.advanced),
+            None => self.progress.advanced,
         }
+    }
+
+    /// Returns the same, including the records that it has read.
+    pub fn time_reached(&self, offset: Offset) -> i64 {
+        self.stream_time(offset).max(if self.lineage.is_mixed { 0 } else { self.progress.read })
     }
 
     /// Returns the time before which the records of a merged topic need not wait any longer.
@@ -392,6 +422,7 @@ impl Timekeeper {
             self.timed_out = 0;
             self.dropped = 0;
         }
+        self.watch_for_delays(records, processed, roles)?;
         self.progress.note(records, processed.deferred, processed.batch.as_ref(), roles)
     }
 
@@ -421,13 +452,13 @@ impl Timekeeper {
 
     /// Returns the progress that is committed with an offset.
     pub fn progress(&self, offset: Offset, state: Option<&KeyedStore>) -> Progress {
-        let Progress { read, written, time, sets_times, lineage, .. } = self.progress;
+        let Progress { written, time, sets_times, lineage, advanced, .. } = self.progress;
         if lineage == 0 {
             return Progress::default();
         }
         // Dropped records do not advance the stream time. But an aggregate that owes nothing must not hold later ones back for them.
         let dropped = if state.is_some_and(|state| state.is_due(i64::MAX)) { 0 } else { self.dropped };
-        let input = if self.lineage.is_mixed { self.stream_time(offset) } else { read.max(dropped) };
+        let input = self.time_reached(offset).max(if self.lineage.is_mixed { 0 } else { dropped });
         let delay = self.ordering.delay;
         // A plugin that never asks to be woken cannot have an `idle-timeout`, so nothing could end a wait for its windows.
         let first_end = state.filter(|state| state.is_due(i64::MAX)).and_then(KeyedStore::first_window_end);
@@ -441,8 +472,8 @@ impl Timekeeper {
             _ if self.window_lifetime.is_some() || first_end.is_some() => {
                 self.progress.time_of_windows(input, self.window_lifetime, first_end)
             }
-            (true, true) => written.min(input),
-            (true, false) => written,
+            (true, true) => written.min(input).max(advanced),
+            (true, false) => written.max(advanced),
             (false, _) => input,
         };
         let is_idle = self.survey.as_ref().is_some_and(|it| it.slowest(self.lineage.upstream_idle).0.is_none());
@@ -451,6 +482,7 @@ impl Timekeeper {
             || first_end.is_some() && self.progress.owes_window_times(self.stamps_windows);
         let has_open_windows = !is_fed && owes_results;
         let progress = Progress { time, waits: is_fed || has_open_windows, has_open_windows, ..self.progress };
+        let progress = self.with_pauses(progress, input, state);
         match self.query {
             Some(role) => role.announce(progress),
             // An aggregate passes its time on without results. A filter may be there to keep wrong times out.

@@ -5,14 +5,14 @@
 
 mod distant;
 
+use crate::FollowError;
 use crate::lineage::{Feeder, Lineage};
 use crate::portion::time_on_network;
 use crate::progress::Progress;
 use crate::task::Task;
-use crate::{FollowError, VersionHistory};
 use distant::{DistantSurveys, Overdue};
 use futures::FutureExt as _;
-use millrace_client::{OffsetSpec, PendingOffsets};
+use millrace_client::OffsetSpec;
 use millrace_metadata::{Follow, Image};
 use millrace_model::{IntoOrdered as _, LeaderEpoch, PartitionId, Timestamp, TopicId, duration_of};
 use millrace_problems::{Code, Slot};
@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 /// The pause after a survey that has found a change, and after one that has found none.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(250));
+pub(crate) const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(250));
 /// The time within which a survey usually shows a change.
 pub const SURVEY_DELAY: Duration = PAUSE.1.saturating_mul(2);
 /// How long a partition holds the time before that is a problem, if its plugin stands still, and otherwise.
@@ -85,6 +85,11 @@ impl Survey {
         };
         let of = |wanted| self.partitions.values().filter(|it| is_idle(it) == wanted).map(|it| it.progress.time).min();
         (of(false), of(true))
+    }
+
+    /// Returns the time that all partitions have reached, including the idle ones.
+    pub fn reached(&self) -> i64 {
+        self.partitions.values().map(|it| it.progress.time).min().unwrap_or(0)
     }
 
     /// Returns the time of the slowest partition that has records left.
@@ -268,12 +273,8 @@ async fn add(
 ) -> Result<(), FollowError> {
     let Some(topic) = image.topic_by_id(feeder.topic) else { return Ok(()) };
     let (topic_name, name): (Arc<str>, Arc<str>) = (topic.name.as_str().into(), feeder.follow.name.as_str().into());
-    let wanted: Vec<_> = topic.numbered().map(|(index, _)| (Arc::clone(&topic_name), index.get())).collect();
     let offsets =
-        io.client.group_offsets(&feeder.follow.group(&topic.name), Some(&wanted), PendingOffsets::Ignore).await?;
-    let since = topic.followed_since.get(&*name).copied();
-    let offsets = offsets.into_iter().filter(|it| VersionHistory::parse(&it.metadata).0 == since);
-    let offsets = offsets.map(|it| (PartitionId::new(it.partition), it)).into_map();
+        feeder.offsets(io, topic).await?.into_iter().map(|it| (PartitionId::new(it.partition), it)).into_map();
     // The ends are read after the offsets, so a partition that has caught up had no records left during the survey.
     let led: Vec<_> = topic.numbered().filter(|(_, it)| it.leader.get() >= 0).map(|(index, _)| index).collect();
     let ends = io.client.offsets(topic, &led, OffsetSpec::HighWatermark).await.unwrap_or_default();

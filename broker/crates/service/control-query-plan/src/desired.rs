@@ -5,9 +5,15 @@ use millrace_api::Upload;
 use millrace_config::Problem;
 use millrace_config::builtin::Builtin;
 use millrace_control_plan::{Desired, DesiredQuery, QueryReport, resolved};
-use millrace_metadata::{ContentHash, Image, Query, QueryInput, QueryOutput, QueryStep, QueryTask, StartAt, StepInput};
-use millrace_sql::{Plan, Program, Step, StepRows, Task, TaskInput, TaskOutput};
+use millrace_files::query::TopicQuery;
+use millrace_metadata::{
+    ContentHash, Image, MetadataVersion, Query, QueryInput, QueryOutput, QueryStep, QueryTask, QueryTime, StartAt,
+    StepInput, TimeOptions,
+};
+use millrace_sql::{Plan, Program, StateBound, Step, StepRows, Task, TaskInput, TaskOutput};
+use serde_json::json;
 use sql_plan::{Operator, Output, Stateful};
+use std::time::Duration;
 
 /// Adds the query that defines the topic, and the attached ones, whose steps its file already has.
 pub fn add_queries(
@@ -47,6 +53,7 @@ pub fn add_queries(
         partitions: options.and_then(|options| options.partitions.as_ref()?.value.try_into().ok()),
         owner: None,
         tasks: planned.plan.tasks.iter().map(|it| task(it, steps.by_ref().take(it.steps.len()).collect())).collect(),
+        time: query_time(&planned.plan, written, &state_id).filter(|_| image.version() >= MetadataVersion::V13),
         state_id,
     };
     desired.query = Some(DesiredQuery { query, plugins: planned.plugins, report });
@@ -63,6 +70,20 @@ pub(super) fn state_id(plan: &Plan, steps: &[QueryStep]) -> String {
     functions.fold(plan.state_id.clone(), |id, (_, QueryStep { attachment, .. })| {
         ContentHash::of(format!("{id} {} {}", attachment.plugin.hash, attachment.config).as_bytes()).to_string()
     })
+}
+
+/// Returns what identifies the advances of a query's stream time, if its results depend on them.
+fn query_time(plan: &Plan, written: &TopicQuery, state_id: &str) -> Option<QueryTime> {
+    let mut states = plan.tasks.iter().flat_map(|task| &task.steps).flat_map(|step| &step.state);
+    if !states.any(|state| state.uses_time || matches!(state.bound, StateBound::Expiry(_))) {
+        return None;
+    }
+    let TimeOptions { idle_timeout_ms, upstream_idle_ms, keeps_late: _ } = written.plugin.follow.as_ref()?.time;
+    let upstream_idle_ms = upstream_idle_ms.unwrap_or(TimeOptions::UPSTREAM_IDLE_MS);
+    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    let grace_ms = millis(written.grace);
+    let settings = json!([state_id, grace_ms, written.expiry.map(millis), idle_timeout_ms, upstream_idle_ms]);
+    Some(QueryTime { id: format!("{:.16}", ContentHash::of(settings.to_string().as_bytes()).to_string()), grace_ms })
 }
 
 fn step_input(plan: &Plan, step: &Step) -> StepInput {

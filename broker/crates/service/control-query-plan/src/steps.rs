@@ -91,7 +91,7 @@ pub fn step_plugin(file: &TopicFile, query: &PluginUse, step: &Step) -> PluginUs
         standby: options.standby && step.state.is_some(),
         time: match &step.state {
             Some(state) if state.holds_rows => {
-                TimeOptions { idle_timeout_ms: Some(pause_that_ends_a_wait(file, options.time)), ..options.time }
+                TimeOptions { idle_timeout_ms: Some(pause_that_ends_a_wait(step, options.time)), ..options.time }
             }
             Some(state) if state.uses_time => options.time,
             Some(StepState { bound: StateBound::Expiry(_), .. }) => {
@@ -109,9 +109,9 @@ pub fn step_plugin(file: &TopicFile, query: &PluginUse, step: &Step) -> PluginUs
 }
 
 /// Returns the `idle-timeout` of a step whose newest rows would otherwise wait for ever on a quiet topic. By default it is no shorter
-/// than the grace period, so that a row with a delay within that has the same result as on a backlog.
-fn pause_that_ends_a_wait(file: &TopicFile, time: TimeOptions) -> u64 {
-    let grace = file.query.as_ref().map_or(0, |query| u64::try_from(query.grace.as_millis()).unwrap_or(u64::MAX));
+/// than the step holds its rows. So a pause advances the stream time by no more than its own length.
+fn pause_that_ends_a_wait(step: &Step, time: TimeOptions) -> u64 {
+    let grace = sql_config(step).map_or(0, |config| config.grace.unsigned_abs());
     let idle = time.upstream_idle_ms.unwrap_or(TimeOptions::UPSTREAM_IDLE_MS);
     time.idle_timeout_ms.unwrap_or(idle.max(grace))
 }

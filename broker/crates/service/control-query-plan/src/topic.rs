@@ -242,6 +242,7 @@ mod tests {
                 partitions: None,
                 owner: None,
                 tasks: Vec::new(),
+                time: None,
             };
             let mut planner = new_planner();
             keep_earlier_plan(&mut planner, &present);

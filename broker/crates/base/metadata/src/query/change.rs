@@ -87,7 +87,7 @@ impl Image {
     /// Returns the build of a topic that gets this query.
     fn build_for(&mut self, topic: &Topic, query: &Arc<Query>) -> Result<QueryBuild, ApplyError> {
         self.check_not_a_view(topic)?;
-        if query.tasks.iter().any(|task| matches!(task.input, QueryInput::Shared(_))) {
+        if query.time.is_some() || query.tasks.iter().any(|task| matches!(task.input, QueryInput::Shared(_))) {
             self.require(MetadataVersion::V13)?;
         }
         self.check_query(topic, query).map_err(ApplyError::request)?;
@@ -144,8 +144,9 @@ impl Image {
             )));
         }
         let (number, paused) = (self.index, topic.build.as_ref().is_some_and(|build| build.paused));
+        let twin = self.twin_for(topic, &query);
         let mut build =
-            QueryBuild { query, number, start, paused, uncleared: BTreeSet::new(), former_writers: Vec::new() };
+            QueryBuild { query, number, start, paused, uncleared: BTreeSet::new(), former_writers: Vec::new(), twin };
         if build.query.is_updating {
             build.uncleared = topic.numbered().map(|(partition, _)| partition).collect();
             build.former_writers = self.writers_of_results(topic);

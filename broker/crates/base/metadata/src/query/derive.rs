@@ -71,11 +71,12 @@ impl QueryBuild {
         all
     }
 
-    /// Returns the topics that end with it. The nodes create the changelogs and the inboxes among them when they need them.
+    /// Returns its topics. The nodes create the changelogs, the time logs and the inboxes among them when they need them.
     pub fn own_topics(&self, results: &str) -> BTreeSet<String> {
         let mut all = self.internal_topics(results).into_keys().into_set();
         for task in &self.query.tasks {
             let input = self.input_of(results, task);
+            all.extend(self.time_log(results, task));
             for step in &task.steps {
                 let named = Follow::named(self.name_of(results, task, step));
                 let state = step.attachment.follow.as_ref().and_then(|follow| follow.state_bytes);
@@ -143,9 +144,9 @@ impl Image {
         }
     }
 
-    /// Returns the topic with the query that has a merged topic, a table, a changelog or an inbox.
+    /// Returns the topic with the query that has a merged topic, a table, a changelog, a time log or an inbox.
     pub fn query_owning(&self, name: &str) -> Option<&Arc<Topic>> {
-        if name.starts_with(crate::INBOXES) {
+        if name.starts_with(crate::INBOXES) || super::is_time_log(name) {
             return self
                 .topics()
                 .find(|it| it.build.as_ref().is_some_and(|build| build.own_topics(&it.name).contains(name)));

@@ -121,7 +121,9 @@ impl Task {
     async fn process_taken(&self, taken: &Merged, is_in_turn: bool, work: &mut Work<'_>) -> Result<usize, FollowError> {
         let Merged { records, offsets, origins } = taken;
         let began = Instant::now();
-        let most = if is_in_turn { work.timekeeper.most_time_of_records() } else { 0 };
+        // Where the sources advance the time, only a tie can miss its turn.
+        let has_its_time = is_in_turn || work.timekeeper.asks_for_time();
+        let most = if has_its_time { work.timekeeper.most_time_of_records() } else { 0 };
         let limited = origins.records.iter().map(|origin| RecordOrigin { time: origin.time.min(most), ..*origin });
         let passage = Passage {
             records: records.clone(),

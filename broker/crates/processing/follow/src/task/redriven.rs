@@ -151,7 +151,8 @@ impl Task {
     fn redriven(&self, records: Batch, offsets: Vec<Offset>, are_results: bool) -> Result<Passage, FollowError> {
         if are_results || !self.is_merged() {
             let topic = topic_of_file(&self.keys.main.topic);
-            return Ok(Passage { are_results, ..Passage::stored(records, offsets, topic, self.at.partition.get()) });
+            let stored = Passage::stored(records, offsets, (topic, self.at.partition.get()), 0);
+            return Ok(Passage { are_results, ..stored });
         }
         let header = records.header();
         let mut all = Collector::default();

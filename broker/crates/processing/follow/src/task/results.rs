@@ -98,9 +98,10 @@ impl Task {
         }
         let mark = self.chain.main.attachment.query_mark();
         let state = work.stores.get(self.chain.main_at).and_then(|stores| stores.state.as_ref());
+        let now = passage.offsets.first().copied().unwrap_or(Offset::ZERO);
         let mut stamper = Stamper {
             topic: mark.map_or_else(|| topic_of_file(&self.keys.main.topic), |mark| &mark.step).into(),
-            clock: work.timekeeper.query_clock(state),
+            clock: work.timekeeper.query_clock(now, state),
             partition,
             is_broadcast: self.chain.last.follow.feed.is_some_and(|feed| feed.broadcast),
             is_mixed: work.timekeeper.is_mixed(),
@@ -108,7 +109,6 @@ impl Task {
             progress: work.timekeeper.current(),
         };
         let causes = Arc::clone(&passage.causes);
-        let now = passage.offsets.first().copied().unwrap_or(Offset::ZERO);
         let distribute = move || {
             let cause_of = |position| causes.get(usize::try_from(position).ok()?).copied();
             let output = to.results.first().ok_or(TopicError::NoOutput)?;

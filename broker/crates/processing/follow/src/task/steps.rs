@@ -33,9 +33,9 @@ pub(super) struct Passage {
 }
 
 impl Passage {
-    /// Returns stored records that are at these offsets of a partition.
-    pub fn stored(records: Batch, offsets: Vec<Offset>, topic: &str, partition: i32) -> Self {
-        let origin = |offset: &Offset| RecordOrigin { topic: 0, partition, offset: offset.get(), time: 0 };
+    /// Returns stored records that are at these offsets of a partition. They have at least the stream time `time`.
+    pub fn stored(records: Batch, offsets: Vec<Offset>, (topic, partition): (&str, i32), time: i64) -> Self {
+        let origin = |offset: &Offset| RecordOrigin { topic: 0, partition, offset: offset.get(), time };
         let origins = RecordOrigins { topics: vec![topic.into()], records: offsets.iter().map(origin).collect() };
         Self { records, offsets: offsets.into(), origins: origins.into(), causes: [].into(), are_results: false }
     }
@@ -115,7 +115,7 @@ impl Task {
         }
         let keeper = &*work.timekeeper;
         let first = passage.offsets.first().copied().unwrap_or(Offset::ZERO);
-        let mut reached = if keeper.is_mixed() { keeper.stream_time(first) } else { keeper.current().read };
+        let mut reached = keeper.time_reached(first);
         let records = timestamps(&passage.records)?.into_iter().zip(&*passage.offsets).zip(&passage.origins.records);
         let causes = records.map(|((timestamp, &offset), origin)| {
             reached = match (self.is_merged(), keeper.is_mixed()) {

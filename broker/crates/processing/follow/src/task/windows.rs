@@ -86,7 +86,7 @@ impl Task {
                 RecordBalance { results: results.header().records_count.unsigned_abs().into(), ..Default::default() };
             // The results stand for one record, which the next steps and their dead letters see at the present offset.
             let topic = topic_of_file(&self.keys.main.topic);
-            let passage = Passage::stored(results.clone(), vec![offset], topic, self.at.partition.get());
+            let passage = Passage::stored(results.clone(), vec![offset], (topic, self.at.partition.get()), 0);
             let processed = Processed { batch: Some(results), routes, balances: vec![balance], ..Processed::default() };
             match self.pass_on((self.chain.main_at, Passage { are_results: true, ..passage }, processed), work).await {
                 Err(FollowError::Halted { reason, .. }) => return Err(work.timekeeper.fail(self, reason)),

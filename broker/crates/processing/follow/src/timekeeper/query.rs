@@ -41,13 +41,12 @@ impl Timekeeper {
         self.query.is_some() && self.ordering.is_any_order && self.ordering.delay.is_none()
     }
 
-    /// Returns what gives the next stamps their times, if the task belongs to a query.
-    pub fn query_clock(&self, state: Option<&KeyedStore>) -> Option<QueryClock> {
-        Some(match (self.query?.sets_time, &self.merge) {
-            (true, _) => QueryClock::Column,
-            (false, None) => QueryClock::Records,
-            (false, Some(_)) => QueryClock::Results {
-                now: self.stream_time(Offset::ZERO),
+    /// Returns what gives the stamps of the results at an offset their times, if the task belongs to a query.
+    pub fn query_clock(&self, offset: Offset, state: Option<&KeyedStore>) -> Option<QueryClock> {
+        Some(match self.query?.sets_time {
+            true => QueryClock::Column,
+            false => QueryClock::Stream {
+                now: self.time_reached(offset),
                 owes_earlier: state.is_some_and(|it| it.is_due(0)),
             },
         })
