@@ -33,6 +33,19 @@ fn generated_queries_equal_duckdb_also_on_three_nodes_and_with_kills() {
     compare(if std::env::var_os("MILLRACE_CASES").is_some() { 1 } else { 2 }, &["--sql"]);
 }
 
+/// `python/pauses/README.md` describes the cases.
+#[needs(python)]
+#[test]
+fn generated_pauses_give_the_same_results_live_and_on_a_backlog() {
+    if skipped_on_kafka("Kafka has no queries") {
+        return;
+    }
+    let cases = extent::variable("MILLRACE_CASES", 8_u32, 80).to_string();
+    let mut command = Command::new(tools::duckdb());
+    command.current_dir(paths::root().join("tests/clients/python")).env("MILLRACE_BIN", millrace());
+    eprintln!("{}", tools::stdout(command.args(["-B", "-m", "pauses", "--cases", &cases])));
+}
+
 #[test]
 #[ignore = "a campaign: .ci/campaign pipelines"]
 fn generated_steps_with_repartition_between_them_equal_duckdb() {
