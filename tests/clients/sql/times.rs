@@ -92,7 +92,7 @@ fn a_rebuild_and_an_equal_query_repeat_a_pause_until_the_settings_for_time_chang
     expect(&broker, "equal", &priced(&results.repeat(2)));
     assert_eq!(time_logs(&broker).len(), 1);
     assert!(!done(&broker, &["topic", "copies", "rates"], "").contains("stream_time"));
-    apply(&broker, &[("equal", &format!("{PRICED}[query]\nupstream-idle = '3s'"))]);
+    has(&apply(&broker, &[("equal", &format!("{PRICED}[query]\nupstream-idle = '3s'"))]), &["forgets the pauses"]);
     assert_eq!(time_logs(&broker), [""; 0]);
 }
 
@@ -132,4 +132,20 @@ fn a_step_on_its_source_logs_its_pauses_for_as_long_as_their_records_are_kept() 
     let after = |second: i64| (START + (second + 60) * 1000 + 1).to_string();
     let entries = Vec::from_iter(entries.map(|entry| json!([entry["key"], entry["value"]])));
     assert_eq!(entries, [json!(["1", after(20)]), json!(["1", null]), json!(["3", after(40)])]);
+}
+
+#[test]
+fn a_new_idle_timeout_closes_all_open_sessions_together() {
+    let Some(broker) = start() else { return };
+    let sessions = format!(
+        "{KEPT}query = \"SELECT n FROM SESSION(clicks PARTITION BY (n), INTERVAL '1' DAY) GROUP BY n, window_end\"\n"
+    );
+    apply(&broker, &[("clicks", KEPT), ("sessions", &sessions)]);
+    let clicks = Vec::from_iter((0..5000).map(|n| (0, "", n, json!({"n": n}))));
+    send(&broker, "clicks", &clicks);
+    let groups = || serde_json::from_str::<Vec<Value>>(&done(&broker, &["group", "list", "--json"], "")).unwrap();
+    until(groups, |all| all.iter().all(|group| group["lag"] == 0));
+    // One request for each session would take longer than the test waits.
+    apply(&broker, &[("sessions", &format!("{sessions}[query]\nidle-timeout = '100ms'"))]);
+    expect(&broker, "sessions", &Vec::from_iter(clicks.into_iter().map(|(.., value)| value)));
 }

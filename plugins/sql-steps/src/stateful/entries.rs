@@ -314,6 +314,8 @@ impl Context<'_> {
         let later = self.due.partition_point(|other| other.name > entry.name);
         if later > 0 {
             self.due.insert(later, entry);
+        } else if entry.time > self.watermark() {
+            self.wake_for(entry.time);
         }
     }
 
@@ -326,10 +328,29 @@ impl Context<'_> {
             .collect()
     }
 
+    /// Returns the time of the first entry that waits for this time or a later one.
+    fn first_due(&self, from: i64) -> Outcome<Option<i64>> {
+        let name = self.state.first_key(&waiting(from, &[]), &[WAITING + 1]);
+        name.map(|name| read_number(&mut &name[1..])).transpose()
+    }
+
     pub(super) fn wake_for_next_entry(&mut self) -> Outcome {
-        if let Some(next) = self.state.first_key(&[WAITING], &[WAITING + 1]) {
-            self.wake_for(read_number(&mut &next[1..])?);
+        self.first_due(i64::MIN)?.into_iter().for_each(|time| self.wake_for(time));
+        Ok(())
+    }
+
+    /// Tells an `idle-timeout` how far it has to advance the time. A state cannot be read backwards, so this is a binary search.
+    pub(super) fn wake_for_last_entry(&mut self) -> Outcome {
+        let Some(mut last) = self.first_due(i64::MIN)? else { return Ok(()) };
+        let mut beyond = i64::MAX;
+        while last < beyond - 1 {
+            let middle = last.midpoint(beyond);
+            match self.first_due(middle)? {
+                Some(time) => last = time,
+                None => beyond = middle,
+            }
         }
+        self.wake_for(last);
         Ok(())
     }
 }

@@ -98,7 +98,7 @@ class Case:
                     time += 1
                 self.times.add(time)
                 records.append(Record(number, partition, {"n": next(self.numbers), "k": key, "t": time}))
-        is_copied = not is_table and rng.random() < 0.15
+        is_copied = not is_table and rng.random() < 0.25
         self.sources.append(Source(f"case{self.seed}-in{len(self.sources)}", partitions, is_table, is_copied, records))
         return self.sources[-1]
 

@@ -60,7 +60,7 @@
 //!
 //! Only the tasks on the sources advance that time during a pause, when a later task asks for it
 //! (`follow/timekeeper/pauses.rs`). They record each advance that leaves a record behind, and a rebuild repeats it
-//! (`follow/time_log.rs`).
+//! (`follow/timekeeper/replay.rs`).
 //!
 //! # Stream time
 //!

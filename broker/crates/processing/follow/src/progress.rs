@@ -38,14 +38,12 @@ pub(crate) struct Progress {
     pub has_new_timestamps: bool,
     /// The time to which the task on a source of a query has advanced during a [pause](crate::timekeeper::pauses).
     pub advanced: i64,
-    /// The last time in its [time log](crate::time_log).
+    /// The time of the last pause in its [time log](crate::time_log).
     pub logged: i64,
-    /// Whether a time log has further advances for it.
+    /// Whether it follows a time log, because it has not caught up yet.
     pub replays: bool,
     /// The time to which a later task of a query asks its sources to advance. It is at least its stream time.
     pub asks: i64,
-    /// The latest time for which the step of a query has asked to be woken, if it has an `idle-timeout`.
-    pub last_due: i64,
 }
 
 impl Progress {
@@ -62,7 +60,6 @@ impl Progress {
                 ("advanced", time) => progress.advanced = time.parse().unwrap_or(0),
                 ("logged", time) => progress.logged = time.parse().unwrap_or(0),
                 ("asks", time) => progress.asks = time.parse().unwrap_or(0),
-                ("last-due", time) => progress.last_due = time.parse().unwrap_or(0),
                 ("replays", _) => progress.replays = true,
                 ("sets-times", _) => progress.sets_times = true,
                 ("new-timestamps", _) => progress.has_new_timestamps = true,
@@ -133,13 +130,12 @@ pub(crate) fn timestamps(records: &Batch) -> Result<Vec<i64>, FollowError> {
 impl fmt::Display for Progress {
     /// Writes each word after a space.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { lineage, read, written, time, stamp, advanced, logged, asks, last_due, .. } = *self;
+        let Self { lineage, read, written, time, stamp, advanced, logged, asks, .. } = *self;
         if lineage == 0 {
             return Ok(());
         }
         write!(f, " lineage={lineage} read={read} written={written} time={time}")?;
-        let times =
-            [("stamp", stamp), ("advanced", advanced), ("logged", logged), ("asks", asks), ("last-due", last_due)];
+        let times = [("stamp", stamp), ("advanced", advanced), ("logged", logged), ("asks", asks)];
         for (word, time) in times.into_iter().filter(|(_, time)| *time > 0) {
             write!(f, " {word}={time}")?;
         }
@@ -186,9 +182,8 @@ pub(crate) mod tests {
             logged: 4,
             replays: true,
             asks: 3,
-            last_due: 2,
         };
-        let text = "17 0:p@1:00 lineage=17 read=9 written=8 time=7 stamp=6 advanced=5 logged=4 asks=3 last-due=2 \
+        let text = "17 0:p@1:00 lineage=17 read=9 written=8 time=7 stamp=6 advanced=5 logged=4 asks=3 \
              sets-times waits open-windows stamps-windows new-timestamps replays";
         assert_eq!((format!("17 0:p@1:00{progress}").as_str(), Progress::parse(text)), (text, progress));
         assert_eq!(VersionHistory::parse(text), VersionHistory::parse("17 0:p@1:00"));

@@ -385,9 +385,9 @@ impl Task {
             if offset > start && !matches!(timeout_at(began + time, partition.download(offset)).await, Ok(Ok(()))) {
                 break;
             }
-            let next_advance = work.timekeeper.repeat_advances(self, offset.max(partition.log_start())).await?;
+            let next_entry = work.timekeeper.follow_time_log(self, offset.max(partition.log_start())).await?;
             let Chunk { records, offsets, codec, mut next, unreadable, .. } =
-                self.read_in_time(partition, offset..end.min(next_advance), work).await?;
+                self.read_in_time(partition, offset..next_entry.unwrap_or(end).min(end), work).await?;
             work.codec = codec;
             if next == offset {
                 let Some((error, after)) = unreadable else { break };
@@ -415,7 +415,7 @@ impl Task {
                 self.chain.moved_keys.note(self, &passage.records, handled)?;
                 self.pass_on((0, passage, processed), work).await?;
                 self.chain.measure(handled, called.elapsed());
-                work.timekeeper.log_advance(self, &mut work.claim.producer, partition.log_start()).await?;
+                work.timekeeper.end_records(self, &mut work.claim.producer, (partition.log_start(), next)).await?;
             }
             if let Some(changelog) = changelog {
                 self.close_windows(next, work).await?;

@@ -9,6 +9,7 @@
 
 pub(crate) mod pauses;
 mod query;
+mod replay;
 mod requests;
 
 use crate::FollowError;
@@ -27,6 +28,7 @@ use millrace_problems::{Code, Slot};
 use millrace_topic_io::chunk::{self, Chunk};
 use pauses::Pauses;
 use query::QueryRole;
+use replay::Logging;
 use requests::Requests;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -113,8 +115,6 @@ pub(crate) struct Timekeeper {
     /// When it last had records, by the monotonic clock. Unlike the timers, that moves with the clock of a sandbox.
     last_read: Timestamp,
     clock: Arc<dyn Clock>,
-    /// Whether it has an `idle-timeout`.
-    can_time_out: bool,
     /// The time up to which `idle-timeout` closes windows.
     timed_out: i64,
     last_record: Option<LastRecord>,
@@ -127,6 +127,7 @@ pub(crate) struct Timekeeper {
     pub has_halted: bool,
     query: Option<QueryRole>,
     pauses: Pauses,
+    logging: Logging,
 }
 
 impl Timekeeper {
@@ -136,7 +137,6 @@ impl Timekeeper {
         Self {
             window_lifetime: follow.state_bytes.and_then(|_| window_lifetime(attachment.traits().windows.as_ref()?)),
             query: QueryRole::of(&task.chain),
-            can_time_out: follow.time.idle_timeout_ms.is_some(),
             stamps_windows: attachment.has(Property::StampsWindows),
             ..Self::without_windows(Arc::clone(&task.io.clock), slot)
         }
@@ -158,7 +158,6 @@ impl Timekeeper {
             dropped: 0,
             last_read: clock.monotonic(),
             clock,
-            can_time_out: false,
             timed_out: 0,
             last_record: None,
             late: slot(Code::RecordsLate),
@@ -168,6 +167,7 @@ impl Timekeeper {
             has_halted: false,
             query: None,
             pauses: Pauses::default(),
+            logging: Logging::default(),
         }
     }
 
@@ -189,6 +189,7 @@ impl Timekeeper {
             self.timed_out = self.time_out(task, partition, offset).unwrap_or(0);
             let has_advanced = self.pass_pause(task, offset >= partition.log_end(), state);
             let stable = partition.last_stable_offset();
+            self.logging.replay.take_if(|_| offset >= stable);
             let postponed = self.postponed(offset, stable, state);
             // The time of a plugin that only clients write to changes only with its records.
             let is_news = self.lineage.feeds_aggregate
@@ -344,7 +345,9 @@ impl Timekeeper {
     pub fn stream_time(&self, offset: Offset) -> i64 {
         match &self.merge {
             Some(merge) => self.releases.current.time.min(merge.next_time().unwrap_or(i64::MAX)),
-            None if self.lineage.is_mixed => self.watermark.at(offset).max(self.progress.advanced),
+            None if self.lineage.is_mixed => {
+                self.logging.upstream_time(offset, self.watermark.at(offset)).max(self.progress.advanced)
+            }
             None => self.progress.advanced,
         }
     }
@@ -422,7 +425,7 @@ impl Timekeeper {
             self.timed_out = 0;
             self.dropped = 0;
         }
-        self.watch_for_delays(records, processed, roles)?;
+        self.watch_times(records, processed, roles)?;
         self.progress.note(records, processed.deferred, processed.batch.as_ref(), roles)
     }
 
@@ -481,8 +484,10 @@ impl Timekeeper {
         let owes_results = delay.is_some() && state.is_some_and(|state| state.is_due(i64::MAX))
             || first_end.is_some() && self.progress.owes_window_times(self.stamps_windows);
         let has_open_windows = !is_fed && owes_results;
-        let progress = Progress { time, waits: is_fed || has_open_windows, has_open_windows, ..self.progress };
-        let progress = self.with_pauses(progress, input, state);
+        let waits = is_fed || has_open_windows;
+        let asks = if self.asks_for_time() { self.progress.asks.max(input) } else { 0 };
+        let replays = self.logging.replay.is_some();
+        let progress = Progress { time, waits, has_open_windows, asks, replays, ..self.progress };
         match self.query {
             Some(role) => role.announce(progress),
             // An aggregate passes its time on without results. A filter may be there to keep wrong times out.

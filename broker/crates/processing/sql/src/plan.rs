@@ -140,6 +140,13 @@ pub struct StepState {
     pub holds_rows: bool,
 }
 
+impl StepState {
+    /// Returns true if the results depend on the stream time at which the rows arrive.
+    pub const fn depends_on_time(&self) -> bool {
+        self.uses_time || matches!(self.bound, StateBound::Expiry(_))
+    }
+}
+
 /// What keeps a state from growing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateBound {

@@ -10,7 +10,7 @@ use millrace_metadata::{
     ContentHash, Image, MetadataVersion, Query, QueryInput, QueryOutput, QueryStep, QueryTask, QueryTime, StartAt,
     StepInput, TimeOptions,
 };
-use millrace_sql::{Plan, Program, StateBound, Step, StepRows, Task, TaskInput, TaskOutput};
+use millrace_sql::{Plan, Program, Step, StepRows, StepState, Task, TaskInput, TaskOutput};
 use serde_json::json;
 use sql_plan::{Operator, Output, Stateful};
 use std::time::Duration;
@@ -75,7 +75,7 @@ pub(super) fn state_id(plan: &Plan, steps: &[QueryStep]) -> String {
 /// Returns what identifies the advances of a query's stream time, if its results depend on them.
 fn query_time(plan: &Plan, written: &TopicQuery, state_id: &str) -> Option<QueryTime> {
     let mut states = plan.tasks.iter().flat_map(|task| &task.steps).flat_map(|step| &step.state);
-    if !states.any(|state| state.uses_time || matches!(state.bound, StateBound::Expiry(_))) {
+    if !states.any(StepState::depends_on_time) {
         return None;
     }
     let TimeOptions { idle_timeout_ms, upstream_idle_ms, keeps_late: _ } = written.plugin.follow.as_ref()?.time;

@@ -3,16 +3,23 @@
 use crate::FollowError;
 use crate::lineage::{Feeder, Lineage};
 use crate::task::Task;
-use crate::upstream::PAUSE;
+use crate::upstream::{HELD, PAUSE};
 use futures::FutureExt as _;
 use millrace_metadata::{Follow, Image};
 use millrace_model::TopicId;
+use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
+
+/// Each new request costs every quiet partition a transaction. So there are at most this many within the time after which a
+/// partition is idle, which delays its results anyway.
+const GRANTS_IN_PAUSE: u32 = 4;
+/// The longest time between two readings of the requests.
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The latest time that any task asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,29 +39,43 @@ pub(super) struct Requests {
 impl Requests {
     pub fn watch(of: &Task) -> Self {
         let (sender, latest) = watch::channel(None);
+        let held = of.io.cluster.problems().slot(Code::TimeHeld, of.subject());
         let mut task = JoinSet::new();
-        task.spawn(run(Arc::clone(&of.io), of.at.topic, of.chain.main.follow.clone(), sender).boxed());
+        task.spawn(run(Arc::clone(&of.io), (of.at.topic, of.chain.main.follow.clone()), sender, held).boxed());
         Self { latest, _task: task }
     }
 }
 
-async fn run(io: Arc<TopicIo>, topic: TopicId, follow: Follow, latest: watch::Sender<Option<Request>>) {
+async fn run(io: Arc<TopicIo>, (topic, follow): (TopicId, Follow), latest: watch::Sender<Option<Request>>, held: Slot) {
     let mut index = 0;
     let mut lineage = Lineage::default();
+    let mut succeeded = Instant::now();
     loop {
         let image = io.cluster.image();
         let began = Instant::now();
         if index != image.index() {
             (index, lineage) = (image.index(), Lineage::of(&image, topic, &follow));
         }
-        let askers = lineage.source.as_ref().map_or(&[][..], |source| &source.askers);
-        // The tasks that ask read from the same coordinators, and list it if those fail.
-        let is_changed = asked_by(&io, &image, askers).await.is_ok_and(|time| {
-            let request = Some(Request { time, lineage: lineage.since });
-            latest.send_if_modified(|known| std::mem::replace(known, request) != request)
-        });
-        let pause = if is_changed { PAUSE.0 } else { PAUSE.1 };
-        sleep(pause.max(began.elapsed().min(Duration::from_secs(1)))).await;
+        let (askers, least_pause) = lineage.source.as_ref().map(|it| (&*it.askers, it.least_pause)).unwrap_or_default();
+        let mut pause = PAUSE.1;
+        match asked_by(&io, &image, askers).await {
+            Ok(time) => {
+                succeeded = Instant::now();
+                held.clear();
+                let request = Some(Request { time, lineage: lineage.since });
+                if latest.send_if_modified(|known| std::mem::replace(known, request) != request) {
+                    pause = (least_pause / GRANTS_IN_PAUSE).clamp(PAUSE.0, LONGEST_PAUSE);
+                }
+            }
+            Err(error) if succeeded.elapsed() >= HELD.0 => held.report(
+                format!(
+                    "the stream time cannot advance, because the offsets of the later steps cannot be read: {error}"
+                ),
+                "fix the listed problems of the nodes and of the topic __consumer_offsets",
+            ),
+            Err(_) => {}
+        }
+        sleep(pause.max(began.elapsed().min(LONGEST_PAUSE))).await;
     }
 }
 

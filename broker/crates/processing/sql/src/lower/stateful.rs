@@ -49,7 +49,7 @@ impl Lowering<'_> {
         let input_rows = self.step_rows(&[&input_columns], keyed.input.traits.retracts);
 
         // Steps are numbered from the sources on, so the input must be lowered before this step gets its name.
-        let mut upstream = self.lower_node(keyed.input, &input_columns, is_timed || keyed.clock.is_some())?;
+        let mut upstream = self.lower_node(keyed.input, &input_columns, is_timed || state.depends_on_time())?;
         let name = self.next_step_name(step_kind)?;
 
         let mut summary = Vec::new();
@@ -222,7 +222,7 @@ impl Lowering<'_> {
         let splits = self.request.settings.skips_faults && join.conditions.iter().any(sql_expr::Expr::can_fail);
         let left_sink = keyed_sink(&left, &left_keys, 0, splits && join.left.traits.retracts);
         let right_sink = keyed_sink(&right, &right_keys, 1, splits && join.right.traits.retracts);
-        let is_timed = is_timed || state.uses_time;
+        let is_timed = is_timed || state.depends_on_time();
         let input_rows = self.step_rows(&[&left, &right], join.left.traits.retracts || join.right.traits.retracts);
 
         let left_tasks = self.lower_node(join.left, &left, is_timed)?;
