@@ -171,9 +171,21 @@ pub struct Cast {
     /// Whether it makes an `ANY` a `TIMESTAMPTZ` that is compared with a date. A small number then counts days.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_beside_date: bool,
+    /// It is there if it makes an `ANY` a `TEXT` that is compared with times in literals.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub beside_times: Option<TimeLiterals>,
     /// The name of the operand, for errors.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
+}
+
+/// Literals that hold times. A field with another spelling of such a time is equal to that literal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimeLiterals {
+    /// Their texts.
+    pub texts: Vec<String>,
+    /// The query's zone. The default is UTC.
+    pub zone: Option<String>,
 }
 
 impl Expr {

@@ -24,7 +24,7 @@ mod value;
 
 pub use decimal::{Decimal, Rounding};
 pub use error::Error;
-pub use expr::{Arithmetic, Cast, Comparison, Direction, Expr, Operation};
+pub use expr::{Arithmetic, Cast, Comparison, Direction, Expr, Operation, TimeLiterals};
 pub use json::Json;
 pub use program::Program;
 pub use text::Text;

@@ -15,6 +15,9 @@ use table_rows::Place;
 const NO_EVENT: &str = "the value is no change event, because its `op` is not c, r, u, d, t or m; \
                         APPLY_CHANGES needs the whole events, without a transform that unwraps them";
 
+/// PostgreSQL leaves an unchanged value of about this many bytes out of its log.
+pub const LARGE_VALUE: usize = 1500;
+
 /// The key of an event, however it is spelled.
 pub struct Key {
     pub bytes: Vec<u8>,
@@ -105,10 +108,11 @@ pub fn read<'a>(
             version.lacking.extend(scan.columns_with(name, Lack::Null));
         }
     })?;
-    let has_placeholder = version.lacking.iter().any(|it| it.kind != Lack::Null);
+    let has_placeholder = version.lacking.iter().any(|it| !it.kind.is_null());
     if has_placeholder && !is_meant(value.text, &mut record.headers().map(|header| header.name)) {
-        version.lacking.retain(|it| it.kind == Lack::Null);
+        version.lacking.retain(|it| it.kind.is_null());
     }
+    version.lacking.dedup();
     scan.event_columns.borrow_mut().note(place, names, row, scan);
     Ok(Some((version, Some(row.text))))
 }
@@ -140,6 +144,24 @@ pub fn with_earlier_values(row: &[u8], earlier: &[u8]) -> Outcome<Vec<u8>> {
     })?;
     filled.push(b'}');
     Ok(filled)
+}
+
+/// Returns true if the JSON of a row has null for a field whose value in the earlier one [may be unchanged](may_be_unchanged).
+pub fn has_doubtful_null(row: &[u8], earlier: &[u8]) -> Outcome<bool> {
+    if earlier.len() <= LARGE_VALUE {
+        return Ok(false);
+    }
+    let (earlier, mut is_doubtful) = (Json::parse(earlier).map_err(|error| error.to_string())?, false);
+    json::members(row, &mut |name, text| {
+        is_doubtful |= text == b"null" && earlier.field(name).is_some_and(may_be_unchanged);
+    })?;
+    Ok(is_doubtful)
+}
+
+/// Returns true if a value is large, and of a type for which Debezium may have no placeholder: an array, a geometry or a decimal.
+pub fn may_be_unchanged(value: Json<'_>) -> bool {
+    let is_decimal = || value.content_bytes().iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-'));
+    value.text.len() > LARGE_VALUE && (matches!(value.kind, Kind::Array | Kind::Object) || is_decimal())
 }
 
 /// Tells the broker which columns of a query the table has lost, by a renaming or a drop.

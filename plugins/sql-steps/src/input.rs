@@ -140,7 +140,8 @@ impl Scan {
                 other => others.push((column, other)),
             }
         }
-        let undeclared = UndeclaredNames::new(&fields, &config.before, results::excepted(&config.output));
+        let undeclared =
+            UndeclaredNames::new((&fields, parts.len()), &config.before, results::excepted(&config.output));
         let names = fields.iter().map(|(column, field)| (*column, field.name.clone())).collect();
         let fields = (!fields.is_empty()).then(|| Reader::new(fields));
         let placeholders = Placeholders::new(config);
@@ -167,9 +168,9 @@ impl Scan {
     /// Returns the columns that lack a value if a field does.
     pub fn columns_with(&self, field: &str, kind: Lack) -> impl Iterator<Item = Lacking> {
         let own = self.names.iter().filter(move |(_, name)| name == field);
-        let whole =
-            self.others.iter().filter(move |(_, part)| kind != Lack::Null && matches!(part, RecordPart::Value(_)));
-        let whole = whole.map(|(column, _)| Lacking { column: *column, kind: Lack::InFields });
+        let in_fields = if kind == Lack::Null { Lack::NullInFields } else { Lack::InFields };
+        let whole = self.others.iter().filter(|(_, part)| matches!(part, RecordPart::Value(_)));
+        let whole = whole.map(move |(column, _)| Lacking { column: *column, kind: in_fields });
         own.map(move |(column, _)| Lacking { column: *column, kind }).chain(whole)
     }
 

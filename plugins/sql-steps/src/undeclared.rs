@@ -2,7 +2,7 @@
 
 use json_scan::hiding::SeenPaths;
 use json_scan::path::Path;
-use json_scan::{Json, Kind};
+use json_scan::{Json, Kind, Scanner};
 use millrace::Level;
 use sql_expr::json::{self, Field, Shape};
 use sql_expr::{Expr, Operation, Type, Value};
@@ -21,7 +21,7 @@ pub struct UndeclaredNames {
     records: Cell<usize>,
 }
 
-/// A name within a field. It counts as absent only when a record has had the object around it.
+/// A name within a field, also within its arrays. It counts as absent only when a record has had the object around it.
 struct NestedName {
     column: usize,
     names: Vec<String>,
@@ -36,13 +36,25 @@ struct Selected<'a> {
     shape: &'a Shape,
 }
 
+impl Selected<'_> {
+    /// Returns the elements of this field, if it can be an array.
+    fn element(self) -> Option<Self> {
+        match self.shape {
+            Shape::Array(shape) => Some(Self { shape, ..self }),
+            Shape::Plain(Type::Any) => Some(self),
+            _ => None,
+        }
+    }
+}
+
 impl UndeclaredNames {
     /// Watches the fields that are not optional, what the operators select within them, and the names after `EXCEPT`.
-    pub fn new(fields: &[(usize, Field)], operators: &[Operator], excepted: &[String]) -> Self {
+    /// The row of the scan has `width` columns.
+    pub fn new((fields, width): (&[(usize, Field)], usize), operators: &[Operator], excepted: &[String]) -> Self {
         let is_watched =
             |shape: &Shape| !matches!(shape, Shape::Optional(_) | Shape::Renamed(..) | Shape::Defaulted(..));
         let undeclared = fields.iter().filter(|(_, field)| is_watched(&field.shape));
-        let nested = nested_names(undeclared.clone(), operators).into();
+        let nested = nested_names(undeclared.clone(), width, operators).into();
         let names = undeclared
             .map(|(column, field)| (&field.name, Some(*column)))
             .chain(excepted.iter().map(|name| (name, None)));
@@ -82,24 +94,38 @@ impl NestedName {
     /// Returns true if a record's value has it, and tells the broker what is new.
     fn is_in(&self, value: &[u8]) -> bool {
         let Some((outermost, inner)) = self.names.split_first() else { return true };
-        let mut found = Json::parse(value).ok().and_then(|it| it.field(outermost));
-        for name in inner {
-            let Some(object) = found.filter(|it| it.kind == Kind::Object) else { return false };
-            found = object.field(name);
-            if found.is_none() {
-                break;
-            }
+        let field = Json::parse(value).ok().and_then(|it| it.field(outermost));
+        let Some(is_found) = field.and_then(|field| has_path(field, inner)) else { return false };
+        if is_found {
+            self.report.note(0);
         }
-        found.inspect(|_| self.report.note(0));
         self.report.report(|line| millrace::log(Level::Trace, line));
-        found.is_some()
+        is_found
     }
 }
 
-fn nested_names<'a>(fields: impl Iterator<Item = &'a (usize, Field)>, operators: &[Operator]) -> Vec<NestedName> {
-    let (mut row, mut all) = (Vec::new(), Vec::new());
+/// Returns true if a value or one of its elements has these names, and `None` if it has no object that could have them.
+fn has_path(value: Json<'_>, names: &[String]) -> Option<bool> {
+    match (value.kind, names) {
+        (_, []) => Some(true),
+        (Kind::Object, [name, rest @ ..]) => value.field(name).map_or(Some(false), |inner| has_path(inner, rest)),
+        (Kind::Array, _) => {
+            let mut scanner = Scanner::new(value.text).ok()?;
+            scanner.enter().ok()?;
+            let elements = std::iter::from_fn(|| scanner.next_element().ok()?.then(|| scanner.value().ok())?);
+            elements.filter_map(|element| has_path(element, names)).max()
+        }
+        _ => None,
+    }
+}
+
+fn nested_names<'a>(
+    fields: impl Iterator<Item = &'a (usize, Field)>,
+    width: usize,
+    operators: &[Operator],
+) -> Vec<NestedName> {
+    let (mut row, mut all) = (vec![None; width], Vec::new());
     for (column, Field { name, shape }) in fields {
-        row.resize(row.len().max(column + 1), None);
         let mut selected = Selected { column: *column, names: vec![name.clone()], shape };
         while let Shape::Member(name, shape) = selected.shape {
             selected.names.push(name.clone());
@@ -108,11 +134,20 @@ fn nested_names<'a>(fields: impl Iterator<Item = &'a (usize, Field)>, operators:
         all.extend((selected.names.len() > 1).then(|| selected.clone()));
         row[*column] = Some(selected);
     }
+    // The columns that windows and look-ups append are not followed, so the place of a later element is not known.
+    let mut is_whole = true;
     for operator in operators {
         match operator {
-            Operator::Project(columns) => row = columns.iter().map(|it| follow(it, &row, &mut all)).collect(),
-            Operator::Filter(used) | Operator::Unnest { array: used, .. } => drop(follow(used, &row, &mut all)),
-            _ => {}
+            Operator::Project(columns) => {
+                (row, is_whole) = (columns.iter().map(|it| follow(it, &row, &mut all)).collect(), true);
+            }
+            Operator::Filter(used) => drop(follow(used, &row, &mut all)),
+            Operator::Unnest { array, .. } => {
+                let element = follow(array, &row, &mut all).and_then(Selected::element);
+                row.extend([element.filter(|_| is_whole), None]);
+            }
+            Operator::Windows { .. } | Operator::LookUp { .. } => is_whole = false,
+            Operator::SetTime(_) => {}
         }
     }
     let is_innermost =
@@ -135,6 +170,17 @@ fn follow<'a>(expr: &Expr, row: &[Option<Selected<'a>>], all: &mut Vec<Selected<
     let (name, shape) = match (operation, outer.shape, &operands[..]) {
         (Operation::Subscript, Shape::Plain(Type::Any), [_, Expr::Constant(Value::Text(name))]) => {
             (&**name, outer.shape)
+        }
+        (Operation::Function(id, _), Shape::Plain(Type::Any | Type::Json), [_, Expr::Constant(Value::Text(name))])
+            if id.starts_with("->") =>
+        {
+            (&**name, outer.shape)
+        }
+        (Operation::Subscript, _, [_, Expr::Constant(Value::Integer(_))]) => return outer.element(),
+        (Operation::Cast(cast), Shape::Plain(Type::Any), _)
+            if cast.to == Type::Json || cast.to == Type::array(Type::Any) =>
+        {
+            return Some(outer);
         }
         (Operation::Field(at), Shape::Row(fields), _) => fields
             .get(*at)

@@ -51,6 +51,15 @@ pub enum Lack {
     InFields,
     /// It is null, which Debezium also sends for some types that have no placeholder.
     Null,
+    /// It has the JSON of the whole row, and some of its fields are null.
+    NullInFields,
+}
+
+impl Lack {
+    /// Returns true if the value may also be a real null.
+    pub const fn is_null(self) -> bool {
+        matches!(self, Self::Null | Self::NullInFields)
+    }
 }
 
 /// What [`HEADER`] says about a record.
@@ -80,7 +89,7 @@ impl Version {
         let place = Place { time: read_number(&mut bytes)?, position: read_number(&mut bytes)? };
         let key_layout = read_number(&mut bytes)?;
         let lacking = bytes.as_chunks().0.iter().map(|it| usize::from(u16::from_le_bytes(*it))).map(|bits| {
-            let kind = nth([Lack::Placeholder, Lack::InFields, Lack::Null], bits >> COLUMN_BITS)?;
+            let kind = nth([Lack::Placeholder, Lack::InFields, Lack::Null, Lack::NullInFields], bits >> COLUMN_BITS)?;
             Ok(Lacking { column: bits % (1 << COLUMN_BITS), kind })
         });
         Ok(Self { action, mark, place, key_layout, lacking: lacking.collect::<Outcome<_>>()? })

@@ -146,15 +146,18 @@ fn check_milliseconds(number: &Decimal) -> Result<(), Error> {
     /// The days of the years 2000 to 2049, which as milliseconds are in the first minute of 1970.
     const DAYS: Range<i64> = 10_957..29_220;
     let is_midnight = |count: i64| count % (DAY / 1000) == 0;
-    let (unit, conversion) = match number.to_i64() {
+    // As milliseconds, dates such as 20260131 are in the sixth hour of 1970.
+    let is_date = |count: i64| matches!((count / 10_000, count / 100 % 100, count % 100), (1900..2100, 1..=12, 1..=31));
+    let (meaning, conversion) = match number.to_i64() {
+        Some(count) if is_date(count) => ("be a date such as 20260131", "to_date(FIELD::TEXT, 'YYYYMMDD')"),
         // Examples and tests often have small, round times such as 15000.
-        Some(count) if DAYS.contains(&count) && count % 100 != 0 => ("days", "FIELD::DATE"),
-        Some(count) if SECONDS.contains(&count) && !is_midnight(count) => ("seconds", "to_timestamp(FIELD)"),
-        Some(count) if MICROSECONDS.contains(&count) => ("microseconds", "to_timestamp(FIELD / 1000000)"),
+        Some(count) if DAYS.contains(&count) && count % 100 != 0 => ("count days", "FIELD::DATE"),
+        Some(count) if SECONDS.contains(&count) && !is_midnight(count) => ("count seconds", "to_timestamp(FIELD)"),
+        Some(count) if MICROSECONDS.contains(&count) => ("count microseconds", "to_timestamp(FIELD / 1000000)"),
         _ => return Ok(()),
     };
     Err(Error::new(format!(
-        "the number seems to count {unit}; write {conversion}, or declare the field as TIMESTAMPTZ if it counts milliseconds"
+        "the number seems to {meaning}; write {conversion}, or declare the field as TIMESTAMPTZ if it counts milliseconds"
     )))
 }
 
@@ -168,13 +171,26 @@ pub(crate) fn beside_date(value: &Value, zone: &Zone) -> Result<Value, Error> {
     }
 }
 
+/// Returns the instant in a text that begins with a date of ISO 8601.
+pub(crate) fn instant_in(text: &str, zone: &Zone) -> Option<i64> {
+    match text.as_bytes() {
+        [b'0'..=b'9', _, _, b'0'..=b'9', b'-', _, _, b'-', ..] => time::parse_timestamptz(text, zone).ok(),
+        _ => None,
+    }
+}
+
+/// Converts an undeclared field to a text that is compared with literals, which are given with their instants. If it has
+/// the instant of one, it gets that spelling.
+pub(crate) fn beside_times(value: &Value, literals: &[(i64, Value)], zone: &Zone) -> Result<Value, Error> {
+    let text = convert(value, &Type::Any, &Type::Text, zone)?;
+    let instant = text.as_text().and_then(|text| instant_in(text, zone));
+    Ok(literals.iter().find(|(own, _)| Some(*own) == instant).map_or(text, |(_, literal)| literal.clone()))
+}
+
 /// Fails if two undeclared fields that are compared as JSON hold the same time in different spellings.
 pub(crate) fn check_spellings(one: &Value, other: &Value) -> Result<(), Error> {
     let (Value::Json(Json::String(one)), Value::Json(Json::String(other))) = (one, other) else { return Ok(()) };
-    let instant = |text: &str| match text.as_bytes() {
-        [b'0'..=b'9', _, _, b'0'..=b'9', b'-', _, _, b'-', ..] => time::parse_timestamptz(text, &Zone::UTC).ok(),
-        _ => None,
-    };
+    let instant = |text| instant_in(text, &Zone::UTC);
     if instant(one).is_some_and(|time| one != other && instant(other) == Some(time)) {
         return Err(Error::new("two spellings of one time are compared; cast one side with ::TIMESTAMPTZ or ::TEXT"));
     }

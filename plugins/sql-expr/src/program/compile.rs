@@ -1,6 +1,7 @@
 //! Chooses the fastest node for each part of an expression.
 
 use super::{Condition, Node, Program};
+use crate::cast::instant_in;
 use crate::time::Zone;
 use crate::{Cast, Comparison, Error, Expr, Operation, Type, Value, functions};
 
@@ -41,6 +42,12 @@ impl Program {
             (Operation::SortValue(name), [operand]) => Node::SortValue(Box::new((Self::new(operand)?, zone(name)?))),
             (Operation::Cast(cast), [operand]) if cast.from.is_integer() && cast.to == Type::NUMERIC => {
                 Node::Widen(Box::new(Self::new(operand)?))
+            }
+            (Operation::Cast(cast), [operand]) if let Some(times) = &cast.beside_times => {
+                let zone = zone(&times.zone)?;
+                let literal = |text: &String| Some((instant_in(text, &zone)?, Value::text(text)));
+                let literals = times.texts.iter().filter_map(literal).collect();
+                Node::BesideTimes(Box::new((Self::new(operand)?, literals, zone)))
             }
             (Operation::Cast(cast), [operand]) => {
                 Node::Cast(Box::new((Self::new(operand)?, Cast::clone(cast), zone(&cast.zone)?)))
@@ -109,7 +116,7 @@ fn integer_range(condition: &Expr) -> Option<(usize, i64, i64)> {
 fn compared_column(operand: &Expr) -> Option<usize> {
     match (operand, operand.operands()) {
         (Expr::Column(column), _) => Some(*column),
-        (Expr::Call(Operation::Cast(cast), _), [Expr::Column(column)]) => {
+        (Expr::Call(Operation::Cast(cast), _), [Expr::Column(column)]) if cast.beside_times.is_none() => {
             matches!((&cast.from, &cast.to), (Type::Any, Type::Boolean | Type::Numeric(None) | Type::Text))
                 .then_some(*column)
         }

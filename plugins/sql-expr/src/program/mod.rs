@@ -21,6 +21,8 @@ enum Node {
     /// Comparisons of a column with integers, which hold from the first number to the second.
     Between(usize, i64, i64),
     Cast(Box<(Program, Cast, Zone)>),
+    /// The cast of an `ANY` that is compared with literals, each with its instant.
+    BesideTimes(Box<(Program, Vec<(i64, Value)>, Zone)>),
     /// The cast of an integer to `NUMERIC`.
     Widen(Box<Program>),
     SortValue(Box<(Program, Zone)>),
@@ -56,6 +58,10 @@ impl Program {
             Node::Column(column) => row.get(*column).cloned().ok_or_else(Error::mismatch),
             Node::Constant(value) => Ok(value.clone()),
             Node::Condition(_) | Node::Between(..) => Ok(self.truth(row)?.map_or(Value::Null, Value::Boolean)),
+            Node::BesideTimes(parts) => {
+                let (operand, literals, zone) = &**parts;
+                cast::beside_times(operand.borrow(row, &mut None)?, literals, zone)
+            }
             Node::Cast(parts) => {
                 let (operand, cast, zone) = &**parts;
                 let converted = match cast.is_beside_date {

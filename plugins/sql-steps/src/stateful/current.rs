@@ -14,13 +14,13 @@ use super::entries::{self, GROUP};
 use super::tables::check_size;
 use super::{Context, StatefulOperator};
 use crate::Outcome;
-use crate::events::with_earlier_values;
+use crate::events::{self, LARGE_VALUE, has_doubtful_null, with_earlier_values};
 use crate::input::Delta;
 use crate::rows::{self, FOREIGN, RowChange, number_bytes, read_number};
 use crate::versions::{Action, Lack, Lacking, Mark, Version};
 use json_scan::unavailable::REASON;
 use millrace::Record;
-use sql_expr::{Json, Value};
+use sql_expr::Value;
 use table_rows::{Row, Versions};
 
 const DELETED: u8 = b'd';
@@ -33,8 +33,8 @@ const CURSOR: &[u8] = b"v";
 /// A deletion hides the older rows of other partitions while it is among so many last ones, and for [`entries::DAY`].
 const KEPT_DELETIONS: i64 = 100_000;
 
-/// PostgreSQL leaves an unchanged value of about this many bytes out of its log.
-const LARGE_VALUE: usize = 1500;
+const DOUBTFUL_NULL: &str = "a large array, geometry or decimal becomes null, which is also how Debezium sends one that is \
+                             unchanged; give the table REPLICA IDENTITY FULL";
 
 /// See [`sql_plan::Stateful::Current`].
 pub struct Current {
@@ -198,7 +198,7 @@ fn pass_row(version: &Version, current: Option<Row<'_>>, context: &mut Context) 
 
 /// Returns true if an event for a key without a row cannot be applied, and need not be. Fails if it would have to be.
 fn needs_earlier_row(version: &Version, key: &Key<'_>) -> Outcome<bool> {
-    if version.lacking.iter().all(|it| it.kind == Lack::Null) {
+    if version.lacking.iter().all(|it| it.kind.is_null()) {
         return Ok(false);
     }
     // After a restart, Debezium repeats events whose rows are deleted by then.
@@ -216,14 +216,11 @@ fn fill(changes: &mut [RowChange], lacking: &[Lacking], mut earlier: &[u8]) -> O
     let row = &mut changes.first_mut().ok_or(FOREIGN)?.row;
     for &Lacking { column, kind } in lacking {
         row[column] = match (kind, &row[column], &earlier[column]) {
-            (Lack::Null, _, old) if may_be_unchanged(old) => {
-                return Err(
-                    "a large array or geometry becomes null, which is also how Debezium sends one that is unchanged; \
-                            give the table REPLICA IDENTITY FULL"
-                        .to_owned(),
-                );
+            (Lack::Null, _, old) if may_be_unchanged(old) => return Err(DOUBTFUL_NULL.to_owned()),
+            (Lack::NullInFields, new, old) if has_doubtful_null(json_in(new), json_in(old))? => {
+                return Err(DOUBTFUL_NULL.to_owned());
             }
-            (Lack::Null, ..) => continue,
+            (Lack::Null | Lack::NullInFields, ..) => continue,
             (Lack::InFields, Value::Bytes(new), Value::Bytes(old)) => Value::bytes(&with_earlier_values(new, old)?),
             (Lack::InFields, Value::Text(new), Value::Text(old)) => {
                 Value::text(&String::from_utf8_lossy(&with_earlier_values(new.as_bytes(), old.as_bytes())?))
@@ -234,10 +231,24 @@ fn fill(changes: &mut [RowChange], lacking: &[Lacking], mut earlier: &[u8]) -> O
     Ok(())
 }
 
-/// Returns true if a value is large, and of a type for which Debezium may have no placeholder.
+/// Returns the JSON of a whole row in the column that has it.
+fn json_in(value: &Value) -> &[u8] {
+    match value {
+        Value::Bytes(bytes) => bytes,
+        Value::Text(text) => text.as_bytes(),
+        _ => &[],
+    }
+}
+
+/// Like [`events::may_be_unchanged`], for the value of a column.
 fn may_be_unchanged(value: &Value) -> bool {
-    let is_nested = matches!(value, Value::Array(_) | Value::Row(_) | Value::Json(Json::Array(_)));
-    is_nested && rows::row_bytes(std::slice::from_ref(value)).len() > LARGE_VALUE
+    match value {
+        Value::Json(json) => json_scan::Json::parse(json.to_string().as_bytes()).is_ok_and(events::may_be_unchanged),
+        Value::Array(_) | Value::Row(_) | Value::Numeric(_) => {
+            rows::row_bytes(std::slice::from_ref(value)).len() > LARGE_VALUE
+        }
+        _ => false,
+    }
 }
 
 /// Takes what is known of a key without a row from the state.

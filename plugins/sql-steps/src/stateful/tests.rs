@@ -377,6 +377,7 @@ fn a_pair_that_fails_after_it_has_waited_or_within_an_update_is_left_to_the_faul
         zone: None,
         is_try: false,
         is_beside_date: false,
+        beside_times: None,
         field: None,
     };
     let small = Expr::Call(Operation::Cast(cast.into()), vec![Expr::Column(0)]);

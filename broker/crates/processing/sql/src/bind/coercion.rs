@@ -1,7 +1,8 @@
 //! Casts, the implicit ones among them, and the common type of several values.
 
+use super::order::time_in_literal;
 use super::{Builder, Typed, result_tags};
-use sql_expr::{Cast, Expr, Operation, Type, Value, cast};
+use sql_expr::{Cast, Expr, Operation, TimeLiterals, Type, Value, cast};
 
 /// A type is cast implicitly to the later ones of its list.
 static WIDENINGS: [&[Type]; 2] = [
@@ -109,11 +110,15 @@ impl Builder<'_> {
             None => value.ty == Type::Date,
         };
         let has_date = *to == Type::TimestampTz && values.iter().any(is_date);
+        let times = values.iter().filter(|value| *to == Type::Text && !is_date(value)).filter_map(time_in_literal);
+        let texts = Vec::from_iter(times.map(str::to_owned));
+        let times = (!texts.is_empty()).then(|| TimeLiterals { texts, zone: self.zone.map(str::to_owned) });
         let cast = |value: Typed| {
-            let is_beside_date = has_date && value.ty == Type::Any;
+            let is_undeclared = value.ty == Type::Any;
             let mut value = self.cast(value, to)?;
-            if is_beside_date && let Expr::Call(Operation::Cast(cast), _) = &mut value.expr {
-                cast.is_beside_date = true;
+            if is_undeclared && let Expr::Call(Operation::Cast(cast), _) = &mut value.expr {
+                cast.is_beside_date = has_date;
+                cast.beside_times.clone_from(&times);
             }
             Ok(value)
         };
@@ -139,8 +144,15 @@ impl Builder<'_> {
         let literal = value.expr.as_constant().filter(|_| from == Type::Unknown).and_then(Value::as_text);
         let literal: Option<String> = literal.map(|text| text.chars().take(60).collect());
         let zone = self.zone.filter(|_| has_instant(&from) || has_instant(to)).map(str::to_owned);
-        let operation =
-            Operation::Cast(Box::new(Cast { from, to: to.clone(), zone, is_try, is_beside_date: false, field: None }));
+        let operation = Operation::Cast(Box::new(Cast {
+            from,
+            to: to.clone(),
+            zone,
+            is_try,
+            is_beside_date: false,
+            beside_times: None,
+            field: None,
+        }));
         match literal {
             // A wrong literal is refused even where no row reaches it.
             Some(text) => Builder::new(self.zone, &[])

@@ -137,8 +137,12 @@ impl Builder<'_> {
         if constants.len() > 1
             && let Ok(ty) = common_type_of(&[std::slice::from_ref(value), &constants].concat())
         {
+            let mut value = value.clone();
+            if (&value.ty, &ty) == (&Type::Any, &Type::Text) {
+                value = self.cast_compared([&[value], &constants[..]].concat(), &ty)?.swap_remove(0);
+            }
             let array = self.array(self.cast_all(std::mem::take(&mut constants), &ty)?)?;
-            tests.push(self.compare_any(Comparison::Equal, value.clone(), array)?);
+            tests.push(self.compare_any(Comparison::Equal, value, array)?);
         }
         check_repeats(std::slice::from_ref(value), constants.len() + others.len())?;
         for item in constants.into_iter().chain(others) {

@@ -29,12 +29,15 @@ pub(super) fn is_inequality(operation: &Operation) -> bool {
         if !matches!(how, Comparison::Equal | Comparison::NotEqual))
 }
 
+/// Returns the text of a string literal, if it holds a date or a time.
+pub(super) fn time_in_literal(value: &Typed) -> Option<&str> {
+    let text = value.expr.as_constant().and_then(Value::as_text).filter(|_| value.ty == Type::Unknown)?;
+    Some(text).filter(|text| text.contains('-') && time::parse_timestamp(text).is_ok())
+}
+
 /// Returns true if an `ANY` is among some values, and the others are string literals that hold times.
 pub(super) fn are_undeclared_times(values: &[Typed]) -> bool {
-    let is_time = |text: &str| text.contains('-') && time::parse_timestamp(text).is_ok();
-    let is_literal = |value: &Typed| {
-        value.ty == Type::Unknown && value.expr.as_constant().and_then(Value::as_text).is_some_and(is_time)
-    };
+    let is_literal = |value: &Typed| time_in_literal(value).is_some();
     let undeclared = values.iter().filter(|value| value.ty == Type::Any).count();
     (1..values.len()).contains(&undeclared) && values.iter().all(|value| value.ty == Type::Any || is_literal(value))
 }

@@ -29,6 +29,7 @@ fn reset_casts(expr: &mut Expr) {
     if let Operation::Cast(cast) = operation {
         cast.field = None;
         cast.is_beside_date = false;
+        cast.beside_times = None;
     }
     operands.iter_mut().for_each(reset_casts);
 }
