@@ -126,9 +126,7 @@ impl Search<'_> {
             self.find(PLUGIN_LOGS, CopyKind::PluginLogs);
         }
         // A plugin that looks up a row can copy it into its results.
-        for reader in readers_of(image, topic) {
-            copies_of(reader).into_iter().for_each(|name| self.find(&name, CopyKind::Topic));
-        }
+        copies_by_look_up(image, topic).into_iter().for_each(|name| self.find(&name, CopyKind::Topic));
         let views = image.topics().filter(|it| it.view_of == Some(topic.id)).map(|it| it.name.as_str());
         for name in views.chain([topic.name.as_str()]) {
             for (group, configs) in image.group_configs() {
@@ -180,10 +178,17 @@ impl Search<'_> {
     }
 }
 
-/// Returns the topics with a plugin at the follow stage that looks up rows in a table.
-fn readers_of<'a>(image: &'a Image, table: &Topic) -> Vec<&'a Topic> {
-    let looks_up = |it: &Attachment| it.follow.is_some() && it.lookup_table().is_some_and(|it| it.topic == table.name);
-    image.topics().filter(|it| it.attachments.iter().any(looks_up)).map(AsRef::as_ref).collect()
+/// Returns the outputs and the states of the chains at the follow stage that look up rows in a table, also those of queries.
+fn copies_by_look_up(image: &Image, table: &Topic) -> BTreeSet<String> {
+    let mut copies = BTreeSet::new();
+    for topic in image.topics() {
+        let readers = topic.followers().filter(|(it, _)| it.lookup_table().is_some_and(|it| it.topic == table.name));
+        for step in readers.flat_map(|(_, reader)| topic.chain_of(&reader.name)) {
+            let with_state = step.follow.iter().filter(|follow| follow.state_bytes.is_some());
+            copies.extend(step.outputs.iter().cloned().chain(with_state.map(|follow| follow.changelog(&topic.name))));
+        }
+    }
+    copies
 }
 
 /// Returns the copies of a topic that are behind a look-up, or behind a plugin that may not pass on a deletion.
@@ -205,7 +210,7 @@ fn unreached(image: &Image, source: &Topic) -> BTreeSet<String> {
             let state = follow.state_bytes.map(|_| follow.changelog(&topic.name));
             open.extend(plugin.outputs.iter().cloned().chain(state).map(|it| (it, true)));
         }
-        open.extend(readers_of(image, topic).into_iter().flat_map(copies_of).map(|it| (it, true)));
+        open.extend(copies_by_look_up(image, topic).into_iter().map(|it| (it, true)));
     }
     seen.into_iter().filter(|(name, is_unreached)| *is_unreached && *name != source.name).map(|it| it.0).collect()
 }
