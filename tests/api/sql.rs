@@ -272,6 +272,23 @@ fn the_limits_end_a_query_with_advice_and_a_client_that_leaves_frees_its_place()
 }
 
 #[test]
+fn a_followed_view_of_a_table_deletes_a_row_that_leaves_it_and_shows_no_other_key() {
+    let (broker, site) = start(&[]);
+    let view = "[topic]\nname = 'open'\nkind = 'view'\nof = 'shops'\n\
+        [[plugin]]\nuse = 'filter-fields'\nstage = 'fetch'\nconfig.where = \"name != 'closed'\"";
+    site.apply(&[SHOPS, view]);
+    let shell = Shell::new(broker.http());
+    let (_command, mut line) = shell.follow("sql --follow --csv SELECT␣name␣FROM␣open");
+    set_shop(&site, 1, Some("a"));
+    assert_eq!([line(), line()], ["change,name", "insert,a"]);
+    set_shop(&site, 2, Some("closed"));
+    set_shop(&site, 1, Some("closed"));
+    assert_eq!(line(), "delete,a");
+    set_shop(&site, 2, Some("b"));
+    assert_eq!(line(), "insert,b");
+}
+
+#[test]
 fn a_query_has_the_rights_of_its_caller_for_as_long_as_it_runs() {
     let users = r#"org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="admin-password" user_bob="bob-password";"#;
     let (_broker, site) = start(&[

@@ -62,6 +62,12 @@ fn a_row_that_leaves_a_view_is_gone_and_a_key_of_json_is_found_however_it_is_spa
     has(&look_up(&broker, "people", r#"{"id":1}"#), &["consent"]);
     has(&look_up(&broker, "willing", "2"), &["no value for the key 2"]);
     assert_eq!(ask(&broker, "SELECT id FROM willing", &[]).0, [json!({"id": 1})]);
+
+    apply(&broker, &[("visits", "config = { 'retention.ms' = -1 }")]);
+    send(&broker, "visits", &[(0, "2", 1, json!({"n": 1})), (0, "2", 3, json!({"n": 2}))]);
+    let join = "SELECT v.n, w.id FROM visits AS v LEFT JOIN willing FOR SYSTEM_TIME AS OF v._timestamp AS w ON w._key = v._key";
+    let (rows, said) = ask(&broker, join, &[]);
+    assert_eq!(rows, [json!({"n": 1, "id": 2}), json!({"n": 2, "id": null})], "{said}");
 }
 
 #[test]
@@ -105,13 +111,18 @@ fn a_copy_that_no_tombstone_reaches_has_no_time_of_erasure() {
         "{table}[[plugin]]\nuse = 'enrich'\nstage = 'follow'\noutputs = ['enriched']\ntable.topic = 'people'\n\
          config = {{ field = 'id', into = 'person' }}"
     );
-    apply(&broker, &[("people", table), ("orders", &enrich), ("enriched", table)]);
-    let has_time = |topic| {
+    let named = "config = { 'retention.ms' = -1 }\nquery = 'SELECT v.id, p.name FROM visits AS v \
+        JOIN people FOR SYSTEM_TIME AS OF PROCTIME() AS p ON p._key = v.id'";
+    apply(&broker, &[("people", table), ("orders", &enrich), ("enriched", table), ("visits", ""), ("named", named)]);
+    let has_time = |(topic, copy)| {
         let all: Value = serde_json::from_str(&done(&broker, &["topic", "copies", topic, "--json"], "")).unwrap();
-        let copy = all["copies"].as_array().unwrap().iter().find(|it| it["name"] == "enriched").unwrap().clone();
+        let copy = all["copies"].as_array().unwrap().iter().find(|it| it["name"] == copy).unwrap().clone();
         copy["erased_within_ms"].is_u64()
     };
-    assert_eq!(["orders", "people"].map(has_time), [true, false]);
+    assert_eq!(
+        [("orders", "enriched"), ("people", "enriched"), ("people", "named")].map(has_time),
+        [true, false, false]
+    );
 }
 
 const UNCHANGED: &str = "__debezium_unavailable_value";
@@ -162,6 +173,24 @@ fn applied_events_report_a_new_primary_key_a_doubtful_null_and_a_lost_column() {
     has(&ask(&broker, "SELECT a FROM APPLY_CHANGES(rekeyed)", &[]).1, &["has other fields"]);
     debezium(&broker, "nulled", &[first.clone(), (first.0, "u", 2, json!({"a": null}), "")]);
     has(&ask(&broker, "SELECT a FROM APPLY_CHANGES(nulled)", &[]).1, &["REPLICA IDENTITY FULL"]);
+    has(&ask(&broker, "SELECT * FROM APPLY_CHANGES(nulled)", &[]).1, &["REPLICA IDENTITY FULL"]);
+    let large = [
+        ("shapes", json!({"wkb": "A".repeat(9000)})),
+        ("sums", json!("7".repeat(9000))),
+        ("notes", json!("x".repeat(9000))),
+    ];
+    for (topic, value) in large {
+        debezium(
+            &broker,
+            topic,
+            &[(first.0, "c", 1, json!({"a": value}), ""), (first.0, "u", 2, json!({"a": null}), "")],
+        );
+        for columns in ["a", "*"] {
+            let said = ask(&broker, &format!("SELECT {columns} FROM APPLY_CHANGES({topic})"), &[]).1;
+            // A text has a placeholder, so its null is real.
+            assert_eq!(said.contains("REPLICA IDENTITY FULL"), topic != "notes", "{columns} of {topic}: {said}");
+        }
+    }
     debezium(&broker, "renamed", &[first.clone(), (first.0, "u", 2, json!({"z": []}), "")]);
     apply(&broker, &[("copy", "query = 'SELECT a FROM APPLY_CHANGES(renamed)'")]);
     await_cause(&broker, "a (after a change of its table)");

@@ -24,8 +24,8 @@ pub(super) struct ParsedRequest {
     pub topics: Vec<String>,
     /// The columns of those that exist.
     pub sources: BTreeMap<String, TopicColumns>,
-    /// Those of them that are views.
-    pub views: BTreeSet<String>,
+    /// Those of them that are views, and may change the keys of their records.
+    pub rekeying_views: BTreeSet<String>,
     /// The topics that may be suggested.
     pub other_topics: Vec<String>,
 }
@@ -39,7 +39,14 @@ impl ParsedRequest {
         };
         let named = millrace_sql::topics(&request.query).map_err(|error| wrong(QUERY_PLACE, "", error))?;
         let topics = named.into_iter().map(|topic| topic.name).collect();
-        Ok(Self { request, file, topics, sources: BTreeMap::new(), views: BTreeSet::new(), other_topics: Vec::new() })
+        Ok(Self {
+            request,
+            file,
+            topics,
+            sources: BTreeMap::new(),
+            rekeying_views: BTreeSet::new(),
+            other_topics: Vec::new(),
+        })
     }
 
     pub fn tables(&self) -> BTreeSet<String> {
@@ -119,10 +126,10 @@ impl ParsedRequest {
             tables.map(|name| format!("{name} is a table, so it is read whole, whatever `from` and `until` say")),
         );
         if request.follow || needs_versions(plan) {
-            warnings.extend(self.tables().intersection(&self.views).map(|name| {
+            warnings.extend(self.tables().intersection(&self.rekeying_views).map(|name| {
                 format!(
-                    "{name} is a view of a table, and this query keeps a row whose later record the view leaves out; \
-                     query its source instead"
+                    "{name} is a view that may change the keys of a table, so this query keeps a row whose later record the \
+                     view leaves out; query its source instead"
                 )
             }));
         }

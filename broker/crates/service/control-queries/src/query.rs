@@ -112,8 +112,11 @@ impl SqlQuery {
                         Some(keys) => reader.look_up(keys).await?,
                         None => false,
                     };
-                    if is_table && !is_looked_up && !has_events && !options.follows && !needs_versions(plan) {
-                        reader.skip_replaced(self.records.budget().query_bytes).await?;
+                    if is_table && !is_looked_up && !has_events {
+                        match options.follows || needs_versions(plan) {
+                            true => reader.delete_hidden_rows(),
+                            false => reader.skip_replaced(self.records.budget().query_bytes).await?,
+                        }
                     }
                     reader
                 }

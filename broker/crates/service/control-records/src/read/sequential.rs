@@ -4,6 +4,7 @@
 //! fault. A partition that cannot be read for long fails the reader, and lost records do so at once.
 
 mod current;
+mod hidden;
 mod portion;
 
 use super::budget::ReadLane;
@@ -20,6 +21,7 @@ use millrace_client::{FetchedPartition, Isolation, OffsetSpec};
 use millrace_control::{ControlError, required};
 use millrace_follow::{IndexKind, IndexQuery};
 use millrace_model::{Offset, PartitionId, TopicId};
+use millrace_topic_io::hidden::deletes_hidden_rows;
 use portion::{Backlog, Choice, Portion, WriterCheck};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -56,6 +58,8 @@ pub struct SequentialReader {
     is_held: bool,
     /// Whether it needs only a few records, so that it fetches one batch at a time.
     is_sparse: bool,
+    /// Whether it returns a tombstone for each record that its view leaves out.
+    deletes_hidden_rows: bool,
 }
 
 impl SequentialReader {
@@ -82,6 +86,7 @@ impl SequentialReader {
                 is_throttled: false,
                 is_held: false,
                 is_sparse: false,
+                deletes_hidden_rows: false,
             };
             reader.extend().await?;
             Ok(reader)
@@ -154,6 +159,12 @@ impl SequentialReader {
             }
             Ok(())
         })
+    }
+
+    /// Makes it return a tombstone for each record that a view of a table leaves out, if the view keeps its keys. The
+    /// caller must not show the keys of tombstones.
+    pub const fn delete_hidden_rows(&mut self) {
+        self.deletes_hidden_rows = true;
     }
 
     /// Makes it read only the current rows of these keys of a compacted topic. Returns false, and changes nothing, if the
@@ -342,8 +353,12 @@ impl SequentialReader {
         drop(turn);
         let mut reason =
             "the leader returns no records: it is new, or the plugins of the view need more time".to_owned();
+        let adds_deletions = self.deletes_hidden_rows && deletes_hidden_rows(&leaders.image, &leaders.topic);
         for ((partition, _), fetched) in from.into_iter().zip(all) {
             match fetched {
+                Ok(fetched) if adds_deletions => {
+                    reason = self.keep_with_deletions(leaders, partition, fetched).await.err().unwrap_or(reason);
+                }
                 Ok(fetched) => self.keep(partition, fetched),
                 Err(failure) if partition == first && failure.is_permanent => {
                     return Err(ControlError::Unavailable(self.unreadable(first, &failure.reason)));
@@ -369,6 +384,23 @@ impl SequentialReader {
             let has_records = aborted.admits(&batch) && !batch.header().attributes.is_control();
             self.backlog.batches.push_back((partition, batch, has_records));
         }
+    }
+
+    async fn keep_with_deletions(
+        &mut self,
+        leaders: &Leaders,
+        partition: PartitionId,
+        fetched: FetchedPartition,
+    ) -> Result<(), String> {
+        let io = required(&self.service.io).map_err(|error| error.to_string())?;
+        let Some(unread) = self.backlog.offsets.get(&partition).cloned() else { return Ok(()) };
+        self.fetched_bytes += fetched.records.len() as u64;
+        let source = (leaders.image.source(&leaders.topic), partition);
+        if let Some(batch) = hidden::with_deletions(io, source, unread, fetched).await.map_err(|it| it.to_string())? {
+            self.fetched_at.insert(partition, Instant::now());
+            self.backlog.batches.push_back((partition, batch, true));
+        }
+        Ok(())
     }
 
     /// Returns true if retention has overtaken the reader. The deleted records are then faults.
