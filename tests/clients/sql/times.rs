@@ -149,3 +149,25 @@ fn a_new_idle_timeout_closes_all_open_sessions_together() {
     apply(&broker, &[("sessions", &format!("{sessions}[query]\nidle-timeout = '100ms'"))]);
     expect(&broker, "sessions", &Vec::from_iter(clicks.into_iter().map(|(.., value)| value)));
 }
+
+#[test]
+fn a_record_from_the_future_holds_back_no_rows_of_other_keys() {
+    let Some(broker) = start() else { return };
+    let lag = |key| {
+        format!(
+            "{KEPT}query = 'SELECT n, lag(n::bigint, 1, 0) OVER (PARTITION BY {key} ORDER BY _timestamp) AS earlier FROM readings'"
+        )
+    };
+    let topics = [("by-key", lag("_key")), ("by-field", lag("k"))];
+    apply(&broker, &[("readings", KEPT), (topics[0].0, &topics[0].1), (topics[1].0, &topics[1].1)]);
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed() - START / 1000;
+    send(&broker, "readings", &[(0, "early", now + 3000, json!({"n": 0, "k": "early"}))]);
+    // The source never pauses.
+    let mut sent = 0;
+    let send_next = || {
+        sent += 1;
+        send(&broker, "readings", &[(0, "a", now - 3000 + sent, json!({"n": sent, "k": "a"}))]);
+        topics.each_ref().map(|(topic, _)| done(&broker, &["consume", topic, "--values"], ""))
+    };
+    until(send_next, |all| all.iter().all(|results| results.contains(r#"{"n":2,"earlier":1}"#)));
+}

@@ -187,7 +187,7 @@ impl Timekeeper {
             self.follow_lineage(task, committed, state);
             self.read_upstream(task, partition, offset, committed).await?;
             self.timed_out = self.time_out(task, partition, offset).unwrap_or(0);
-            let has_advanced = self.pass_pause(task, offset >= partition.log_end(), state);
+            let has_advanced = self.pass_pause(task, (offset, partition.log_end()), state);
             let stable = partition.last_stable_offset();
             self.logging.replay.take_if(|_| offset >= stable);
             let postponed = self.postponed(offset, stable, state);
@@ -525,7 +525,9 @@ impl Timekeeper {
         let cause =
             format!("records of partition {partition} arrived after their windows had closed ({total} so far); {fate}");
         let keys = match (self.lineage.since, self.lineage.is_mixed) {
-            _ if self.query.is_some() => "`grace` or `upstream-idle` under [query] in the topic file",
+            _ if self.query.is_some() => {
+                "`grace` under [query] in the topic file. If they come after a pause, raise `upstream-idle` and `idle-timeout` there"
+            }
             (0, _) => {
                 "the grace period of the windows. If other plugins write to this topic, raise the \
                  cluster's metadata version instead, so that windows wait for those plugins"

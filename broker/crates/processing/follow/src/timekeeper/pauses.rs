@@ -15,7 +15,7 @@
 use super::Timekeeper;
 use super::requests::{Request, Requests};
 use crate::task::Task;
-use millrace_model::duration_of;
+use millrace_model::{Offset, Timestamp, duration_of};
 use millrace_plugins::KeyedStore;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -25,6 +25,8 @@ use tokio::sync::watch;
 pub(super) struct Pauses {
     /// The stream time of a later task if its idle upstream partitions follow the others.
     pub expected: i64,
+    /// The stream time, and since when it has had it by the monotonic clock.
+    standing: Option<(i64, Timestamp)>,
     /// What the task on a source is asked for.
     requests: Option<(Arc<Requests>, watch::Receiver<Option<Request>>)>,
 }
@@ -43,19 +45,27 @@ impl Timekeeper {
     }
 
     /// Asks for a time or advances to one, in place of closing windows by the clock. Returns true if that has to be committed.
-    pub(super) fn pass_pause(&mut self, task: &Task, has_caught_up: bool, state: Option<&KeyedStore>) -> bool {
+    pub(super) fn pass_pause(
+        &mut self,
+        task: &Task,
+        (offset, end): (Offset, Offset),
+        state: Option<&KeyedStore>,
+    ) -> bool {
         let has_askers = self.lineage.source.as_ref().is_some_and(|source| !source.askers.is_empty());
         if has_askers != self.pauses.requests.is_some() {
             let requests = has_askers.then(|| task.chain.time.requests(task));
             self.pauses.requests = requests.map(|it| (Arc::clone(&it), it.latest.clone()));
         }
         let before = self.progress;
-        if self.asks_for_time() {
-            let closing = self.take_timeout(state);
-            self.ask(closing, state);
-        } else if self.lineage.source.is_some() {
-            let closing = self.take_timeout(state);
-            self.progress.advanced = before.advanced.max(closing).max(self.granted(has_caught_up));
+        if !self.asks_for_time() && self.lineage.source.is_none() {
+            return false;
+        }
+        let closing = self.take_timeout(state).max(self.next_moment(task, offset, state));
+        match self.lineage.source {
+            // On a backlog, only the time log may advance the time.
+            Some(_) if offset < end => self.progress.advanced = before.advanced.max(self.granted(false)),
+            Some(_) => self.progress.advanced = before.advanced.max(closing).max(self.granted(true)),
+            None => self.ask(closing, state),
         }
         self.progress != before
     }
@@ -64,6 +74,18 @@ impl Timekeeper {
     fn take_timeout(&mut self, state: Option<&KeyedStore>) -> i64 {
         let until = std::mem::take(&mut self.timed_out);
         state.filter(|state| state.is_due(until)).map_or(0, |state| until.min(state.last_request()))
+    }
+
+    /// Returns the next millisecond if rows wait for it, and the time has stood for `idle-timeout`. All rows do after a
+    /// record from the future, whether or not the source pauses.
+    fn next_moment(&mut self, task: &Task, offset: Offset, state: Option<&KeyedStore>) -> i64 {
+        let (time, now) = (self.time_reached(offset), self.clock.monotonic());
+        let since = self.pauses.standing.filter(|(known, _)| *known == time).map_or(now, |(_, since)| since);
+        self.pauses.standing = Some((time, since));
+        let timeout = task.chain.main.follow.time.idle_timeout_ms;
+        let has_stood = time > 0 && timeout.is_some_and(|timeout| now.since(since).unsigned_abs() >= timeout);
+        let next = time.saturating_add(1);
+        if has_stood && state.is_some_and(|state| state.is_due(next)) { next } else { 0 }
     }
 
     fn ask(&mut self, closing: i64, state: Option<&KeyedStore>) {
@@ -101,10 +123,13 @@ impl Timekeeper {
         self.is_new() && self.request().is_none()
     }
 
-    /// Returns the requested time, unless the pause for which it was asked has ended since.
+    /// Returns the requested time, unless the pause for which it was asked has ended since. The [next moment](Self::next_moment)
+    /// needs none.
     fn granted(&self, has_caught_up: bool) -> i64 {
         let pause = duration_of(self.clock.monotonic().since(self.last_read));
-        let has_paused = has_caught_up && self.lineage.source.as_ref().is_some_and(|it| pause >= it.least_pause);
-        self.request().filter(|_| self.is_asked() && (has_paused || self.is_new())).unwrap_or(0)
+        let has_paused = self.lineage.source.as_ref().is_some_and(|it| pause >= it.least_pause);
+        let Some(time) = self.request().filter(|_| self.is_asked()) else { return 0 };
+        let is_next = time - 1 == self.progress.time;
+        if self.is_new() || has_caught_up && (has_paused || is_next) { time } else { 0 }
     }
 }
