@@ -162,9 +162,13 @@ class Case:
         text = "WITH " + ",\n".join(query.ours) + f"\nSELECT {RESULTS} FROM {relation}"
         columns = "".join(f'{topic} = "{columns}"\n' for topic, columns in self.declared.items())
         self.add(keys=f"query = '''\n{text}\n'''\n", tables=f"[columns]\n{columns}" if columns else "")
-        self.kinds += ["query", *(it for it in query.kinds if it != "rows")]
         # The results of a window look up the present row of a table, and only a backlog determines which that is.
-        self.is_live &= not {"window", "regular join"} <= set(query.kinds)
+        if {"window", "regular join"} <= set(query.kinds):
+            self.is_live = False
+            # Even then, the newest rows of these reach the table of an earlier query only after a pause.
+            if {"lag", "deduplication"} & set(self.kinds):
+                raise UnfitError
+        self.kinds += ["query", *(it for it in query.kinds if it != "rows")]
         self.declared, self.table_settings = {}, ""
 
     def earlier_results(self, query: Query) -> Relation:
@@ -240,7 +244,7 @@ class Case:
 
 
 class UnfitError(Exception):
-    """A relation has no rows, or too many."""
+    """A relation has no rows or too many, or they are not determined."""
 
 
 def generate(seed: int) -> Case:
