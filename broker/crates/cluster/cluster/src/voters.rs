@@ -147,9 +147,11 @@ impl Quorum {
     pub(super) async fn change_voter(&self, change: &VoterChange) -> Result<(), VoterError> {
         let changed = async {
             let _turn = self.membership.lock().await;
-            // A voter that has just stopped must not count as running.
+            let term_as_controller = || self.is_controller().then(|| self.metrics.borrow().vote.leader_id().get_term());
+            let term = term_as_controller();
+            // A voter that has just stopped must not count as running, and a new controller must hear those that run.
             sleep(self.pace.recent()).await;
-            if !self.is_controller() || self.gives_up() {
+            if term.is_none() || term != term_as_controller() || self.gives_up() {
                 return Err(VoterError::failed(NO_CONTROLLER));
             }
             let id = [self.check(change)?].into_set();
