@@ -10,7 +10,7 @@
 //! | `e HASH` | the time of the last row of a key that has expired, for one further expiry |
 //! | `b` | the stream time from which it has `l`. The state of an earlier release lacks those before |
 //! | `l HASH` | for a day or an expiry, the latest time of a key's rows that have ended their wait, by which a late row is found to be in order |
-//! | `u HASH DUE TIME` | nothing. A row of the key with this time waits until the watermark reaches `DUE` |
+//! | `u KEY DUE TIME` | nothing. A row of the key with this time waits until the watermark reaches `DUE` |
 //! | `n` | the last number that was given to a waiting row |
 //! | `c` | the time of the last entry that has ended its wait |
 //!
@@ -88,9 +88,11 @@ fn latest_name(key: &[Value]) -> Vec<u8> {
     hashed(LATEST, &rows::key_bytes(&[GROUP], key))
 }
 
-/// Returns the key of the entry for a waiting row of the key that has the entry `latest`.
-fn upcoming_name(latest: &[u8], due: i64, time: i64) -> Vec<u8> {
-    [&[UPCOMING], &latest[1..], &number_bytes(due), &number_bytes(time)].concat()
+/// Returns the key of the entry for a waiting row of a key.
+fn upcoming_name(key: &[Value], due: i64, time: i64) -> Vec<u8> {
+    let mut name = rows::key_bytes(&[UPCOMING], key);
+    name.extend_from_slice([due, time].map(number_bytes).as_flattened());
+    name
 }
 
 /// Returns the first key after all that have a prefix.
@@ -159,13 +161,13 @@ impl Context<'_> {
 
     /// Notes that a key has a row of this time, which waits until the watermark reaches `due`.
     pub(super) fn note_upcoming(&mut self, key: &[Value], due: i64, time: i64) {
-        self.state.put(upcoming_name(&latest_name(key), due, time), []);
+        self.state.put(upcoming_name(key, due, time), []);
     }
 
     /// Notes that such a row has ended its wait.
     pub(super) fn note_latest(&mut self, key: &[Value], due: i64, time: i64) -> Outcome {
+        self.state.delete(upcoming_name(key, due, time));
         let name = latest_name(key);
-        self.state.delete(upcoming_name(&name, due, time));
         let latest = self.latest(&name)?;
         if latest.is_none() && self.state.get(LATEST_SINCE).is_none() {
             self.state.put(LATEST_SINCE, number_bytes(self.latest_since()?));
@@ -193,13 +195,12 @@ impl Context<'_> {
     /// Returns true if no row of a key after a time is final, and `None` if that is no longer known. A row is final from
     /// the watermark at which it is due, however much later it is taken from the state.
     pub(super) fn is_latest(&self, key: &[Value], time: i64) -> Outcome<Option<bool>> {
-        let name = latest_name(key);
-        let [start, end] = [time, self.watermark().max(time)].map(|due| upcoming_name(&name, due + 1, i64::MIN));
+        let [start, end] = [time, self.watermark().max(time)].map(|due| upcoming_name(key, due + 1, i64::MIN));
         let is_later = |row: &[u8]| row.last_chunk() > Some(&number_bytes(time));
         if self.state.scan(&start, Some(&end)).any(|(row, _)| is_later(&row)) {
             return Ok(Some(false));
         }
-        let latest = self.latest(&name)?;
+        let latest = self.latest(&latest_name(key))?;
         let is_known = time > self.latest_since()?.max(self.watermark().saturating_sub(self.memory()));
         Ok(latest.map(|latest| latest <= time).or(is_known.then_some(true)))
     }
