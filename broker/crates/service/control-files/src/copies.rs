@@ -178,7 +178,7 @@ impl Search<'_> {
     }
 }
 
-/// Returns the outputs and the states of the chains at the follow stage that look up rows in a table, also those of queries.
+/// Returns the outputs, the states and the inboxes of the chains at the follow stage that look up rows in a table, also those of queries.
 fn copies_by_look_up(image: &Image, table: &Topic) -> BTreeSet<String> {
     let mut copies = BTreeSet::new();
     for topic in image.topics() {
@@ -186,6 +186,8 @@ fn copies_by_look_up(image: &Image, table: &Topic) -> BTreeSet<String> {
         for step in readers.flat_map(|(_, reader)| topic.chain_of(&reader.name)) {
             let with_state = step.follow.iter().filter(|follow| follow.state_bytes.is_some());
             copies.extend(step.outputs.iter().cloned().chain(with_state.map(|follow| follow.changelog(&topic.name))));
+            // A redriven result of an earlier step can have a row that was looked up.
+            copies.extend(step.follow.iter().map(|follow| inbox_name(&topic.name, &follow.group(&topic.name))));
         }
     }
     copies
