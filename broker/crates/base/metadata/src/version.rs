@@ -61,11 +61,13 @@ pub enum MetadataVersion {
     /// written again. An attachment has the traits that its plugin has declared, and its results can name their outputs.
     /// A change of a topic can override its dependents. Several tasks of a query can read one merged topic.
     V13 = 13,
+    /// The image knows which configs and ACLs files have set.
+    V14 = 14,
 }
 
 impl MetadataVersion {
     /// The newest version that this release knows.
-    pub const NEWEST: Self = Self::V13;
+    pub const NEWEST: Self = Self::V14;
 
     /// Returns its number, which Kafka's tools call the level of a feature.
     pub const fn level(self) -> i16 {
@@ -97,6 +99,7 @@ impl TryFrom<i16> for MetadataVersion {
             Self::V11,
             Self::V12,
             Self::V13,
+            Self::V14,
         ];
         let found = known.into_iter().find(|version| version.level() == level);
         found.ok_or_else(|| format!("metadata version {level} is not among the known versions 1 to {}", Self::NEWEST))
