@@ -119,7 +119,7 @@ jobs:
   podLabels: {}
   podAnnotations: {}
 
-# broker/docs/operating/sizing.md has the sums. With this limit, a node can use all its default budgets.
+# broker/docs/operating/install.md has the sums. With this limit, a node can use all its default budgets.
 resources:
   requests: { cpu: "1", memory: 2Gi }
   limits: { memory: 5Gi }

@@ -51,7 +51,7 @@ pub(super) fn hold_lost_partitions(
     if !held_names.is_empty() {
         let cause = format!("the lost disk had the only complete replica of {}, now offline", listed(&held_names));
         let next_step = "stop the node, mount the former disk, and start the node; or accept the loss as \
-            operating/replace-a-disk.md describes";
+            operating/recovery.md describes";
         cluster.report_loss_at_start(Code::RecordsLost, format!("node {node}"), cause, next_step);
     }
     if !archived_names.is_empty() {
