@@ -1,4 +1,4 @@
-//! With `flush.messages=1`, no kind of reader gets a record before it is synced.
+//! On a single node with default settings, no kind of reader gets a record before it is synced.
 
 use crate::support::{command, committed, deploy, produce};
 use millrace_tests::broker::Options;
@@ -67,8 +67,7 @@ fn create_topics(http: u16) {
         fs::write(files.path().join(format!("{name}.toml")), format!("[topic]\nname = '{name}'\n{rest}\n")).unwrap();
     };
     let plugin = "[[plugin]]\nuse = 'add-headers'\nconfig.texts.x = 'y'\nlimits.time = '1s'";
-    for (topic, rest) in [("synced", "config = { 'flush.messages' = 1 }\n[[queue]]\ngroup = 'workers'"), ("plain", "")]
-    {
+    for (topic, rest) in [("synced", "[[queue]]\ngroup = 'workers'"), ("plain", "")] {
         write(topic, &format!("partitions = 1\n{rest}\n{plugin}\nstage = 'follow'\noutputs = ['{topic}-copy']"));
         write(&format!("{topic}-copy"), "partitions = 1");
         write(&format!("{topic}-view"), &format!("kind = 'view'\nof = '{topic}'\n{plugin}\nstage = 'fetch'"));

@@ -50,10 +50,7 @@ fn stronger(own: &TopicSettings, source: &TopicSettings) -> impl Iterator<Item =
             "min.insync.replicas",
             (own.min_insync_replicas < source.min_insync_replicas).then(|| source.min_insync_replicas.to_string()),
         ),
-        (
-            "flush.messages",
-            source.flush_messages.filter(|it| is_lower(Some(*it), own.flush_messages)).map(|it| it.to_string()),
-        ),
+        ("flush.messages", stronger_flush(own, source).map(|every| every.to_string())),
         (
             "flush.ms",
             (source.flush_interval.filter(|it| is_lower(Some(*it), own.flush_interval)))
@@ -61,6 +58,12 @@ fn stronger(own: &TopicSettings, source: &TopicSettings) -> impl Iterator<Item =
         ),
     ];
     configs.into_iter().filter_map(|(key, value)| Some((key, value?)))
+}
+
+/// Returns the `flush.messages` of a source if it is stronger. Any value but 1 would end the syncs of a sole replica.
+fn stronger_flush(own: &TopicSettings, source: &TopicSettings) -> Option<u64> {
+    let every = source.flush_messages.filter(|every| *every == 1 || !own.syncs_when_alone)?;
+    is_lower(Some(every), own.flush_messages).then_some(every)
 }
 
 /// Compares two limits, of which `None` is the highest.

@@ -72,7 +72,7 @@ impl PartitionHandle {
             Ok(log.end_offset())
         })?;
         if rolled || self.inner().hides_unflushed() {
-            self.inner().flush_behind();
+            self.inner().flush_now();
         }
         damage.map_or(Ok(()), |reason| Err(ReplicaError::Invalid { reason }))
     }

@@ -240,10 +240,10 @@ impl PartitionHandle {
     }
 
     /// Appends a batch. The order of these calls determines the order in the log, not the order in which their results are
-    /// awaited. Without plugins and with the default `flush.messages` the result is available immediately.
+    /// awaited. If neither a plugin nor a sync has to be awaited, the result is available immediately.
     ///
-    /// The append completes when the batch is in the log of this node, and on its disk if `flush.messages` requires that. See
-    /// [`Self::committed`] for the other replicas.
+    /// The append completes when the batch is in the log of this node. A producer's batch is then also on the disk if the log
+    /// syncs it. [`Self::committed`] waits for the other replicas, and for the sync of a coordinator's batch.
     pub fn append(&self, batch: Batch, origin: Origin) -> Append {
         self.append_with(batch, origin, AppendCondition::default())
     }
@@ -301,6 +301,13 @@ impl PartitionHandle {
             Origin::Client => return self.queue(Arc::clone(&self.0).append_in_order(candidate)),
         };
         match written {
+            // A coordinator waits for the commit, and serves further requests meanwhile, which then share the next sync.
+            Ok(Attempt::Written(written))
+                if candidate.origin() == Origin::Coordinator && self.0.syncs_each_record() =>
+            {
+                self.0.flush_now();
+                Append::Done(future::ready(Ok(written.appended)))
+            }
             Ok(Attempt::Written(written)) => self.written(written),
             Ok(_) => self.queue(Arc::clone(&self.0).append_in_order(candidate)),
             Err(error) => {
@@ -545,15 +552,26 @@ impl Partition {
 
     /// Syncs the log in the background.
     pub(super) fn flush_behind(self: &Arc<Self>) {
-        let (partition, end) = (Arc::clone(self), self.log_end());
-        tokio::spawn(async move {
-            // A failure is logged by the callee, and the log then rejects writes.
-            let _ = partition.flush_to(end).await;
-        });
+        tokio::spawn(self.flush_to_end());
+    }
+
+    /// Does the same, but starts the sync before it returns. The caller must not hold the log.
+    pub(super) fn flush_now(self: &Arc<Self>) {
+        let mut flush = self.flush_to_end();
+        if tokio::task::unconstrained(flush.as_mut()).now_or_never().is_none() {
+            tokio::spawn(flush);
+        }
+    }
+
+    fn flush_to_end(self: &Arc<Self>) -> BoxFuture<'static, ()> {
+        let partition = Arc::clone(self);
+        let end = self.log_end();
+        // A failure is logged by the callee, and the log then rejects writes.
+        Box::pin(async move { drop(partition.flush_to(end).await) })
     }
 
     /// Starts the flush for which readers wait, unless one is under way. Usually the append has done that, but its client
-    /// may have gone, the disk may have been full, or `flush.messages` may be new.
+    /// may have gone, the disk may have been full, `flush.messages` may be new, or the last other replica may have left the in-sync set.
     pub(super) fn flush_hidden(self: &Arc<Self>) {
         if self.hides_unflushed() && !self.flusher.is_waiting(self.flushed()) {
             self.flush_behind();

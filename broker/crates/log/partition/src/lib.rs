@@ -11,8 +11,9 @@
 //! - The batches of a producer are appended in order. If one is refused with a retriable error, later ones are refused
 //!   too, until the producer has sent it again or 30 seconds have passed since the last refusal (`partition/gate.rs`).
 //!   As in Kafka, a leader accepts any sequence from a producer that it does not know.
-//! - With `flush.messages=1`, the high watermark does not pass the synced records, on leaders and on followers. So no
-//!   reader sees a record that a power loss could remove (`partition/state.rs`).
+//! - A committed record is on two replicas or on the disk, unless `flush.messages` is set: while no other replica is in sync, the
+//!   high watermark does not pass the synced records. With `flush.messages=1`, it never does, on leaders and on followers
+//!   (`partition/state.rs`).
 //! - For a restore point, the high watermarks of all leaders stand still for a moment, also those of sole replicas. So an
 //!   append is never known to be committed without a look at the high watermark (`partition/pause.rs`).
 //! - Only the producers of the same partition wait for a plugin. Everything else needs only the log's lock, which is

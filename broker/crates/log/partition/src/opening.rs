@@ -377,7 +377,7 @@ fn open(options: &Arc<Options>, mut start: Start, dir: Option<DirIndex>) -> Opti
             let (disk, clock) = (Arc::clone(&options.disk), Arc::clone(&options.clock));
             let mut log = Log::open(disk, clock, dir, log_config(&start.rules.settings), context)?;
             // The checkpoint of a killed node is behind. Without this flush, readers would not see what they saw before.
-            if syncs_each_record(&start.rules.settings)
+            if syncs_each_record(&start.rules.settings, &start.assignment)
                 && log.recovery_point() < log.end_offset()
                 && let Some(Ok(upto)) = log.flush_task().map(FlushTask::run)
             {

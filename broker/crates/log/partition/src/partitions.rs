@@ -19,7 +19,8 @@ use super::{Options, checkpoints};
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use millrace_config::kafka_keys::{
-    BrokerKeys, RetentionHold, TableRules, TopicSettings, may_change_table_rules, retention_holds, table_rules,
+    BrokerKeys, RetentionHold, TableRules, TopicSettings, is_synced_topic, may_change_table_rules, retention_holds,
+    table_rules,
 };
 use millrace_metadata::{Assignment, Change, Delta, Image, Order, Partition, Sorted, Stage, Topic};
 use millrace_model::{IntoOrdered as _, NodeId, PartitionId, TopicId, TopicPartition};
@@ -27,6 +28,7 @@ use millrace_storage::data_dir::DirIndex;
 use millrace_storage::{ClosedLog, StorageError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard, watch};
@@ -143,6 +145,8 @@ pub(super) struct LocalPartitions {
     stages: Arc<dyn StageProvider>,
     /// The broker's configs, including those that were changed while it runs.
     keys: ArcSwap<BrokerKeys>,
+    /// Whether any topic of the cluster has `flush.messages=1`.
+    has_synced_topic: AtomicBool,
     table: ArcSwap<Table>,
     /// The table is only changed under this lock.
     pub(super) turn: Mutex<()>,
@@ -170,6 +174,7 @@ impl Partitions {
         Self(Arc::new(LocalPartitions {
             node,
             keys: ArcSwap::from_pointee(options.keys.clone()),
+            has_synced_topic: AtomicBool::new(false),
             heavy: HeavyWork::new("heavy-jobs", Arc::clone(&options.offload)),
             lanes: Arc::new(AllLanes::new(&options.dirs, &options.offload)),
             directory_timeout: options.keys.directory_timeout(),
@@ -278,7 +283,8 @@ impl Partitions {
             let deleted: Vec<_> = deleted.filter_map(|topic| topics.remove(&topic.id)).collect();
             let mut gone = Vec::from_iter(deleted.iter().flat_map(|topic| topic.iter()).cloned());
             let has_new_owner = image.owned_incarnation().is_some() != before.image.owned_incarnation().is_some();
-            let has_new_keys = self.0.take_keys(image) || has_new_owner;
+            let has_new_syncs = self.0.take_synced_topics(image, &delta);
+            let has_new_keys = self.0.take_keys(image) || has_new_owner || has_new_syncs;
             let mut archived = Vec::new();
             image.changed_archives(&before.image, |at| {
                 if let Some(handle) = topics.get(&at.topic).and_then(|topic| topic.replica(at.partition)) {
@@ -427,6 +433,16 @@ impl LocalPartitions {
         changed
     }
 
+    /// Notes whether any topic has `flush.messages=1`. Returns true if that has changed.
+    fn take_synced_topics(&self, image: &Image, delta: &Delta) -> bool {
+        let mut changed = delta.topics.iter().flat_map(|change| change.before().into_iter().chain(change.after()));
+        if !changed.any(|topic| is_synced_topic(topic)) {
+            return false;
+        }
+        let has_synced_topic = image.topics().any(|topic| is_synced_topic(topic));
+        self.has_synced_topic.swap(has_synced_topic, Ordering::Relaxed) != has_synced_topic
+    }
+
     /// Returns the replicas that this node does not have any more, whether they are open or not.
     fn lost(&self, changes: &[Change<Arc<Topic>>]) -> Vec<TopicPartition> {
         let mut lost = Vec::new();
@@ -452,6 +468,7 @@ impl LocalPartitions {
         // the configs of this broker must not lower the value.
         let least = u32::try_from(image.min_insync_replicas(topic)).unwrap_or(u32::MAX);
         settings.min_insync_replicas = settings.min_insync_replicas.max(least);
+        settings.adapt_syncs(topic, &self.keys.load(), self.has_synced_topic.load(Ordering::Relaxed));
         let is_read_replica = topic.replica_of().is_some();
         if is_read_replica {
             super::mirror::adapt_to_read_replica(&mut settings);

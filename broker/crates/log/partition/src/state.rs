@@ -206,7 +206,8 @@ impl PartitionState {
         let min_insync = start.rules.settings.min_insync_replicas;
         // If this is the last in-sync replica, all of its records are committed.
         let committed = next_high_watermark(&start.assignment, &leadership, known, end, min_insync);
-        let committed = readable(committed, &start.rules.settings, log.recovery_point()).max(known);
+        let is_synced = syncs_each_record(&start.rules.settings, &start.assignment);
+        let committed = readable(committed, is_synced, log.recovery_point()).max(known);
         let committed = if archive.matches() { committed } else { known };
         // Nothing says how far a round of the cleaner had come, on this node or on the one whose records it has copied.
         let pin = Pin::new(if start.rules.settings.compact { reader.active_base() } else { Offset::ZERO });
@@ -370,9 +371,12 @@ impl PartitionState {
     /// Records a flush of an open log, and shows readers the records that have waited for it.
     pub(super) fn flushed_to(&self, upto: Offset) {
         self.set_flushed(upto);
-        if syncs_each_record(&self.settings()) {
-            self.advance(&self.tail());
-        }
+        self.advance(&self.tail());
+    }
+
+    /// Returns true if records are committed only after they are synced.
+    pub(super) fn syncs_each_record(&self) -> bool {
+        syncs_each_record(&self.settings(), &self.assignment())
     }
 
     /// Records that the log will be truncated. The caller must have stopped flushes.
@@ -415,7 +419,7 @@ impl PartitionState {
 
     /// Returns how far readers may see the records that are committed up to this offset.
     pub(super) fn readable(&self, committed: Offset) -> Offset {
-        readable(committed, &self.settings(), self.flushed())
+        readable(committed, self.syncs_each_record(), self.flushed())
     }
 
     /// Returns true if records are hidden from readers until a flush.
@@ -482,13 +486,16 @@ impl PartitionState {
     }
 }
 
-/// With `flush.messages=1`, nobody reads a record that a power loss could remove.
-fn readable(committed: Offset, settings: &TopicSettings, flushed: Offset) -> Offset {
-    if syncs_each_record(settings) { committed.min(flushed) } else { committed }
+/// In a log that syncs each record, nobody reads one that a power loss could remove.
+fn readable(committed: Offset, is_synced: bool, flushed: Offset) -> Offset {
+    if is_synced { committed.min(flushed) } else { committed }
 }
 
-pub(super) fn syncs_each_record(settings: &TopicSettings) -> bool {
-    settings.flush_messages == Some(1)
+/// Returns true with `flush.messages=1`. Without that config, returns true while no replica on another node is in sync, because
+/// the disk is then the only place where a record survives a power loss.
+pub(super) fn syncs_each_record(settings: &TopicSettings, assignment: &Assignment) -> bool {
+    let has_other_copy = || assignment.isr.iter().any(|node| assignment.others.contains(node));
+    settings.flush_messages == Some(1) || settings.syncs_when_alone && !has_other_copy()
 }
 
 /// Returns the high watermark, which was `current`, if the log ends at `end`. Only a leader advances it by itself.

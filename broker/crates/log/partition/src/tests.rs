@@ -35,9 +35,12 @@ mod large;
 mod pauses;
 mod refusals;
 mod replicas;
+mod syncs;
 mod waiting;
 
 const NODE: NodeId = NodeId::new(1);
+/// The config of a topic that no append syncs.
+const UNSYNCED: (&str, &str) = ("flush.messages", "9223372036854775807");
 const DAY: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug)]
@@ -486,7 +489,7 @@ async fn batches_that_came_together_are_appended_with_one_write() {
     ];
     let appended: Vec<_> = together(&partition, batches.clone()).await.into_iter().map(Result::unwrap).collect();
     assert_eq!(appended, [1, 3, 4, 5, 6, 7]);
-    assert_eq!(bench.disk.operations() - before, 1);
+    assert_eq!(bench.disk.operations() - before, 2, "one write and one sync");
     assert_eq!(partition.high_watermark(), Offset::new(8));
     let bytes = |batch: &Batch| batch.bytes()[16..].to_vec();
     let stored: Vec<_> = stored(&partition).iter().skip(1).map(bytes).collect();
@@ -586,7 +589,7 @@ async fn flush_messages_holds_the_ack_until_the_disk_has_it() {
 
 #[tokio::test(start_paused = true)]
 async fn flush_ms_brings_records_to_the_disk_in_time() {
-    let bench = Bench::on_tokio_clock(&[("flush.ms", "1")]).await;
+    let bench = Bench::on_tokio_clock(&[("flush.ms", "1"), UNSYNCED]).await;
     let partition = bench.partition();
     let once_a_day = Intervals { retention_check: DAY, checkpoint: DAY, high_watermarks: DAY };
     tokio::spawn(bench.partitions.clone().keep_house(once_a_day));
@@ -600,7 +603,7 @@ async fn flush_ms_brings_records_to_the_disk_in_time() {
 
 #[tokio::test(start_paused = true)]
 async fn flush_ms_does_not_repeat_a_sync_that_has_failed() {
-    let bench = Bench::on_tokio_clock(&[("flush.ms", "1")]).await;
+    let bench = Bench::on_tokio_clock(&[("flush.ms", "1"), UNSYNCED]).await;
     let partition = bench.partition();
     bench.append("a").await;
     bench.disk.set_hook(|operation: &Operation<'_>| match operation.what {
@@ -767,7 +770,7 @@ async fn a_batch_whose_generation_cannot_be_noted_is_not_appended() {
 
 #[tokio::test]
 async fn a_generation_that_a_follower_may_have_fetched_stays_if_its_first_batch_is_not_appended() {
-    let mut bench = Bench::with(Arc::new(WhereAttached), &[]).await;
+    let mut bench = Bench::with(Arc::new(WhereAttached), &[UNSYNCED]).await;
     bench.apply(Command::RegisterPlugin(registered("mask")));
     let generation = bench.attach(&["mask"]).await;
     let writes = AtomicU64::new(0);

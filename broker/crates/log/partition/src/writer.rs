@@ -14,7 +14,7 @@
 use super::error::AppendError;
 use super::options::Incident;
 use super::stage::{BatchStage, StageContext, StageOutcome};
-use super::state::{AppendCondition, Appended, Origin, PartitionState, TopicRules};
+use super::state::{AppendCondition, Appended, Origin, PartitionState, TopicRules, syncs_each_record};
 use super::validate;
 use futures::future::BoxFuture;
 use millrace_access::Identity;
@@ -455,9 +455,9 @@ fn check_transaction(partition: &PartitionState, candidate: &Candidate) -> Resul
     }
 }
 
-/// Returns true if `flush.messages` requires a flush before the records up to `end` are acknowledged.
+/// Returns true if the log must be flushed before the records up to `end` are acknowledged.
 pub(super) fn must_flush(partition: &PartitionState, settings: &TopicSettings, end: Offset) -> bool {
-    let every = settings.flush_messages;
+    let every = if syncs_each_record(settings, &partition.assignment()) { Some(1) } else { settings.flush_messages };
     every.is_some_and(|every| end.since(partition.flushed()) >= i64::try_from(every).unwrap_or(i64::MAX))
 }
 

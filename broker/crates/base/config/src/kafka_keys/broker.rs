@@ -202,7 +202,7 @@ pub(super) static BROKER: &[Key] = &[
     key("log.dir", List, Some("/tmp/kafka-logs"), Any, Acts, false, "The data directory if log.dirs is not set."),
     key("log.dir.failure.timeout.ms", Long, Some("30000"), AtLeast(1), Acts, false, "The time after which a data directory that does not respond counts as failed."),
     key("log.dirs", List, None, Any, Acts, false, "The data directories."),
-    key("log.flush.interval.messages", Long, Some("9223372036854775807"), AtLeast(1), Acts, true, "An fsync is due after this many records."),
+    key("log.flush.interval.messages", Long, Some("9223372036854775807"), AtLeast(1), Acts, true, "The default of flush.messages. Any value here ends the syncs of a replica that is the only one in sync, unless it is 1."),
     key("log.flush.interval.ms", Long, None, Any, Acts, true, "An fsync is due once a record has waited this long."),
     key("log.flush.offset.checkpoint.interval.ms", Int, Some("60000"), AtLeast(0), Acts, false, "How often the recovery points are written to their checkpoint."),
     key("log.flush.scheduler.interval.ms", Long, Some("9223372036854775807"), Any, Acts, false, "The default of log.flush.interval.ms."),

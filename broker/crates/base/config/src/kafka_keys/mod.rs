@@ -27,6 +27,7 @@ mod sasl;
 mod schemas;
 mod settings;
 mod subscription;
+mod syncing;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -61,6 +62,7 @@ pub use sasl::{Mechanism, MechanismSettings, SaslSettings};
 pub use schemas::{PartSchemas, RecordFormat, SubjectName, TopicSchemas, Validation, is_schema_key, schema_keys};
 pub use settings::{BrokerSettings, ThrottledReplicas, TopicSettings};
 pub use subscription::{SubscriptionSettings, subscription_keys};
+pub use syncing::is_synced_topic;
 pub use tables::{DELETE_SCOPE, TableRules, copies_of, has_typed_keys, may_change_table_rules, table_rules};
 pub use tiering::{TIERED_STORAGE, validate_tiering};
 pub use tls::{COMMON_NAME, ClientAuth, Store, TlsSettings};

@@ -4,6 +4,7 @@
 //! default of the key, as in Kafka.
 
 use super::keys::{BrokerKeys, Values, as_integer, topic_value, unsuited};
+use super::syncing::{BROKER_FLUSH_MESSAGES, FLUSH_MESSAGES};
 use super::tiering::Limits;
 use super::{
     AuthorizerSettings, GroupOptions, KeyError, QuorumOptions, ReplicationOptions, TxnOptions, Value, broker_key,
@@ -61,6 +62,8 @@ pub struct TopicSettings {
     pub file_delete_delay: Duration,
     /// `flush.messages`.
     pub flush_messages: Option<u64>,
+    /// Whether a replica syncs each record while no other one is in sync. It does unless `flush.messages` is set.
+    pub syncs_when_alone: bool,
     /// `flush.ms`.
     pub flush_interval: Option<Duration>,
     /// `follower.replication.throttled.replicas`.
@@ -162,7 +165,8 @@ impl TopicSettings {
             compression: values.compression()?,
             delete_retention: values.ms("delete.retention.ms")?,
             file_delete_delay: values.ms("file.delete.delay.ms")?,
-            flush_messages: limit(values.integer("flush.messages")?),
+            flush_messages: limit(values.integer(FLUSH_MESSAGES)?),
+            syncs_when_alone: !configs.contains_key(FLUSH_MESSAGES) && broker.get(BROKER_FLUSH_MESSAGES).is_none(),
             flush_interval: limit(values.integer("flush.ms")?.max(0)).map(Duration::from_millis),
             throttled_followers: ThrottledReplicas::read(&values.list("follower.replication.throttled.replicas")?),
             follower_rate: rate(broker, "follower.replication.throttled.rate")?,

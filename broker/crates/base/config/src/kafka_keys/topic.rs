@@ -43,7 +43,7 @@ pub(super) static TOPIC: &[Key] = &[
     key("file.delete.delay.ms", Long, "60000", AtLeast(0), Acts, &[("log.segment.delete.delay.ms", 1)],
         "How long a deleted segment's files stay on disk under their .deleted names."),
     key("flush.messages", Long, MAX, AtLeast(1), Acts, &[("log.flush.interval.messages", 1)],
-        "An fsync is due after this many records; 1 makes every ack wait for the disk."),
+        "An fsync is due after this many records; 1 makes every ack wait for the disk. If it is not set, a replica syncs each record while no other one is in sync."),
     key("flush.ms", Long, MAX, AtLeast(0), Acts,
         &[("log.flush.interval.ms", 1), ("log.flush.scheduler.interval.ms", 1)],
         "An fsync is due once a record has waited this long."),

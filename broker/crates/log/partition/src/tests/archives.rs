@@ -246,6 +246,7 @@ async fn a_leader_that_has_lost_its_disk_serves_nothing_until_it_has_appended_it
         leader.append_archived(EPOCH, part).unwrap();
     }
     leader.caught_up().await;
+    leader.committed(at(4), EPOCH).await.unwrap();
     assert_eq!(node.bench.partition().high_watermark(), at(4));
     assert!(node.recognizes_a_retry().await);
     assert!(matches!(leader.append_archived(EPOCH, second), Err(ReplicaError::NotFollower { .. })));

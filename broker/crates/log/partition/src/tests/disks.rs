@@ -9,7 +9,7 @@ async fn a_hung_disk_does_not_stop_retention_on_another_one() {
     let dirs = Arc::new(DataDirs::open(Arc::clone(&disk) as _, "/first".into(), &["/second".into()]).unwrap());
     bench.partitions =
         Partitions::new(NODE, Options { disk, dirs, ..bench.partitions.options().clone() }, Arc::new(Stages(None)));
-    bench.create(TopicId::new(uuid::Uuid::from_u128(8)), "expiring", 4, &[("retention.ms", "1")]);
+    bench.create(TopicId::new(uuid::Uuid::from_u128(8)), "expiring", 4, &[("retention.ms", "1"), UNSYNCED]);
     bench.follow().await;
     let all: Vec<_> = bench.partitions.topic_named("expiring").unwrap().iter().cloned().collect();
     let (sound, hung): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.location().dir == DirIndex::FIRST);
@@ -37,9 +37,9 @@ async fn a_hung_disk_does_not_stop_retention_on_another_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_log_delays_no_flush_retention_or_checkpoint_of_others_on_its_disk() {
-    let mut bench = Bench::on_tokio_clock(&[("flush.ms", "1"), ("retention.ms", "1")]).await;
+    let mut bench = Bench::on_tokio_clock(&[("flush.ms", "1"), ("retention.ms", "1"), UNSYNCED]).await;
     let id = |number| TopicId::new(uuid::Uuid::from_u128(number));
-    bench.create(id(8), "flushed", 1, &[("flush.ms", "1"), ("retention.ms", "-1")]);
+    bench.create(id(8), "flushed", 1, &[("flush.ms", "1"), ("retention.ms", "-1"), UNSYNCED]);
     bench.create(id(9), "expiring", 1, &[("retention.ms", "1")]);
     bench.follow().await;
     let first = |topic| bench.partitions.get(TopicPartition { topic, partition: PartitionId::new(0) }).unwrap();
@@ -166,7 +166,7 @@ async fn appends_wait_in_order_and_without_a_thread_while_too_many_are_blocked_o
 
 #[tokio::test(start_paused = true)]
 async fn a_sustained_load_goes_to_the_disk_as_it_arrives_and_does_not_count_as_synced() {
-    let bench = Bench::on_tokio_clock(&[("segment.bytes", "50000000")]).await;
+    let bench = Bench::on_tokio_clock(&[("segment.bytes", "50000000"), UNSYNCED]).await;
     let value = "x".repeat(500_000);
     for tenth in 0..80 {
         bench.partition().append(batch(&[&value], None), Origin::Client).await.unwrap();

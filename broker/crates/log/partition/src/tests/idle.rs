@@ -51,13 +51,13 @@ async fn only_partitions_that_are_used_or_locked_are_active() {
 
 #[tokio::test]
 async fn a_log_stays_active_while_it_waits_for_flush_ms_and_after_it_has_failed() {
-    let bench = Bench::new(None, &[("flush.ms", "60000")]).await;
+    let bench = Bench::new(None, &[("flush.ms", "60000"), UNSYNCED]).await;
     bench.append("a").await;
     assert_eq!(active_after_ticks(&bench.partitions), 1);
     bench.partition().flush().await.unwrap();
     assert_eq!(active_after_ticks(&bench.partitions), 0);
 
-    let bench = Bench::new(None, &[]).await;
+    let bench = Bench::new(None, &[UNSYNCED]).await;
     bench.append("a").await;
     assert_eq!(active_after_ticks(&bench.partitions), 0);
     bench.disk.set_hook(|operation: &Operation<'_>| match operation.what {

@@ -86,7 +86,7 @@ async fn a_batch_that_unfolds_to_much_is_opened_by_another_thread_and_keeps_its_
 #[tokio::test]
 async fn a_large_batch_in_the_codec_of_its_topic_is_appended_at_once() {
     let held = Arc::new(Held::default());
-    let bench = bench(&held, Passing(false), &[("compression.type", "gzip")]).await;
+    let bench = bench(&held, Passing(false), &[("compression.type", "gzip"), UNSYNCED]).await;
     held.holds.store(true, Ordering::Relaxed);
     bench.partition().append(compressed("x", 0), Origin::Client).now().unwrap().unwrap();
 }

@@ -196,7 +196,7 @@ async fn the_in_sync_set_shrinks_by_lag_and_grows_again() {
     tokio::time::sleep(LAG + Duration::from_millis(1)).await;
     assert_eq!(leader.in_sync_change(LAG, &cluster.image).unwrap().isr, [NodeId::new(1)]);
     cluster.assign(1, &[1]);
-    assert_eq!(leader.high_watermark(), Offset::new(1));
+    leader.committed(Offset::new(1), leader.leader_epoch()).await.unwrap();
     cluster.fetch(2).await;
     assert_eq!(leader.in_sync_change(LAG, &cluster.image), None, "it does not have the record yet");
     cluster.fetch(2).await;
@@ -424,6 +424,32 @@ async fn a_follower_shows_committed_records_when_it_has_synced_them() {
     assert_eq!((follower.log_end().get(), follower.high_watermark().get()), (1, 0));
     follower.flush_before_fetch().await.unwrap();
     assert_eq!(follower.high_watermark().get(), 1, "the leader does not repeat its high watermark");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_syncs_for_as_long_as_it_is_the_only_replica_in_sync() {
+    let cluster = Cluster::new(2, &[]).await;
+    let leader = cluster.replica(1);
+    let offsets = || (leader.high_watermark().get(), leader.inner().flushed().get());
+    append(leader, "a").await;
+    cluster.fetch(2).await;
+    cluster.fetch(2).await;
+    let waiting = append(leader, "b").await;
+    assert_eq!(offsets(), (1, 0), "two replicas have the first record");
+
+    cluster.assign(1, &[1]);
+    assert_eq!(offsets(), (1, 0), "the second record is on one replica, and not on its disk");
+    leader.committed(Offset::new(2), waiting.leader_epoch).await.unwrap();
+    assert_eq!(offsets(), (2, 2));
+    append(leader, "c").await;
+    assert_eq!(offsets(), (3, 3));
+
+    cluster.fetch(2).await;
+    cluster.assign(1, &[1, 2]);
+    append(leader, "d").await;
+    cluster.fetch(2).await;
+    cluster.fetch(2).await;
+    assert_eq!(offsets(), (4, 3));
 }
 
 #[tokio::test(start_paused = true)]
@@ -700,5 +726,6 @@ async fn a_pause_stops_only_leaders_and_the_cut_of_a_new_leader_is_incomplete_un
     let states = || Vec::from_iter(second.cuts().iter().map(|cut| (cut.end.get(), cut.is_complete)));
     assert_eq!(states(), [(1, false)]);
     assert!(of_follower.end());
+    cluster.replica(2).flush().await.unwrap();
     assert_eq!(states(), [(2, true)]);
 }

@@ -543,7 +543,7 @@ async fn no_append_waits_while_retention_syncs_renames_and_removes_files() {
 
 #[tokio::test]
 async fn no_append_waits_for_the_write_of_a_periodic_snapshot() {
-    let mut bench = bench(&[], &[]).await;
+    let mut bench = bench(&[], &[UNSYNCED]).await;
     let later = with_later(&mut bench).await;
     let disk = bench.disk.clone();
     let has_snapshot = || disk.list("/data/t-0".as_ref()).unwrap().iter().any(|name| name.ends_with(".snapshot"));

@@ -66,7 +66,9 @@ async fn cold_reads_do_not_stall_hot_ones() {
     let (disk, held) = (SimDisk::new(1), Arc::new(Held::default()));
     let machine =
         Machine { disk: Arc::new(disk.clone()), dir: "/".into(), offload: Arc::clone(&held) as Arc<dyn Offload> };
-    let node = Node::on(machine, &[], Options::default(), Stages::default()).await;
+    // A sync would be held back with the read.
+    let unsynced = [("log.flush.interval.messages", "9223372036854775807")];
+    let node = Node::on(machine, &unsynced, Options::default(), Stages::default()).await;
     let (mut hot, mut cold) = (node.client().await, node.client().await);
     let id = create(&mut hot, "orders", 2).await;
     let long = "x".repeat(40);
