@@ -237,15 +237,18 @@ impl World {
             [victim] => self.stop(*victim),
             _ => Stop::Process,
         };
-        for doomed in victims.iter().map(|victim| &self.servers[*victim]) {
-            doomed.planned_stop.set(doomed.disk.operations() + self.random.below(20), stop, self.time.ms());
-            self.note(format!("{}: {stop:?} will stop", doomed.address()));
-        }
+        victims.iter().for_each(|victim| self.plan_stop(*victim, stop));
     }
 
-    /// Returns how a node stops. For a single node, the power fails in runs with an odd seed, and every batch is synced
-    /// before its acknowledgement. In a cluster it is random, but the power fails only if no other node still lacks
-    /// records that it lost with its power.
+    /// Lets a node stop in one of its next disk operations.
+    pub fn plan_stop(&self, victim: usize, stop: Stop) {
+        let doomed = &self.servers[victim];
+        doomed.planned_stop.set(doomed.disk.operations() + self.random.below(20), stop, self.time.ms());
+        self.note(format!("{}: {stop:?} will stop", doomed.address()));
+    }
+
+    /// Returns how a node stops. For a single node, the power fails in runs with an odd seed. In a cluster it is random,
+    /// but the power fails only if no other node still lacks records that it lost with its power.
     fn stop(&mut self, victim: usize) -> Stop {
         let power_fails = match self.scenario.nodes {
             1 => power_fails(self.seed),

@@ -38,6 +38,7 @@ mod network;
 mod node;
 mod operator;
 mod pipelines;
+mod power;
 mod probes;
 mod producers;
 mod queues;

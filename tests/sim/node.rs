@@ -71,9 +71,10 @@ pub fn index_of(node: NodeId) -> usize {
 #[derive(Clone)]
 pub struct Setup {
     pub nodes: u8,
-    /// True if every batch is synced before its acknowledgement. A single node then loses no acknowledged record with
-    /// its power.
+    /// True if the topic has `flush.messages=1`, so that it survives a power loss of all nodes.
     pub flush: bool,
+    /// True if each partition has two replicas, and commits with one. So one node that stops leaves last replicas behind.
+    pub has_pairs: bool,
     /// True if there is a topic with a share group.
     pub has_queue: bool,
     /// True if there are the topics and queues of `crossings.rs`.
@@ -124,9 +125,6 @@ impl Setup {
         let mut text = format!("node-id = {number}\ndata-dir = {:?}\n", &DATA_DIRS[..=self.has_two_disks.into()]);
         // Internal topics use the broker's configs.
         let mut config = "[config]\n\"log.segment.bytes\" = 1048576\n\"log.index.interval.bytes\" = 256\n".to_owned();
-        if self.flush {
-            config.push_str("\"log.flush.interval.messages\" = 1\n");
-        }
         if self.has_queue || self.crosses_queues {
             config.push_str("'group.share.min.record.lock.duration.ms' = 1000\n'share.coordinator.state.topic.num.partitions' = 2\n");
         }
@@ -147,7 +145,11 @@ impl Setup {
             let listen = SocketAddr::new(self.network.names().address_of(machine(number)), PORTS[1]);
             let (advertised, seeds) = (address(number), seeds.join(", "));
             writeln!(text, "[cluster]\nlisten = \"{listen}\"\nadvertised = {advertised}\nseeds = [{seeds}]").unwrap();
-            writeln!(config, "\"min.insync.replicas\" = {MIN_IN_SYNC}").unwrap();
+            if self.has_pairs {
+                config.push_str(crate::power::PAIRS);
+            } else {
+                writeln!(config, "\"min.insync.replicas\" = {MIN_IN_SYNC}").unwrap();
+            }
             if !self.has_slow_links {
                 config.push_str("\"broker.session.timeout.ms\" = 3000\n");
             }
@@ -179,7 +181,8 @@ impl Setup {
     }
 
     fn topic_files(&self) -> Result<Bundle, Problems> {
-        let (partitions, replicas) = (self.partitions(), self.nodes.min(3));
+        let partitions = self.partitions();
+        let replicas = if self.has_pairs { 2 } else { self.nodes.min(3) };
         let mut text = format!(
             "[topic]\nname = \"{TOPIC}\"\npartitions = {partitions}\nreplication-factor = {replicas}\n\n[[plugin]]\n\
              use = \"mask-fields@1\"\nstage = \"produce\"\non-fault = \"reject\"\nconfig = {{ fields = [\"card\"] }}\n",

@@ -83,6 +83,7 @@ pub fn run(partitions: usize) -> Outcome<()> {
     let setup = Setup {
         nodes: NODES,
         flush: false,
+        has_pairs: false,
         follow: None,
         has_two_disks: false,
         is_operated: false,

@@ -48,6 +48,8 @@ pub enum Work {
     Operate,
     /// Clients use slow and quick topics, until all nodes lose power. `slow_topics.rs` has the clients and the faults.
     SlowTopics,
+    /// Clients produce, commit and work on jobs, while the last replica in sync loses its power. `power.rs` has the phases.
+    LosePower,
     /// Clients write, read and commit while the links between the nodes are slow. `slow_links.rs` has the phases.
     SlowLinks,
     /// Clients write, trim and read topics whose history is only in the bucket. `tiering.rs` has the phases.
@@ -72,6 +74,10 @@ pub const EVERYTHING: [Work; 7] = [
     Work::CommitOffsets,
     Work::Transact,
 ];
+
+/// The work of the clients while the power fails. The first of those with a queue produces its jobs.
+pub const BESIDE_POWER_LOSSES: [Work; 5] =
+    [Work::Share, Work::Produce, Work::Transact, Work::CommitOffsets, Work::Share];
 
 /// One lane for crashes, and one for faults that delay or separate nodes.
 const CLUSTER: &[&[Fault]] = &[STOPS, DISTURBANCES];
@@ -141,6 +147,8 @@ const SCENARIOS: &[Scenario] = &[
     together("cluster-full-disk", 3, Work::Everything, &[&[Fault::FullDiskOfLeader]]),
     together("cluster-emptied-disk", 3, Work::Everything, &[&[Fault::EmptiedDisk], DISTURBANCES]),
     together("cluster-power-loss", 3, Work::Produce, &[&[Fault::PowerLoss]]),
+    Scenario { follow: COPIES, ..alone("single-node-power-loss", Work::LosePower, &[]) },
+    Scenario { follow: COPIES, ..together("last-replica-power-loss", 3, Work::LosePower, &[]) },
     together("slow-topics", 3, Work::SlowTopics, &[]),
     together("slow-links", 3, Work::SlowLinks, &[]),
     Scenario { follow: COPIES, ..together("slow-links-copies", 3, Work::SlowLinks, &[]) },

@@ -342,6 +342,16 @@ fn what_is_synced_before_its_ack_survives_a_power_loss_of_all_nodes() {
 }
 
 #[test]
+fn a_power_loss_of_a_single_node_loses_and_doubles_nothing_by_default() {
+    every_seed_passes("single-node-power-loss", 10);
+}
+
+#[test]
+fn a_power_loss_of_the_last_replica_in_sync_loses_and_doubles_nothing_by_default() {
+    every_seed_passes("last-replica-power-loss", 10);
+}
+
+#[test]
 fn a_cluster_elects_keeps_and_replaces_its_controller_at_round_trips_of_up_to_a_second() {
     every_seed_passes("slow-links", 12);
 }

@@ -66,10 +66,15 @@ pub const VARIANTS: &[Variant] = &[
     Variant {
         name: "with flush.messages=1, a record is read before it is synced",
         scenario: "slow-topics",
+        edits: &[edit("broker/crates/log/partition/src/state.rs", "if is_synced {", "if !BROKEN && is_synced {")],
+    },
+    Variant {
+        name: "a leader whose followers are out of sync commits records that it has not synced",
+        scenario: "last-replica-power-loss",
         edits: &[edit(
             "broker/crates/log/partition/src/state.rs",
-            "if syncs_each_record(settings) {",
-            "if !BROKEN && syncs_each_record(settings) {",
+            "&& !has_other_copy()",
+            "&& if BROKEN { assignment.others.is_empty() } else { !has_other_copy() }",
         )],
     },
     variant(

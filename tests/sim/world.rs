@@ -19,7 +19,7 @@ use crate::producers::produce_and_check;
 use crate::queues;
 use crate::referee::Referee;
 use crate::revocations::revoke_and_check;
-use crate::scenario::{EVERYTHING, FollowPlugins, Scenario, Work};
+use crate::scenario::{BESIDE_POWER_LOSSES, EVERYTHING, FollowPlugins, Scenario, Work};
 use crate::seeded::{Seeded, hash_order};
 use crate::sums::Sums;
 use crate::transactions::transact_and_check;
@@ -65,12 +65,13 @@ impl World {
         let may_tier = matches!(scenario.work, Work::Restore | Work::DamageWithBucket);
         let setup = Setup {
             nodes: scenario.nodes,
-            flush: scenario.has(Fault::PowerLoss) || scenario.nodes == 1 && power_fails(seed),
+            flush: scenario.has(Fault::PowerLoss),
+            has_pairs: scenario.work == Work::LosePower && scenario.nodes > 1,
             follow: scenario.follow,
             has_two_disks: scenario.has(Fault::EmptiedDisk) || scenario.nodes > 1 && seed.is_multiple_of(3),
             is_operated: scenario.work == Work::Operate,
             has_authorizer: scenario.work == Work::Revoke,
-            has_queue: scenario.work == Work::Share,
+            has_queue: matches!(scenario.work, Work::Share | Work::LosePower),
             crosses_queues: scenario.work == Work::CrossQueues,
             has_names: scenario.checks_liveness() && !seed.is_multiple_of(4),
             lists_problems: scenario.checks_liveness()
@@ -133,6 +134,9 @@ impl World {
             self.check_slow_links()?;
         } else {
             self.start_clients();
+        }
+        if self.scenario.work == Work::LosePower {
+            self.cut_power()?;
         }
         if self.scenario.checks_liveness() {
             self.start_probes();
@@ -215,8 +219,7 @@ impl World {
         let finished: Vec<_> = self.clients.extract_if(.., |(_, client)| client.is_finished()).collect();
         finished.into_iter().try_for_each(|(_, client)| client.outcome())?;
         self.check_deletions()?;
-        // With a single node or with power losses, records can be visible before they are synced, and then be lost.
-        if self.scenario.nodes > 1 && !self.scenario.loses_all_power() && now_ms.is_multiple_of(CHECK_INTERVAL_MS) {
+        if !self.scenario.loses_all_power() && now_ms.is_multiple_of(CHECK_INTERVAL_MS) {
             self.referee.watch(&self.views())?;
         }
         if now_ms.is_multiple_of(SUMS_INTERVAL_MS) {
@@ -273,8 +276,11 @@ impl World {
     /// Starts one to three clients for a single node, and four to seven for a cluster. The seed determines the number.
     fn start_clients(&mut self) {
         let is_cluster = self.scenario.nodes > 1;
-        let count =
-            if is_cluster || self.setup.has_queue { 4 + self.random.below(4) } else { 1 + self.random.below(3) };
+        let count = match self.scenario.work {
+            Work::LosePower => BESIDE_POWER_LOSSES.len() as u64,
+            _ if is_cluster || self.setup.has_queue => 4 + self.random.below(4),
+            _ => 1 + self.random.below(3),
+        };
         let (committed, ledger) = (Committed::default(), queues::Ledger::default());
         let addresses = (0..u8::try_from(count).unwrap()).map(|n| Ipv4Addr::new(10, 0, 1, n).into());
         // A paused plugin would not advance.
@@ -289,6 +295,7 @@ impl World {
                 Work::Everything | Work::Operate if address != OPERATOR => {
                     EVERYTHING[usize::from(n) % EVERYTHING.len()]
                 }
+                Work::LosePower if address != OPERATOR => BESIDE_POWER_LOSSES[usize::from(n)],
                 work => work,
             };
             let nodes = self.servers.iter().map(|it| it.console.clone()).collect();
@@ -346,7 +353,7 @@ impl World {
             partitions: self.setup.partitions(),
             partition: 0,
             is_disturbed: Arc::clone(&self.is_disturbed),
-            sees_unsynced: !is_cluster || self.scenario.has(Fault::PowerLoss),
+            sees_unsynced: self.scenario.has(Fault::PowerLoss),
             roles: Default::default(),
             connections: Default::default(),
         }
