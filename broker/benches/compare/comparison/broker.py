@@ -16,6 +16,8 @@ from .metrics import MB
 from .programs import LOADGEN, Failure, Report, background, call, note
 
 START_TIMEOUT = 300
+# Kafka's default of `flush.messages`, with which no answer waits for a sync.
+NEVER = 2**63 - 1
 
 
 @dataclass
@@ -37,6 +39,8 @@ class Broker:
         self.processes: list[subprocess.Popen[bytes]] = []
         # The beginning of the names of profiles, if they are wanted.
         self.perf: Path | None = None
+        # Whether a topic with one replica and without configs is synced before each answer.
+        self.syncs_by_default = False
 
     def format(self) -> None:
         """Empties the directory, and prepares it for a first start."""
@@ -131,7 +135,13 @@ class Broker:
     def load(self, *args: object) -> Report:
         return call(*self.loadgen(*args))
 
-    def create(self, topic: str, partitions: int, *args: object) -> Report:
+    def create(self, topic: str, partitions: int, *args: object, config: str = "", is_synced: bool = False) -> Report:
+        """Creates a topic that is equally durable on all brokers. `config` has pairs `KEY=VALUE` with commas between."""
+        configs = [config] if config else []
+        if not (is_synced and self.syncs_by_default):
+            configs.append(f"flush.messages={1 if is_synced else NEVER}")
+        if configs:
+            args = (*args, "--config", ",".join(configs))
         return self.load("admin", "create", "--topic", topic, "--partitions", partitions, *args)
 
     def delete(self, topic: str, level: int) -> None:

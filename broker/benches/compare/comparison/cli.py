@@ -83,6 +83,7 @@ def contenders(o: argparse.Namespace, scratch: Path, nodes: int, with_kafka: boo
     ours: Broker
     if o.binary:
         ours = Millrace("ours", o.ours_port, scratch / "ours", nodes, o.binary.resolve())
+        ours.syncs_by_default = True
     elif o.twin:
         ours = Kafka("ours", o.ours_port, scratch / "ours", nodes)
     else:

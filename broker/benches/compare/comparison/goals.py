@@ -1,8 +1,9 @@
-"""The goals for small batches, replication, loads on the disk, pipelines, SQL, Iceberg, idle nodes, start and stop."""
+"""The goals for producers, small batches, replication, loads on the disk, pipelines, SQL, Iceberg, idle nodes, start and stop."""
 
 from typing import NamedTuple
 
 from .workloads.nexmark import QUERIES
+from .workloads.streams import STREAMS
 
 
 class Goal(NamedTuple):
@@ -34,6 +35,7 @@ def sustained(workload: str) -> list[Goal]:
 
 
 GOALS = [
+    *(Goal(f"{kind}-{stream.name}", "cpu_gb", "kafka", 1 / 3) for kind in ("synced", "produce") for stream in STREAMS),
     Goal("headers", "cpu_mrec", "headers-plain", 1.25),
     Goal("headers", "p50_ms", "headers-plain", 1.25),
     Goal("latency", "cpu_mrec", "kafka", 0.2),

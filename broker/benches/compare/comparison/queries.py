@@ -81,7 +81,7 @@ def client_of(run: Run, broker: Broker) -> AbstractContextManager[Service]:
 
 def create(broker: Broker, topic: str, is_compacted: bool = False) -> None:
     """Creates a topic that keeps records with old timestamps."""
-    broker.create(topic, PARTITIONS, "--config", "cleanup.policy=compact" if is_compacted else "retention.ms=-1")
+    broker.create(topic, PARTITIONS, config="cleanup.policy=compact" if is_compacted else "retention.ms=-1")
 
 
 def idleness(broker: Broker) -> Callable[[], bool]:

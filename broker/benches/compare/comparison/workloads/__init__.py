@@ -37,7 +37,7 @@ ICEBERG = ["iceberg-append", "iceberg-upsert", "iceberg-day"]
 BESIDE_KAFKA = [*ANY_BROKER, *ON_DISK, *PIPELINES, *NEXMARK, "iceberg-append"]
 ON_CLUSTERS = ["replication", "sustained-cluster"]
 FURTHER = [*ON_DISK, "sustained-cluster", *PIPELINES, *MILLRACE_ONLY, *NEXMARK, *ICEBERG]
-GOALS = ["headers", "latency", "view", "latency-load", "replication", "large-start", "first-start"]
+GOALS = ["produce", "headers", "latency", "view", "latency-load", "replication", "large-start", "first-start"]
 GOALS += [*ON_DISK, "sustained-cluster", *PIPELINES, "nexmark", "sql", "idle", "idle-connectors", "large-stop"]
 GOALS += ["segments", *ICEBERG]
 

@@ -11,7 +11,7 @@ from .streams import USUAL, limit_values, produce_values
 
 def produce(run: Run, cluster: Broker, topic: str) -> Report:
     level = cluster.disk()
-    cluster.create(topic, 6, "--replicas", 3, "--config", "min.insync.replicas=2")
+    cluster.create(topic, 6, "--replicas", 3, config="min.insync.replicas=2")
     report = cluster.measure("replication", *USUAL.produce(topic, run.scaled(500 * MB)))
     cluster.delete(topic, level)
     return report

@@ -132,7 +132,7 @@ def segments(run: Run, broker: Millrace) -> None:
     seconds = max(30 * run.scale, 2)
     with broker.fresh():
         broker.start()
-        broker.create("segments", 8, "--config", f"segment.bytes={1 << 20}")
+        broker.create("segments", 8, config=f"segment.bytes={1 << 20}")
         broker.load("produce", "--topic", "segments", "--total-bytes", run.scaled(10_000 * MB))
         stop_cleanly(broker)
         for _ in run.rounds("segments"):

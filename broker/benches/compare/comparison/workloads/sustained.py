@@ -42,7 +42,7 @@ class Load(NamedTuple):
     def create(self, run: Run, broker: Broker, topic: str) -> None:
         segment, retention = self.sizes(run)
         config = f"segment.bytes={segment},retention.bytes={retention},min.insync.replicas={min(self.replicas, 2)}"
-        broker.create(topic, self.partitions, "--replicas", self.replicas, "--config", config)
+        broker.create(topic, self.partitions, "--replicas", self.replicas, config=config)
 
     def produce(self, run: Run, broker: Broker, topic: str) -> list[object]:
         return broker.loadgen("produce", "--topic", topic, "--seconds", seconds(run), "--rate-mb", self.rate_mb)
@@ -123,7 +123,7 @@ def cold_reader(run: Run, broker: Broker) -> Iterator[None]:
 def cleaner(run: Run, broker: Broker) -> Iterator[None]:
     topic, size = f"compare-compacted-{run.round}", max(run.scaled(COMPACTED_BYTES), 8 * MB)
     config = f"cleanup.policy=compact,min.cleanable.dirty.ratio=0.1,segment.bytes={size // 4}"
-    broker.create(topic, 1, "--config", config)
+    broker.create(topic, 1, config=config)
     # Each pass writes the same keys.
     fill = ["fill", "--topic", topic, "--records", size // 1000, "--record-size", 1000, "--batch-records", 60]
     passes: list[Report] = []
