@@ -2,9 +2,10 @@
 
 use crate::cluster_admin::run;
 use millrace_tests::broker::{Options, millrace, skipped_on_kafka};
-use millrace_tests::cluster::Cluster;
+use millrace_tests::cluster::{BOTH, Cluster, Layout};
 use millrace_tests::delay;
 use millrace_tests::network::Network;
+use millrace_tests::patience::until;
 use std::process::Command;
 use std::time::Duration;
 
@@ -55,4 +56,33 @@ fn a_cluster_that_lost_two_of_three_nodes_is_recovered_with_its_records() {
     assert!(read.contains("before") && read.contains("after"), "{read}");
     cluster.spawn(1);
     cluster.wait_until_in_sync();
+}
+
+#[test]
+fn two_survivors_that_are_both_recovered_continue_as_one_cluster_with_the_newest_metadata() {
+    if skipped_on_kafka("Kafka cannot recover from a lost majority") {
+        return;
+    }
+    let layout = Layout { roles: vec![BOTH, &["broker"], &["broker"]], ..Layout::default() };
+    let mut cluster = Cluster::launch(&Options::default(), layout);
+    let on = |cluster: &Cluster, node, line: &str| run(cluster, node, &line.split(' ').collect::<Vec<_>>());
+    cluster.stop(2);
+    on(&cluster, 3, "topic create late --partitions 1 --replication-factor 1");
+    on(&cluster, 3, "cluster reassign late --partition 0 --replicas 3");
+    on(&cluster, 3, "produce late before");
+    cluster.retire(1);
+    cluster.kill(3);
+    for node in [2, 3] {
+        let file = cluster.file(node);
+        on(&cluster, node, &format!("cluster recover --config {} --lost 1 --accept-data-loss", file.display()));
+    }
+
+    // Node 2 does not know the topic, and would serve a cluster without it.
+    cluster.spawn(2);
+    until(|| cluster.log(2), |log| log.contains("may have newer metadata, and do not answer: 3"));
+    cluster.spawn(3);
+    cluster.wait_for_brokers(2, 2);
+    on(&cluster, 2, "produce late after");
+    let read = on(&cluster, 2, "consume late --from 0");
+    assert!(read.contains("before") && read.contains("after"), "{read}");
 }

@@ -230,7 +230,7 @@ fn join(
 }
 
 /// Returns true if the controller is among the nodes that have answered. A follower may lag behind it.
-fn has_controller_answered(me: NodeId, statuses: &[&NodeStatus]) -> bool {
+pub(super) fn has_controller_answered(me: NodeId, statuses: &[&NodeStatus]) -> bool {
     let controller_of = |status: &NodeStatus| {
         let vote = complete_standing(status).filter(|it| it.has_controller)?.confirmed.vote?;
         node_id(vote.leader_id.node_id).filter(|_| vote.is_committed())

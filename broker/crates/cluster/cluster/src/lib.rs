@@ -52,8 +52,8 @@
 //! Administrators add and remove voters (`cluster/voters.rs`, KIP-853). A controller that loses its vote steps down. A
 //! removed node leaves the Raft group, and the metadata reserves its id. Heartbeats carry the address of a voter.
 //! UpdateRaftVoter has the same effect, and is served only to other nodes. If a majority of the voters is lost,
-//! `cluster/recovery.rs` writes a snapshot in which one stopped node is the only voter. A restore from the bucket writes
-//! such a snapshot for a new cluster (`cluster/founding.rs`).
+//! `cluster/recovery.rs` writes a snapshot in which one node is the only voter, and `cluster/survivors.rs` chooses that
+//! node. A restore from the bucket writes such a snapshot for a new cluster (`cluster/founding.rs`).
 //!
 //! # Elections
 //!
@@ -135,6 +135,7 @@ mod sessions;
 mod snapshot;
 mod spreading;
 mod start;
+mod survivors;
 mod topic_case;
 mod types;
 mod versions;

@@ -211,6 +211,12 @@ pub(super) struct Standing {
     pub(super) has_controller: bool,
     /// The metadata version of its image.
     pub(super) version: i16,
+    /// Whether it has lost entries that `confirmed` includes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) lacks_entries: bool,
+    /// Whether an operator has asked it to recover the cluster, and it waits for the other survivors.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) offers_recovery: bool,
 }
 
 /// A part of a snapshot.

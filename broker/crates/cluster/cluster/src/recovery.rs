@@ -1,4 +1,7 @@
-//! Makes a stopped node the only voter of its cluster, after a majority of the voters was lost for good.
+//! Makes a node the only voter of its cluster, after a majority of the voters was lost for good.
+//!
+//! The command of the operator only leaves a request, because a stopped node cannot know what the other survivors have.
+//! The next start asks them (`survivors`), and carries the recovery out if this node has the newest metadata.
 //!
 //! All entries of its log count as committed. They are replaced by a snapshot whose term and index are far above those of any other node, so the
 //! other survivors install it in place of their own metadata. Lost nodes remain as [`Member::lost`]: if they return after all, they are refused.
@@ -8,16 +11,22 @@ use super::journal::{self, Journal, Record, State};
 use super::network::node_id;
 use super::snapshot::{SnapshotFile, SnapshotRecord};
 use super::types::{LogId, Member, SnapshotMeta, StoredMembership, Vote};
+use itertools::Itertools as _;
 use millrace_metadata::{Image, RecoveryCost};
 use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_storage::io::Disk;
 use openraft::{CommittedLeaderId, EntryPayload, Membership};
 use serde::Serialize;
 use std::collections::BTreeSet;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use thiserror::Error;
 
+/// The file in the directory of the metadata that asks for a recovery. It has the ids of the lost nodes, with commas.
+const REQUEST: &str = "recover";
+/// The largest request that is read.
+const MAX_REQUEST: u64 = 1 << 20;
 /// This must be a plausible step for `network::has_plausible_term`.
 const SKIPPED_TERMS: u64 = 10_000;
 /// Broker epochs and generations of plugins are indexes of the log, and must not be used twice.
@@ -58,47 +67,110 @@ pub struct Recovery {
     pub partitions: RecoveryCost,
 }
 
-/// Recovers the metadata in `dir`, or with `dry_run` only says what that would do. The caller must hold the lock of the data directory.
+/// Asks the node with the metadata in `dir` to recover its cluster at its next start, or with `dry_run` only says what
+/// that would do. The caller must hold the lock of the data directory.
 ///
 /// # Errors
-/// Fails if the cluster has a majority without the lost nodes, or if the disk fails. An interrupted recovery can be repeated.
+/// Fails if the cluster has a majority without the lost nodes, or if the disk fails.
 pub fn recover(
     disk: Arc<dyn Disk>,
     dir: &Path,
     lost: &BTreeSet<NodeId>,
     dry_run: bool,
 ) -> Result<Recovery, RecoveryError> {
-    let (file, path) = (SnapshotFile::new(Arc::clone(&disk), dir), dir.join("journal"));
-    let (mut journal, state) = Journal::open(disk, &path)?.ok_or(RecoveryError::NoMetadata)?;
-    let snapshot = file.read()?;
-    if state.purged > snapshot.as_ref().and_then(|record| record.meta.last_log_id) {
-        // The entries between the snapshot and the journal are lost.
-        return Err(RecoveryError::NoMetadata);
+    let plan = RecoveryPlan::new(Arc::clone(&disk), dir, lost)?;
+    if !dry_run {
+        let path = dir.join(REQUEST);
+        let written = disk.replace_synced(&path, lost.iter().join(",").as_bytes());
+        written.map_err(|source| ClusterError::Io { operation: "write", path, source })?;
     }
-    let (meta, image) = replay(snapshot, &state);
-    let last = meta.last_log_id.filter(|_| image.cluster_id().is_some()).ok_or(RecoveryError::NoMetadata)?;
-    let before = meta.last_membership.membership();
-    let membership = only_voter(before, state.node, lost)?;
-    let (image, partitions) = image.recovered(lost);
-    let nodes = before.voter_ids().filter_map(node_id).chain(image.brokers().map(|broker| broker.id()));
-    let survivors = nodes.filter(|id| !lost.contains(id) && Some(*id) != node_id(state.node)).collect();
-    let recovery = Recovery { term: last.leader_id.term, index: last.index, survivors, partitions };
-    if dry_run {
-        return Ok(recovery);
-    }
-    let term = state.vote.map_or(0, |vote| vote.leader_id().get_term()).saturating_add(SKIPPED_TERMS);
-    let id = LogId::new(CommittedLeaderId::new(term, state.node), last.index.saturating_add(SKIPPED_ENTRIES));
-    let meta = SnapshotMeta {
-        last_log_id: Some(id),
-        last_membership: StoredMembership::new(Some(id), membership),
-        snapshot_id: format!("{term}-{}", id.index),
+    let RecoveryPlan { last, survivors, partitions, .. } = plan;
+    Ok(Recovery { term: last.leader_id.term, index: last.index, survivors, partitions })
+}
+
+/// Returns the lost nodes, if an operator has asked the node with the metadata in `dir` for a recovery.
+pub(super) fn requested(disk: &dyn Disk, dir: &Path) -> Result<Option<BTreeSet<NodeId>>, ClusterError> {
+    let path = dir.join(REQUEST);
+    let bytes = match disk.read(&path, MAX_REQUEST) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(source) => return Err(ClusterError::Io { operation: "read", path, source }),
     };
-    // The snapshot is the one step that takes effect: at the next start, Raft removes the entries before it. The vote must not be older.
-    journal::encode(&Record::Vote(Vote::new(term, state.node)))
-        .and_then(|vote| journal.append(&vote))
-        .and_then(|()| file.write(&SnapshotRecord::new(meta, image.at(id.index))))
-        .map_err(|source| ClusterError::Io { operation: "write to", path: dir.to_owned(), source })?;
-    Ok(recovery)
+    let mut lost = BTreeSet::new();
+    for id in String::from_utf8_lossy(&bytes).split(',') {
+        let Ok(id) = id.trim().parse() else {
+            let source = io::Error::other("it has no list of node ids; run `millrace cluster recover` again");
+            return Err(ClusterError::Io { operation: "read", path, source });
+        };
+        lost.insert(NodeId::new(id));
+    }
+    Ok(Some(lost))
+}
+
+/// Removes the request for good, so that it cannot start another recovery.
+pub(super) fn end_request(disk: &dyn Disk, dir: &Path) -> Result<(), ClusterError> {
+    let path = dir.join(REQUEST);
+    let removed = disk.remove_file(&path).and_then(|()| disk.sync_dir(dir));
+    removed.map_err(|source| ClusterError::Io { operation: "remove", path, source })
+}
+
+/// A recovery on this node that has changed nothing yet.
+pub(super) struct RecoveryPlan {
+    journal: Journal,
+    file: SnapshotFile,
+    /// The content of the journal.
+    pub(super) state: State,
+    /// The last entry that the node has.
+    pub(super) last: LogId,
+    /// The other voters and brokers that are not lost.
+    pub(super) survivors: BTreeSet<NodeId>,
+    /// The stored addresses of all members and brokers, including the lost ones.
+    pub(super) addresses: BTreeSet<String>,
+    /// The metadata after the recovery.
+    pub(super) image: Image,
+    membership: Membership<u64, Member>,
+    partitions: RecoveryCost,
+}
+
+impl RecoveryPlan {
+    /// Reads the metadata in `dir`.
+    pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path, lost: &BTreeSet<NodeId>) -> Result<Self, RecoveryError> {
+        let file = SnapshotFile::new(Arc::clone(&disk), dir);
+        let (journal, state) = Journal::open(disk, &dir.join("journal"))?.ok_or(RecoveryError::NoMetadata)?;
+        let snapshot = file.read()?;
+        if state.purged > snapshot.as_ref().and_then(|record| record.meta.last_log_id) {
+            // The entries between the snapshot and the journal are lost.
+            return Err(RecoveryError::NoMetadata);
+        }
+        let (meta, image) = replay(snapshot, &state);
+        let last = meta.last_log_id.filter(|_| image.cluster_id().is_some()).ok_or(RecoveryError::NoMetadata)?;
+        let before = meta.last_membership.membership();
+        let membership = only_voter(before, state.node, lost)?;
+        let mut addresses = before.nodes().map(|(_, member)| member.addr.clone()).into_set();
+        addresses.extend(image.brokers().filter_map(|broker| broker.registration.node_address.clone()));
+        let (image, partitions) = image.recovered(lost);
+        let nodes = before.voter_ids().filter_map(node_id).chain(image.brokers().map(|broker| broker.id()));
+        let survivors = nodes.filter(|id| !lost.contains(id) && Some(*id) != node_id(state.node)).into_set();
+        Ok(Self { journal, file, state, last, survivors, addresses, image, membership, partitions })
+    }
+
+    /// Makes this node the only voter. If that is interrupted, it can be planned again.
+    pub(super) fn carry_out(mut self) -> Result<(), ClusterError> {
+        let node = self.state.node;
+        let term = self.state.vote.map_or(0, |vote| vote.leader_id().get_term()).saturating_add(SKIPPED_TERMS);
+        let id = LogId::new(CommittedLeaderId::new(term, node), self.last.index.saturating_add(SKIPPED_ENTRIES));
+        let meta = SnapshotMeta {
+            last_log_id: Some(id),
+            last_membership: StoredMembership::new(Some(id), self.membership),
+            snapshot_id: format!("{term}-{}", id.index),
+        };
+        let snapshot = SnapshotRecord::new(meta, self.image.at(id.index));
+        // The snapshot is the one step that takes effect: Raft then removes the entries before it. The vote must not be older.
+        journal::encode(&Record::Vote(Vote::new(term, node)))
+            .and_then(|vote| self.journal.append(&vote))
+            .and_then(|()| self.file.write(&snapshot))
+            .map_err(|source| ClusterError::Io { operation: "write", path: self.file.path().to_owned(), source })
+    }
 }
 
 /// Applies the entries of the journal to the snapshot.

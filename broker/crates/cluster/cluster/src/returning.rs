@@ -110,6 +110,8 @@ impl Quorum {
             running: members.iter().copied().filter(is_running).into_set(),
             has_controller: self.live_controller().is_some(),
             version: self.image().version().level(),
+            lacks_entries: self.group.log.owed().is_some(),
+            offers_recovery: false,
         }
     }
 }
@@ -136,6 +138,8 @@ mod tests {
             running: [].into(),
             has_controller: true,
             version: 13,
+            lacks_entries: false,
+            offers_recovery: false,
         };
         NodeStatus {
             node: NodeId::new(node),

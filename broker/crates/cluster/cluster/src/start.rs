@@ -22,7 +22,7 @@ use super::scrub::Scrubber;
 use super::sessions::Sessions;
 use super::snapshot::SnapshotFile;
 use super::types::{LogId, Member, Raft};
-use super::{controller, founding, heartbeats, lease, probes, returning, rollback};
+use super::{controller, founding, heartbeats, lease, probes, returning, rollback, survivors};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_metadata::{ApplyError, BrokerEpoch, BrokerRegistration, Command, Response};
@@ -66,6 +66,7 @@ impl Cluster {
                 u64::try_from(options.node_id.get()).map_err(|_| ClusterError::NodeId { id: options.node_id })?;
             let failed = |source| ClusterError::Io { operation: "create", path: options.dir.clone(), source };
             seams.disk.create_dir_all(&options.dir).map_err(failed)?;
+            survivors::recover_if_asked(&options, &seams).await?;
             let file = SnapshotFile::new(Arc::clone(&seams.disk), &options.dir);
             let Opened { journal, mut state, snapshot, finding } = opening::open(&options, &seams, &file, node).await?;
             if let Some(vote) = state

@@ -112,36 +112,77 @@ async fn a_dead_voter_is_replaced_by_a_node_with_another_id() {
     assert_eq!(voters, [1, 2, 4]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn survivors_take_the_metadata_of_the_recovered_node_and_lost_nodes_cannot_take_it_back() {
+/// Returns the stopped machines of five voters. Only node 1 does not know the topic `late`.
+async fn five_stopped_voters() -> Vec<Machine> {
     let (mut machines, mut nodes) = form(&MemoryNetwork::default(), 5, seed()).await;
-    nodes[0].cluster.propose(topic("before")).await.unwrap();
+    nodes[0].cluster.propose(topic("early")).await.unwrap();
     machines[0].kill(nodes.remove(0)).await;
     wait_for_controller(&nodes).await;
-    nodes[0].cluster.propose(topic("unknown-to-1")).await.unwrap();
+    nodes[0].cluster.propose(topic("late")).await.unwrap();
+    eventually("all have the topic", || nodes.iter().all(|node| node.cluster.image().topic("late").is_some())).await;
     for (machine, node) in machines[1..].iter_mut().zip(nodes) {
         machine.kill(node).await;
     }
-    let without = |lost: &[i32]| {
-        let lost = lost.iter().copied().map(NodeId::new).collect();
-        recover(Arc::new(machines[0].disk.clone()), Path::new("/data/cluster"), &lost, false)
-    };
-    assert!(matches!(without(&[4, 5]), Err(RecoveryError::HasMajority(_))));
-    assert!(matches!(without(&[1, 4, 5]), Err(RecoveryError::ThisNode(_))));
-    assert!(matches!(without(&[4, 5, 6]), Err(RecoveryError::UnknownNode(_))));
-    assert_eq!(without(&[3, 4, 5]).unwrap().survivors, [NodeId::new(2)].into());
-    let nodes = [machines[0].start().await.unwrap(), machines[1].start().await.unwrap()];
+    machines
+}
+
+fn recover_on(machine: &Machine, lost: &[i32]) -> Result<crate::Recovery, RecoveryError> {
+    let lost = lost.iter().copied().map(NodeId::new).collect();
+    recover(Arc::new(machine.disk.clone()), Path::new("/data/cluster"), &lost, false)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_survivor_with_the_newest_metadata_recovers_and_lost_nodes_cannot_take_the_cluster_back() {
+    let machines = five_stopped_voters().await;
+    assert!(matches!(recover_on(&machines[0], &[4, 5]), Err(RecoveryError::HasMajority(_))));
+    assert!(matches!(recover_on(&machines[0], &[1, 4, 5]), Err(RecoveryError::ThisNode(_))));
+    assert!(matches!(recover_on(&machines[0], &[4, 5, 6]), Err(RecoveryError::UnknownNode(_))));
+    assert_eq!(recover_on(&machines[0], &[3, 4, 5]).unwrap().survivors, [NodeId::new(2)].into());
+    recover_on(&machines[1], &[3, 4, 5]).unwrap();
+    let nodes: Vec<_> =
+        join_all(machines[..2].iter().map(Machine::start)).await.into_iter().map(Result::unwrap).collect();
 
     // The lost nodes are a majority of the former voters.
     let returned = join_all(machines[2..].iter().map(Machine::start));
     let _returned = tokio::time::timeout(SESSION, returned).await;
     tokio::time::sleep(SESSION).await;
-    nodes[1].cluster.propose(topic("after")).await.unwrap();
+    nodes[0].cluster.propose(topic("after")).await.unwrap();
     for node in &nodes {
         let image = node.cluster.image();
-        assert_eq!(image.topics().map(|topic| topic.name.as_str()).collect::<Vec<_>>(), ["after", "before"]);
-        assert_eq!((image.brokers().len(), node.cluster.voters()), (2, vec![NodeId::new(1)]));
+        assert_eq!(image.topics().map(|topic| topic.name.as_str()).collect::<Vec<_>>(), ["after", "early", "late"]);
+        assert_eq!((image.brokers().len(), node.cluster.voters()), (2, vec![NodeId::new(2)]));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_waits_for_a_survivor_that_is_down_or_has_newer_metadata() {
+    let machines = five_stopped_voters().await;
+    recover_on(&machines[0], &[3, 4, 5]).unwrap();
+    let mut first = std::pin::pin!(machines[0].start());
+    assert!(tokio::time::timeout(3 * SESSION, &mut first).await.is_err(), "node 2 is down");
+    let both = futures::future::select(first, Box::pin(machines[1].start()));
+    assert!(tokio::time::timeout(3 * SESSION, both).await.is_err(), "node 2 knows more, and was not asked");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_survivor_that_was_not_asked_follows_one_that_knows_more() {
+    let machines = five_stopped_voters().await;
+    recover_on(&machines[1], &[3, 4, 5]).unwrap();
+    for node in join_all(machines[..2].iter().map(Machine::start)).await {
+        let cluster = &node.as_ref().unwrap().cluster;
+        assert!(cluster.image().topic("late").is_some() && cluster.voters() == [NodeId::new(2)]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_whose_lost_nodes_still_run_is_not_recovered() {
+    let (mut machines, mut nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
+    machines[0].kill(nodes.remove(0)).await;
+    wait_for_controller(&nodes).await;
+    nodes[0].cluster.propose(topic("meanwhile")).await.unwrap();
+    recover_on(&machines[0], &[2, 3]).unwrap();
+    let first = machines[0].start().await.unwrap();
+    assert!(first.cluster.image().topic("meanwhile").is_some() && first.cluster.voters().len() == 3);
 }
 
 #[tokio::test(start_paused = true)]

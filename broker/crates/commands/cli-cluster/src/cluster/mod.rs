@@ -105,7 +105,7 @@ Examples:
     Reassign(ReassignOptions),
     /// Continue a cluster that has lost a majority of its voters for good. This can lose data.
     #[command(after_help = "\
-Stop all nodes first. The command changes the files of one node, which becomes the only voter.
+Stop all nodes, run the command on each survivor, and start them. The one with the newest metadata becomes the only voter.
 
 Examples:
   millrace cluster recover --config node.toml --lost 2,3                       # shows what it costs

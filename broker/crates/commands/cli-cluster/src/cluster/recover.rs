@@ -44,14 +44,14 @@ pub(super) fn run(options: &RecoverOptions, metadata_dir: &str, output: &mut Out
         return output.json(&serde_json::json!({"dry_run": dry_run, "recovery": recovery}));
     }
     let lost = joined(&options.lost, ",");
-    output.line(format!("This node becomes the only voter. The nodes {lost} can never return."));
+    output.line(format!("One survivor becomes the only voter. The nodes {lost} can never return."));
     show(&recovery, output);
     output.line(if dry_run {
-        "\nNothing has changed. To recover the cluster, add --accept-data-loss, on one node only.".to_owned()
+        "\nNothing has changed. To recover the cluster, add --accept-data-loss, on each survivor.".to_owned()
     } else {
         format!(
-            "\n{}: start the remaining nodes, add nodes with new ids, and give them votes",
-            output.paint(Paint::Green, "recovered")
+            "\n{}: start all survivors, add nodes with new ids, and give them votes",
+            output.paint(Paint::Green, "prepared")
         )
     });
     Ok(())
@@ -59,12 +59,12 @@ pub(super) fn run(options: &RecoverOptions, metadata_dir: &str, output: &mut Out
 
 fn show(Recovery { term, index, survivors, partitions }: &Recovery, output: &mut Output) {
     output.line(format!(
-        "Its metadata ends at term {term}, index {index}. Later changes of topics, configs and plugins are lost."
+        "The metadata of this node ends at term {term}, index {index}. Changes that no survivor has are lost."
     ));
     if !survivors.is_empty() {
         let ids = joined(survivors.iter().map(|id| id.get()), ",");
         output.line(format!(
-            "Compare that with the nodes {ids}, and use the one with the highest term, then the highest index."
+            "At its start, it waits for the nodes {ids}, and the cluster continues with the newest metadata."
         ));
     }
     output.line(format!(
