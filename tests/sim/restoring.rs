@@ -136,6 +136,8 @@ impl World {
     /// Restores the cluster on the first machine, which then starts its node.
     fn restore_first_node(&mut self) -> Outcome<Restored> {
         let (mut how, leaves_parts) = (RestoreOptions::new(RestoreMode::TakeOver), self.seed % 2 == 1);
+        // The faults before the loss of the cluster can have left stale partitions in its last point.
+        how.accepts_data_loss = true;
         if leaves_parts {
             how.download_bytes = 0;
         }

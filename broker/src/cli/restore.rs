@@ -65,6 +65,9 @@ pub struct RestoreArguments {
         conflicts_with_all = ["list", "verify", "topic"]
     )]
     max_replicas: Option<u16>,
+    /// Restore a point although its metadata is damaged, or although it can tear transactions
+    #[arg(long, conflicts_with_all = ["list", "verify", "topic"])]
+    accept_data_loss: bool,
     /// With --topic: the name of the new topic [default: the former one]
     #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["list", "verify", "take_over", "copy"])]
     new_name: Option<String>,
@@ -115,6 +118,7 @@ pub(super) fn run(arguments: &RestoreArguments, output: &mut Output) -> Result<E
                 point,
                 most_replicas: arguments.max_replicas.map_or(usize::MAX, usize::from),
                 download_bytes: if arguments.download_all { u64::MAX } else { DOWNLOAD_BYTES },
+                accepts_data_loss: arguments.accept_data_loss,
             };
             let restored = restore(&node, &seams, how).await.map_err(restore_error)?;
             show_cluster(&restored, &node, how.mode, output)?;
@@ -178,7 +182,8 @@ fn show_cluster(
     mode: RestoreMode,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let Restored { point, image, downloaded_bytes, lost, faults, retention_notes, former_owner } = restored;
+    let Restored { point, image, downloaded_bytes, lost, faults, retention_notes, paused_plugins, former_owner } =
+        restored;
     let in_bucket = image.archives().filter(|(_, archive)| archive.has_history).count();
     let paused = Vec::from_iter(image.connectors().filter(|it| it.target == TargetState::Paused).map(|it| &it.name));
     let brokers = image.lacking_replicas().map(|(_, factor)| factor).max().unwrap_or(1);
@@ -193,6 +198,7 @@ fn show_cluster(
             "partitions_with_history": in_bucket,
             "downloaded_bytes": downloaded_bytes,
             "paused_connectors": paused,
+            "paused_plugins": Vec::from_iter(paused_plugins.iter().map(|paused| json!({"topic": paused.topic, "plugin": paused.plugin}))),
             "needed_brokers": brokers,
             "lost": lost.iter().map(lost_json).collect::<Vec<_>>(),
             "faults": faults,
@@ -240,6 +246,11 @@ fn show_cluster(
     }
     if !paused.is_empty() {
         output.line(format!("  Resume these connectors: {}", printable(&joined(paused, ", "))));
+    }
+    for paused in paused_plugins {
+        let what = paused.plugin.as_ref().map_or_else(|| "query".to_owned(), |name| format!("plugin {name}"));
+        let line = format!("  The {what} of {} is paused, because it can call other systems.", paused.topic);
+        output.line(printable(&line));
     }
     Ok(())
 }
@@ -335,6 +346,16 @@ fn restore_error(error: RestoreFailure) -> CliError {
         RestoreFailure::Point(error) => point_error(error),
         RestoreFailure::NoBucket => CliError::new(error).next("name the file of a node of the cluster with --config"),
         RestoreFailure::NotEmpty { .. } => CliError::new(error).next("empty it, or choose another with --data-dir"),
+        RestoreFailure::LacksMetadata { .. } => CliError::new(error).next(
+            "bring that object back, or choose another --point; or add --accept-data-loss, and apply your files before \
+             clients connect",
+        ),
+        RestoreFailure::TearsTransactions { whole_point: Some(whole), .. } => CliError::new(error).next(format!(
+            "--point {whole} has whole transactions and lacks the later records; --accept-data-loss keeps those instead"
+        )),
+        RestoreFailure::TearsTransactions { .. } => {
+            CliError::new(error).next("choose an earlier --point, or add --accept-data-loss")
+        }
         error => CliError::new(error),
     }
 }

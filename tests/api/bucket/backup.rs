@@ -96,6 +96,25 @@ fn a_copy_serves_the_records_and_leaves_the_original_alone() {
 }
 
 #[test]
+fn a_copy_pauses_the_plugins_that_can_call_other_systems() {
+    let store = Store::new();
+    let original = store.start(&[UNIQUE]);
+    let calling = format!("{PLAIN}{DEDUPE}network = ['{}']\n", original.address("http"));
+    apply(&original, &[&calling, &format!("[topic]\nname = 'local'\npartitions = 1\n{DEDUPE}")]);
+    wait_for_point(&original);
+    let paused = |node: &Node, topic: &str| get(http(node), &format!("/v1/topics/{topic}"))["info"]["paused"].take();
+
+    let copy = restore(&store, "--copy");
+    assert_eq!(paused(&copy, "orders"), json!(["dedupe"]));
+    assert!(paused(&copy, "local")[0].is_null());
+    produce(&copy, &records(0..10));
+    done(http(&copy), "plugin resume orders");
+    expect_records(&copy, "unique", 0, &records(0..10));
+    drop(original);
+    assert!(paused(&restore(&store, "--take-over"), "orders")[0].is_null());
+}
+
+#[test]
 fn the_old_cluster_is_fenced_by_a_take_over_and_keeps_serving() {
     let store = Store::new();
     let mut old = store.start(&[PLAIN]);

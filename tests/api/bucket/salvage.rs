@@ -35,6 +35,53 @@ fn a_restore_keeps_the_old_retention_and_the_records_around_a_damaged_part() {
 }
 
 #[test]
+fn a_point_without_its_metadata_is_restored_only_on_request() {
+    let store = Store::new();
+    let old = store.start(&[PLAIN]);
+    produce(&old, &records(0..10));
+    wait_for_point(&old);
+    drop(old);
+    fs::remove_dir_all(store.path("volume/objects/images")).unwrap();
+    let head = || fs::read(store.path("volume/objects/head")).unwrap();
+    let before = head();
+
+    let new = Node::new();
+    let (succeeded, said) = offline(new.dir(), &store.file(), "restore --take-over");
+    assert!(
+        !succeeded && said.contains("lack plugins that hide data") && said.contains("--accept-data-loss"),
+        "{said}"
+    );
+    assert!(head() == before && !new.dir().join("data").exists(), "the refusal has changed nothing");
+    expect_records(&restore(&store, "--take-over --accept-data-loss"), "orders", 0, &records(0..10));
+}
+
+#[test]
+fn a_point_that_can_tear_transactions_is_restored_only_on_request() {
+    let store = Store::new();
+    let cluster = "[cluster]\nlisten = '127.0.0.1:<nodes>'\n";
+    let first = Node::with(&format!("node-id = 1\n{}{cluster}seeds = ['127.0.0.1:<nodes>']\n", store.file()));
+    until(|| status(&first), |it| it["state"] == "owner");
+    apply(&first, &[PLAIN]);
+    client(&first).must(json!({"op": "init", "producer": "p", "transactional": "orders"}));
+    let seeds = format!("seeds = ['{}']\nroles = ['broker']\n", first.address("nodes"));
+    let second = Node::with(&format!("node-id = 2\n{}{cluster}{seeds}", store.file()));
+    apply(&first, &["[topic]\nname = 'payments'\nreplica-assignment = [[2]]\n"]);
+    produce(&first, &records(0..10));
+    wait_for_point(&first);
+    drop(second);
+    until(|| status(&first), |status| status["stale_partitions"][0].is_object());
+    produce(&first, &records(10..20));
+    wait_for_point(&first);
+    drop(first);
+
+    let (succeeded, said) = offline(Node::new().dir(), &store.file(), "restore --copy");
+    assert!(!succeeded && said.contains("older state of payments-0"), "{said}");
+    let whole = said.split("--point ").nth(1).unwrap().split(' ').next().unwrap();
+    assert_eq!(partition(&restore(&store, &format!("--copy --point {whole}")))["end_offset"], 10);
+    expect_records(&restore(&store, "--copy --accept-data-loss"), "orders", 0, &records(0..20));
+}
+
+#[test]
 #[ignore = "a further case: .ci/campaign full"]
 fn a_restored_read_replica_is_not_served_as_empty_and_shows_its_age() {
     let store = Store::new();

@@ -4,6 +4,7 @@
 //! - Only directories that are empty, or that an unfinished restore has written, are used.
 //! - The file `restoring` is synced before anything else is written, and removed after everything is synced. No node starts on a
 //!   directory that has it.
+//! - A point that would lose plugins or rights, or tear transactions, is restored only if the operator accepts that.
 //! - A take-over changes the owner of the bucket before it reads a record, so the former owner cannot delete what it needs.
 
 use futures::future::BoxFuture;
@@ -15,14 +16,17 @@ use millrace_bucket::{Head, NoCounts, OpenError, PointRef, ProbeError, probe};
 use millrace_cluster::{ClusterError, Founder, found, new_cluster_id};
 use millrace_config::units::date_text;
 use millrace_files::NodeOptions;
-use millrace_metadata::{BrokerRegistration, BucketAccess, ClusterBucket, Image, RestoredCluster};
+use millrace_metadata::{
+    BrokerRegistration, BucketAccess, ClusterBucket, Command, FollowAction, Image, InternalTopic, QueryChange,
+    RestoredCluster,
+};
 use millrace_model::TopicId;
 use millrace_node_base::{CLUSTER_DIR, PLUGINS_DIR, RESTORE_MARKER, RESTORE_NOTE, Seams};
 use millrace_plugins::Components;
 use millrace_storage::StorageError;
 use millrace_storage::data_dir::{DataDir, DataDirs, Meta, encode_uuid};
 use millrace_storage::io::Disk;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -52,12 +56,20 @@ pub struct RestoreOptions {
     pub most_replicas: usize,
     /// The most bytes that are downloaded of partitions which could also be read from the bucket.
     pub download_bytes: u64,
+    /// Whether a point is restored that lacks its metadata, or that can tear transactions.
+    pub accepts_data_loss: bool,
 }
 
 impl RestoreOptions {
     /// Returns the default options, which choose the newest restore point.
     pub const fn new(mode: RestoreMode) -> Self {
-        Self { mode, point: PointChoice::Newest, most_replicas: usize::MAX, download_bytes: DOWNLOAD_BYTES }
+        Self {
+            mode,
+            point: PointChoice::Newest,
+            most_replicas: usize::MAX,
+            download_bytes: DOWNLOAD_BYTES,
+            accepts_data_loss: false,
+        }
     }
 }
 
@@ -76,8 +88,19 @@ pub struct Restored {
     pub faults: Vec<String>,
     /// What the cluster has kept of the retention in the old node files.
     pub retention_notes: Vec<String>,
+    /// The plugins and queries that a copy has paused.
+    pub paused_plugins: Vec<PausedPlugin>,
     /// What a take-over has seen of the former owner.
     pub former_owner: Option<OwnerActivity>,
+}
+
+/// A plugin or a query that a copy has paused, because it can reach other systems.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PausedPlugin {
+    /// The topic of the plugin, or the one that the query defines.
+    pub topic: String,
+    /// The name of the plugin, or `None` for a query.
+    pub plugin: Option<String>,
 }
 
 /// Why a node was not restored.
@@ -100,6 +123,31 @@ pub enum RestoreFailure {
     /// A data directory cannot be opened or written. The log has the reason.
     #[error("{} cannot be used; repair it, or remove it from the data directories", .0.display())]
     Offline(PathBuf),
+    /// Topics would lack their plugins, and revoked rights would be valid.
+    #[error(
+        "the metadata of restore point {point} is damaged, so the cluster could lack plugins that hide data, and ACLs. \
+         This is what the restore would do: {}",
+        detours.join("; ")
+    )]
+    LacksMetadata {
+        /// The number of the point.
+        point: u64,
+        /// The damaged objects, and what would replace them.
+        detours: Vec<String>,
+    },
+    /// Some partitions have an older state than the others.
+    #[error(
+        "restore point {point} has an older state of {first} than of other partitions, so it can tear transactions \
+         and make plugins repeat results"
+    )]
+    TearsTransactions {
+        /// The number of the point.
+        point: u64,
+        /// The name of one of these partitions.
+        first: String,
+        /// The last point in which they have all taken part.
+        whole_point: Option<u64>,
+    },
     /// The store cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
@@ -128,7 +176,7 @@ pub fn open_backup(options: &NodeOptions, seams: &Seams) -> Result<Option<Backup
 }
 
 /// Restores a cluster into the data directories of a node that does not run. After a failure it can be called again, also with
-/// other options. Damaged objects are no failure: the result names them, and the records that are lost.
+/// other options. Damaged records are no failure: the result names their objects, and the offsets that are lost.
 ///
 /// # Errors
 /// Fails if a directory is not empty, if no restore point can be read, or if the store or a disk fails. The bucket may
@@ -147,6 +195,7 @@ pub fn restore<'a>(
         // A mistake in the options must neither fence a running cluster nor leave a file.
         let FoundHead { head, fault, .. } = backup.find_head().await?;
         let loaded = backup.load_intact(&head, how.point).await?;
+        check_point(&loaded, how)?;
         let mut former_owner = None;
         if how.mode == RestoreMode::TakeOver {
             probe(backup.bucket(), &*seams.random).await?;
@@ -161,6 +210,8 @@ pub fn restore<'a>(
                 (BucketAccess::Owner, backup.take_over(how.point, &cluster_id, &*seams.random).await?)
             }
         };
+        // A take-over loads the point again, and the former owner may have made a newer one.
+        check_point(&loaded, how)?;
         tracing::info!(point = loaded.reference.number, partitions = loaded.image.partition_count(), "restoring");
         for stale in &loaded.point.stale {
             tracing::warn!(
@@ -192,7 +243,8 @@ pub fn restore<'a>(
             archives: logs.archives,
             most_replicas: how.most_replicas,
         });
-        let image = image.inheriting(&configs, offsets_minutes);
+        let mut image = image.inheriting(&configs, offsets_minutes);
+        let paused_plugins = if how.mode == RestoreMode::Copy { pause_outside_calls(&mut image) } else { Vec::new() };
         write_note(options, seams, backup.bucket().url(), &loaded.reference, how.mode)?;
         finish(options, seams, &dirs, directory, image.clone())?;
         faults.extend(logs.faults);
@@ -203,9 +255,58 @@ pub fn restore<'a>(
             lost: logs.lost,
             faults,
             retention_notes: notes,
+            paused_plugins,
             former_owner,
         })
     })
+}
+
+/// Refuses a point that would give a cluster which is wrong without showing it, unless the operator accepts that.
+fn check_point(loaded: &LoadedPoint, how: RestoreOptions) -> Result<(), RestoreFailure> {
+    if how.accepts_data_loss {
+        return Ok(());
+    }
+    let point = loaded.reference.number;
+    if loaded.lacks_metadata {
+        return Err(RestoreFailure::LacksMetadata { point, detours: loaded.detours.clone() });
+    }
+    let has_transactions =
+        loaded.image.topics().any(|topic| InternalTopic::of(&topic.name) == Some(InternalTopic::Transactions));
+    let stale = &loaded.point.stale;
+    match stale.first() {
+        Some(first) if has_transactions => Err(RestoreFailure::TearsTransactions {
+            point,
+            first: first.name.clone(),
+            whole_point: stale.iter().filter_map(|partition| partition.last_point).min(),
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// Pauses the plugins and queries that may use the network. In a copy, they would repeat the calls of the original.
+fn pause_outside_calls(image: &mut Image) -> Vec<PausedPlugin> {
+    let mut paused = BTreeSet::new();
+    for topic in image.topics() {
+        for (attachment, follow) in topic.followers() {
+            if attachment.grants.network.is_empty() || topic.control(&follow.name).paused {
+                continue;
+            }
+            paused.insert(match attachment.query_mark() {
+                Some(mark) => PausedPlugin { topic: mark.topic.clone(), plugin: None },
+                None => PausedPlugin { topic: topic.name.clone(), plugin: Some(follow.name.clone()) },
+            });
+        }
+    }
+    for PausedPlugin { topic, plugin } in &paused {
+        let Some(topic) = image.topic(topic).map(|topic| topic.id) else { continue };
+        let command = match plugin {
+            Some(name) => Command::ControlFollower { topic, name: name.clone(), action: FollowAction::Pause },
+            None => Command::Query { topic, change: QueryChange::Control(FollowAction::Pause) },
+        };
+        // Only a query that has stopped refuses this, and it calls nothing.
+        *image = image.apply(image.index(), &command).0;
+    }
+    paused.into_iter().collect()
 }
 
 fn paths(options: &NodeOptions) -> impl Iterator<Item = &PathBuf> {

@@ -148,6 +148,8 @@ pub struct LoadedPoint {
     pub image: Image,
     /// The damaged objects that [`Backup::load_intact`] has passed over, and what it has taken instead.
     pub detours: Vec<String>,
+    /// Whether its own metadata is damaged, so that `image` is an older one or has only the topics.
+    pub lacks_metadata: bool,
 }
 
 /// Returns a text about each partition of which a restore point has only an older state.
@@ -185,7 +187,7 @@ impl Backup {
             let reference = choice.select(&head.points, self.bucket.url())?;
             let point = self.point(&reference).await?;
             let image = self.image(&reference, &point).await?;
-            Ok(LoadedPoint { reference, point, image, detours: Vec::new() })
+            Ok(LoadedPoint { reference, point, image, detours: Vec::new(), lacks_metadata: false })
         })
     }
 
@@ -245,7 +247,7 @@ impl Backup {
                 errors.join("; "),
                 reference.number
             );
-            return Ok(Some(LoadedPoint { reference, point, image, detours: vec![detour] }));
+            return Ok(Some(LoadedPoint { reference, point, image, detours: vec![detour], lacks_metadata: true }));
         }
         Ok(None)
     }
@@ -253,7 +255,9 @@ impl Backup {
     async fn load_with_any_image(&self, head: &Head, reference: PointRef) -> Result<LoadedPoint, BucketError> {
         let point = self.point(&reference).await?;
         let error = match unless_outage(self.image(&reference, &point).await)? {
-            Ok(image) => return Ok(LoadedPoint { reference, point, image, detours: Vec::new() }),
+            Ok(image) => {
+                return Ok(LoadedPoint { reference, point, image, detours: Vec::new(), lacks_metadata: false });
+            }
             Err(error) => error,
         };
         let is_older = |it: &&PointRef| {
@@ -285,7 +289,7 @@ impl Backup {
             ));
         }
         let reference = PointRef { image: older.image.clone(), ..reference };
-        Ok(LoadedPoint { reference, point, image, detours })
+        Ok(LoadedPoint { reference, point, image, detours, lacks_metadata: true })
     }
 
     async fn point(&self, reference: &PointRef) -> Result<Point, BucketError> {
