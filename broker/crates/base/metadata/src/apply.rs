@@ -61,6 +61,7 @@ impl Image {
                 self.put_group_config(group, configs);
                 Ok(Response::Done)
             }
+            Command::SetFromFile { subject, digests } => Ok(self.set_from_file(subject, digests)),
             Command::Queue { group, change } => Ok(self.change_queue(group, change)),
             Command::RecordLosses { now, losses } => Ok(self.record_losses(*now, losses)),
             Command::Bucket(change) => self.change_bucket(change),

@@ -128,6 +128,13 @@ pub enum Command {
         #[serde(default)]
         replace: bool,
     },
+    /// Notes which values of a subject its file has set. Needs metadata version 14.
+    SetFromFile {
+        /// What the file describes.
+        subject: crate::FileSubject,
+        /// The digest of each value, by its key.
+        digests: BTreeMap<String, String>,
+    },
     /// Changes what the metadata has of a share group beside its configs. Needs metadata version 12.
     Queue {
         /// The group.

@@ -392,6 +392,7 @@ impl Image {
             (Some(connector), ConnectorChange::Delete) => {
                 self.keep_links(connector.links(), &BTreeSet::new());
                 self.connectors.remove(name);
+                self.forget_file(&crate::FileSubject::Connector(name.to_owned()));
                 return Ok(Response::Done);
             }
             (Some(connector), _) => Connector::clone(connector),

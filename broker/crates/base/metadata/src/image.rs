@@ -59,6 +59,7 @@ pub struct Image {
     pub(crate) config: Arc<BTreeMap<String, String>>,
     pub(crate) broker_configs: Arc<BTreeMap<NodeId, BTreeMap<String, String>>>,
     pub(crate) group_configs: GroupConfigs,
+    pub(crate) from_files: crate::from_files::FromFiles,
     pub(crate) queue_owners: Arc<BTreeMap<String, crate::security::Owner>>,
     /// The links that the topics, the connectors and the configs of groups do not show.
     pub(crate) lineage: Sorted<Arc<Link>, ByRelation>,
@@ -247,5 +248,6 @@ impl Image {
             deleted.pop_front();
         }
         self.forget_archives(topic);
+        self.forget_file(&crate::FileSubject::Topic(topic.name.clone()));
     }
 }

@@ -45,6 +45,9 @@ struct Stored<'a> {
     broker_configs: Arc<BTreeMap<NodeId, Configs>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     group_configs: BTreeMap<String, Cow<'a, Configs>>,
+    /// From version 14 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    from_files: BTreeMap<String, Cow<'a, Configs>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     queue_owners: Arc<BTreeMap<String, crate::security::Owner>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -96,6 +99,7 @@ impl Serialize for Image {
             broker_configs: Arc::clone(&self.broker_configs),
             group_configs: self.group_configs().map(|(group, it)| (group.clone(), Cow::Borrowed(it))).collect(),
             subscriptions: self.subscriptions().map(|(name, it)| (name.clone(), Cow::Borrowed(it))).collect(),
+            from_files: self.from_files.iter().map(|(name, digests)| (name.clone(), Cow::Borrowed(digests))).collect(),
             queue_owners: Arc::clone(&self.queue_owners),
             lineage: self.lineage.iter().cloned().collect(),
             losses: Arc::clone(&self.losses),
@@ -147,6 +151,7 @@ impl<'de> Deserialize<'de> for Image {
             .into_iter()
             .for_each(|(group, configs)| image.group_configs.set(group, configs.into_owned()));
         read.subscriptions.into_iter().for_each(|(name, configs)| image.subscriptions.set(name, configs.into_owned()));
+        read.from_files.into_iter().for_each(|(name, digests)| image.from_files.set(name, digests.into_owned()));
         read.connectors.into_iter().for_each(|it| drop(image.connectors.insert(it)));
         read.lineage.into_iter().for_each(|it| drop(image.lineage.insert(it)));
         for archive in read.archives {

@@ -126,6 +126,7 @@ impl Command {
             | Self::SetDrained { .. } => MetadataVersion::V2,
             Self::ReportLostRecords { .. } | Self::ReportLogEnds { .. } => MetadataVersion::V3,
             Self::SetReplicasOffline { .. } => MetadataVersion::V4,
+            Self::SetFromFile { .. } => MetadataVersion::V14,
             Self::RetireNode { .. } => MetadataVersion::V6,
             Self::YieldReplicas { .. } | Self::Expect(_) => MetadataVersion::V9,
             Self::Query { .. }

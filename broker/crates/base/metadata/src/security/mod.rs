@@ -175,7 +175,10 @@ impl Image {
                 set(Arc::make_mut(roles), principal, Some(own).filter(|own| !own.is_empty()));
             }
             SecurityChange::SetDescribed(subject, true) => drop(Arc::make_mut(described).insert(subject.clone())),
-            SecurityChange::SetDescribed(subject, false) => drop(Arc::make_mut(described).remove(subject)),
+            SecurityChange::SetDescribed(subject, false) => {
+                Arc::make_mut(described).remove(subject);
+                self.forget_file(&crate::FileSubject::Access(subject.clone()));
+            }
             SecurityChange::SetCopied(source, new) => set(Arc::make_mut(copied), source, Some(&Arc::new(new.clone()))),
             SecurityChange::ExpectRevision(seen) if seen == revision => {}
             SecurityChange::ExpectRevision(_) => {
