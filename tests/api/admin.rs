@@ -44,6 +44,11 @@ pub fn bundle(files: &[&str]) -> Value {
     json!({"files": Value::from_iter(files.iter().enumerate().map(|(at, text)| json!({"file": format!("{at}.toml"), "text": text})))})
 }
 
+/// Like [`bundle`], for files that may destroy or expose data by what they leave out.
+pub fn with_removals(files: &[&str]) -> Value {
+    json!({"files": bundle(files)["files"], "allow_removal": true})
+}
+
 /// Posts records to a partition.
 pub fn post(port: u16, topic: &str, partition: i32, records: usize) {
     let path = format!("/v1/topics/{topic}/records?partition={partition}");

@@ -5,7 +5,7 @@ use std::fs;
 use millrace_secrets::withheld::PLACEHOLDER;
 use serde_json::{Value, json};
 
-use crate::admin::{broker, bundle, done, get, ok, refused, run};
+use crate::admin::{broker, bundle, done, get, ok, refused, run, with_removals};
 
 const SECRET: &str = "0123456789abcdef-secret";
 
@@ -137,7 +137,7 @@ fn the_edited_file_of_a_topic_keeps_its_secret_only_for_the_same_component() {
     let export = get(port, "/v1/topics/orders/file");
     let text = export["bundle"]["files"][0]["text"].as_str().unwrap();
     assert!(text.contains(PLACEHOLDER) && !text.contains(SECRET), "{text}");
-    ok(port, "POST /v1/apply", &bundle(&[&text.replace("email", "card")]));
+    ok(port, "POST /v1/apply", &with_removals(&[&text.replace("email", "card")]));
     assert_eq!(ok(port, "POST /v1/plan", &bundle(&[&file("card")]))["differences"], json!([]));
     for (old, new) in [("mask-fields", "hash-fields"), ("\"orders\"", "\"other\""), ("hash =", "text =")] {
         refused(port, "POST /v1/apply", &bundle(&[&text.replace(old, new)]), 422, "stands for a secret");

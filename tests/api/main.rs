@@ -27,6 +27,7 @@ mod keys;
 mod losses;
 mod lost_offsets;
 mod oci;
+mod omissions;
 mod port;
 mod records;
 mod records_cost;

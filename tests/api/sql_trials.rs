@@ -95,8 +95,13 @@ fn an_attached_query_is_replayed_shadowed_tried_and_developed() {
     let tried = site.post("/v1/topics/counts/trial", &json!({"bundle": files(&[defined])}));
     assert!(tried["notes"].to_string().contains("millrace sql --file"), "{tried}");
 
+    // The topic has more than the file of the author knows.
+    let mask = "[[plugin]]\nuse = 'mask-fields'\nstage = 'produce'\nconfig.fields = ['email']\n";
+    site.apply(&[&format!("{}\n{mask}[topic.config]\n'segment.ms' = 70000", file(1001))]);
     let (_command, mut line) = shell.follow("plugin dev");
     while !line().starts_with("waiting for changes") {}
+    let exported = crate::admin::get(broker.http(), "/v1/topics/orders/file").to_string();
+    assert!(["n * 1002", "mask-fields", "70000"].iter().all(|text| exported.contains(text)), "{exported}");
     site.put("orders", r#"{"n":8}"#);
     assert!(line().starts_with("before") && line().contains("8016"));
 }

@@ -80,7 +80,14 @@ pub fn files(topics: &[(&str, &str)]) -> TempDir {
 
 /// Applies topic files.
 pub fn apply(broker: &Broker, topics: &[(&str, &str)]) {
-    done(broker, &["apply", files(topics).path().to_str().unwrap()], "");
+    let dir = files(topics);
+    let path = dir.path().to_str().unwrap();
+    // Many tests detach a plugin in this way, and so follow the advice of the refusal.
+    let (code, out, error) = run(broker, &["apply", path], "");
+    if code != 0 {
+        assert!(error.contains("--allow-removal"), "{out}{error}");
+        done(broker, &["apply", "--allow-removal", path], "");
+    }
 }
 
 const FLIGHTS: &str = r#"partitions = 3
@@ -156,7 +163,7 @@ fn operate(http: u16, turn: i64) {
         tools::stdout(Command::new(millrace()).args(line.split(' ')).arg(format!("--broker=127.0.0.1:{http}")));
     };
     if turn % 2 == 0 {
-        return millrace(format!("apply {}", dir.path().display()));
+        return millrace(format!("apply --allow-removal {}", dir.path().display()));
     }
     for action in ["pause", "resume"] {
         let plugins =
@@ -434,7 +441,8 @@ fn a_new_key_is_repartitioned_and_a_large_state_is_in_a_file() {
         let (_, _, error) = run(&broker, &["plan", files(&[("clicks", text)]).path().to_str().unwrap()], "");
         assert!(error.contains(reason), "{error}");
     }
-    let (_, _, notes) = run(&broker, &["apply", files(&[("clicks", "")]).path().to_str().unwrap()], "");
+    let (_, _, notes) =
+        run(&broker, &["apply", "--allow-removal", files(&[("clicks", "")]).path().to_str().unwrap()], "");
     assert!(notes.contains(&format!("millrace topic delete {internal}")), "{notes}");
     let again = files(&[("clicks", &file)]);
     for command in [&["apply", again.path().to_str().unwrap()][..], &["plugin", "rollback", "clicks"]] {

@@ -35,7 +35,7 @@ fn to(output: &str) -> String {
 fn apply(broker: &Broker, topics: &[(&str, &str)]) -> String {
     let texts = Vec::from_iter(topics.iter().map(|(_, text)| format!("config = {{ 'retention.ms' = -1 }}\n{text}")));
     let dir = files(&Vec::from_iter(topics.iter().zip(&texts).map(|((name, _), text)| (*name, text.as_str()))));
-    let (code, out, err) = run(broker, &["apply", dir.path().to_str().unwrap()], "");
+    let (code, out, err) = run(broker, &["apply", "--allow-removal", dir.path().to_str().unwrap()], "");
     assert_eq!(code, 0, "{out}{err}");
     err
 }

@@ -340,7 +340,7 @@ fn an_apply_that_detaches_a_looping_plugin_does_not_wait_for_it_and_the_waiting_
     let patient = attached("reject").replace("\"4MiB\"", "\"4MiB\", time = \"60s\"");
     topic_file(topics.path(), "patient", &patient);
     let file = topics.path().join("patient.toml");
-    let apply = ["apply", file.to_str().expect("UTF-8")];
+    let apply = ["apply", "--allow-removal", file.to_str().expect("UTF-8")];
     done(&broker, &apply, "");
     let before = Usage::of(pid).cpu;
     std::thread::scope(|scope| {
@@ -420,7 +420,11 @@ fn plugins_in_endless_loops_do_not_block_other_topics() {
     let apply = |plugin: &str| {
         for topic in ["one", "two"] {
             topic_file(topics.path(), topic, plugin);
-            done(&broker, &["apply", topics.path().join(format!("{topic}.toml")).to_str().expect("UTF-8")], "");
+            done(
+                &broker,
+                &["apply", "--allow-removal", topics.path().join(format!("{topic}.toml")).to_str().expect("UTF-8")],
+                "",
+            );
         }
     };
     apply(&patient);

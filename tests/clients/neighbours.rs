@@ -159,7 +159,12 @@ fn apply(broker: &Broker, dir: &Path, topic: &str, plugins: &str) {
     let file = dir.join("topic.toml");
     std::fs::write(&file, format!("[topic]\nname = \"{topic}\"\n{plugins}")).unwrap();
     let address = format!("127.0.0.1:{}", broker.http());
-    let output = Command::new(millrace()).arg("apply").arg(file).args(["--broker", &address]).output().unwrap();
+    let output = Command::new(millrace())
+        .args(["apply", "--allow-removal"])
+        .arg(file)
+        .args(["--broker", &address])
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 

@@ -335,7 +335,12 @@ fn commands_say_how_many_records_they_repeat_or_skip_and_a_dry_run_changes_nothi
     assert_eq!(metadata(), before);
 
     let removed = files(&[("in", "")]);
-    says(&broker, &format!("apply {}", removed.path().display()), 0, &["warning: the plugin tally of in repeats 0"]);
+    says(
+        &broker,
+        &format!("apply --allow-removal {}", removed.path().display()),
+        0,
+        &["warning: the plugin tally of in repeats 0"],
+    );
     let again = files(&[("in", TALLY)]);
     says(
         &broker,

@@ -178,7 +178,7 @@ fn each_record_has_passed_the_recorded_plugin_through_swaps_rollbacks_and_failov
     let (mut cluster, versions, acks) = (Cluster::start(), [0, 1].map(version), tempfile::tempdir().unwrap());
     let [first, second] = versions.each_ref().map(|dir| dir.path().to_str().unwrap());
     let follow_hashes = [second, first].map(|dir| {
-        run(&cluster, 3, &["apply", dir]);
+        run(&cluster, 3, &["apply", "--allow-removal", dir]);
         topic(&cluster)["plugins"][1]["hash"].as_str().unwrap().to_owned()
     });
     let (began, mut producers) = (Instant::now(), start_producers(&cluster.bootstrap(), rate, acks.path()));
@@ -190,12 +190,12 @@ fn each_record_has_passed_the_recorded_plugin_through_swaps_rollbacks_and_failov
         // The leader dies during a shadow and a swap. If it was the controller, the outcome of `apply` may be unknown, and it is repeated.
         let shadow = start_shadow(&cluster, &versions[1], "1500ms");
         delay::before_fault(Duration::from_millis(500));
-        let swap = spawn(&cluster, &["apply", second]);
+        let swap = spawn(&cluster, &["apply", "--allow-removal", second]);
         delay::before_fault(Duration::from_millis(seed.between(0, 60)));
         cluster.kill(leader);
         if !swap.wait_with_output().unwrap().status.success() {
             repeated += 1;
-            run(&cluster, 3, &["apply", second]);
+            run(&cluster, 3, &["apply", "--allow-removal", second]);
         }
         shadows.push(end_shadow(shadow));
         records_flow();
@@ -207,14 +207,14 @@ fn each_record_has_passed_the_recorded_plugin_through_swaps_rollbacks_and_failov
         shadows.push(shadow);
         cluster.wait_until_in_sync();
         // A rollback does not remove a built-in plugin from a view.
-        run(&cluster, 3, &["apply", &format!("{first}/view.toml")]);
+        run(&cluster, 3, &["apply", "--allow-removal", &format!("{first}/view.toml")]);
         // The other one dies during a rollback. That must not be repeated, so the files are applied if its outcome is unknown.
         let rollback = spawn(&cluster, &["plugin", "rollback", "in"]);
         delay::before_fault(Duration::from_millis(seed.between(0, 60)));
         cluster.kill(3 - leader);
         if !rollback.wait_with_output().unwrap().status.success() {
             repeated += 1;
-            run(&cluster, 3, &["apply", first]);
+            run(&cluster, 3, &["apply", "--allow-removal", first]);
         }
         cluster.spawn(3 - leader);
         cluster.wait_until_in_sync();

@@ -18,7 +18,7 @@ fn a_plugin_at_the_stage_follow_reaches_what_its_topic_file_grants_and_nothing_e
     });
     let apply = |plugin: &str| {
         fs::write(files.path().join("in.toml"), format!("[topic]\nname = 'in'\npartitions = 4\n{plugin}")).unwrap();
-        command(http, &["apply", files.path().to_str().unwrap()])
+        command(http, &["apply", "--allow-removal", files.path().to_str().unwrap()])
     };
     let plugin = "[[plugin]]\npath = 'granted.wasm'\nstage = 'follow'\noutputs = ['out']\non-fault = 'dead-letter'\ndead-letter-topic = 'dead'\nlimits = { time = '200ms' }\n";
     let (is_applied, printed) = apply(&format!("{plugin}dirs = [{:?}]", broker.data_dir()));

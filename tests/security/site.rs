@@ -61,6 +61,11 @@ pub fn files(texts: &[&str]) -> Value {
     json!({"files": texts.iter().enumerate().map(file).collect::<Vec<_>>()})
 }
 
+/// Like [`files`], for files that may destroy or expose data by what they leave out.
+pub fn with_removals(texts: &[&str]) -> Value {
+    json!({"files": files(texts)["files"], "allow_removal": true})
+}
+
 /// Returns an `[[allow]]` table for each right that is written as in `read topic orders`, and a `[[deny]]` table if `no` comes first.
 fn allowed(rights: &[&str]) -> String {
     let table = |right: &&str| {
@@ -109,7 +114,13 @@ impl Site {
 
     #[track_caller]
     pub fn apply(&self, user: &str, texts: &[&str]) -> Value {
-        self.ok(user, "POST /v1/apply", &files(texts))
+        // Many tests take away a plugin or a denial in this way, and so follow the advice of the refusal.
+        let (status, answer) = self.ask(user, "POST /v1/apply", &files(texts));
+        if status == 200 {
+            return answer;
+        }
+        assert!(answer.to_string().contains("--allow-removal"), "{status} {answer}");
+        self.ok(user, "POST /v1/apply", &with_removals(texts))
     }
 
     #[track_caller]

@@ -88,7 +88,7 @@ pub fn acl(principal: &'static str, [resource, operation, permission]: [i8; 3], 
 }
 
 #[test]
-fn a_file_describes_its_user_completely() {
+fn a_file_removes_what_it_has_given_its_user() {
     let node = with_anonymous("admin = true");
     let secret = node.dir().join("secret");
     write(&node, "secret", "\u{feff}first-password\r\n");
@@ -120,9 +120,9 @@ fn a_file_describes_its_user_completely() {
     write(&node, "secret", "second-password");
     write(&node, "files/shop.toml", &format!("{head}produce = 'orders'\n"));
     let revoked = "user shop\n~ password SCRAM-SHA-256 (hidden) → (hidden, changed)\n\
-        ~ password SCRAM-SHA-512 (hidden) → (hidden, changed)\n- roles readers\n- allow group extra read\n\
-        - allow topic logs-* write, create, describe\n- produce-rate 1MiB\n\ndone: 6 values changed";
-    has(&millrace(&node, "apply files"), &[revoked]);
+        ~ password SCRAM-SHA-512 (hidden) → (hidden, changed)\n- roles readers\n\
+        - allow topic logs-* write, create, describe\n- produce-rate 1MiB\n\ndone: 5 values changed";
+    has(&millrace(&node, "apply files"), &[revoked, "user shop keeps allow group extra = read"]);
 
     let (_, hashed) = millrace_with(&node, "user hash", "second-password\n");
     write(&node, "files/shop.toml", &format!("[user]\nname = 'shop'\n{hashed}produce = 'orders'\n"));

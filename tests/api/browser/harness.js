@@ -47,9 +47,9 @@ export async function api(method, path, body, node = nodes[0]) {
 	return text && response.headers.get("Content-Type")?.includes("json") ? JSON.parse(text) : text;
 }
 
-/** Applies topic files, connector files and access files. */
+/** Applies topic files, connector files and access files, also if they take away a plugin. */
 export const apply = (...texts) =>
-	api("POST", "/v1/apply", { files: texts.map((text, at) => ({ file: `${at}.toml`, text })) });
+	api("POST", "/v1/apply", { files: texts.map((text, at) => ({ file: `${at}.toml`, text })), allow_removal: true });
 
 /** Waits until a function returns something true, and returns that. For a page, wait for a locator instead. */
 export async function until(what, look) {

@@ -29,7 +29,8 @@ fn start() -> Option<Broker> {
 /// Runs `plan` or `apply`, and returns all that it prints, without the name of the directory.
 #[track_caller]
 fn run_on(broker: &Broker, command: &str, dir: &Path, expected_code: i32) -> String {
-    let (code, out, err) = run(broker, &[command, dir.to_str().unwrap()], "");
+    let arguments = Vec::from_iter(command.split(' ').chain(dir.to_str()));
+    let (code, out, err) = run(broker, &arguments, "");
     assert_eq!(code, expected_code, "{out}{err}");
     (out + &err).replace(&format!("{}/", dir.display()), "")
 }
@@ -38,7 +39,7 @@ fn run_on(broker: &Broker, command: &str, dir: &Path, expected_code: i32) -> Str
 #[track_caller]
 fn apply(broker: &Broker, topics: &[(&str, &str)]) -> String {
     let dir = crate::aggregates::files(topics);
-    let said = run_on(broker, "apply", dir.path(), 0);
+    let said = run_on(broker, "apply --allow-removal", dir.path(), 0);
     has(&run_on(broker, "plan", dir.path(), 0), &["no differences"]);
     said
 }

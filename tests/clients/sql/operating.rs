@@ -56,7 +56,7 @@ impl Operator {
     #[track_caller]
     fn apply(&self, topics: &[(&str, &str)]) -> String {
         let dir = files(topics);
-        self.run(&format!("apply {}", dir.path().display()), true)
+        self.run(&format!("apply --allow-removal {}", dir.path().display()), true)
     }
 
     fn get(&self, path: &str) -> Value {

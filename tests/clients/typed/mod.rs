@@ -66,7 +66,7 @@ fn plugin(name: &str, stage: &str, keys: &str) -> String {
 
 #[track_caller]
 fn apply(broker: &Broker, topics: &[(&str, &str)]) -> String {
-    let (code, out, err) = run(broker, &["apply", files(topics).path().to_str().unwrap()], "");
+    let (code, out, err) = run(broker, &["apply", "--allow-removal", files(topics).path().to_str().unwrap()], "");
     assert_eq!(code, 0, "{out}{err}");
     out + &err
 }

@@ -24,7 +24,7 @@ fn start() -> Lake {
 fn apply(lake: &Lake, name: &str, lines: &str) -> String {
     let file = lake.dir.path().join("topic.toml");
     fs::write(&file, format!("[topic]\nname = '{name}'\n{lines}")).unwrap();
-    lake.run(&format!("apply {}", file.display()))
+    lake.run(&format!("apply --allow-removal {}", file.display()))
 }
 
 /// Lets retention delete all records of a topic.

@@ -96,7 +96,7 @@ impl World<'_> {
     pub fn apply_file(&mut self, user: &'static str, topic: &str) {
         let mut file = self.files.get(topic).cloned().unwrap_or_default();
         self.change(user, &mut file);
-        if self.ask(user, "POST /v1/apply", &files(&[&file.text(topic)])) {
+        if self.ask(user, "POST /v1/apply", &crate::site::with_removals(&[&file.text(topic)])) {
             let [produce, follow] = file.releases(topic);
             self.accept(user, &format!("{topic} produce"), produce);
             self.accept(user, &format!("{topic} follow"), follow);
@@ -153,7 +153,7 @@ impl World<'_> {
         if *text == plain {
             self.ask(user, &format!("DELETE /v1/topics/{view}"), &Value::Null);
         }
-        if self.ask(user, "POST /v1/apply", &files(&[text])) && *text == open {
+        if self.ask(user, "POST /v1/apply", &crate::site::with_removals(&[text])) && *text == open {
             self.oracle
                 .show(user, Release { reads: [source].into(), targets: [view.clone()].into(), ..<_>::default() });
         }

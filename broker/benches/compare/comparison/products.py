@@ -111,7 +111,8 @@ class Millrace(Broker):
 
     def submit(self, topic_file: str) -> None:
         """Applies a topic file."""
-        command = [str(self.binary), "apply", str(self.write_topic_file(topic_file)), "--broker", self.address(1000)]
+        file = str(self.write_topic_file(topic_file))
+        command = [str(self.binary), "apply", "--allow-removal", file, "--broker", self.address(1000)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
         if done.returncode != 0:
             raise Failure(f"millrace apply: {done.stderr.strip()[-300:]}")

@@ -160,8 +160,8 @@ class Cluster:
         return self.running()[0].request(method, path, body, **options)
 
     def apply(self, files: dict[str, str], **options: Any) -> None:
-        """Applies the texts of topic files, which are given by their names."""
-        body = {"files": [{"file": name, "text": text} for name, text in files.items()]}
+        """Applies the texts of topic files, which are given by their names. They may take away plugins."""
+        body = {"files": [{"file": name, "text": text} for name, text in files.items()], "allow_removal": True}
         self.request("POST", "/v1/apply", body, **options)
 
     def problems(self) -> list[dict[str, Any]]:

@@ -182,7 +182,12 @@ impl Session<'_> {
         let mut paths = vec![path];
         near_misses(&[&outputs]).iter().for_each(|warning| output.note(format!("warning: {warning}")));
         paths.extend(sources(&outputs).into_keys().filter(|file| is_toml(file)));
-        apply(&ApplyOptions { paths, dry_run: false, cascade: false, connection: http.clone() }, output)?;
+        if self.live.is_none() {
+            output.note(
+                "note: a topic that exists gets only this plugin; `millrace apply` applies the rest of the files",
+            );
+        }
+        apply(&ApplyOptions { attach_only: Some(topic.clone()), ..ApplyOptions::new(paths, http.clone()) }, output)?;
 
         self.delete_old_builds(&topic)?;
         let live = match options.input.clone().or(input) {
@@ -197,7 +202,7 @@ impl Session<'_> {
     fn deploy_connector(&mut self, project: &ConnectorProject, output: &mut Output) -> Result<(), CliError> {
         build(&self.options.project, output)?;
         let connection = self.options.connection.http.clone();
-        apply(&ApplyOptions { paths: vec![project.path.clone()], dry_run: false, cascade: false, connection }, output)?;
+        apply(&ApplyOptions::new(vec![project.path.clone()], connection), output)?;
         output.line(format!("its log: millrace connector logs {} -f", project.file.name.value));
 
         // The broker refuses to delete the build that the connector runs.

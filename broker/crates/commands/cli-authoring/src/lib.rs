@@ -94,7 +94,7 @@ Examples:
     Test(TestPluginOptions),
     /// Build a plugin and apply its topic file after each change, and show records before and after the plugin.
     #[command(after_help = "\
-The command applies topic.toml and outputs/*.toml, or connector.toml. If a build fails, the previous one stays attached.
+The command creates the topics of topic.toml and outputs/*.toml, or applies connector.toml. A topic that exists gets only this plugin. If a build fails, the previous one stays attached.
 It shows the first records of test/input.jsonl after each build, and then the new records that the plugin reads. At the produce stage, the
 broker has only the results, so these are shown. The topic of --input is only read: the plugin processes its records in this command.
 

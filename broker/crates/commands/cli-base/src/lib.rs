@@ -6,6 +6,7 @@
 //! Several crates call these functions. So a generic one is a thin layer over a plain one, and futures are boxed.
 
 pub mod client;
+pub mod confirm;
 pub mod dial;
 pub mod error;
 pub mod escape;

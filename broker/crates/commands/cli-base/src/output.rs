@@ -24,6 +24,8 @@ pub struct Output {
     colour_out: bool,
     colour_err: bool,
     is_terminal: bool,
+    /// True if stdin and stderr are a terminal.
+    is_interactive: bool,
     /// True if the command has `--json`.
     is_json: bool,
     /// True if lines for people go to stderr, because stdout is for JSON.
@@ -60,6 +62,7 @@ impl Output {
             colour_out: !plain && std::io::stdout().is_terminal(),
             colour_err: !plain && std::io::stderr().is_terminal(),
             is_terminal: std::io::stdout().is_terminal(),
+            is_interactive: std::io::stdin().is_terminal() && std::io::stderr().is_terminal(),
             is_json: false,
             is_diverted: false,
             width: terminal_size_of(std::io::stdout()).map(|(width, _)| width.0),
@@ -70,7 +73,16 @@ impl Output {
     /// Writes to `out` and `err` without colours.
     pub fn plain(out: Box<dyn Write>, err: Box<dyn Write>) -> Self {
         let plain = Self::of_the_process();
-        Self { out, err, colour_out: false, colour_err: false, is_terminal: false, width: None, ..plain }
+        Self {
+            out,
+            err,
+            colour_out: false,
+            colour_err: false,
+            is_terminal: false,
+            is_interactive: false,
+            width: None,
+            ..plain
+        }
     }
 
     /// Says whether the command has `--json`.
@@ -86,6 +98,11 @@ impl Output {
     /// Returns true if stdout is a terminal.
     pub const fn is_terminal(&self) -> bool {
         self.is_terminal
+    }
+
+    /// Returns true if a person can answer a question.
+    pub const fn is_interactive(&self) -> bool {
+        self.is_interactive
     }
 
     /// With `--json`, sends further lines and tables to stderr. Each value of JSON then has one line. It is for commands

@@ -1,6 +1,7 @@
 //! Says how many records a command repeats or skips. They are counted before it acts.
 
 use crate::client::{Client, Connection};
+use crate::confirm::{self, Confirmation};
 use crate::error::CliError;
 use crate::output::{Output, counted, printable};
 use clap::Args;
@@ -12,6 +13,9 @@ pub struct DryRun {
     /// Only say how many records would be repeated or skipped
     #[arg(long)]
     pub dry_run: bool,
+    /// Whether a terminal asks first.
+    #[command(flatten)]
+    pub confirmation: Confirmation,
 }
 
 impl DryRun {
@@ -19,7 +23,7 @@ impl DryRun {
     /// if the records cannot be counted, and prints the returned impacts with [`warn_if_changed`].
     ///
     /// # Errors
-    /// Only a dry run fails, with the error that the command would have.
+    /// A dry run fails with the error that the command would have. Otherwise it fails only if a person does not confirm the hazards.
     pub fn count(
         self,
         request: &PreviewRequest,
@@ -29,7 +33,10 @@ impl DryRun {
         let answer = Client::new(connection).and_then(|client| client.change("/v1/preview", request));
         if !self.dry_run {
             match answer {
-                Ok(answer) => return Ok(Some(answer.impacts)),
+                Ok(answer) => {
+                    self.confirmation.confirm(&answer.hazards, output)?;
+                    return Ok(Some(answer.impacts));
+                }
                 // The command itself reports all other errors.
                 Err(error) if error.kind == Some(ErrorKind::NotFound) && error.error.contains("path") => {
                     output.note(
@@ -46,6 +53,7 @@ impl DryRun {
         }
         output.differences(&answer.differences);
         answer.impacts.iter().for_each(|impact| output.line(describe(impact)));
+        confirm::show(&answer.hazards, output);
         answer.warnings.iter().for_each(|warning| output.note(format!("warning: {warning}")));
         let none = if answer.impacts.is_empty() { "no reader would repeat or skip a record; " } else { "" };
         output.line(format!("{none}this was a dry run, and nothing has changed"));

@@ -5,10 +5,11 @@ use crate::rebuilt;
 use clap::Args;
 use indicatif::ProgressBar;
 use millrace_api::bundle::Bundle;
-use millrace_api::{ApplyRequest, PlanAnswer};
+use millrace_api::{ApplyRequest, KeptValue, PlanAnswer};
 use millrace_cli_base::client::{Client, Connection};
+use millrace_cli_base::confirm::{self, Confirmation};
 use millrace_cli_base::error::{CliError, DIFFERS};
-use millrace_cli_base::output::{Output, Paint, counted, joined};
+use millrace_cli_base::output::{Output, Paint, counted, joined, printable};
 use millrace_cli_base::preview;
 use millrace_cli_base::progress::{compiling, progress};
 use millrace_config::Problems;
@@ -64,11 +65,19 @@ pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliE
         answer.impacts.iter().for_each(|impact| output.line(preview::describe(impact)));
         let differences = counted(answer.differences.len(), "difference");
         let paths = joined(options.paths.iter().map(|path| path.display()), " ");
-        let option = if options.cascade { "--cascade " } else { "" };
-        output.line(format!("\n{differences}; apply them with: millrace apply {option}{paths}"));
+        let cascade = if options.cascade { "--cascade " } else { "" };
+        if answer.hazards.iter().any(|hazard| hazard.omitted) {
+            output.line(format!(
+                "\n{differences}; what the files leave out would destroy or expose data. If that is intended, apply them \
+                 with: millrace apply --allow-removal {cascade}{paths}"
+            ));
+        } else {
+            output.line(format!("\n{differences}; apply them with: millrace apply {cascade}{paths}"));
+        }
     } else {
         output.line("no differences");
     }
+    confirm::show(&answer.hazards, output);
     notes(&answer, &options.paths, output);
     Ok(if differs && options.exit_code { ExitCode::from(DIFFERS) } else { ExitCode::SUCCESS })
 }
@@ -85,23 +94,62 @@ pub struct ApplyOptions {
     /// Stop the queries and plugins of other topics that this breaks, instead of being refused
     #[arg(long)]
     pub cascade: bool,
+    /// Remove what the files leave out even if that destroys or exposes data, instead of being refused
+    #[arg(long)]
+    pub allow_removal: bool,
+    /// Whether a terminal asks first.
+    #[command(flatten)]
+    pub confirmation: Confirmation,
+    /// If this topic exists, it gets only the plugin of its file, and no other existing topic changes.
+    #[arg(skip)]
+    pub attach_only: Option<String>,
     /// How to reach the broker.
     #[command(flatten)]
     pub connection: Connection,
 }
 
+impl ApplyOptions {
+    /// Returns the options of an apply without flags.
+    pub fn new(paths: Vec<PathBuf>, connection: Connection) -> Self {
+        let confirmation = Confirmation::default();
+        Self {
+            paths,
+            dry_run: false,
+            cascade: false,
+            allow_removal: false,
+            confirmation,
+            attach_only: None,
+            connection,
+        }
+    }
+}
+
 /// `millrace apply PATH`
 pub fn apply(options: &ApplyOptions, output: &mut Output) -> Result<(), CliError> {
-    let ApplyOptions { paths, dry_run, cascade, connection } = options.clone();
+    let ApplyOptions { paths, dry_run, cascade, allow_removal, confirmation, attach_only, connection } =
+        options.clone();
     if dry_run {
         return plan(&PlanOptions { paths, exit_code: false, cascade, connection }, output).map(drop);
     }
     let (answer, pulled) = ask(&paths, cascade, &connection, output, |client, request, working, output| {
-        // The apply reports the errors of the files.
-        let impacts = client.change("/v1/plan", request).map(|plan| plan.impacts).unwrap_or_default();
-        let outcome = client.change("/v1/apply", request);
-        working.suspend(|| preview::warn_if_changed(&impacts, &outcome, output));
-        Ok(PlanAnswer { impacts, ..outcome? })
+        let mut request = ApplyRequest { allow_removal, attach_only, ..request.clone() };
+        let asks = confirmation.asks(output);
+        let plan = match client.change("/v1/plan", &request) {
+            Err(error) if asks => return Err(error),
+            // The apply reports the errors of the files.
+            plan => plan.unwrap_or_default(),
+        };
+        // The refusal of the broker names the hazards.
+        let is_refused = !allow_removal && plan.hazards.iter().any(|hazard| hazard.omitted);
+        if !is_refused {
+            working.suspend(|| confirmation.confirm(&plan.hazards, output))?;
+        }
+        if asks && !plan.hazards.is_empty() {
+            request.expect = plan.version;
+        }
+        let outcome = client.change("/v1/apply", &request);
+        working.suspend(|| preview::warn_if_changed(&plan.impacts, &outcome, output));
+        Ok(PlanAnswer { impacts: plan.impacts, ..outcome? })
     })?;
     if options.connection.json {
         return output.json(&WithPulled { answer: &answer, pulled });
@@ -118,16 +166,19 @@ pub fn apply(options: &ApplyOptions, output: &mut Output) -> Result<(), CliError
     Ok(())
 }
 
-/// Prints the warnings, and the topics that have plugins but no topic file.
+/// Prints the warnings, the values that stay, and the topics that have plugins but no topic file.
 fn notes(answer: &PlanAnswer, from: &[PathBuf], output: &mut Output) {
     answer.warnings.iter().for_each(|warning| output.note(format!("warning: {warning}")));
+    for KeptValue { topic, what, value } in &answer.kept {
+        output.note(printable(&format!("note: {topic} keeps {what} = {value}, which no file is known to have set")));
+    }
     // Single files are not expected to describe all topics.
     if !from.iter().any(|path| path.is_dir()) {
         return;
     }
     if !answer.unnamed.is_empty() {
         output.note(format!(
-            "note: these topics have no file and keep their plugins: {}. To remove the plugins, apply a file without [[plugin]] and query",
+            "note: these topics have no file and keep their plugins: {}. To remove the plugins, apply a file without [[plugin]] and query, with --allow-removal",
             answer.unnamed.join(", ")
         ));
     }

@@ -116,4 +116,5 @@ pub use needed_grants::{MissingGrant, iceberg_grants};
 pub use owner::only_waits_for_right;
 pub use redrive::{SinkProgress, is_sink_of, is_source_of, routed_topic};
 pub use run_starts::run_of_dead_letter;
+pub use transforms::attachment as transform_attachment;
 pub use typed::SchemaAccess;

@@ -25,7 +25,7 @@ use std::sync::Arc;
 const LIMITS: Limits = Limits { memory_bytes: 64 << 20, time_ms: 1000, failures: None };
 
 /// Returns the attachment that runs a transform or a predicate.
-pub(crate) fn attachment(plugin: &PluginReference, step: &Step) -> Attachment {
+pub fn attachment(plugin: &PluginReference, step: &Step) -> Attachment {
     Attachment::new(plugin.clone(), Stage::Follow, step.config.clone(), LIMITS, FaultPolicy::DeadLetter)
 }
 

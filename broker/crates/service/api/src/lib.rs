@@ -73,8 +73,8 @@ pub use overview::{
 };
 pub use page::{Page, PageQuery};
 pub use plan::{
-    Action, ApplyRequest, Difference, Impact, PlanAnswer, PlannedQuery, PreviewRequest, QueryStep, ShadowRequest,
-    StartInfo, Upload,
+    Action, ApplyRequest, Difference, Hazard, HazardKind, Impact, KeptValue, PlanAnswer, PlannedQuery, PreviewRequest,
+    QueryStep, ShadowRequest, StartInfo, Upload,
 };
 pub use plugins::{LogsAnswer, LogsQuery, PluginHelp, PluginInfo, PluginLog, RefusalsAnswer, UsageAnswer};
 pub use readers::{Backlog, Hold, ReaderKind, TopicReader};

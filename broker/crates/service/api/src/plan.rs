@@ -26,6 +26,22 @@ pub struct ApplyRequest {
     /// Whether the change stops the views, queries and plugins of other topics that it breaks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cascade: bool,
+    /// Whether the files may destroy or expose data by what they leave out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_removal: bool,
+    /// The `version` of a plan. The apply is refused if it would make another change than that plan has shown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expect: Option<String>,
+    /// Topics whose files are ignored if the topics exist.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub create_only: Vec<String>,
+    /// The request is refused if it has no file of this topic, or any other file than those of `create_only`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub only_topic: Option<String>,
+    /// If this topic exists, it gets only the plugin that its file names by a path, or else the queries of that file. No other
+    /// existing topic changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attach_only: Option<String>,
 }
 
 /// A component that a topic file names by path. The broker already has its bytes.
@@ -104,6 +120,55 @@ pub struct PlanAnswer {
     /// The queries that are new or changed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub queries: Vec<PlannedQuery>,
+    /// What the change destroys or exposes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hazards: Vec<Hazard>,
+    /// The values that the files lack and that stay, because no file has set them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<KeptValue>,
+    /// Identifies the change that a plan or a dry run shows, for `expect` in the request that makes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+}
+
+/// Something that a change destroys or exposes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Hazard {
+    /// The topic, or another subject as in a difference.
+    pub topic: String,
+    /// What is at stake.
+    pub kind: HazardKind,
+    /// True if it follows from something that a file leaves out. An apply then needs `allow_removal`.
+    pub omitted: bool,
+    /// The most records that it affects at once, if they can be counted.
+    pub count: Option<u64>,
+    /// What happens, as a sentence that has the count.
+    pub text: String,
+}
+
+/// What a [`Hazard`] puts at stake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum HazardKind {
+    /// Stored records are deleted.
+    Records,
+    /// An aggregate or a query loses its state.
+    State,
+    /// The jobs of a key can overtake each other.
+    Order,
+    /// Data that a plugin or an ACL has hidden can be read.
+    Exposure,
+}
+
+/// A value that a file lacks and that stays.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct KeptValue {
+    /// The topic, or another subject as in a difference.
+    pub topic: String,
+    /// The name of the value, as in a difference.
+    pub what: String,
+    /// The value, without secrets.
+    pub value: String,
 }
 
 /// How a query of a topic file would run.

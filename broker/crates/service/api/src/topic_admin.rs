@@ -215,6 +215,9 @@ pub struct AlterConfigsRequest {
     /// Whether the change stops the views, queries and plugins of other topics that it breaks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cascade: bool,
+    /// The `version` of a dry run. The change is refused if it would be another one than that has shown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expect: Option<String>,
 }
 
 /// The parameters of `DELETE /v1/topics/NAME`.
@@ -226,7 +229,7 @@ pub struct DeleteTopicQuery {
 }
 
 /// The body of `POST /v1/topics/NAME/partitions`.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddPartitionsRequest {
     /// The number of partitions afterwards.
@@ -237,6 +240,9 @@ pub struct AddPartitionsRequest {
     /// Whether the change stops the views, queries and plugins of other topics that it breaks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cascade: bool,
+    /// The `version` of a dry run. The change is refused if it would be another one than that has shown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expect: Option<String>,
 }
 
 /// The point before which a trim deletes all records.

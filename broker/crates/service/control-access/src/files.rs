@@ -1,18 +1,21 @@
-//! Plans access files. A file describes its user, role or entity completely, whatever has made the present ACLs and quotas. Only a password
-//! that it does not name stays. Nothing changes for a subject without a file.
+//! Plans access files. An apply removes the ACLs, roles and quotas that an earlier file of the subject has set and this one lacks.
+//! All others stay, and so does a password. Nothing changes for a subject without a file.
 
+use super::differences::bare;
 use super::{AccessService, check_version, needed_right};
 use futures::future::BoxFuture;
 use millrace_access::{Caller, Operation, Resource, rights, scram};
+use millrace_api::KeptValue;
 use millrace_config::credential::Credentials;
-use millrace_config::{Problem, Problems};
+use millrace_config::{Problem, Problems, quota};
 use millrace_control::ControlError;
 use millrace_control_plan::Plan;
 use millrace_files::Located;
+use millrace_files::access::rights::{operation_name, show_rule};
 use millrace_files::access::{AccessFile, Password, parse_access};
 use millrace_files::topic::SourceFile;
-use millrace_metadata::Image;
 use millrace_metadata::security::{Acl, AclFilter, ScramMechanism, Security, SecurityChange, Subject};
+use millrace_metadata::{FileSubject, Image};
 use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +51,7 @@ impl AccessService {
                 problems
                     .extend(file.acls.iter().find_map(|acl| acl.check().err()).map(|it| place.problem(it.to_string())));
                 let present = subject.principal().and_then(|principal| acls.remove(&principal)).unwrap_or_default();
-                changes.extend(of_file(file, &present, security));
+                changes.extend(of_file(file, &present, image, &mut plan.kept));
                 if let (Subject::User(name), Some(password)) = (subject, &file.password) {
                     match self.credentials(password, security.users.get(name).cloned().unwrap_or_default()).await {
                         Ok(wanted) => changes.extend(of_credentials(name, &wanted, security)),
@@ -56,10 +59,9 @@ impl AccessService {
                     }
                 }
                 let described = SecurityChange::SetDescribed(subject.clone(), true);
-                if !security.described.contains(subject)
-                    && self.guard.may(caller, needed_right(&described), Resource::CLUSTER)
-                {
-                    changes.push(described);
+                if self.guard.may(caller, needed_right(&described), Resource::CLUSTER) {
+                    plan.commands.extend(image.noting_file(FileSubject::Access(subject.clone()), &values_of(file)));
+                    changes.extend((!security.described.contains(subject)).then_some(described));
                 }
             }
             Problems::check(problems)?;
@@ -117,20 +119,69 @@ impl AccessService {
     }
 }
 
-/// Returns the changes of ACLs, roles and quotas. `present` are the ACLs of the subject.
-fn of_file(file: &AccessFile, present: &BTreeSet<Acl>, security: &Security) -> Vec<SecurityChange> {
-    let (subject, mut changes) = (&file.subject.value, Vec::new());
-    let revoked: Vec<_> = present.difference(&file.acls).map(AclFilter::exactly).collect();
+/// Returns the key under which an ACL is noted.
+fn acl_key(acl: &Acl) -> String {
+    format!("{}: {}", show_rule(acl), operation_name(acl.rule.operation))
+}
+
+/// Returns the ACLs, roles and quotas of a file as the metadata notes them. ACLs and roles have no value.
+fn values_of(file: &AccessFile) -> BTreeMap<String, String> {
+    let keys = file.acls.iter().map(acl_key).chain(file.roles.iter().cloned());
+    let quotas = file.quotas.iter().map(|(key, value)| (key.clone(), value.get().to_string()));
+    keys.map(|key| (key, String::new())).chain(quotas).into_map()
+}
+
+/// Returns the changes of ACLs, roles and quotas, and adds those that stay to `kept`. `present` are the ACLs of the subject.
+fn of_file(
+    file: &AccessFile,
+    present: &BTreeSet<Acl>,
+    image: &Image,
+    kept: &mut Vec<KeptValue>,
+) -> Vec<SecurityChange> {
+    let security = image.security();
+    let subject = &file.subject.value;
+    let noted = FileSubject::Access(subject.clone());
+    let mut keep = |what: &str, value: &str| {
+        kept.push(KeptValue { topic: subject.to_string(), what: what.to_owned(), value: value.to_owned() });
+    };
+    let mut changes = Vec::new();
+
+    let mut revoked = Vec::new();
+    for acl in present.difference(&file.acls) {
+        if image.is_from_file(&noted, &acl_key(acl), "") {
+            revoked.push(AclFilter::exactly(acl));
+        } else {
+            keep(&show_rule(acl), operation_name(acl.rule.operation));
+        }
+    }
     changes.extend((!revoked.is_empty()).then_some(SecurityChange::DeleteAcls(revoked)));
     let new: Vec<_> = file.acls.difference(present).cloned().collect();
     changes.extend((!new.is_empty()).then_some(SecurityChange::CreateAcls(new)));
-    if let Some(principal) = subject.principal().filter(|it| !security.roles_of(it).eq(&file.roles)) {
-        changes.push(SecurityChange::SetRoles { principal, roles: file.roles.clone() });
+
+    if let Some(principal) = subject.principal() {
+        let mut roles = file.roles.clone();
+        for role in security.roles_of(&principal) {
+            if !image.is_from_file(&noted, role, "") && roles.insert(role.to_owned()) {
+                keep("roles", bare(role));
+            }
+        }
+        if !security.roles_of(&principal).eq(&roles) {
+            changes.push(SecurityChange::SetRoles { principal, roles });
+        }
     }
+
     if let Some(entity) = subject.entity() {
         let stored = security.quotas.get(&entity).cloned().unwrap_or_default();
-        let set = stored.keys().chain(file.quotas.keys()).map(|key| (key.clone(), file.quotas.get(key).copied()));
-        changes.extend((*stored != file.quotas).then(|| SecurityChange::SetQuotas { entity, set: set.into_map() }));
+        let mut quotas = file.quotas.clone();
+        for (key, value) in stored.iter().filter(|(key, _)| !file.quotas.contains_key(*key)) {
+            if !image.is_from_file(&noted, key, &value.get().to_string()) {
+                quotas.insert(key.clone(), *value);
+                let (name, text) = quota::show(key, value.get());
+                keep(name, &text);
+            }
+        }
+        let set = stored.keys().chain(quotas.keys()).map(|key| (key.clone(), quotas.get(key).copied()));
+        changes.extend((*stored != quotas).then(|| SecurityChange::SetQuotas { entity, set: set.into_map() }));
     }
     changes
 }

@@ -1,7 +1,7 @@
 //! Users, roles, ACLs and quotas, by files and by commands. Both make a list of changes, which `review` turns into a plan.
 //!
 //! Invariants:
-//! - A plan takes effect only on the revision that it was made for. So a file that is applied describes its subject completely.
+//! - A plan takes effect only on the revision that it was made for.
 //! - A change needs the rights that it needs over Kafka's protocol, whatever has made it.
 //! - A revoked right does not come back. The files of a start and Kafka's data directory count only in a cluster that
 //!   has never had a user, an ACL or a quota (`control-access/start.rs`, `node-dirs/adopt/security.rs`). A mirror copies only

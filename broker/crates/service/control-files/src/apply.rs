@@ -5,11 +5,12 @@
 //! wait for each other.
 
 use super::FileService;
+use super::attach_only::{is_left_alone, without_ignored_files};
 use super::schemas::SchemaPlan;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use millrace_access::{Caller, Operation};
-use millrace_api::{ApplyRequest, PlanAnswer, StartInfo};
+use millrace_access::{Caller, Operation, Resource};
+use millrace_api::{ApplyRequest, Hazard, PlanAnswer, StartInfo};
 use millrace_cluster::{PluginError, ProposeError};
 use millrace_config::kafka_keys::validate_tiering;
 use millrace_config::{FileLocation, Problems};
@@ -17,9 +18,13 @@ use millrace_control::ControlError;
 use millrace_control::rollout::{in_force, share};
 use millrace_control_plan::impact::{self, Deletions};
 use millrace_control_plan::planner::refused;
-use millrace_control_plan::{Desired, FileGuard, Plan, settle_grants, unusable_grants};
+use millrace_control_plan::{
+    Desired, FileGuard, Hazards, Origin, Plan, check_version, refuse_omissions, settle_grants, unusable_grants,
+};
 use millrace_files::topic::{PluginUse, named_topic};
-use millrace_metadata::{ApplyError, Attachment, Command, ConnectorChange, ContentHash, Image};
+use millrace_metadata::{
+    ApplyError, Attachment, Command, ConnectorChange, ContentHash, FileSubject, Image, topic_of_file,
+};
 use millrace_model::{IntoOrdered as _, TopicId, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,16 +40,28 @@ impl FileService {
     /// # Errors
     /// Fails with all problems of the files.
     pub async fn plan(&self, caller: &Caller, request: &ApplyRequest) -> Result<PlanAnswer, ControlError> {
-        let (_, plan) = self.resolve(caller, request, &self.metadata.image()).await?;
+        let image = self.metadata.image();
+        let (_, mut plan) = self.resolve(caller, request, &image).await?;
+        plan.hazards = self.hazards(caller, &image, &plan).await;
+        let version = Some(plan.version(&image));
         let starts = self.starts(&plan).await;
         let image = self.metadata.image();
         let handles = self.io.as_deref().zip(self.connectors.as_ref());
         let mut impacts = impact::of_plan(handles, (&self.guard, caller), &image, &plan).await;
-        if let Some((io, stats)) = self.io.as_deref().zip(self.stats.as_deref()) {
-            let deletions = Deletions { guard: &self.guard, caller, io, stats, image: &image };
+        if let Some(deletions) = self.deletions(caller, &image) {
             impacts.extend(deletions.of_commands(&plan.commands).await);
         }
-        Ok(PlanAnswer { starts, impacts, ..plan.into() })
+        Ok(PlanAnswer { starts, impacts, version, ..plan.into() })
+    }
+
+    fn deletions<'a>(&'a self, caller: &'a Caller, image: &'a Image) -> Option<Deletions<'a>> {
+        Some(Deletions { guard: &self.guard, caller, io: self.io.as_deref()?, stats: self.stats.as_deref()?, image })
+    }
+
+    async fn hazards(&self, caller: &Caller, image: &Image, plan: &Plan) -> Vec<Hazard> {
+        let deletions = self.deletions(caller, image);
+        let hazards = Hazards { image, store: &*self.store, builtins: self.builtins, deletions };
+        hazards.of(&plan.commands, Origin::Files).await
     }
 
     /// Returns where the new plugins at the follow stage would begin now.
@@ -73,10 +90,11 @@ impl FileService {
         request: &'a ApplyRequest,
     ) -> BoxFuture<'a, Result<Plan, ControlError>> {
         Box::pin(async move {
+            let described = without_ignored_files(request, &self.metadata.image());
             let mut plan = self.change(caller, request).await?;
-            plan.warnings.extend(self.wait_for_queues(request).await);
+            plan.warnings.extend(self.wait_for_queues(&described).await);
             plan.warnings
-                .extend(self.wait_for_connectors(caller, request).await.map_err(ControlError::ConnectorsDoNotRun)?);
+                .extend(self.wait_for_connectors(caller, &described).await.map_err(ControlError::ConnectorsDoNotRun)?);
             let change = tracing::info_span!("change", ?caller);
             tracing::info!(parent: &change, differences = plan.differences.len(), "files applied");
             Ok(plan)
@@ -133,7 +151,12 @@ impl FileService {
         let mut attempts = 1..ATTEMPTS;
         loop {
             let image = self.metadata.image();
-            let (desired, plan) = self.resolve(caller, request, &image).await?;
+            let (desired, mut plan) = self.resolve(caller, request, &image).await?;
+            plan.hazards = self.hazards(caller, &image, &plan).await;
+            check_version(request.expect.as_deref(), &plan.version(&image))?;
+            if !request.allow_removal {
+                refuse_omissions(&plan.hazards)?;
+            }
             if plan.commands.is_empty() {
                 return Ok((desired, plan));
             }
@@ -174,6 +197,7 @@ impl FileService {
                 Plan::new(&desired, &with_schemas, self.defaults, self.state_limits, self.builtins, &*self.random)?;
             plan.commands.splice(..0, of_schemas.commands);
             plan.differences.extend(of_schemas.differences);
+            plan.kept = of_schemas.kept;
             plan.warnings.extend(of_schemas.warnings.into_iter().chain(implied));
             for (_, plugin, attachment) in new_attachments(&desired, image) {
                 let Some(imports) = self.store.imports(attachment.plugin.hash).await else { continue };
@@ -183,13 +207,28 @@ impl FileService {
             FileGuard(&self.guard).authorize_steps(caller, image, &mut plan)?;
             self.schemas.check_types(&desired, image, &mut plan).await?;
             self.schemas.check_other_queries(caller, image, &mut plan).await;
-            self.plan_queues(caller, &desired, image, &mut plan)?;
-            self.plan_connectors(caller, request, &desired, image, &mut plan).await?;
+            let mut described = desired.clone();
+            described.retain(|topic| !is_left_alone(request, image, topic_of_file(&topic.file.name.value)));
+            self.plan_queues(caller, &described, image, &mut plan)?;
+            self.plan_connectors(caller, request, &described, image, &mut plan).await?;
             self.check_writers(caller, request, &desired, image, &plan)?;
             self.access.plan_access(caller, &request.files, image, &mut plan).await?;
+            let may_alter = |subject: &FileSubject| self.may_alter(caller, image, subject);
+            described.iter().for_each(|topic| plan.note_file(topic, image, &may_alter));
             Ok((desired, plan))
         }
         .boxed()
+    }
+
+    /// Returns true if the caller may change the configs of a topic or a queue. Only then does its file take them over.
+    fn may_alter(&self, caller: &Caller, image: &Image, subject: &FileSubject) -> bool {
+        match subject {
+            FileSubject::Topic(name) => {
+                image.topic(name).is_none() || self.guard.may_topic(caller, Operation::AlterConfigs, name)
+            }
+            FileSubject::Queue(group) => self.guard.may(caller, Operation::AlterConfigs, Resource::group(group)),
+            _ => false,
+        }
     }
 
     /// Checks the configs that the files change against the rules of tiered storage.

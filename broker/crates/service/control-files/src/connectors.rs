@@ -1,18 +1,21 @@
-//! Plans connector files. A file describes its connector completely, but not whether it is paused or stopped. A missing file deletes no connector.
+//! Plans connector files. The settings that no file has set stay, and so does a pause. A missing file deletes no connector.
 
+use super::iceberg::{COLUMNS, WRITE};
 use super::{FileService, iceberg_warnings};
 use millrace_access::{Caller, Operation, Resource};
-use millrace_api::{ApplyRequest, Difference};
+use millrace_api::{ApplyRequest, Difference, KeptValue};
 use millrace_config::Problems;
 use millrace_config::suggest::did_you_mean;
 use millrace_connect::{Checked, ConnectError, MissingGrant, only_waits_for_right};
-use millrace_connector_config::{CLASS, common_fields, find_plugin, restore_secrets, shown};
+use millrace_connector_config::{CLASS, common_fields, find_plugin, masked, restore_secrets, shown};
 use millrace_control::{ControlError, WITHHELD};
 use millrace_control_plan::{Desired, Differences, FileGuard, Plan, takes_durations, with_durations};
 use millrace_files::connector::{ConnectorFile, parse_connectors};
 use millrace_files::durations::with_forms;
 use millrace_files::topic::{Component, parse_all};
-use millrace_metadata::{Command, Connector, ConnectorChange, ConnectorSpec, Image, PluginReference, Settings};
+use millrace_metadata::{
+    Command, Connector, ConnectorChange, ConnectorSpec, FileSubject, IN_TOPIC_FILE, Image, PluginReference, Settings,
+};
 use millrace_model::{IntoOrdered as _, join_all};
 use std::collections::BTreeSet;
 
@@ -75,8 +78,19 @@ impl FileService {
         }
         let mut settings = with_durations(image, self.builtins, settings);
         let before = image.connector(name).map(|connector| &*connector.spec);
+        let subject = FileSubject::Connector(name.clone());
+        let kept = before.map(|before| kept_settings(image, &subject, before, &settings)).unwrap_or_default();
+        settings.extend(kept.clone());
         let withheld = restore_secrets(&mut settings, before);
         Problems::check(withheld.iter().map(|it| file.problem(&it.field, &it.reason)).collect())?;
+        let mut own = settings.clone();
+        own.retain(|key, _| !kept.contains_key(key));
+        if self.guard.may(caller, Operation::AlterConfigs, Resource::connector(name)) {
+            plan.commands.extend(image.noting_file(subject, &own));
+        }
+        for (key, value) in &kept {
+            plan.kept.push(KeptValue { topic: format!("connector {name}"), what: key.clone(), value: value.clone() });
+        }
         // A config that is in force was checked when it was stored.
         let same = before.filter(|before| before.settings == settings);
         let named = file.owner.as_ref().filter(|named| same.is_none_or(|same| !named.describes(same.owner.as_ref())));
@@ -101,7 +115,7 @@ impl FileService {
         if spec.iceberg_of().is_some() {
             known.extend(["on-fault", "dead-letter-topic", "owner"].map(str::to_owned));
         }
-        let unknown = unknown.iter().map(|key| {
+        let unknown = unknown.iter().filter(|key| !kept.contains_key(*key)).map(|key| {
             file.problem(key, &format!("unknown key{}", did_you_mean(key, known.iter().map(String::as_str))))
         });
         let located = |MissingGrant { setting, problem, .. }: &MissingGrant| {
@@ -150,6 +164,27 @@ impl FileService {
         Problems::check(failed.into_iter().map(|(_, problem)| problem).collect())?;
         Ok(waiting.iter().map(|(_, problem)| problem.to_string()).collect())
     }
+}
+
+/// Returns the settings that a file lacks and that no file has set. Their secrets are withheld, so that a file cannot send a
+/// password which it does not know to another address.
+fn kept_settings(image: &Image, subject: &FileSubject, before: &ConnectorSpec, written: &Settings) -> Settings {
+    let plugin = written.get(CLASS).and_then(|class| find_plugin(image, class).ok());
+    let is_upload = || written.get(CLASS).and_then(|class| class.split('@').next()) == Some(&before.plugin.name);
+    // The settings of another plugin mean nothing to this one.
+    if !plugin.map_or_else(is_upload, |plugin| plugin.name == before.plugin.name) {
+        return Settings::new();
+    }
+    let is_written = |key: &str| {
+        // The list of the transforms, or of the predicates, decides about all their settings.
+        let list = key.split('.').next().filter(|list| ["transforms", "predicates"].contains(list));
+        let is_derived = before.iceberg_of().is_some() && [COLUMNS, WRITE, IN_TOPIC_FILE].contains(&key);
+        is_derived || written.contains_key(list.unwrap_or(key))
+    };
+    let is_from_file = |key: &str| before.settings.get(key).is_none_or(|value| image.is_from_file(subject, key, value));
+    let mut kept = masked(before);
+    kept.retain(|key, _| !is_written(key) && !is_from_file(key));
+    kept
 }
 
 /// Returns the connector that a file names, if it is part of the broker.

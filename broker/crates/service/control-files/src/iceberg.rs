@@ -25,7 +25,7 @@ use sql_expr::Type;
 use std::collections::BTreeSet;
 
 pub(super) const COLUMNS: &str = "columns";
-const WRITE: &str = "grants.write";
+pub(super) const WRITE: &str = "grants.write";
 
 type Columns = Vec<(String, Type)>;
 

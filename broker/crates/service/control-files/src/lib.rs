@@ -7,6 +7,7 @@
 //! - An apply is answered when every running broker with a replica has confirmed the change and runs the plugins.
 
 mod apply;
+mod attach_only;
 mod connectors;
 mod copies;
 mod describe;

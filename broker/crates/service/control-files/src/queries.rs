@@ -11,12 +11,12 @@ use millrace_api::ApplyRequest;
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
 use millrace_config::{Problem, Problems};
 use millrace_control::ControlError;
-use millrace_control_plan::{Desired, FileGuard};
+use millrace_control_plan::{Desired, FileGuard, kept};
 use millrace_control_query_plan::{Planned, Surroundings, Target, TopicColumns, add_queries, located};
 use millrace_files::TopicFile;
 use millrace_files::query::{Definition, SqlText};
-use millrace_files::topic::{parse_each, with_internal_topics};
-use millrace_metadata::{Image, MetadataVersion, VIEW_KEYS, topic_of_file};
+use millrace_files::topic::with_internal_topics;
+use millrace_metadata::{FileSubject, Image, MetadataVersion, VIEW_KEYS, topic_of_file};
 use millrace_plugin_host::Interfaces;
 use millrace_sql::NamedTopic;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,13 +60,23 @@ impl FileService {
         image: &'a Image,
     ) -> BoxFuture<'a, Result<(Vec<Desired>, SchemaPlan), ControlError>> {
         async move {
-            let mut files = parse_each(&request.files)?;
+            let (mut files, request) = self.files_to_plan(caller, request, image)?;
+            let request = &request;
             files.iter().try_for_each(|file| FileGuard(&self.guard).authorize_file(caller, image, &file.name.value))?;
+            let mut kept = Vec::new();
             for file in &mut files {
+                kept.extend(kept::add_to_file(file, image));
                 self.describe_plugins(caller, request, image, file).await;
             }
-            let files = with_internal_topics(files, Some(image))?;
-            let schemas = self.plan_schemas(caller, (request, &files), image).await?;
+            let mut files = with_internal_topics(files, Some(image))?;
+            // The configs of an internal topic follow from its file, unless they are known to be from somebody else.
+            for file in files.iter_mut().filter(|file| topic_of_file(&file.name.value) != file.name.value) {
+                if image.has_values_from_file(&FileSubject::Topic(file.name.value.clone())) {
+                    kept.extend(kept::add_to_file(file, image));
+                }
+            }
+            let mut schemas = self.plan_schemas(caller, (request, &files), image).await?;
+            schemas.plan.kept.extend(kept);
             let (defining, attached) = Default::default();
             let mut planner = QueryPlanner { service: self, caller, files, schemas, defining, attached };
             planner.plan_all().await?;

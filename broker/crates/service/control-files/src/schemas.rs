@@ -5,7 +5,7 @@
 
 use super::FileService;
 use millrace_access::{Authorizer, Caller, Operation, Resource};
-use millrace_api::ApplyRequest;
+use millrace_api::{ApplyRequest, KeptValue};
 use millrace_config::kafka_keys::TopicSchemas;
 use millrace_config::registries::BUILT_IN;
 use millrace_config::{FileLocation, Problem, Problems};
@@ -18,7 +18,7 @@ use millrace_files::topic::TopicFile;
 use millrace_metadata::schemas::{
     Compatibility, SchemaChange, SchemaReference, SchemaType, SubjectConfig, Version, qualify, split,
 };
-use millrace_metadata::{Command, Image};
+use millrace_metadata::{Command, FileSubject, Image};
 use millrace_model::IntoOrdered as _;
 use millrace_registry::{
     Conflict, FieldChange, Prepared, Registration, Registry, RegistryError, VERSION_PROPERTY, format_of,
@@ -29,6 +29,9 @@ use std::sync::Arc;
 
 /// Maximum number of reasons that are shown for one incompatible schema.
 const MAX_REASONS: usize = 20;
+
+/// The key of a subject's compatibility level in a file.
+const LEVEL: &str = "compatibility";
 
 /// The plan for the schemas of some files. Its commands must precede those for the topics.
 pub(crate) struct SchemaPlan {
@@ -256,7 +259,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Sets or removes the subject's own level. The other fields of its config stay.
+    /// Sets the subject's own level, or removes the one that a file has set. The other fields of its config stay.
     fn level(
         &mut self,
         subject: &str,
@@ -265,14 +268,30 @@ impl Planner<'_> {
     ) -> Result<(), RegistryError> {
         let before = self.image.schemas().own_config(subject).cloned();
         let present = before.as_ref().and_then(|config| config.compatibility_level);
+        let name = |level: Compatibility| level.name().to_lowercase().replace('_', "-");
+        let noted = FileSubject::Schemas(subject.to_owned());
+        let kept = present.map(name).filter(|own| level.is_none() && !self.image.is_from_file(&noted, LEVEL, own));
+        let written = level.map(|level| (LEVEL.to_owned(), name(level))).into_map();
+        if let Some(command) = self.image.noting_file(noted, &written)
+            && self.require(Operation::AlterConfigs, subject).is_ok()
+            && !self.plan.commands.contains(&command)
+        {
+            self.plan.commands.push(command);
+        }
+        if let Some(value) = kept {
+            let kept = KeptValue { topic: format!("subject {subject}"), what: LEVEL.to_owned(), value };
+            // Each version of the subject has a table.
+            self.plan.kept.retain(|other| *other != kept);
+            self.plan.kept.push(kept);
+            return Ok(());
+        }
         if present == level {
             return Ok(());
         }
         self.require(Operation::AlterConfigs, subject)?;
         let config = SubjectConfig { compatibility_level: level, ..before.clone().unwrap_or_default() };
         let config = (config != SubjectConfig::default()).then(|| Arc::new(config));
-        let name = |level: Compatibility| level.name().to_lowercase().replace('_', "-").into();
-        differences.push("compatibility", present.map(name), level.map(name));
+        differences.push(LEVEL, present.map(name).map(Into::into), level.map(name).map(Into::into));
         self.apply(SchemaChange::SetConfig { scope: subject.to_owned(), before: before.map(Arc::new), config })
     }
 

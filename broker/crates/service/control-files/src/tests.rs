@@ -166,7 +166,6 @@ async fn a_topic_is_brought_in_line_with_its_file() {
         [
             "change orders partitions: 3 -> 5",
             r#"create orders retention.bytes: - -> "7""#,
-            r#"remove orders retention.ms: "1000" -> -"#,
             r#"change orders plugin[0].config: {"fields":["card"]} -> {"fields":["email"]}"#,
         ]
     );
@@ -174,7 +173,7 @@ async fn a_topic_is_brought_in_line_with_its_file() {
     let topic = image.topic("orders").unwrap();
     assert_eq!(topic.partitions.len(), 5);
     assert_eq!(topic.config.get("retention.bytes").map(String::as_str), Some("7"));
-    assert!(!topic.config.contains_key("retention.ms"));
+    assert!(topic.config.contains_key("retention.ms"), "before metadata version 14, nobody knows who has set it");
     assert_eq!(topic.attachments[0].config, "{\"fields\":[\"email\"]}");
 }
 

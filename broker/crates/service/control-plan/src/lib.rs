@@ -1,15 +1,15 @@
 //! Compares topic files with the cluster metadata, and returns the commands that bring the metadata in line with the
 //! files.
 //!
-//! The comparison does no I/O. A topic file describes its topic completely: configs and plugins that it does not
-//! contain are removed. Topics without a file do not change. No plan deletes a topic or removes partitions.
+//! The comparison does no I/O. It removes the configs and plugins that a file does not contain, so [`kept`] first adds
+//! the values that others have set to the file. Topics without a file do not change. No plan deletes a topic or removes partitions.
 //!
 //! The checks of the planner are also preconditions of its command. If another node has changed what a plan relies on, the
 //! state machine refuses the command, and the files are planned again (`control-plan/preconditions.rs`,
 //! `metadata/links.rs`).
 //!
 //! To count what a command would repeat or skip, [`impact`] applies it to a copy of the metadata, and compares both images
-//! with the committed offsets.
+//! with the committed offsets. [`Hazards`] finds in the same way what it would destroy or expose.
 //!
 //! Most subjects use this crate, so it does not depend on the SQL planner. A query arrives here already planned.
 
@@ -17,7 +17,9 @@ mod connectors;
 mod differences;
 mod grants;
 mod guard;
+mod hazards;
 pub mod impact;
+pub mod kept;
 mod links;
 pub mod planner;
 mod preconditions;
@@ -36,13 +38,14 @@ pub use connectors::{takes_durations, with_durations};
 pub use differences::Differences;
 pub use grants::{settle_grants, unusable_grants};
 pub use guard::FileGuard;
+pub use hazards::{Hazards, Origin, check_version, refuse_omissions, version};
 pub use planner::FilePlanner;
 pub use queries::{DesiredQuery, QueryReport};
 pub use resolve::{Desired, attachment, component, resolve, resolved};
 pub use rollback::Rollback;
-pub use warnings::{lost_history, reordered_keys, stopped_dependents};
+pub use warnings::{lost_history, reordered_rows, stopped_dependents};
 
-use millrace_api::{Difference, PlanAnswer, PlannedQuery};
+use millrace_api::{Difference, Hazard, KeptValue, PlanAnswer, PlannedQuery};
 use millrace_config::builtin::Builtin;
 use millrace_config::{Problem, Problems};
 use millrace_control::{ControlError, Defaults};
@@ -74,6 +77,10 @@ pub struct Plan {
     pub warnings: Vec<String>,
     /// The queries that are new or changed.
     pub queries: Vec<PlannedQuery>,
+    /// What the commands destroy or expose, once [`Hazards`] has been asked.
+    pub hazards: Vec<Hazard>,
+    /// The values that the files lack and that stay.
+    pub kept: Vec<KeptValue>,
 }
 
 impl Plan {
@@ -164,8 +171,8 @@ impl Plan {
 }
 
 impl From<Plan> for PlanAnswer {
-    fn from(Plan { differences, unnamed, unnamed_access, warnings, queries, .. }: Plan) -> Self {
-        Self { differences, unnamed, unnamed_access, warnings, queries, ..Self::default() }
+    fn from(Plan { differences, unnamed, unnamed_access, warnings, queries, hazards, kept, .. }: Plan) -> Self {
+        Self { differences, unnamed, unnamed_access, warnings, queries, hazards, kept, ..Self::default() }
     }
 }
 

@@ -1,11 +1,12 @@
-//! Warns of changes after which an aggregate has lost its state, or has one that no longer fits.
+//! Finds the changes after which an aggregate has lost its state, or has one that no longer fits.
 //!
 //! A state belongs to the name of an attachment and to the topic that it reads. That can be an internal one, which
 //! depends on the steps before it. So this module compares all steps of a topic file, and not one topic at a time.
 
 mod roll_ups;
 
-use super::Desired;
+use super::{Desired, Origin};
+use millrace_api::{Hazard, HazardKind};
 use millrace_config::builtin::{Builtin, first_party};
 use millrace_config::units;
 use millrace_metadata::{Attachment, Follow, Image, StateRule, is_merged, topic_of_file};
@@ -13,25 +14,57 @@ use millrace_plugin_host::zone_rules;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// Returns the warnings about the aggregates of topic files.
+/// Returns the warnings about the aggregates of topic files whose states no longer fit.
 pub(super) fn of_files(desired: &[Desired], before: &Image, after: &Image, builtins: &[Builtin]) -> Vec<String> {
     let files: BTreeSet<&str> = desired.iter().map(|topic| topic_of_file(&topic.file.name.value)).collect();
     let mut warnings = Vec::new();
     for file in files {
         let old = steps(before, file, builtins);
         let new = steps(after, file, builtins);
-        let mut added = new.clone();
-        added.retain(|step| step.has_state() && step.within(&old).is_none());
-        warnings.extend(compare(&old, &new, &added));
+        warnings.extend(misfits(&old, &new));
         warnings.extend(new.iter().filter_map(|&step| roll_ups::misfit(step, before, after, builtins)));
     }
     warnings
 }
 
-/// Returns the warnings about a rollback. The plugins that it adds have their own states, so none is a successor.
+/// Returns the warnings about the states that no longer fit after a rollback.
 pub(super) fn of_rollback(topic: &str, before: &Image, after: &Image, builtins: &[Builtin]) -> Vec<String> {
     let file = topic_of_file(topic);
-    compare(&steps(before, file, builtins), &steps(after, file, builtins), &[])
+    misfits(&steps(before, file, builtins), &steps(after, file, builtins))
+}
+
+/// Returns the states that the aggregates of a file lose, each with the name of its changelog.
+pub(super) fn lost(
+    file: &str,
+    before: &Image,
+    after: &Image,
+    builtins: &[Builtin],
+    origin: Origin,
+) -> Vec<(Hazard, String)> {
+    let old = steps(before, file, builtins);
+    let new = steps(after, file, builtins);
+    // The plugins that a rollback adds have their own states, so none is a successor.
+    let mut added = new.clone();
+    added.retain(|step| origin == Origin::Files && step.has_state() && step.within(&old).is_none());
+    // A rollback cannot return to an internal topic that was left behind. Nor can it take a chain back to an earlier offset.
+    let can_roll_back = old.iter().all(|step| step.topic == topic_of_file(step.topic) && !step.attachment.passes_on());
+    let since =
+        |image: &Image, step: FileStep<'_>| image.topic(step.topic)?.followed_since.get(&step.follow.name).copied();
+    let mut lost = Vec::new();
+    for &step in old.iter().filter(|step| step.has_state()) {
+        let (text, is_written) = if step.within(&new).is_none_or(|kept| !kept.has_state()) {
+            let successor = step.successor(&added);
+            (loss(step, successor, can_roll_back), successor.is_some_and(|new| new.is_named_unlike(step)))
+        } else if since(before, step) != since(after, step) {
+            (format!("{} starts over, and loses its state", step.subject()), true)
+        } else {
+            continue;
+        };
+        let hazard =
+            Hazard { topic: file.to_owned(), kind: HazardKind::State, omitted: !is_written, count: None, text };
+        lost.push((hazard, step.follow.changelog(step.topic)));
+    }
+    lost
 }
 
 /// A plugin at the follow stage, with the topic that it reads.
@@ -77,17 +110,16 @@ fn steps<'a>(image: &'a Image, file: &str, builtins: &[Builtin]) -> Vec<FileStep
     steps
 }
 
-/// Compares the steps of one file. `added` has the new aggregates, which start with an empty state.
-fn compare(old: &[FileStep<'_>], new: &[FileStep<'_>], added: &[FileStep<'_>]) -> Vec<String> {
-    // A rollback cannot return to an internal topic that was left behind. Nor can it take a chain back to an earlier offset.
-    let can_roll_back = old.iter().all(|step| step.topic == topic_of_file(step.topic) && !step.attachment.passes_on());
-    let aggregates = old.iter().filter(|step| step.has_state());
-    aggregates
-        .flat_map(|&step| match step.within(new) {
-            Some(kept) if kept.has_state() => misfit(step, kept).into_iter().chain(other_inputs(step, kept)).collect(),
-            _ => vec![loss(step, step.successor(added), can_roll_back)],
-        })
-        .collect()
+/// Compares the aggregates of one file that keep their states.
+fn misfits(old: &[FileStep<'_>], new: &[FileStep<'_>]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for &step in old.iter().filter(|step| step.has_state()) {
+        if let Some(kept) = step.within(new).filter(|kept| kept.has_state()) {
+            warnings.extend(misfit(step, kept));
+            warnings.extend(other_inputs(step, kept));
+        }
+    }
+    warnings
 }
 
 /// Returns a warning for each topic that an aggregate with a state gains, loses or gets in another way.
@@ -180,6 +212,11 @@ impl<'a> FileStep<'a> {
 
     const fn has_state(self) -> bool {
         self.follow.state_bytes.is_some()
+    }
+
+    /// Returns true if its file gives it a `name`, and another one than the earlier step has. That is the way to start over.
+    fn is_named_unlike(self, earlier: FileStep<'_>) -> bool {
+        self.follow.name != earlier.follow.name && self.follow.name != self.attachment.plugin.name
     }
 
     fn subject(self) -> String {

@@ -81,9 +81,15 @@ fn rollback_of(image: &Image, topic: &str) -> Result<Plan, String> {
     )
 }
 
-/// Returns the warnings about a change of the plugins of the topic `in`, one in each line.
+/// Returns the lost states and the warnings of a change of the plugins of the topic `in`, one in each line.
 fn warnings_of(old: &str, new: &str) -> String {
-    plan_of_plugins(&cluster_with(&[old]), new).warnings.join("\n")
+    let image = cluster_with(&[old]);
+    consequences(&image, &plan_of_plugins(&image, new), Origin::Files)
+}
+
+fn consequences(image: &Image, plan: &Plan, origin: Origin) -> String {
+    let lost = state_loss::lost("in", image, &plan.applied_to(image), builtins(), origin);
+    Vec::from_iter(lost.into_iter().map(|(hazard, _)| hazard.text).chain(plan.warnings.clone())).join("\n")
 }
 
 /// Returns the table of a plugin at the follow stage.
@@ -264,7 +270,8 @@ fn an_aggregate_loses_its_state_when_the_steps_before_it_change() {
         assert!(found.contains(&expected) && found.matches("loses").count() == 1, "{found}");
     }
     // The aggregate of the left-over topic is still attached, but its loss is in the past.
-    assert_eq!(plan_of_plugins(&cluster_with(&[&long, &short]), &short).warnings.join("\n"), "");
+    let image = cluster_with(&[&long, &short]);
+    assert_eq!(consequences(&image, &plan_of_plugins(&image, &short), Origin::Files), "");
 }
 
 #[test]
@@ -309,6 +316,6 @@ fn a_change_that_keeps_the_state_gets_no_warning() {
 #[test]
 fn a_rollback_warns_of_the_state_of_an_aggregate_that_it_removes() {
     let image = cluster_with(&[&dedupe(""), &dedupe("name = 'new'")]);
-    let found = rollback_of(&image, "in").unwrap().warnings.join("\n");
+    let found = consequences(&image, &rollback_of(&image, "in").unwrap(), Origin::Command);
     assert!(found.starts_with("the plugin new of in loses its state, because it is removed"), "{found}");
 }

@@ -2,7 +2,6 @@
 
 use super::{Desired, links, successors};
 use millrace_config::FileLocation;
-use millrace_config::kafka_keys::declared_topics;
 use millrace_connect::is_sink_of;
 use millrace_metadata::{
     Attachment, Command, Conflict, DELETE_ON_DISABLE, DependentPart, Follow, Image, Property, REMOTE_STORAGE, Stage,
@@ -21,8 +20,7 @@ pub(super) fn of_change(existing: Option<&Topic>, planned: &Topic, image: &Image
     let Some(existing) = existing else { return of_new.collect() };
     let own = existing.followers().filter(|(attachment, _)| !attachment.is_feed());
     let followers = own.filter_map(|(attachment, old)| follower(attachment, old, planned, image));
-    let reordered =
-        reordered_keys(existing, image).into_iter().filter(|_| planned.partitions.len() > existing.partitions.len());
+    let reordered = reordered_rows(existing, image).filter(|_| planned.partitions.len() > existing.partitions.len());
     let moved = moved_keys(existing, planned).into_iter().chain(reordered);
     let moved = moved.chain(lost_history(existing, &planned.config, image));
     of_new
@@ -52,13 +50,8 @@ fn resumed(existing: &Topic, planned: &Topic) -> Vec<String> {
     warnings.collect()
 }
 
-/// Returns the warnings for adding partitions to a topic whose readers rely on the order of each key.
-pub fn reordered_keys(topic: &Topic, image: &Image) -> Vec<String> {
-    reordered_jobs(topic, image).into_iter().chain(reordered_rows(topic, image)).collect()
-}
-
-/// Only its catalog knows whether an Iceberg table has a key.
-fn reordered_rows(topic: &Topic, image: &Image) -> Option<String> {
+/// Returns the warning for adding partitions to a topic with an Iceberg table. Only its catalog knows whether the table has a key.
+pub fn reordered_rows(topic: &Topic, image: &Image) -> Option<String> {
     let sinks = image.connectors().filter(|it| it.spec.plugin.is_iceberg());
     let mut may_update = sinks.filter(|it| it.spec.settings.get("mode").is_none_or(|mode| mode != "append"));
     let with_views = || image.topics().filter(|it| image.source(it).id == topic.id);
@@ -66,23 +59,6 @@ fn reordered_rows(topic: &Topic, image: &Image) -> Option<String> {
         format!(
             "if an Iceberg table of {} has a key, an older record in one partition can replace a newer row from \
              another; stop the producers until the table has no lag, and do not fill it anew from the older records",
-            topic.name
-        )
-    })
-}
-
-/// Returns the warning for adding partitions to a topic, if a queue on it or on one of its views has an order. It does
-/// not name the group, which the caller may not be allowed to describe.
-fn reordered_jobs(topic: &Topic, image: &Image) -> Option<String> {
-    let is_ordered = |configs: &&BTreeMap<String, String>| {
-        configs.get("share.delivery.order").is_some_and(|order| order.trim() == "key")
-    };
-    let ordered = image.group_configs().map(|(_, configs)| configs).filter(is_ordered);
-    let mut read = ordered.flat_map(declared_topics).filter_map(|name| image.topic(name));
-    read.any(|it| image.source(it).id == topic.id).then(|| {
-        format!(
-            "a queue keeps the order of each key of {} only within a partition, so with more partitions a new job can \
-             overtake an unfinished job of its key; stop the producers and let the queue finish its jobs first",
             topic.name
         )
     })

@@ -9,7 +9,7 @@ use millrace_cluster::ProposeError;
 use millrace_control::rollout::{confirm, share};
 use millrace_control::{BEFORE_START, ControlError};
 use millrace_control_plan::impact::Counter;
-use millrace_control_plan::{FileGuard, Plan, Rollback};
+use millrace_control_plan::{FileGuard, Plan, Rollback, check_version};
 use millrace_files::topic::parse_all;
 use millrace_metadata::{Command, Follow, FollowAction, Image, Stage, StartAt, Topic};
 use millrace_model::{IntoOrdered as _, TopicId};
@@ -89,7 +89,7 @@ impl PluginService {
     ///
     /// # Errors
     /// Fails if it had none, or if they cannot run any more. With [`ControlError::Unconfirmed`], the change was made.
-    pub async fn roll_back(&self, caller: &Caller, name: &str) -> Result<Plan, ControlError> {
+    pub async fn roll_back(&self, caller: &Caller, name: &str, expect: Option<&str>) -> Result<Plan, ControlError> {
         self.guard.authorize_topic(caller, Operation::AlterConfigs, name)?;
         let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
         let checked = self.authorize_rollback(caller, name, &self.metadata.image())?;
@@ -109,6 +109,7 @@ impl PluginService {
             return Err(refused("somebody has changed them in the meantime".to_owned()));
         }
         let plan = self.plan_rollback(caller, (name, &rollback), &image).await?;
+        check_version(expect, &plan.version(&image))?;
         self.metadata.propose(plan.command(&image, self.state_limits)).await?;
         drop(one);
         let change = self.guard.defined(caller, "rollback", name);

@@ -9,7 +9,7 @@ use millrace_control::requests::refusal;
 use millrace_control::stats::ClusterStats;
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, required};
 use millrace_control_plan::impact::{self, Counter, Deletions};
-use millrace_control_plan::{Plan, promotion};
+use millrace_control_plan::{Hazards, Origin, Plan, promotion};
 use millrace_metadata::{Command, ConnectorChange, FollowAction, Topic};
 use millrace_topic_io::TopicIo;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl PreviewService {
         let connector = |name: String| image.connector(&name).ok_or(ControlError::UnknownConnector(name));
         let only = |command| Plan { commands: vec![command], ..Plan::default() };
         let cascade = matches!(request, PreviewRequest::DeleteTopicsCascade(_));
-        let plan = match request {
+        let mut plan = match request {
             PreviewRequest::Reset { topic: of, name, to } => {
                 let of: &Topic = topic(&of)?;
                 let chains = self.plugins.chains_of_reset(caller, &image, (of, name.as_str()), to)?;
@@ -109,10 +109,16 @@ impl PreviewService {
         let image = self.metadata.image();
         let handles = self.io.as_deref().zip(self.connectors.as_ref());
         let mut impacts = impact::of_plan(handles, (&self.guard, caller), &image, &plan).await;
-        if let Some((io, stats)) = self.io.as_deref().zip(self.stats.as_deref()) {
-            let deletions = Deletions { guard: &self.guard, caller, io, stats, image: &image };
+        let counters = self.io.as_deref().zip(self.stats.as_deref());
+        let deletions = counters.map(|(io, stats)| Deletions { guard: &self.guard, caller, io, stats, image: &image });
+        if let Some(deletions) = &deletions {
             impacts.extend(deletions.of_commands(&plan.commands).await);
         }
+        let hazards =
+            Hazards { image: &image, store: &*self.plugins.store, builtins: self.plugins.builtins, deletions };
+        // The command compares this with its own plan, which has no hazards.
+        let version = Some(plan.version(&image));
+        plan.hazards = hazards.of(&plan.commands, Origin::Command).await;
         for conflict in plan.commands.iter().flat_map(|command| image.stopped_by(command)) {
             let subject = conflict.dependent.to_string();
             impacts.push(Impact {
@@ -123,7 +129,7 @@ impl PreviewService {
                 reason: conflict.consequence(),
             });
         }
-        Ok(PlanAnswer { impacts, ..plan.into() })
+        Ok(PlanAnswer { impacts, version, ..plan.into() })
     }
 
     /// A preview needs the rights of its command.

@@ -336,7 +336,10 @@ impl Port {
             .iter()
             .map(|(file, text)| SourceFile { file: (*file).to_owned(), text: (*text).to_owned() })
             .collect();
-        let body = serde_json::to_vec(&ApplyRequest { files, components, ..ApplyRequest::default() }).unwrap();
+        // These tests detach plugins of which nothing is known.
+        let body =
+            serde_json::to_vec(&ApplyRequest { files, components, allow_removal: true, ..ApplyRequest::default() })
+                .unwrap();
         self.ask("POST", path, &[("content-type", "application/json")], body).await
     }
 

@@ -6,6 +6,7 @@ use millrace_api::{
     AddPartitionsRequest, AlterConfigsRequest, PlanAnswer, TopicDetail, TrimAnswer, TrimPoint, TrimRequest,
 };
 use millrace_cli_base::client::{Client, Connection};
+use millrace_cli_base::confirm::{self, Confirmation};
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::{Output, counted};
 use millrace_cli_base::time::moment;
@@ -31,6 +32,8 @@ pub struct AlterConfigOptions {
     #[arg(long)]
     cascade: bool,
     #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
     connection: Connection,
 }
 
@@ -52,6 +55,8 @@ pub struct AddPartitionsOptions {
     /// Stop the queries and plugins of other topics that this breaks, instead of being refused
     #[arg(long)]
     cascade: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
     #[command(flatten)]
     connection: Connection,
 }
@@ -91,13 +96,17 @@ fn path(topic: &str, rest: &str) -> String {
 }
 
 pub(super) fn alter_config(options: &AlterConfigOptions, output: &mut Output) -> Result<(), CliError> {
-    let AlterConfigOptions { name, config, delete, dry_run, cascade, connection } = options.clone();
-    let request = AlterConfigsRequest { set: config.into_map(), delete, dry_run, cascade };
-    show(&Client::new(&connection)?.change(&path(&name, "/configs"), &request)?, &connection, output)
+    let AlterConfigOptions { name, config, delete, dry_run, cascade, confirmation, connection } = options.clone();
+    let client = Client::new(&connection)?;
+    let request = AlterConfigsRequest { set: config.into_map(), delete, cascade, ..AlterConfigsRequest::default() };
+    let send = |dry_run, expect| {
+        client.change(&path(&name, "/configs"), &AlterConfigsRequest { dry_run, expect, ..request.clone() })
+    };
+    show(&confirmed(&send, dry_run, confirmation, output)?, &connection, output)
 }
 
 pub(super) fn add_partitions(options: &AddPartitionsOptions, output: &mut Output) -> Result<(), CliError> {
-    let AddPartitionsOptions { name, partitions, num, dry_run, cascade, connection } = options;
+    let AddPartitionsOptions { name, partitions, num, dry_run, cascade, confirmation, connection } = options;
     let client = Client::new(connection)?;
     let total = match partitions {
         Some(total) => *total,
@@ -106,14 +115,25 @@ pub(super) fn add_partitions(options: &AddPartitionsOptions, output: &mut Output
             i32::try_from(present + usize::from(num.unwrap_or(0))).unwrap_or(i32::MAX)
         }
     };
-    show(
-        &client.change(
-            &path(name, "/partitions"),
-            &AddPartitionsRequest { total, dry_run: *dry_run, cascade: *cascade },
-        )?,
-        connection,
-        output,
-    )
+    let send = |dry_run, expect| {
+        client.change(&path(name, "/partitions"), &AddPartitionsRequest { total, dry_run, cascade: *cascade, expect })
+    };
+    show(&confirmed(&send, *dry_run, *confirmation, output)?, connection, output)
+}
+
+/// Sends a change. If a person must confirm it, a dry run comes first, and the change is made only as that has shown it.
+fn confirmed(
+    send: &dyn Fn(bool, Option<String>) -> Result<PlanAnswer, CliError>,
+    dry_run: bool,
+    confirmation: Confirmation,
+    output: &mut Output,
+) -> Result<PlanAnswer, CliError> {
+    if dry_run || !confirmation.asks(output) {
+        return send(dry_run, None).inspect(|answer| confirm::show(&answer.hazards, output));
+    }
+    let shown = send(true, None)?;
+    confirmation.confirm(&shown.hazards, output)?;
+    send(false, shown.version)
 }
 
 fn show(answer: &PlanAnswer, connection: &Connection, output: &mut Output) -> Result<(), CliError> {
@@ -151,4 +171,17 @@ pub(super) fn trim(options: &TrimOptions, output: &mut Output) -> Result<(), Cli
         false => format!("{records} would be deleted; this was a dry run, and nothing has changed"),
     });
     Ok(())
+}
+
+/// Trims a topic. A terminal first shows a dry run, and asks.
+pub(super) fn trim_if_confirmed(
+    options: &TrimOptions,
+    confirmation: Confirmation,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    if !options.dry_run && confirmation.asks(output) {
+        trim(&TrimOptions { dry_run: true, ..options.clone() }, output)?;
+        confirmation.ask(output)?;
+    }
+    trim(options, output)
 }

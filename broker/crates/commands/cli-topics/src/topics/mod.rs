@@ -13,6 +13,7 @@ use crate::produce::pair;
 use clap::{Args, Subcommand};
 use millrace_api::PreviewRequest;
 use millrace_cli_base::client::{Client, Connection, KafkaConnection};
+use millrace_cli_base::confirm::Confirmation;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::kafka::{self, TIMEOUT_MS, check};
 use millrace_cli_base::output::{Output, counted, joined};
@@ -60,7 +61,14 @@ Examples:
   millrace topic trim orders --before 7d --dry-run     count the records that are older than a week
   millrace topic trim orders --before 1000 -p 0,1      delete offsets 0 to 999 of two partitions
   millrace topic trim orders --before end              delete all records")]
-    Trim(change::TrimOptions),
+    Trim {
+        /// The records.
+        #[command(flatten)]
+        options: change::TrimOptions,
+        /// Whether a terminal asks first.
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
     /// Delete topics with all their records.
     Delete(DeleteTopicOptions),
     /// Make mirror topics writable. They get no more records from the other cluster, and this cannot be undone.
@@ -144,7 +152,7 @@ pub fn run(command: &TopicCommand, output: &mut Output) -> Result<ExitCode, CliE
         TopicCommand::Copies { name, connection } => copies::copies(name, connection, output),
         TopicCommand::AlterConfig(options) => change::alter_config(options, output),
         TopicCommand::AddPartitions(options) => change::add_partitions(options, output),
-        TopicCommand::Trim(options) => change::trim(options, output),
+        TopicCommand::Trim { options, confirmation } => change::trim_if_confirmed(options, *confirmation, output),
         TopicCommand::Delete(options) => return delete(options, output),
         TopicCommand::Promote { names, preview, connection } => promote(names, *preview, connection, output),
     }

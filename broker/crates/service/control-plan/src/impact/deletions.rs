@@ -29,7 +29,7 @@ type Unread = Vec<(TopicReader, Option<u64>)>;
 
 /// How a change of the metadata deletes records of a topic.
 #[derive(Debug)]
-enum Deletion {
+pub(crate) enum Deletion {
     Topic,
     /// The topic gets these settings, which keep less.
     Retention(Box<TopicSettings>),
@@ -50,7 +50,7 @@ impl Deletion {
     }
 
     /// Returns true if a reader can lose records, and has no other impact that says so.
-    fn concerns(&self, reader: &TopicReader, before: &Image, after: &Image) -> bool {
+    pub(crate) fn concerns(&self, reader: &TopicReader, before: &Image, after: &Image) -> bool {
         match self {
             Self::Topic if reader.kind == ReaderKind::Redrive => !has_letters_of_connector(before, &reader.topic),
             Self::Topic => matches!(reader.kind, ReaderKind::Group | ReaderKind::Queue | ReaderKind::Mirror),
@@ -166,7 +166,7 @@ impl Deletions<'_> {
     }
 
     /// Returns the topics from which the metadata after a change deletes further records.
-    fn deletions(&self, after: &Image) -> Vec<(&Topic, Deletion)> {
+    pub(crate) fn deletions(&self, after: &Image) -> Vec<(&Topic, Deletion)> {
         let keys = self.io.broker_keys(self.image);
         let mut released = Vec::new();
         for (group, configs) in self.image.group_configs().filter(|(_, configs)| held_bytes(configs) > 0) {
@@ -197,7 +197,7 @@ impl Deletions<'_> {
     }
 
     /// Counts the offsets that each reader loses. A queue loses none in a partition that fits into its hold.
-    async fn count(
+    pub(crate) async fn count(
         &self,
         topic: &Topic,
         deletion: &Deletion,
@@ -231,7 +231,7 @@ impl Deletions<'_> {
 
     /// Returns the offsets that these settings can delete now. All offsets of a partition count if it is compacted, if it is
     /// too large, or if its leader does not find the time.
-    async fn expired(
+    pub(crate) async fn expired(
         &self,
         topic: &Topic,
         settings: &TopicSettings,
@@ -259,7 +259,7 @@ impl Deletions<'_> {
     }
 
     /// Returns the logs of the leaders of a topic or a view, if all have answered.
-    fn leaders(&self, topic: &Topic, logs: &Logs) -> Option<Vec<ReplicaReport>> {
+    pub(crate) fn leaders(&self, topic: &Topic, logs: &Logs) -> Option<Vec<ReplicaReport>> {
         let source = self.image.source(topic);
         source.numbered().map(|(index, partition)| logs.replica(source, index.get(), partition.leader)).collect()
     }
@@ -316,20 +316,21 @@ fn hold(image: &Image, group: &str, topic: &str) -> u64 {
     image.group_config(group).filter(|configs| declared_topics(configs).any(|it| it == topic)).map_or(0, held_bytes)
 }
 
-fn size_limit(settings: &TopicSettings) -> u64 {
+pub(crate) fn size_limit(settings: &TopicSettings) -> u64 {
     settings.retention_bytes.filter(|_| settings.delete).unwrap_or(u64::MAX)
 }
 
-const fn deletes_history(settings: &TopicSettings) -> bool {
+pub(crate) const fn deletes_history(settings: &TopicSettings) -> bool {
     !settings.remote_storage && settings.remote_delete_on_disable
 }
 
-fn keeps_less(old: &TopicSettings, new: &TopicSettings) -> bool {
+pub(crate) fn keeps_less(old: &TopicSettings, new: &TopicSettings) -> bool {
     let age_limit = |settings: &TopicSettings| settings.deleted_after_ms().unwrap_or(i64::MAX);
-    age_limit(new) < age_limit(old) || size_limit(new) < size_limit(old) || (new.compact && !old.compact)
+    let compacts_more = new.compact && (!old.compact || new.min_compaction_lag < old.min_compaction_lag);
+    age_limit(new) < age_limit(old) || size_limit(new) < size_limit(old) || compacts_more
 }
 
-fn stored(leaders: &[ReplicaReport]) -> DeletedOffsets {
+pub(crate) fn stored(leaders: &[ReplicaReport]) -> DeletedOffsets {
     leaders.iter().map(|log| (log.partition, log.start..log.end)).into_map()
 }
 

@@ -2,7 +2,7 @@
 //! offsets of plugins and sinks, and changes nothing.
 
 mod connectors;
-mod deletions;
+pub(crate) mod deletions;
 mod plugins;
 mod queries;
 
@@ -28,7 +28,7 @@ use tokio::time::{Instant, timeout_at};
 /// The time for which records are read and counted. After it, offsets count in their place.
 const READING: Duration = Duration::from_secs(2);
 /// The time after which a change does without the numbers.
-const LIMIT: Duration = Duration::from_secs(5);
+pub(crate) const LIMIT: Duration = Duration::from_secs(5);
 
 /// A number of committed records.
 #[derive(Clone, Copy, Debug, Default)]

@@ -21,12 +21,13 @@ fn step(plugin: &str) -> String {
 #[track_caller]
 fn applied(image: &Image, plugins: &str) -> (Image, String) {
     let plan = plan_of_plugins(image, plugins);
+    let warnings = super::consequences(image, &plan, crate::Origin::Files);
     let next = after(image, &Command::All(plan.commands));
     let exported = topic_file(&next, next.topic("in").unwrap(), &[], &|_| true, Owners::Unnamed).text;
     for again in [plan_of_plugins(&next, plugins), plan_of(&next, &[("in", &exported)]).unwrap()] {
         assert!(again.is_empty() && again.commands.is_empty(), "{plugins}\n{exported}\n{:?}", again.differences);
     }
-    (next, plan.warnings.join("\n"))
+    (next, warnings)
 }
 
 /// Returns the name of the last step that reads `in`, and the attachment at whose offsets it begins.

@@ -110,8 +110,9 @@ async fn control_follower(service: Arc<PluginService>, call: Call) -> Answer {
 
 async fn roll_back(service: Arc<PluginService>, call: Call) -> Answer {
     // A web page can post a form to this port, but not JSON.
-    call.json::<Value>().await?;
-    let plan = within_limit(service.roll_back(&call.caller, call.name()).boxed()).await?;
+    let body = call.json::<Value>().await?;
+    let expect = body.get("expect").map(|version| version.as_str().unwrap_or_default());
+    let plan = within_limit(service.roll_back(&call.caller, call.name(), expect).boxed()).await?;
     Ok(applied(plan.into()))
 }
 

@@ -3,16 +3,18 @@
 use super::{TopicService, existing};
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{
-    AddPartitionsRequest, AlterConfigsRequest, CreateTopicRequest, CreatedTopic, ErrorKind, PlanAnswer,
+    AddPartitionsRequest, AlterConfigsRequest, CreateTopicRequest, CreatedTopic, ErrorKind, Hazard, PlanAnswer,
 };
 use millrace_config::kafka_keys::declared_topics;
 use millrace_control::requests::{client_for, failure, refusal};
 use millrace_control::{ControlError, required};
 use millrace_control_plan::impact::Deletions;
-use millrace_control_plan::{Differences, lost_history, reordered_keys, stopped_dependents};
+use millrace_control_plan::{
+    Differences, Hazards, Origin, check_version, lost_history, reordered_rows, stopped_dependents, version,
+};
 use millrace_files::durations::{as_numbers, forms};
 use millrace_files::iceberg::connector_of;
-use millrace_metadata::{Command, Image, NewPartitions, REPARTITION_PREFIX, Topic};
+use millrace_metadata::{Command, FileSubject, Image, NewPartitions, REPARTITION_PREFIX, Topic};
 use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -60,7 +62,7 @@ impl TopicService {
         Ok(())
     }
 
-    /// Sets and deletes configs of a topic. Returns the differences, and the unread records that the topic no longer keeps.
+    /// Sets and deletes configs of a topic. Returns the differences, and the records that the topic no longer keeps.
     ///
     /// # Errors
     /// Fails as Kafka's IncrementalAlterConfigs does.
@@ -68,7 +70,7 @@ impl TopicService {
         &self,
         caller: &Caller,
         name: &str,
-        AlterConfigsRequest { set, delete, dry_run, cascade }: &AlterConfigsRequest,
+        AlterConfigsRequest { set, delete, dry_run, cascade, expect }: &AlterConfigsRequest,
     ) -> Result<PlanAnswer, ControlError> {
         self.guard.authorize(caller, Operation::AlterConfigs, Resource::topic(name))?;
         let image = self.metadata.image();
@@ -91,26 +93,34 @@ impl TopicService {
         let commands = [self.guard.authorizer().overriding(&image, caller, change, *cascade, 0)];
         let mut stops: Vec<_> = commands.iter().flat_map(|command| stopped_dependents(&image, command)).collect();
         let impacts = Deletions { guard: &self.guard, caller, io, stats, image: &image }.of_commands(&commands).await;
-        let altered = client_for(&self.io, caller)?.alter_topic_configs(name, &changes, *dry_run, *cascade).await;
-        altered.map_err(|error| failure(&format!("the configs of {name}"), &error))?;
-        // ALTER_CONFIGS implies this right, unless an ACL denies it.
-        if !self.guard.may(caller, Operation::DescribeConfigs, Resource::topic(name)) {
-            stops.push(format!("the differences are not shown, because that needs DESCRIBE_CONFIGS on {name}"));
-            return Ok(PlanAnswer { impacts, ..self.answer(Differences::of(name), stops, *dry_run).await });
-        }
-        let (mut after, mut differences) = (topic.config.clone(), Differences::of(name));
+        let mut hazards = self.hazards(caller, &image, &commands).await?;
+        let mut after = topic.config.clone();
         after.retain(|key, _| !delete.contains(key));
         after.extend(set.clone());
-        differences.configs(&topic.config, &after);
-        let unset = delete.iter().filter(|key| !topic.config.contains_key(*key)).take(10);
-        let mut warnings =
-            Vec::from_iter(unset.map(|key| format!("{name} does not set {key:.100}, so there is nothing to delete")));
-        warnings.extend(lost_history(topic, &after, &image));
-        warnings.append(&mut stops);
-        if has_file(&image, topic) && !differences.all.is_empty() {
-            warnings.push(format!("{name} has a topic file; make this change there too, or the next apply undoes it"));
+        let mut differences = Differences::of(name);
+        let mut warnings = Vec::new();
+        // ALTER_CONFIGS implies this right, unless an ACL denies it.
+        if self.guard.may(caller, Operation::DescribeConfigs, Resource::topic(name)) {
+            differences.configs(&topic.config, &after);
+            let unset = delete.iter().filter(|key| !topic.config.contains_key(*key)).take(10);
+            warnings.extend(unset.map(|key| format!("{name} does not set {key:.100}, so there is nothing to delete")));
+            warnings.extend(lost_history(topic, &after, &image));
+        } else {
+            stops.push(format!("the differences are not shown, because that needs DESCRIBE_CONFIGS on {name}"));
+            hazards
+                .iter_mut()
+                .for_each(|hazard| hazard.text = format!("{name} keeps fewer records with these configs"));
         }
-        Ok(PlanAnswer { impacts, ..self.answer(differences, warnings, *dry_run).await })
+        warnings.extend_from_slice(&stops);
+        if has_file(&image, topic) && !differences.all.is_empty() {
+            warnings.push(format!(
+                "{name} has a topic file; if that names these configs, change it too, or the next apply undoes it"
+            ));
+        }
+        let answer = answer(&image, differences, hazards, &stops, expect.as_deref())?;
+        let altered = client_for(&self.io, caller)?.alter_topic_configs(name, &changes, *dry_run, *cascade).await;
+        altered.map_err(|error| failure(&format!("the configs of {name}"), &error))?;
+        Ok(self.finished(PlanAnswer { impacts, warnings, ..answer }, *dry_run).await)
     }
 
     /// Adds partitions to a topic. Returns the difference.
@@ -121,37 +131,47 @@ impl TopicService {
         &self,
         caller: &Caller,
         name: &str,
-        AddPartitionsRequest { total, dry_run, cascade }: AddPartitionsRequest,
+        AddPartitionsRequest { total, dry_run, cascade, expect }: AddPartitionsRequest,
     ) -> Result<PlanAnswer, ControlError> {
         self.guard.authorize(caller, Operation::Alter, Resource::topic(name))?;
         let image = self.metadata.image();
         let topic = existing(&image, name)?;
-        let added = client_for(&self.io, caller)?.add_partitions(name, total, dry_run, cascade).await;
-        added.map_err(|error| failure(&format!("the partitions of {name}"), &error))?;
         let mut differences = Differences::of(name);
         differences.push("partitions", Some(topic.partitions.len().into()), Some(total.into()));
         let mut warnings =
             vec!["producers then choose other partitions for most keys, and this cannot be undone".to_owned()];
-        warnings.extend(reordered_keys(topic, &image));
+        warnings.extend(reordered_rows(topic, &image));
         let more = NewPartitions { topic: topic.id, total, assignment: None, seed: 0 };
         let change = Command::CreatePartitions { topics: vec![more] };
-        warnings.extend(stopped_dependents(
-            &image,
-            &self.guard.authorizer().overriding(&image, caller, change, cascade, 0),
-        ));
+        let change = self.guard.authorizer().overriding(&image, caller, change, cascade, 0);
+        let stops = stopped_dependents(&image, &change);
+        warnings.extend_from_slice(&stops);
         if has_file(&image, topic) {
             warnings.push(format!(
                 "{name} has a topic file; if that has fewer than {total} partitions, the next apply fails"
             ));
         }
-        Ok(self.answer(differences, warnings, dry_run).await)
+        let hazards = self.hazards(caller, &image, &[change]).await?;
+        let answer = answer(&image, differences, hazards, &stops, expect.as_deref())?;
+        let added = client_for(&self.io, caller)?.add_partitions(name, total, dry_run, cascade).await;
+        added.map_err(|error| failure(&format!("the partitions of {name}"), &error))?;
+        Ok(self.finished(PlanAnswer { warnings, ..answer }, dry_run).await)
     }
 
-    async fn answer(&self, differences: Differences<'_>, warnings: Vec<String>, dry_run: bool) -> PlanAnswer {
+    async fn hazards(&self, caller: &Caller, image: &Image, commands: &[Command]) -> Result<Vec<Hazard>, ControlError> {
+        let io = required(&self.io)?;
+        let stats = required(&self.stats)?;
+        let deletions = Some(Deletions { guard: &self.guard, caller, io, stats, image });
+        // These commands change no plugin.
+        let hazards = Hazards { image, store: &*self.store, builtins: &[], deletions };
+        Ok(hazards.of(commands, Origin::Command).await)
+    }
+
+    async fn finished(&self, answer: PlanAnswer, dry_run: bool) -> PlanAnswer {
         if !dry_run {
             self.propagated().await;
         }
-        PlanAnswer { differences: differences.all, applied: !dry_run, warnings, ..PlanAnswer::default() }
+        PlanAnswer { applied: !dry_run, ..answer }
     }
 
     async fn propagated(&self) {
@@ -159,10 +179,29 @@ impl TopicService {
     }
 }
 
-/// Returns true if a topic has something that only a file can give it. The metadata does not say which other topics have one.
+/// Returns the answer for a change, unless the caller expects another one.
+fn answer(
+    image: &Image,
+    differences: Differences<'_>,
+    hazards: Vec<Hazard>,
+    stops: &[String],
+    expected: Option<&str>,
+) -> Result<PlanAnswer, ControlError> {
+    let version = version(image, &differences.all, &hazards, stops);
+    check_version(expected, &version)?;
+    Ok(PlanAnswer { differences: differences.all, hazards, version: Some(version), ..PlanAnswer::default() })
+}
+
+/// Returns true if a topic has something that a file has given it. The metadata does not say which other topics have one.
 fn has_file(image: &Image, topic: &Topic) -> bool {
     let has_queue = || image.group_configs().any(|(_, configs)| declared_topics(configs).any(|it| it == topic.name));
     let has_plugins = topic.plugins().next().is_some() || !topic.previous_attachments.is_empty();
     let has_table = connector_of(image, &topic.name).is_some();
-    has_plugins || has_table || topic.view_of.is_some() || topic.name.starts_with(REPARTITION_PREFIX) || has_queue()
+    let has_configs = image.has_values_from_file(&FileSubject::Topic(topic.name.clone()));
+    has_configs
+        || has_plugins
+        || has_table
+        || topic.view_of.is_some()
+        || topic.name.starts_with(REPARTITION_PREFIX)
+        || has_queue()
 }

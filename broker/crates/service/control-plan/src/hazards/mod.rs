@@ -1,0 +1,154 @@
+//! What a change destroys or exposes. Plans, applies, previews and the changes of a topic without a file all ask
+//! [`Hazards::of`]. Kafka's own requests do not.
+//!
+//! It compares the metadata before and after the commands, so the result does not depend on how they were made.
+
+mod exposure;
+mod order;
+mod records;
+
+use crate::impact::Deletions;
+use crate::{Plan, state_loss, stopped_dependents};
+use futures::future::BoxFuture;
+use millrace_api::{Difference, ErrorKind, Hazard, HazardKind};
+use millrace_config::builtin::Builtin;
+use millrace_control::requests::refusal;
+use millrace_control::{ControlError, PluginStore};
+use millrace_metadata::{Command, ContentHash, Delta, Image, Topic, topic_of_file};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// Where a change comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// Files, which remove what they leave out.
+    Files,
+    /// A command, which names what it removes.
+    Command,
+}
+
+/// Finds what changes of one image destroy or expose.
+pub struct Hazards<'a> {
+    /// The metadata in force.
+    pub image: &'a Image,
+    /// Knows what plugins hide.
+    pub store: &'a dyn PluginStore,
+    /// The plugins that are part of Millrace.
+    pub builtins: &'a [Builtin],
+    /// Counts records. It needs the handles of a running node.
+    pub deletions: Option<Deletions<'a>>,
+}
+
+impl Hazards<'_> {
+    /// Returns what these commands destroy or expose.
+    pub fn of<'a>(&'a self, commands: &'a [Command], origin: Origin) -> BoxFuture<'a, Vec<Hazard>> {
+        Box::pin(async move {
+            let before = self.image;
+            let (after, _) = before.apply(before.index() + 1, &Command::All(commands.to_vec()));
+            let files = changed_files(before, &after);
+            let mut hazards = Vec::new();
+            if let Some(deletions) = &self.deletions {
+                hazards.extend(records::deleted(deletions, &after).await);
+                hazards.extend(order::lost(deletions, &after).await);
+            }
+            for file in &files {
+                for (hazard, changelog) in state_loss::lost(file, before, &after, self.builtins, origin) {
+                    hazards.push(self.with_size_of_state(hazard, &[changelog]).await);
+                }
+                if let Some((hazard, changelogs)) = state_of_query(file, before, &after) {
+                    hazards.push(self.with_size_of_state(hazard, &changelogs).await);
+                }
+                hazards.extend(exposure::of_plugins(self.store, file, before, &after).await);
+            }
+            hazards.extend(exposure::of_connectors(self.store, before, &after).await);
+            hazards.extend(exposure::of_denials(before.security(), after.security()));
+            hazards.iter_mut().for_each(|hazard| hazard.omitted &= origin == Origin::Files);
+            hazards
+        })
+    }
+
+    async fn with_size_of_state(&self, mut hazard: Hazard, changelogs: &[String]) -> Hazard {
+        let Some(deletions) = &self.deletions else { return hazard };
+        let topics: Vec<&Topic> = changelogs.iter().filter_map(|name| Some(&**self.image.topic(name)?)).collect();
+        hazard.count = records::stored_in(deletions, &topics).await;
+        if let Some(count) = hazard.count.filter(|count| *count > 0) {
+            hazard.text = format!("{} (the state has up to {count} entries)", hazard.text);
+        }
+        hazard
+    }
+}
+
+/// Returns the topics that exist before and after a change of themselves or of one of their internal topics.
+fn changed_files(before: &Image, after: &Image) -> BTreeSet<String> {
+    let changes = Delta::between(before, after).topics;
+    let names = changes.iter().filter_map(|change| change.after().or(change.before()));
+    let files = names.map(|topic| topic_of_file(&topic.name));
+    files.filter(|file| before.topic(file).is_some() && after.topic(file).is_some()).map(str::to_owned).collect()
+}
+
+/// Returns the loss of the state of the query that defines a topic, with the names of its changelogs.
+fn state_of_query(name: &str, before: &Image, after: &Image) -> Option<(Hazard, Vec<String>)> {
+    let topic = before.topic(name)?;
+    let old = topic.build.as_ref()?;
+    let new = after.topic(name)?.build.as_ref();
+    let steps = before.query_steps(topic).into_iter().filter(|(.., step)| step.state_bytes.is_some());
+    let changelogs: Vec<_> = steps.map(|(input, _, step)| step.changelog(&input.name)).collect();
+    if changelogs.is_empty() || new.is_some_and(|new| new.number == old.number) {
+        return None;
+    }
+    let change = if new.is_some() { "starts over" } else { "is removed" };
+    let text = format!("the query of {name} {change}, and its state is deleted");
+    Some((
+        Hazard { topic: name.to_owned(), kind: HazardKind::State, omitted: new.is_none(), count: None, text },
+        changelogs,
+    ))
+}
+
+/// Refuses a change that destroys or exposes something because files leave something out.
+///
+/// # Errors
+/// Fails with a line for each such hazard.
+pub fn refuse_omissions(hazards: &[Hazard]) -> Result<(), ControlError> {
+    let lines: Vec<_> = hazards.iter().filter(|hazard| hazard.omitted).map(|hazard| hazard.text.as_str()).collect();
+    if lines.is_empty() {
+        return Ok(());
+    }
+    let reason = format!(
+        "nothing has changed, because the files would destroy or expose data by what they leave out:\n  {}\n\
+         Write what is missing into the files; `millrace plan` shows it. If the removal is intended, use \
+         `millrace apply --allow-removal`",
+        lines.join("\n  ")
+    );
+    Err(ControlError::Other { kind: ErrorKind::Conflict, reason })
+}
+
+/// Returns a text that identifies a change of an image, with the dependents that it stops. Counts have no part in it, because
+/// producers go on.
+pub fn version(image: &Image, differences: &[Difference], hazards: &[Hazard], stops: &[String]) -> String {
+    let id = |difference: &Difference| Some(image.topic(&difference.topic)?.id.get().to_string());
+    let topics: Vec<_> = differences.iter().map(id).collect();
+    let hazards: Vec<_> = hazards.iter().map(|hazard| json!([hazard.topic, hazard.kind, hazard.omitted])).collect();
+    let shown = json!([differences, topics, hazards, stops]).to_string();
+    ContentHash::of(shown.as_bytes()).to_string().chars().take(16).collect()
+}
+
+impl Plan {
+    /// Returns the [`version`] of a plan that was made for this image.
+    pub fn version(&self, image: &Image) -> String {
+        let stops: Vec<_> = self.commands.iter().flat_map(|command| stopped_dependents(image, command)).collect();
+        version(image, &self.differences, &self.hazards, &stops)
+    }
+}
+
+/// Refuses a change that is not the one which the caller has seen.
+///
+/// # Errors
+/// Fails if the caller expects another version.
+pub fn check_version(expected: Option<&str>, version: &str) -> Result<(), ControlError> {
+    if expected.is_none_or(|expected| expected == version) {
+        return Ok(());
+    }
+    let reason = "nothing has changed, because the change would be another one than was shown: the cluster has changed \
+                  in the meantime; look at the change again";
+    Err(refusal(ErrorKind::Conflict, reason))
+}

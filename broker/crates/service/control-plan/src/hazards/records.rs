@@ -1,0 +1,161 @@
+//! The stored records that a change deletes. The numbers are offsets, and so upper bounds.
+
+use crate::impact::deletions::{DeletedOffsets, Deletion, deletes_history, keeps_less, size_limit, stored};
+use crate::impact::{Deletions, LIMIT};
+use millrace_api::reports::ReportRequest;
+use millrace_api::{Hazard, HazardKind};
+use millrace_config::kafka_keys::TopicSettings;
+use millrace_config::units::exact_bytes;
+use millrace_control::stats::count;
+use millrace_metadata::{HOLD_RETENTION, Image, Topic};
+use tokio::time::Instant;
+
+/// Returns a hazard for each topic that has records, and keeps fewer of them after a change.
+pub(super) async fn deleted(deletions: &Deletions<'_>, after: &Image) -> Vec<Hazard> {
+    let mut hazards = Vec::new();
+    let until = Instant::now() + LIMIT;
+    for (topic, deletion) in deletions.deletions(after) {
+        hazards.extend(match &deletion {
+            _ if topic.view_of.is_some() => None,
+            // The internal topics of a query go with its state.
+            Deletion::Topic if topic.name.starts_with("__") => None,
+            Deletion::Topic => of_all(deletions, topic, "is deleted").await,
+            Deletion::Retention(_) | Deletion::History => of_configs(deletions, topic, after, until).await,
+            Deletion::Hold(_) => of_hold(deletions, topic, &deletion, after, until).await,
+        });
+    }
+    let is_consumed = |topic: &Topic| topic.followers().any(|(_, step)| step.deletes_processed);
+    for new in after.topics().filter(|topic| is_consumed(topic) && !topic.name.starts_with("__")) {
+        if let Some(old) = deletions.image.topic_by_id(new.id).filter(|old| !is_consumed(old)) {
+            let change = "gets `keep = false`, so it deletes what its plugins have processed";
+            hazards.extend(of_all(deletions, old, change).await);
+        }
+    }
+    hazards
+}
+
+/// Returns the number of offsets in these topics, if all their leaders answer.
+pub(super) async fn stored_in(deletions: &Deletions<'_>, topics: &[&Topic]) -> Option<u64> {
+    let logs = deletions.stats.logs(deletions.image, topics).await;
+    topics.iter().map(|topic| Some(total(&stored(&deletions.leaders(topic, &logs)?)))).sum()
+}
+
+fn total(offsets: &DeletedOffsets) -> u64 {
+    offsets.values().map(|range| count(range.end - range.start)).sum()
+}
+
+fn hazard(topic: &Topic, omitted: bool, count: Option<u64>, text: String) -> Hazard {
+    Hazard { topic: topic.name.clone(), kind: HazardKind::Records, omitted, count, text }
+}
+
+const UNKNOWN: &str = "its records cannot be counted now, because a leader does not answer";
+
+/// Returns the hazard of a change that can delete all records of a topic.
+async fn of_all(deletions: &Deletions<'_>, topic: &Topic, change: &str) -> Option<Hazard> {
+    let records = stored_in(deletions, &[topic]).await;
+    let loss = match records {
+        Some(0) => return None,
+        Some(records) => format!("up to {records} records are lost"),
+        None => UNKNOWN.to_owned(),
+    };
+    Some(hazard(topic, false, records, format!("{} {change}: {loss}", topic.name)))
+}
+
+async fn of_configs(deletions: &Deletions<'_>, topic: &Topic, after: &Image, until: Instant) -> Option<Hazard> {
+    let keys = deletions.io.broker_keys(deletions.image);
+    let planned = after.topic_by_id(topic.id)?;
+    let old = TopicSettings::of(topic, &keys).ok()?;
+    let new = TopicSettings::of(planned, &keys).ok()?;
+
+    // The loss follows from an omission if the topic would keep more with the configs that it loses.
+    let mut complete = Topic::clone(planned);
+    complete.config = topic.config.clone();
+    complete.config.extend(planned.config.clone());
+    let omitted = TopicSettings::of(&complete, &keys)
+        .ok()
+        .is_none_or(|complete| keeps_less(&complete, &new) || deletes_history(&new) && !deletes_history(&complete));
+
+    let change = format!("{} {}", topic.name, changes(&old, &new).join(", and "));
+    let logs = deletions.stats.logs(deletions.image, &[topic]).await;
+    let Some(leaders) = deletions.leaders(topic, &logs) else {
+        return Some(hazard(topic, omitted, None, format!("{change}: {UNKNOWN}")));
+    };
+    let all = total(&stored(&leaders));
+    let expired = total(&deletions.expired(topic, &new, &leaders, until).await);
+    let loss = match expired {
+        _ if all == 0 => return None,
+        0 => format!("none of its {all} records is deleted at once, but they are deleted earlier"),
+        _ => format!("up to {expired} of its {all} records are deleted at once"),
+    };
+    Some(hazard(topic, omitted, Some(expired), format!("{change}: {loss}")))
+}
+
+/// Says in which ways a topic keeps less.
+fn changes(old: &TopicSettings, new: &TopicSettings) -> Vec<String> {
+    let mut changes = Vec::new();
+    if let Some(age) = new.deleted_after_ms().filter(|age| old.deleted_after_ms().is_none_or(|old| *age < old)) {
+        let before = old.deleted_after_ms().map_or_else(|| "for ever".to_owned(), exact_period);
+        changes.push(format!("keeps records for {} instead of {before}", exact_period(age)));
+    }
+    if size_limit(new) < size_limit(old) {
+        let size = |bytes: u64| match exact_bytes(bytes) {
+            _ if bytes == u64::MAX => "any size".to_owned(),
+            text if text.ends_with('B') => text,
+            text => format!("{text}B"),
+        };
+        changes.push(format!("keeps {} in each partition instead of {}", size(size_limit(new)), size(size_limit(old))));
+    }
+    if new.compact && !old.compact {
+        changes.push("is compacted, so it keeps only the last record of each key".to_owned());
+    } else if new.compact && new.min_compaction_lag < old.min_compaction_lag {
+        changes.push("is compacted earlier, because of min.compaction.lag.ms".to_owned());
+    }
+    if deletes_history(new) && !deletes_history(old) {
+        changes.push("deletes its history in the bucket".to_owned());
+    }
+    changes
+}
+
+/// Writes milliseconds in the largest unit of which they are a multiple.
+fn exact_period(ms: i64) -> String {
+    let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
+    let (unit, size) = units.into_iter().find(|(_, size)| ms > 0 && ms % size == 0).unwrap_or(("ms", 1));
+    format!("{}{unit}", ms / size)
+}
+
+/// Returns the hazard for the unfinished jobs that only the hold of their queue keeps.
+async fn of_hold(
+    deletions: &Deletions<'_>,
+    topic: &Topic,
+    deletion: &Deletion,
+    after: &Image,
+    until: Instant,
+) -> Option<Hazard> {
+    let before = deletions.image;
+    let readers = deletions.stats.readers_for_deletion(before, &[topic], ReportRequest::default()).await;
+    let mut queues = readers.for_deletion(before, topic);
+    queues.retain(|reader| deletion.concerns(reader, before, after));
+    let logs = deletions.stats.logs(before, &[topic]).await;
+    let mut losing = deletions.count(topic, deletion, queues, (&logs, after), until).await;
+    losing.retain(|(_, jobs)| *jobs != Some(0));
+    if losing.is_empty() && readers.has_all {
+        return None;
+    }
+
+    // The loss is written out if a file gives the hold another size.
+    let is_written = |group: &str| {
+        let [old, new] = [before, after].map(|image| image.group_config(group)?.get(HOLD_RETENTION));
+        new.is_some() && new != old
+    };
+    let omitted = if losing.is_empty() {
+        !after.group_configs().any(|(group, _)| is_written(group))
+    } else {
+        losing.iter().any(|(queue, _)| !is_written(&queue.group))
+    };
+    let jobs = losing.iter().map(|(_, jobs)| *jobs).sum::<Option<u64>>().filter(|_| readers.has_all);
+    let loss = match jobs {
+        Some(jobs) => format!("up to {jobs} unfinished jobs are deleted at once"),
+        None => "its unfinished jobs cannot be counted now, because a broker does not answer".to_owned(),
+    };
+    Some(hazard(topic, omitted, jobs, format!("a queue no longer holds back the retention of {}: {loss}", topic.name)))
+}
