@@ -29,6 +29,7 @@ mod meaning;
 mod pairing;
 mod protobuf;
 mod schema;
+mod source_text;
 mod tagged;
 mod types;
 pub mod wire;

@@ -1,6 +1,7 @@
 //! The JSON of a schema's text, read and written as Java's Jackson does: objects keep their order, and comments are allowed.
 
 use crate::jackson::{java_order, write_string};
+use crate::source_text::read_whole;
 use crate::{SchemaError, limits};
 use json_scan::{Kind, Scanner};
 use millrace_model::SharedSort as _;
@@ -38,13 +39,7 @@ impl From<&str> for Tree {
 impl Tree {
     /// Parses a text. A name that an object has twice gets its first place and its last value.
     pub fn parse(text: &str) -> Result<Self, SchemaError> {
-        let text = without_comments(text);
-        let mut scanner = Scanner::new(&text)?;
-        let tree = read(&mut scanner, 0)?;
-        match scanner.end() {
-            Ok(()) | Err(json_scan::ValueError::Rejected(_)) => Ok(tree),
-            Err(error) => Err(error.into()),
-        }
+        read_whole(&without_comments(text), |scanner| read(scanner, 0))
     }
 
     /// Returns the members of an object. Other values have none.
@@ -124,7 +119,8 @@ fn without_comments(text: &str) -> Vec<u8> {
         };
         is_in_string ^= token == b"\"";
         match comment {
-            Some(length) => plain.resize(plain.len() + length, b' '),
+            // The line breaks stay, so that an error has its line.
+            Some(_) => plain.extend(token.iter().map(|byte| if *byte == b'\n' { b'\n' } else { b' ' })),
             None => plain.extend_from_slice(token),
         }
     }

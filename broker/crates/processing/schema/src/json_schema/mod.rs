@@ -46,7 +46,7 @@ pub(crate) struct JsonSchema {
 
 impl JsonSchema {
     pub fn parse(text: &str, references: &[Reference<'_>]) -> Result<Self, SchemaError> {
-        let root = Tree::parse(text).map_err(|reason| SchemaError(format!("the schema cannot be read: {reason}")))?;
+        let root = Tree::parse(text)?;
         let others = references.iter().map(|Reference { name, text }| match Tree::parse(text) {
             Ok(tree) => Ok((*name, tree)),
             Err(reason) => Err(SchemaError(format!("the reference {name:.200} cannot be read: {reason}"))),

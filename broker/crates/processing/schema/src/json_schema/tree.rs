@@ -2,7 +2,8 @@
 
 use super::number;
 use crate::jackson::{java_order, write_string};
-use crate::limits;
+use crate::source_text::read_whole;
+use crate::{SchemaError, limits};
 use json_scan::{Kind, Scanner, ValueError};
 use millrace_model::SharedSort as _;
 use serde_json::Value;
@@ -44,13 +45,8 @@ pub(super) enum Order {
 
 impl Tree {
     /// Parses a text. If an object has a name twice, the last value takes the first place, as in Confluent's registry.
-    pub fn parse(text: &str) -> Result<Self, ValueError> {
-        let mut scanner = Scanner::new(text.trim_start_matches('\u{feff}').as_bytes())?;
-        let tree = Self::read(&mut scanner, 0)?;
-        match scanner.end() {
-            Ok(()) | Err(ValueError::Rejected(_)) => Ok(tree),
-            Err(error) => Err(error),
-        }
+    pub fn parse(text: &str) -> Result<Self, SchemaError> {
+        read_whole(text.trim_start_matches('\u{feff}').as_bytes(), |scanner| Ok(Self::read(scanner, 0)?))
     }
 
     fn read(scanner: &mut Scanner<'_>, depth: usize) -> Result<Self, ValueError> {

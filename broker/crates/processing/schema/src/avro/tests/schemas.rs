@@ -74,8 +74,8 @@ fn referenced_types_are_only_named() {
 #[test]
 fn an_invalid_schema_is_refused_with_its_place() {
     for (text, expected) in [
-        ("string", "invalid JSON at byte 0"),
-        (r#""int" /* 1"#, "invalid JSON at byte 6"),
+        ("string", "line 1, column 1: invalid JSON: "),
+        (r#""int" /* 1"#, "line 1, column 7: invalid JSON: "),
         (r#"{"type":{"type":"int"}}"#, r#""type" must be a string"#),
         (r#"["int",{"type":"int","logicalType":"date"}]"#, "the type int twice"),
         (r#"["int",["null"]]"#, "a union as a branch"),

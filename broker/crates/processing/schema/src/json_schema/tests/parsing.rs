@@ -18,7 +18,7 @@ fn the_stored_text_has_numbers_as_java_writes_them() {
 #[test]
 fn an_invalid_schema_is_refused_with_the_place_and_the_keyword() {
     for (text, expected) in [
-        ("{", "invalid JSON at byte 1"),
+        ("{", "line 1, column 2: invalid JSON: "),
         ("{} {}", "expected the end"),
         ("[]", "at #: a schema must be an object"),
         (r#"{"properties":{"a":{"type":"text"}}}"#, "at #/properties/a: type must be null, boolean"),

@@ -1,0 +1,26 @@
+//! Reads the JSON of a schema, and gives its errors a line and a column, because a person cannot count bytes.
+
+use crate::SchemaError;
+use json_scan::{Scanner, ValueError};
+
+/// Reads the one value of a text with `read`. An object may have a name twice.
+pub(crate) fn read_whole<T>(
+    text: &[u8],
+    read: fn(&mut Scanner<'_>) -> Result<T, SchemaError>,
+) -> Result<T, SchemaError> {
+    let mut scanner = Scanner::new(text)?;
+    let value = read(&mut scanner).map_err(|error| at_line(text, scanner.offset(), &error.0))?;
+    let rest = text.get(scanner.offset()..).unwrap_or_default().trim_ascii_start();
+    match scanner.end() {
+        Ok(()) | Err(ValueError::Rejected(_)) => Ok(value),
+        Err(ValueError::Invalid(reason)) => Err(at_line(text, text.len() - rest.len(), &reason)),
+    }
+}
+
+fn at_line(text: &[u8], offset: usize, reason: &str) -> SchemaError {
+    let before = String::from_utf8_lossy(text.get(..offset).unwrap_or(text));
+    let line = before.split('\n').count();
+    let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
+    let reason = reason.replace(&format!(" at byte {offset}"), "");
+    SchemaError(format!("line {line}, column {column}: {reason}"))
+}
