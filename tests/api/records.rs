@@ -236,3 +236,15 @@ fn a_stream_of_any_node_survives_the_death_of_a_leader() {
     site.put("orders", "after");
     assert_eq!(values(&events.next("records")), ["after"]);
 }
+
+#[test]
+fn a_search_finds_json_with_any_spaces_around_its_punctuation() {
+    let (_broker, site) = start(&[]);
+    site.apply(&["[topic]\nname = 'cities'"]);
+    let stored = [r#"{"city":"Oslo","ids":[1,2]}"#, "{\n  \"city\" : \"Oslo\",\n  \"ids\": [ 1, 2 ]\n}"];
+    stored.iter().chain(&[r#"{"city":"Os lo","ids":[12]}"#]).for_each(|text| site.put("cities", text));
+    for text in [r#""city": "Oslo""#, r#"{"city":"oslo", "ids""#, "[1, 2]"] {
+        let query = format!("text={}", millrace_config::client::path_segment(text));
+        assert_eq!(values(&site.read("cities", &query, usize::MAX)), stored, "{text}");
+    }
+}

@@ -1,32 +1,56 @@
-//! Finds a text in a record as a person reads it: in any letter case, and behind the escapes of JSON.
+//! Finds a text in a record as a person reads it: in any letter case, behind the escapes of JSON, and with any spaces around its punctuation.
 
 use icu_normalizer::ComposingNormalizerBorrowed;
 
 /// How often escapes are resolved. A JSON text in a string of another one has them twice.
 const NESTING: usize = 3;
 
+/// The characters around which JSON may have any spaces.
+const PUNCTUATION: [char; 6] = [':', ',', '{', '}', '[', ']'];
+
 /// The text of a search.
 #[derive(Clone, Debug)]
-pub(super) struct Phrase(String);
+pub(super) struct Phrase {
+    text: String,
+    /// The text without the spaces around the punctuation of JSON, if it has such punctuation.
+    tight: Option<String>,
+}
 
 impl Phrase {
     pub fn new(text: &str) -> Self {
-        Self(folded(text))
+        let text = folded(text);
+        Self { tight: text.contains(PUNCTUATION).then(|| tightened(&text)), text }
+    }
+
+    fn is_in_text(&self, text: &str) -> bool {
+        let text = folded(text);
+        text.contains(&self.text) || self.tight.as_ref().is_some_and(|tight| tightened(&text).contains(tight))
     }
 
     /// Returns true if these bytes have the text. They need not be UTF-8 elsewhere.
     pub fn is_in(&self, bytes: &[u8]) -> bool {
         let mut text = String::from_utf8_lossy(bytes);
         for _ in 0..NESTING {
-            if folded(&text).contains(&self.0) {
+            if self.is_in_text(&text) {
                 return true;
             } else if !text.contains('\\') {
                 return false;
             }
             text = unescaped(&text).into();
         }
-        folded(&text).contains(&self.0)
+        self.is_in_text(&text)
     }
+}
+
+/// Removes the white space around the punctuation of JSON. The console shows JSON with other spaces than it is stored with.
+fn tightened(text: &str) -> String {
+    let mut tight = String::with_capacity(text.len());
+    for piece in text.split_inclusive(PUNCTUATION) {
+        let words = piece.trim_end_matches(PUNCTUATION);
+        tight.push_str(words.trim_ascii());
+        tight.push_str(piece.get(words.len()..).unwrap_or_default());
+    }
+    tight
 }
 
 /// Returns one spelling for all letter cases. The way through upper case makes `ß` equal to `ss`, and `ς` to `σ`.
