@@ -164,3 +164,33 @@ fn a_trial_gives_a_join_the_records_of_its_other_input() {
     assert_eq!(answer["records"][1]["input"], "us", "{answer}");
     assert_eq!(values(&results(&answer, 0)[1]["records"]), [r#"{"left":1,"right":2}"#], "{answer}");
 }
+
+#[test]
+fn a_trial_names_the_masked_fields_that_no_record_has() {
+    let (_broker, site) = start(&[]);
+    site.apply(&[ORDERS]);
+    [r#"{"id":1}"#, r#"{"email":"a@example.com"}"#].iter().for_each(|text| site.put("orders", text));
+    let mask = plugin("mask-fields", "produce", "config.fields = ['email', 'card.numbr']");
+    let answer = trial(&site, "orders", &format!("{ORDERS}{mask}"));
+    assert_eq!(answer["pipelines"][0]["absent_fields"], json!(["card.numbr"]), "{answer}");
+}
+
+#[test]
+fn a_halted_query_names_its_record_and_its_file_is_tried_with_its_fault_policy() {
+    let (_broker, site) = start(&[]);
+    let shares =
+        "[topic]\nname = 'shares'\nquery = 'SELECT 100 / n AS share FROM orders'\n[columns]\norders = 'n BIGINT'\n";
+    site.apply(&[ORDERS, shares]);
+    [r#"{"n":1}"#, r#"{"n":0}"#].iter().for_each(|text| site.put("orders", text));
+    let halt = patience::until(|| site.get("/v1/topics/shares/refusals")["refusals"][0].clone(), Value::is_object);
+    assert_eq!(halt["origin"], json!({"topic": "orders", "partition": 0, "offset": 1}), "{halt}");
+
+    assert_eq!(trial(&site, "shares", shares)["has_query"], true);
+    let last_event = |file: &str, name: &str| {
+        let (_, mut events) = site.open_post("/v1/sql", &json!({"bundle": files(&[file])}));
+        events.next_after(&["plan", "progress", "rows"], name)
+    };
+    assert!(last_event(shares, "error").to_string().contains("division by zero"));
+    let end = last_event(&format!("{shares}[query]\non-fault = 'dead-letter'"), "end");
+    assert_eq!((&end["rows"], &end["dropped"]), (&json!(1), &json!(1)), "{end}");
+}

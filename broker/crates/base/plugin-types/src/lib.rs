@@ -19,5 +19,5 @@ pub use foreign::ForeignJson;
 pub use grants::{Address, Grants};
 pub use limits::{AttachmentOptions, ConnectorLimits, LEAST_HOST_MEMORY, LimitError, Limits, MAX_COMPONENT};
 pub use offset::ConnectorOffset;
-pub use refusal::{Effect, RefusalInfo};
+pub use refusal::{Effect, RecordPlace, RefusalInfo};
 pub use shadow::{PluginTotals, ShadowReport};

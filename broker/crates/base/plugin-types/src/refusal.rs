@@ -17,10 +17,30 @@ pub struct RefusalInfo {
     /// The offset of the record, at the stages fetch and follow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<i64>,
+    /// The stored record that it comes from, if a query or an aggregate has read that from another topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<RecordPlace>,
     /// What the fault policy did with the record.
     pub effect: Effect,
     /// The plugin's reason.
     pub reason: String,
+}
+
+/// The place of a stored record. It is shown as `TOPIC/PARTITION@OFFSET`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RecordPlace {
+    /// Its topic.
+    pub topic: String,
+    /// Its partition.
+    pub partition: i32,
+    /// Its offset.
+    pub offset: i64,
+}
+
+impl std::fmt::Display for RecordPlace {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}@{}", self.topic, self.partition, self.offset)
+    }
 }
 
 /// The effect of the fault policy on a record.

@@ -194,6 +194,7 @@ impl AttachmentState {
             let mut refusal = refusal_of(context, &self.plugin, record, effect);
             if let Some(origin) = origin_of(record.index) {
                 refusal.reason = format!("it comes from {origin}: {}", record.reason);
+                refusal.origin = Some(origin);
             }
             refusal
         };

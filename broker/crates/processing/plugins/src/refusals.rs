@@ -5,7 +5,7 @@ use millrace_metadata::{Image, Query};
 use millrace_model::{Offset, lock};
 use millrace_partition::{RecordRejection, StageContext};
 use millrace_plugin_host::RecordOrigins;
-use millrace_plugin_types::{Effect, RefusalInfo};
+use millrace_plugin_types::{Effect, RecordPlace, RefusalInfo};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
@@ -80,25 +80,26 @@ pub(super) fn refusal_of(
         partition: context.partition.get(),
         record: Some(record.index),
         offset: context.offsets.of(record.index).map(Offset::get),
+        origin: None,
         reason: record.reason.clone(),
         effect,
     }
 }
 
-/// Returns the place from which the record with this index has come to a merged topic, as `TOPIC/PARTITION@OFFSET`.
+/// Returns the place from which the record with this index has come to a merged topic.
 /// There is none if it has come through another internal topic, because its offset is then one of that topic.
-pub(super) fn stored_origin(image: &Image, merged: &str, origins: &RecordOrigins, index: i32) -> Option<String> {
+pub(super) fn stored_origin(image: &Image, merged: &str, origins: &RecordOrigins, index: i32) -> Option<RecordPlace> {
     let origin = origins.records.get(usize::try_from(index).ok()?)?;
     let name: &str = origins.topics.get(usize::try_from(origin.topic).ok()?)?;
     let is_direct = image.topic(name)?.followers().any(|(writer, _)| writer.outputs.iter().any(|it| it == merged));
-    is_direct.then(|| format!("{name}/{}@{}", origin.partition, origin.offset))
+    is_direct.then(|| RecordPlace { topic: name.to_owned(), partition: origin.partition, offset: origin.offset })
 }
 
 /// Returns the same for a step of a query, unless an earlier step with state has made the record.
-pub(super) fn origin_in_query(query: &Query, step: &str, origins: &RecordOrigins, index: i32) -> Option<String> {
+pub(super) fn origin_in_query(query: &Query, step: &str, origins: &RecordOrigins, index: i32) -> Option<RecordPlace> {
     let origin = origins.records.get(usize::try_from(index).ok()?)?;
     let source = query.source_of(step, origins.topics.get(origin.topic as usize)?)?;
-    Some(format!("{source}/{}@{}", origin.partition, origin.offset))
+    Some(RecordPlace { topic: source.to_owned(), partition: origin.partition, offset: origin.offset })
 }
 
 #[cfg(test)]
@@ -114,6 +115,7 @@ mod tests {
             partition: 0,
             record: None,
             offset: Some(7),
+            origin: None,
             reason: String::new(),
             effect: Effect::Halted,
         };
@@ -129,6 +131,7 @@ mod tests {
     fn refusals_are_bounded_for_each_topic_and_in_the_number_of_topics() {
         let refusals = RecentRefusals::default();
         let refusal = |time, record| RefusalInfo {
+            origin: None,
             time_ms: time,
             plugin: "p@1".into(),
             partition: 0,

@@ -14,7 +14,8 @@ pub const COLUMNS_PLACE: &str = "columns";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SqlRequest {
-    /// The SQL.
+    /// The SQL. Without it, the query of the file in `bundle` runs, and leaves out faulty records unless that query halts.
+    #[serde(default)]
     pub query: String,
     /// The columns of topics with plain JSON, such as `{"orders": "id BIGINT, total NUMERIC"}`.
     #[serde(default)]

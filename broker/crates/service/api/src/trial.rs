@@ -30,6 +30,9 @@ pub struct TrialAnswer {
     pub next: String,
     /// With the order newest, the cursor for the same records, although newer ones have arrived.
     pub again: Option<String>,
+    /// True if a query defines the topic. `POST /v1/sql` tries that one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_query: bool,
     /// How the trial differs from what would happen after an apply.
     pub notes: Vec<String>,
 }
@@ -46,6 +49,9 @@ pub struct TrialPipeline {
     /// What the trial leaves out for these plugins, such as their state. The `notes` of the trial have this, too.
     #[serde(default)]
     pub left_out: Vec<String>,
+    /// The paths in their configs that none of the records has had. They may be misspelt.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub absent_fields: Vec<String>,
     /// What it returns if no further record comes, so that open windows are closed and timers fire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_end: Option<TrialResult>,

@@ -1,7 +1,7 @@
 //! What the plugins of a topic have logged, and the records that they have refused.
 
 use super::PluginService;
-use millrace_access::{Caller, RecordHolder};
+use millrace_access::{Caller, Operation, RecordHolder};
 use millrace_api::{LogsAnswer, LogsQuery, RefusalsAnswer};
 use millrace_control::logs::read_log;
 use millrace_control::{ControlError, required};
@@ -38,6 +38,9 @@ impl PluginService {
         // The offset of a step is not one of this topic. Its reason names the record of the source.
         let is_step = |name: &str| topic.query().is_some_and(|query| query.task_of(name).is_some());
         answer.refusals.iter_mut().filter(|refusal| is_step(&refusal.plugin)).for_each(|refusal| refusal.offset = None);
+        for refusal in &mut answer.refusals {
+            refusal.origin.take_if(|origin| !self.guard.may_topic(caller, Operation::Describe, &origin.topic));
+        }
         Ok(answer)
     }
 }

@@ -112,7 +112,7 @@ impl SqlService {
     pub async fn start(&self, caller: &Caller, request: SqlRequest) -> Result<(SqlQuery, Permit), ControlError> {
         self.guard.admit(caller)?;
         let plugins = required(&self.sandboxes)?;
-        let SqlRequest { follow, on_fault, explain, .. } = request;
+        let SqlRequest { follow, explain, .. } = request;
         let budget = self.records.budget();
         let slot = if follow { budget.follower()? } else { budget.query()? };
         // Only a few of them are planned at a time.
@@ -134,7 +134,7 @@ impl SqlService {
                 .client()
                 .map(|it| Arc::new(CallerIdentity::new(&it.principal, &it.groups))),
             follows: follow,
-            halts: on_fault == SqlFaultPolicy::Halt,
+            halts: parsed.request.on_fault == SqlFaultPolicy::Halt,
             // With this margin, the limit of the whole query applies first.
             state_bytes: self.records.budget().query_bytes / 4 * 5,
         };

@@ -10,7 +10,7 @@ use millrace_control_plan::Desired;
 use millrace_control_query_plan::{AdHocReads, TopicColumns, describe_steps, parse_columns, signature};
 use millrace_files::TopicFile;
 use millrace_files::query::GRACE;
-use millrace_metadata::Image;
+use millrace_metadata::{FaultPolicy, Image};
 use millrace_model::{IntoOrdered as _, Timestamp};
 use millrace_sql::{Catalog, Column, Place, Plan, Program, Request, Settings, SqlError, TaskInput};
 use sql_plan::Stateful;
@@ -31,12 +31,18 @@ pub(super) struct ParsedRequest {
 }
 
 impl ParsedRequest {
-    pub fn new(request: SqlRequest) -> Result<Self, ControlError> {
+    pub fn new(mut request: SqlRequest) -> Result<Self, ControlError> {
         let file = match request.bundle.as_ref().map(|bundle| bundle.files.as_slice()) {
             Some([only]) => Some(TopicFile::parse(&only.file, &only.text)?),
             Some(_) => return Err(invalid("the bundle of a query has exactly one topic file")),
             None => None,
         };
+        if let Some(of_file) = file.as_ref().and_then(|file| file.query.as_ref()).filter(|_| request.query.is_empty()) {
+            request.query.clone_from(&of_file.query.text.value);
+            if of_file.plugin.on_fault != FaultPolicy::Halt {
+                request.on_fault = SqlFaultPolicy::Drop;
+            }
+        }
         let named = millrace_sql::topics(&request.query).map_err(|error| wrong(QUERY_PLACE, "", error))?;
         let topics = named.into_iter().map(|topic| topic.name).collect();
         Ok(Self {

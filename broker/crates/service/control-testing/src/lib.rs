@@ -179,6 +179,7 @@ impl PluginStore for Store {
 
     fn refusals(&self, _: &str) -> BoxFuture<'_, RefusalsAnswer> {
         let refusal = RefusalInfo {
+            origin: None,
             time_ms: 5,
             plugin: "mask@1.2.0".into(),
             partition: 2,

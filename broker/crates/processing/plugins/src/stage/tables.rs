@@ -25,7 +25,16 @@ impl TopicStage {
             let report = move |reason: String, effect: Effect| {
                 let time_ms = plugins.clock.now().get();
                 let plugin = plugin.clone();
-                let refusal = RefusalInfo { time_ms, plugin, partition, record: None, offset: None, reason, effect };
+                let refusal = RefusalInfo {
+                    time_ms,
+                    plugin,
+                    partition,
+                    record: None,
+                    offset: None,
+                    origin: None,
+                    reason,
+                    effect,
+                };
                 plugins.refusals.keep(&topic, None, vec![refusal]);
             };
             all.push(Arc::clone(table).refresh(Plugins(Arc::clone(&self.plugins)), Box::new(report)).boxed());

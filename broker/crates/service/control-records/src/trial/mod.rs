@@ -60,6 +60,7 @@ struct Trial<'a> {
     topics: Vec<Arc<str>>,
     pipelines: Vec<Pipeline>,
     runner: Runner,
+    has_query: bool,
     notes: Vec<String>,
     cut: usize,
 }
@@ -122,6 +123,7 @@ impl TrialService {
             topics: vec![name.into()],
             pipelines: Vec::new(),
             runner: Runner::default(),
+            has_query: false,
             notes: Vec::new(),
             cut: options.cut,
         };
@@ -139,14 +141,26 @@ impl TrialService {
             page.found.reverse();
         }
         let records = trial.run(page.found, request.dead_letters.is_some(), limit as usize).boxed().await?;
-        let pipelines = trial.pipelines.iter().map(Pipeline::describe).collect();
+        let pipelines =
+            trial.pipelines.iter().zip(&trial.runner.steps).map(|(pipeline, step)| pipeline.describe(step)).collect();
         let again = page.answer.newer.as_deref().and_then(reversed);
-        Ok(TrialAnswer { pipelines, records, next: page.answer.next, again, notes: trial.notes })
+        Ok(TrialAnswer {
+            pipelines,
+            records,
+            next: page.answer.next,
+            again,
+            has_query: trial.has_query,
+            notes: trial.notes,
+        })
     }
 }
 
 impl Pipeline {
-    fn describe(&self) -> TrialPipeline {
+    fn describe(&self, step: &Step) -> TrialPipeline {
+        let mut absent_fields = Vec::new();
+        for plugin in step.sandbox.plugins() {
+            plugin.field_reports().if_changed(|fields| absent_fields.extend(fields.iter().map(ToString::to_string)));
+        }
         let first = self.attachments.first();
         TrialPipeline {
             stage: first.map_or(Stage::Fetch, |attachment| attachment.stage),
@@ -157,6 +171,7 @@ impl Pipeline {
                 .iter()
                 .flat_map(|it| results::notes_on_plugin(&self.topic, it, SANDBOX_MEMORY))
                 .collect(),
+            absent_fields,
             at_end: self.at_end.clone(),
         }
     }
@@ -188,6 +203,7 @@ impl Trial<'_> {
         for Desired { file, attachments, .. } in &desired {
             let left_out = "a trial does not run the query that defines the topic; `millrace sql --file FILE` does";
             self.notes.extend(file.query.as_ref().map(|_| left_out.to_owned()));
+            self.has_query |= file.query.is_some();
             let topic = &file.name.value;
             let all = file.plugins.iter().zip(attachments);
             let (followers, chained): (Vec<_>, Vec<_>) = all.partition(|(_, it)| it.stage == Stage::Follow);
