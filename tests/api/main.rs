@@ -34,6 +34,7 @@ mod records_cost;
 mod records_site;
 mod records_trial;
 mod reports;
+mod revisions;
 mod sandbox;
 mod sandbox_control;
 mod sandbox_cost;

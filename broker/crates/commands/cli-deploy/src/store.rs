@@ -115,22 +115,25 @@ pub fn delete_plugin(options: &DeletePluginOptions, output: &mut Output) -> Resu
     })?;
     millrace_files::topic::check_plugin_name(name).map_err(CliError::new)?;
     let client = Client::new(&options.connection)?;
+    let stored = find_stored(&client, name, version);
     client.order("DELETE", &format!("/v1/plugins/{name}/{version}"), None).map_err(|error| {
-        let topics = topics_of(&client, name, version).join(", ");
+        let topics = stored.as_ref().map(|stored| stored.topics.join(", ")).unwrap_or_default();
         // Those that are part of Millrace can never be deleted.
         if topics.is_empty() || error.error.contains("part of Millrace") {
             return error;
         }
         error.next(format!("remove its [[plugin]] from the topic file and apply it; it is attached to: {topics}"))
     })?;
+    for topic in stored.iter().flat_map(|stored| &stored.rollback_topics) {
+        output.warn(&format!("the topic {topic} cannot be rolled back until you push {plugin} again"));
+    }
     output.result(options.connection.json, &serde_json::json!({"deleted": plugin}), format!("deleted {plugin}"))
 }
 
-/// Returns the topics to which a plugin is attached.
-fn topics_of(client: &Client, name: &str, version: &str) -> Vec<String> {
+/// Returns a plugin of the store, if the caller may describe it.
+fn find_stored(client: &Client, name: &str, version: &str) -> Option<PluginInfo> {
     let plugins: Vec<PluginInfo> = client.get("/v1/plugins").unwrap_or_default();
-    let plugin = plugins.into_iter().find(|plugin| plugin.name == name && plugin.version == version);
-    plugin.map(|plugin| plugin.topics).unwrap_or_default()
+    plugins.into_iter().find(|plugin| plugin.name == name && plugin.version == version)
 }
 
 /// `millrace plugin refusals`

@@ -1,5 +1,6 @@
 //! Users, roles, ACLs and quotas. No request has a password, and no response has a credential.
 
+use crate::Revision;
 use millrace_metadata::security::{Acl, AclFilter, Operation, QuotaEntity, ResourceType, ScramMechanism};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -92,6 +93,9 @@ pub struct UserInfo {
     pub acls: usize,
     /// True if an access file has described it.
     pub has_file: bool,
+    /// Identifies this state, for the parameter `expect` of a change.
+    #[serde(default)]
+    pub revision: Revision,
 }
 
 /// An entry of `GET /v1/quotas`.
@@ -101,6 +105,9 @@ pub struct QuotaInfo {
     pub entity: QuotaEntity,
     /// The values by Kafka's keys.
     pub values: BTreeMap<String, f64>,
+    /// Identifies this state, for the parameter `expect` of a change.
+    #[serde(default)]
+    pub revision: Revision,
 }
 
 /// The body of `POST /v1/acls/check`.

@@ -1,6 +1,6 @@
 //! The list of attached plugins.
 
-use crate::{AttachmentInfo, UnansweredBroker};
+use crate::{AttachmentInfo, Revision, UnansweredBroker};
 use millrace_metrics::PluginUsage;
 use millrace_problems::Problem;
 use schemars::JsonSchema;
@@ -45,4 +45,7 @@ pub struct AttachmentStatus {
     pub problems: Vec<Problem>,
     /// What it has done since the brokers started it. It is null if none has started it.
     pub usage: Option<PluginUsage>,
+    /// Identifies this state, for the parameter `expect` of a change.
+    #[serde(default)]
+    pub revision: Revision,
 }

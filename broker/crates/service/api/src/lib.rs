@@ -31,6 +31,7 @@ mod redrive;
 mod relay;
 pub mod reports;
 mod restore;
+mod revision;
 mod schemas;
 mod session;
 mod sql;
@@ -89,6 +90,7 @@ pub use records::{
 pub use redrive::{RedriveReport, RedriveRequest, RedriveStop};
 pub use relay::{CallerProof, RelayInfo, RelayQuery};
 pub use restore::{LostOffsets, RestorePoint, RestoreTopicAnswer, RestoreTopicRequest};
+pub use revision::{ExpectQuery, Revision};
 pub use schemas::{SchemaQuery, SchemaText};
 pub use session::{
     CallbackQuery, CredentialsAnswer, CredentialsRequest, LoginRequest, LoginWays, OidcQuery, RightsQuery,

@@ -1,6 +1,6 @@
 //! The plugin store, and what attached plugins have done.
 
-use crate::UnansweredBroker;
+use crate::{Revision, UnansweredBroker};
 use millrace_metadata::{Attachment, Image, Plugin, QUERY_STAGE, Stage, Topic};
 use millrace_metrics::PluginUsage;
 use millrace_plugin_types::RefusalInfo;
@@ -50,22 +50,31 @@ pub struct PluginInfo {
     pub size: u64,
     /// The topics that use the plugin.
     pub topics: Vec<String>,
+    /// The other topics that had it before their last change. They cannot be rolled back without it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rollback_topics: Vec<String>,
     /// True if this version is part of Millrace, and so cannot be deleted.
     #[serde(default)]
     pub built_in: bool,
     /// The classes of Java connectors that a config can name in place of a pushed plugin.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub java_classes: Vec<String>,
+    /// Identifies this state, for the parameter `expect` of a change.
+    #[serde(default)]
+    pub revision: Revision,
 }
 
 impl PluginInfo {
-    /// Describes a plugin of this image.
+    /// Describes a plugin of this image. The revision is left open, because it depends on what the caller may see.
     pub fn new(plugin: &Plugin, image: &Image) -> Self {
         let is_it = |attachment: &Attachment| {
             (&attachment.plugin.name, &attachment.plugin.version) == (&plugin.name, &plugin.version)
         };
         let runs = |topic: &Topic| topic.plugins().any(is_it);
+        let had = |topic: &Topic| !runs(topic) && topic.previous_attachments.iter().any(is_it);
         Self {
+            revision: Revision::default(),
+            rollback_topics: image.topics().filter(|topic| had(topic)).map(|topic| topic.name.clone()).collect(),
             name: plugin.name.clone(),
             version: plugin.version.clone(),
             hash: plugin.hash.to_string(),

@@ -1,12 +1,14 @@
 //! Single changes of users, ACLs and quotas, as the commands `user`, `acl` and `quota` ask for them.
 
+use super::describe::{quotas_of, users_of};
 use super::files::of_credentials;
 use super::{AccessService, audited, check_version, refusal};
 use millrace_access::{Caller, Operation, Resource};
-use millrace_api::{AccessRequest, ErrorKind};
+use millrace_api::{AccessRequest, ErrorKind, ExpectQuery};
 use millrace_cluster::ProposeError;
 use millrace_config::{credential, quota};
 use millrace_control::ControlError;
+use millrace_control::requests::require_revision;
 use millrace_control_plan::Plan;
 use millrace_files::access::{check_name, role};
 use millrace_metadata::security::{
@@ -28,7 +30,12 @@ impl AccessService {
     ///
     /// # Errors
     /// With [`ProposeError::TimedOut`], the change may take effect. With any other error nothing has changed.
-    pub async fn change_access(&self, caller: &Caller, request: &AccessRequest) -> Result<Plan, ControlError> {
+    pub async fn change_access(
+        &self,
+        caller: &Caller,
+        request: &AccessRequest,
+        expected: &ExpectQuery,
+    ) -> Result<Plan, ControlError> {
         let is_quota = matches!(request, AccessRequest::SetQuotas { .. });
         self.guard.authorize(
             caller,
@@ -49,6 +56,8 @@ impl AccessService {
         let mut plan = loop {
             let image = self.metadata.image();
             check_version(&image).map_err(|reason| refusal(ErrorKind::Conflict, reason))?;
+            // The command holds only for this state of the security metadata, so no other change can come between.
+            check_revision(request, expected, image.security())?;
             let mut plan = self.review(caller, &image, changes(request, &image)?)?;
             plan.warnings.extend(warnings(request, image.security(), &plan));
             match self.metadata.propose(Command::All(plan.commands.clone())).await {
@@ -66,6 +75,30 @@ impl AccessService {
         }
         Ok(plan)
     }
+}
+
+/// Refuses a change if its user or its quotas are not as the caller expects them.
+fn check_revision(request: &AccessRequest, expected: &ExpectQuery, security: &Security) -> Result<(), ControlError> {
+    if expected.expect.is_none() {
+        return Ok(());
+    }
+    let (present, subject) = match request {
+        AccessRequest::AddUser { name, .. }
+        | AccessRequest::SetPassword { name, .. }
+        | AccessRequest::ChangeRoles { name, .. }
+        | AccessRequest::RemoveUser(name) => {
+            let user = users_of(security).into_iter().find(|user| user.name == *name);
+            (user.map(|user| user.revision), Subject::User(name.clone()))
+        }
+        AccessRequest::SetQuotas { entity, .. } => {
+            let quotas = quotas_of(security).find(|quotas| quotas.entity == *entity);
+            (quotas.map(|quotas| quotas.revision), Subject::Quota(entity.clone()))
+        }
+        AccessRequest::AddAcls(_) | AccessRequest::RemoveAcls(_) => {
+            return Err(invalid("an ACL has no revision; leave out the parameter expect"));
+        }
+    };
+    require_revision(expected, &present.unwrap_or_default(), &format!("the {subject}"))
 }
 
 fn changes(request: &AccessRequest, image: &Image) -> Changes {
@@ -138,6 +171,14 @@ fn change_roles(
 
 fn add_acls(acls: &[Acl]) -> Result<SecurityChange, ControlError> {
     acls.iter().try_for_each(Acl::check).map_err(invalid)?;
+    // Kafka's own request accepts such a principal, although no client can have it.
+    let lacks_name = |principal: &&String| principal.split_once(':').is_some_and(|(_, name)| name.trim().is_empty());
+    if let Some(principal) = acls.iter().map(|acl| &acl.rule.principal).find(lacks_name) {
+        return Err(invalid(format!(
+            "the principal {principal:?} has no name; write one, as in {}readers",
+            principal.trim()
+        )));
+    }
     Ok(SecurityChange::CreateAcls(acls.to_vec()))
 }
 

@@ -3,32 +3,50 @@
 use super::AccessService;
 use super::differences::bare;
 use millrace_access::{Caller, Ground, Identity, Operation, Proof, Resource, ResourceType};
-use millrace_api::{CheckAnswer, CheckRequest, ErrorKind, QuotaInfo, RightsQuery, UserInfo};
+use millrace_api::{CheckAnswer, CheckRequest, ErrorKind, QuotaInfo, Revision, RightsQuery, UserInfo};
 use millrace_control::ControlError;
-use millrace_metadata::security::{Acl, Subject};
+use millrace_metadata::security::{Acl, Security, Subject};
 use millrace_model::IntoOrdered as _;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
+
+pub(super) fn users_of(security: &Security) -> Vec<UserInfo> {
+    let mut all = BTreeMap::<String, UserInfo>::new();
+    for (name, credentials) in security.users.iter() {
+        all.entry(name.clone()).or_default().mechanisms = credentials.keys().copied().collect();
+    }
+    for (principal, roles) in security.roles.iter() {
+        all.entry(bare(principal).to_owned()).or_default().roles = roles.iter().map(|it| bare(it).into()).collect();
+    }
+    for acl in security.acls.all() {
+        if let Some(name) = acl.rule.principal.strip_prefix("User:") {
+            all.entry(name.to_owned()).or_default().acls += 1;
+        }
+    }
+    let complete = |(name, user): (String, UserInfo)| {
+        // Each new password has a new salt, which is no secret.
+        let credentials = security.users.get(&name).into_iter().flat_map(|credentials| credentials.values());
+        let salts = Vec::from_iter(credentials.map(|credential| &credential.salt.0));
+        let revision = Revision::of(&json!([salts, user.roles, user.acls]));
+        let has_file = security.described.contains(&Subject::User(name.clone()));
+        UserInfo { name, has_file, revision, ..user }
+    };
+    all.into_iter().map(complete).collect()
+}
+
+pub(super) fn quotas_of(security: &Security) -> impl Iterator<Item = QuotaInfo> {
+    security.quotas.iter().map(|(entity, quotas)| {
+        let values = quotas.iter().map(|(key, value)| (key.clone(), value.get())).into_map();
+        QuotaInfo { entity: entity.clone(), revision: Revision::of(&json!(values)), values }
+    })
+}
 
 impl AccessService {
     /// Returns the users that have a password, a role or an ACL.
     pub fn users(&self, caller: &Caller) -> Result<Vec<UserInfo>, ControlError> {
         self.guard.authorize(caller, Operation::Describe, Resource::CLUSTER)?;
-        let (image, mut all) = (self.metadata.image(), BTreeMap::<String, UserInfo>::new());
-        let security = image.security();
-        for (name, credentials) in security.users.iter() {
-            all.entry(name.clone()).or_default().mechanisms = credentials.keys().copied().collect();
-        }
-        for (principal, roles) in security.roles.iter() {
-            all.entry(bare(principal).to_owned()).or_default().roles = roles.iter().map(|it| bare(it).into()).collect();
-        }
-        for acl in security.acls.all() {
-            if let Some(name) = acl.rule.principal.strip_prefix("User:") {
-                all.entry(name.to_owned()).or_default().acls += 1;
-            }
-        }
-        let has_file = |name: &String| security.described.contains(&Subject::User(name.clone()));
-        Ok(all.into_iter().map(|(name, user)| UserInfo { has_file: has_file(&name), name, ..user }).collect())
+        Ok(users_of(self.metadata.image().security()))
     }
 
     /// Returns the ACLs of all resource types.
@@ -40,12 +58,7 @@ impl AccessService {
     /// Returns all quotas.
     pub fn quotas(&self, caller: &Caller) -> Result<Vec<QuotaInfo>, ControlError> {
         self.guard.authorize(caller, Operation::DescribeConfigs, Resource::CLUSTER)?;
-        let image = self.metadata.image();
-        let all = image.security().quotas.iter().map(|(entity, values)| QuotaInfo {
-            entity: entity.clone(),
-            values: values.iter().map(|(key, value)| (key.clone(), value.get())).into_map(),
-        });
-        Ok(all.collect())
+        Ok(quotas_of(self.metadata.image().security()).collect())
     }
 
     /// Returns the operations that the caller may do with a resource, whether it exists or not.

@@ -5,7 +5,7 @@ use millrace_access::Operation::{self, Alter, Describe, DescribeConfigs};
 use millrace_access::Resource;
 use millrace_api::{
     AccessRequest, CheckAnswer, CheckRequest, ConnectionFilter, ConnectionsAnswer, CredentialsAnswer,
-    CredentialsRequest, ErrorKind, PageQuery, PlanAnswer, QuotaInfo, RightsQuery, UserInfo,
+    CredentialsRequest, ErrorKind, ExpectQuery, PageQuery, PlanAnswer, QuotaInfo, RightsQuery, UserInfo,
 };
 use millrace_http::Rule::{Cluster, Each, Identified};
 use millrace_http::{Answer, ApiError, Call, Content, Route, applied, json, paged, select_by, to, to_service};
@@ -36,6 +36,7 @@ impl AccessService {
                 .query::<PageQuery>()
                 .returns(Content::json::<Vec<QuotaInfo>>()),
             Route::post("/v1/access", to_service(Each, self, change), "Changes a user, ACLs or quotas")
+                .query::<ExpectQuery>()
                 .takes(Content::json::<AccessRequest>())
                 .returns(Content::json::<PlanAnswer>()),
             Route::post("/v1/credentials", to(Cluster(Alter), credentials), "Turns a password into credentials")
@@ -84,7 +85,8 @@ async fn quotas(service: Arc<AccessService>, call: Call) -> Answer {
 
 async fn change(service: Arc<AccessService>, call: Call) -> Answer {
     let request = call.json().await?;
-    let plan = service.change_access(&call.caller, &request).await?;
+    let expected = call.query()?;
+    let plan = service.change_access(&call.caller, &request, &expected).await?;
     Ok(applied(plan.into()))
 }
 

@@ -2,7 +2,7 @@
 
 use super::PluginService;
 use millrace_access::{Caller, Operation, rights};
-use millrace_api::{AttachmentFilter, AttachmentInfo, AttachmentStatus, Page, PageQuery, titles_of_query};
+use millrace_api::{AttachmentFilter, AttachmentInfo, AttachmentStatus, Page, PageQuery, Revision, titles_of_query};
 use millrace_control::stats::{halts, usage_of};
 use millrace_metadata::{Attachment, Topic};
 use millrace_metrics::PluginUsage;
@@ -19,6 +19,11 @@ struct Listed<'a> {
     problems: Vec<&'a Problem>,
     /// What a search looks at.
     names: String,
+}
+
+/// Returns the revision that all plugins of a topic have.
+pub(crate) fn revision_of(topic: &Topic) -> Revision {
+    Revision::of(&serde_json::json!([topic.id, topic.generation]))
 }
 
 fn name_of(attachment: &Attachment) -> &str {
@@ -60,6 +65,7 @@ impl Listed<'_> {
             halted: self.is_halted(),
             problems: self.problems.iter().copied().cloned().collect(),
             usage: own.cloned(),
+            revision: revision_of(topic),
         }
     }
 }

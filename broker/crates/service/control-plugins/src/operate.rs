@@ -2,10 +2,12 @@
 //! change is in force. A shadow changes nothing.
 
 use super::PluginService;
+use super::attachments::revision_of;
 use super::pipelines::resume_feeds;
 use millrace_access::{Caller, Operation, RecordHolder, rights};
-use millrace_api::{ErrorKind, ShadowRequest};
+use millrace_api::{ErrorKind, ExpectQuery, ShadowRequest};
 use millrace_cluster::ProposeError;
+use millrace_control::requests::require_revision;
 use millrace_control::rollout::{confirm, share};
 use millrace_control::{BEFORE_START, ControlError};
 use millrace_control_plan::impact::Counter;
@@ -29,9 +31,11 @@ impl PluginService {
         topic: &str,
         name: &str,
         action: FollowAction,
+        expected: &ExpectQuery,
     ) -> Result<(), ControlError> {
         self.guard.authorize_topic(caller, Operation::Alter, topic)?;
         let (topic, image) = (self.metadata.topic(topic)?, self.metadata.image());
+        require_revision(expected, &revision_of(&topic), &format!("the pipeline of {}", topic.name))?;
         let changed =
             || self.guard.changed(caller, "control-plugin", &format!("{}, plugin {name}: {action:?}", topic.name));
         if let Some(command) = self.query_command(caller, (&topic, name), action)? {

@@ -3,11 +3,12 @@
 use super::PluginService;
 use bytes::Bytes;
 use millrace_access::{Caller, Denied, Operation, Resource, Right};
-use millrace_api::{ErrorKind, Page, PageQuery, PluginHelp, PluginInfo};
+use millrace_api::{ErrorKind, ExpectQuery, Page, PageQuery, PluginHelp, PluginInfo};
 use millrace_cluster::ProposeError;
 use millrace_config::builtin::{BUILTIN_SUFFIX, OPTIONAL, first_party};
 use millrace_config::component::newest;
 use millrace_connector_config::is_free_class;
+use millrace_control::requests::require_revision;
 use millrace_control::rollout::share;
 use millrace_control::{ControlError, required};
 use millrace_files::topic::{check_plugin_name, check_plugin_version};
@@ -123,14 +124,21 @@ impl PluginService {
     /// Removes a plugin from the store.
     ///
     /// # Errors
-    /// Fails if the plugin does not exist, is part of Millrace, or is attached to a topic.
-    pub async fn delete_plugin(&self, caller: &Caller, name: &str, version: &str) -> Result<(), ControlError> {
+    /// Fails if the plugin does not exist, is part of Millrace, is attached to a topic, or is not as the caller expects it.
+    pub async fn delete_plugin(
+        &self,
+        caller: &Caller,
+        name: &str,
+        version: &str,
+        expected: &ExpectQuery,
+    ) -> Result<(), ControlError> {
         self.guard.authorize(caller, Operation::Delete, Resource::plugin(name))?;
         let _one = self.change_lock.lock().await;
         let plugin = format!("{name}@{version}");
-        if self.metadata.image().plugin(name, version).is_none() {
-            return Err(ControlError::UnknownPlugin(plugin));
-        }
+        let image = self.metadata.image();
+        let Some(stored) = image.plugin(name, version) else { return Err(ControlError::UnknownPlugin(plugin)) };
+        let present = self.guard.visible_plugin(caller, &image, stored).revision;
+        require_revision(expected, &present, &format!("the plugin {plugin} or its use"))?;
         if self.builtins.iter().any(|builtin| (builtin.name, builtin.version) == (name, version)) {
             return Err(ControlError::PartOfMillrace(plugin));
         }

@@ -11,7 +11,7 @@ mod tests;
 
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ErrorKind, SchemaQuery};
-use millrace_config::kafka_keys::{SubjectName, TopicSchemas, is_schema_key};
+use millrace_config::kafka_keys::{PartSchemas, SubjectName, TopicSchemas, is_schema_key};
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, Registries};
 use millrace_registry::{ImportAnswer, ImportRequest, SchemaAnswer};
 use millrace_schema::{Query, SchemaId};
@@ -85,10 +85,14 @@ impl SchemaService {
 }
 
 fn is_of_topic(settings: &TopicSchemas, subject: &str) -> bool {
-    [&settings.key, &settings.value].iter().any(|part| match &part.subject {
+    [&settings.key, &settings.value].iter().any(|part| is_subject_of(part, subject))
+}
+
+fn is_subject_of(part: &PartSchemas, subject: &str) -> bool {
+    match &part.subject {
         SubjectName::Fixed(name) => **name == *subject,
         SubjectName::ByRecord(prefix) => subject.strip_prefix(prefix).is_some_and(|name| !name.contains([':', '-'])),
-    })
+    }
 }
 
 fn query(settings: &TopicSchemas, SchemaQuery { id, subject }: &SchemaQuery) -> Result<Query, String> {

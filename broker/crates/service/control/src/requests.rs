@@ -4,7 +4,7 @@
 use crate::{ControlError, Guard, required};
 use futures::future::BoxFuture;
 use millrace_access::{Caller, Operation, Resource};
-use millrace_api::{ConfigInfo, ConfigSource, ErrorKind};
+use millrace_api::{ConfigInfo, ConfigSource, ErrorKind, ExpectQuery, Revision};
 use millrace_client::{Client, ClientError, ConfigOwner, OffsetSpec, PartitionRef, Retry};
 use millrace_config::kafka_keys::{Source, broker_key, describe_group, describe_topic, schema_keys};
 use millrace_group_reader::known_offsets;
@@ -152,6 +152,13 @@ fn source(wire: i8) -> ConfigSource {
 /// Returns the error of a request that is wrong in itself.
 pub fn invalid(reason: impl Into<String>) -> ControlError {
     ControlError::Other { kind: ErrorKind::InvalidRequest, reason: reason.into() }
+}
+
+/// Refuses a change if its caller expects another revision of its subject, which is such as `the user shop`.
+pub fn require_revision(query: &ExpectQuery, present: &Revision, subject: &str) -> Result<(), ControlError> {
+    let Some(expected) = query.expect.as_ref().filter(|expected| *expected != present) else { return Ok(()) };
+    let cause = if *expected == Revision::default() { "exists already" } else { "has changed since it was shown" };
+    Err(refusal(ErrorKind::Conflict, format!("nothing was changed, because {subject:.300} {cause}; look at it first")))
 }
 
 /// Returns the topic with this name.

@@ -140,7 +140,7 @@ pub(super) fn show(quotas: &[QuotaInfo], output: &mut Output) {
         Some(QuotaName::Default) => "*".to_owned(),
         None => "-".to_owned(),
     };
-    let rows = quotas.iter().flat_map(|QuotaInfo { entity, values }| {
+    let rows = quotas.iter().flat_map(|QuotaInfo { entity, values, .. }| {
         values.iter().map(|(key, value)| {
             let (key, value) = quota::show(key, *value);
             vec![name(&entity.user), name(&entity.client_id), name(&entity.ip), key.to_owned(), value]

@@ -5,8 +5,8 @@ use futures::FutureExt;
 use futures::future::join;
 use millrace_access::Operation::{Alter, AlterConfigs, Read};
 use millrace_api::{
-    AttachmentFilter, AttachmentsAnswer, FollowerAction, FollowerAnswer, LogsAnswer, LogsQuery, Page, PageQuery,
-    PlanAnswer, RefusalsAnswer, Scope, ShadowRequest, StateAnswer, StateQuery, UsageAnswer,
+    AttachmentFilter, AttachmentsAnswer, ExpectQuery, FollowerAction, FollowerAnswer, LogsAnswer, LogsQuery, Page,
+    PageQuery, PlanAnswer, RefusalsAnswer, Scope, ShadowRequest, StateAnswer, StateQuery, UsageAnswer,
 };
 use millrace_http::Rule::{Each, Topic};
 use millrace_http::{
@@ -54,6 +54,7 @@ pub(super) fn routes(service: &Arc<PluginService>) -> Vec<Route> {
             to_service(Topic(Alter), service, control_follower),
             "Pauses, resumes or resets a plugin",
         )
+        .query::<ExpectQuery>()
         .takes(Content::json::<FollowerAction>())
         .returns(Content::json::<FollowerAnswer>()),
         Route::post(
@@ -104,7 +105,8 @@ async fn state(service: Arc<PluginService>, call: Call) -> Answer {
 
 async fn control_follower(service: Arc<PluginService>, call: Call) -> Answer {
     let (topic, name, action) = (call.name(), call.segment("plugin"), call.json::<FollowerAction>().await?);
-    within_limit(service.control_follower(&call.caller, topic, name, action.into()).boxed()).await?;
+    let expected = call.query()?;
+    within_limit(service.control_follower(&call.caller, topic, name, action.into(), &expected).boxed()).await?;
     Ok(json(&FollowerAnswer { action, name: name.to_owned(), topic: topic.to_owned() }))
 }
 

@@ -3,7 +3,7 @@
 use crate::PluginService;
 use futures::FutureExt;
 use millrace_access::Operation::{Delete, Write};
-use millrace_api::{ErrorKind, PageQuery, PluginHelp, PluginInfo};
+use millrace_api::{ErrorKind, ExpectQuery, PageQuery, PluginHelp, PluginInfo};
 use millrace_http::Rule::{Each, Plugin, Upload};
 use millrace_http::{
     Answer, ApiError, Call, Content, IntoResponse, Route, StatusCode, json, paged, to_service, within_limit,
@@ -30,7 +30,8 @@ pub(super) fn routes(service: &Arc<PluginService>) -> Vec<Route> {
             of_version,
             to_service(Plugin(Delete), service, delete_plugin),
             "Deletes a plugin that no topic uses",
-        ),
+        )
+        .query::<ExpectQuery>(),
         Route::put(of_hash, to_service(Upload, service, store_component).limit(MAX_COMPONENT), "Uploads a component")
             .takes(COMPONENT),
         Route::get(of_hash, to_service(Each, service, component), "Downloads a component").returns(COMPONENT),
@@ -55,7 +56,8 @@ async fn push(service: Arc<PluginService>, call: Call) -> Answer {
 }
 
 async fn delete_plugin(service: Arc<PluginService>, call: Call) -> Answer {
-    service.delete_plugin(&call.caller, call.name(), call.segment("version")).await?;
+    let expected = call.query()?;
+    service.delete_plugin(&call.caller, call.name(), call.segment("version"), &expected).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 

@@ -6,6 +6,7 @@
 mod bodies;
 mod ids;
 mod request;
+mod review;
 mod settings;
 mod subjects;
 mod table;

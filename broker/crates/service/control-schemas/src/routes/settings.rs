@@ -1,6 +1,7 @@
 //! The routes below `/config`, `/mode` and `/contexts`.
 
 use super::bodies::{ConfigChange, ModeAnswer, ModeChange};
+use super::review::check_revision;
 use super::{Answer, RegistryCall, RestError};
 use millrace_http::{IntoResponse, StatusCode, json};
 use millrace_metadata::schemas::{Compatibility, Mode, SubjectConfig};
@@ -57,6 +58,7 @@ pub(super) async fn config(call: RegistryCall) -> Answer {
 
 pub(super) async fn set_config(call: RegistryCall) -> Answer {
     let (request, scope) = (call.object().await?, call.subject()?);
+    check_revision(&call).await?;
     let config = call.registry()?.set_config(&call.caller, &scope, |config| patch(config, &request)).await?;
     let compatibility = config.compatibility_level.map(Compatibility::name);
     let changed = ConfigChange { compatibility, others: SubjectConfig { compatibility_level: None, ..config } };

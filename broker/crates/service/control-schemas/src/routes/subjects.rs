@@ -1,6 +1,7 @@
 //! The routes below `/subjects` and `/compatibility`.
 
 use super::bodies::{CompatibilityAnswer, Form, Shown, registration};
+use super::review::check_revision;
 use super::{Answer, RegistryCall};
 use millrace_http::schemas::messages;
 use millrace_http::{counted, json};
@@ -50,6 +51,7 @@ pub(super) async fn with_properties(call: RegistryCall) -> Answer {
 
 pub(super) async fn register(call: RegistryCall) -> Answer {
     let (request, form) = (registration(&call).await?, Form::of(&call)?);
+    check_revision(&call).await?;
     let version = call.registry()?.register(&call.caller, request).await?;
     call.read(move |reader| Ok(json(&Shown { subject: None, ..form.version(reader, &version)? }))).await
 }
@@ -77,11 +79,13 @@ pub(super) async fn check(call: RegistryCall) -> Answer {
 
 pub(super) async fn delete(call: RegistryCall) -> Answer {
     let (subject, permanent) = (call.subject()?, call.flag("permanent")?);
+    check_revision(&call).await?;
     Ok(json(&call.registry()?.delete(&call.caller, &subject, None, permanent, call.flag("cascade")?).await?))
 }
 
 pub(super) async fn delete_version(call: RegistryCall) -> Answer {
     let (subject, number, permanent) = (call.subject()?, call.version()?, call.flag("permanent")?);
+    check_revision(&call).await?;
     Ok(json(
         &call.registry()?.delete(&call.caller, &subject, Some(number), permanent, call.flag("cascade")?).await?.first(),
     ))

@@ -4,6 +4,7 @@ use super::bodies::{
     ClusterScope, CompatibilityAnswer, ConfigChange, ContextId, ModeAnswer, ModeChange, Posted, RegistryRelease, Shown,
     SubjectVersion,
 };
+use super::review::{self, RegistrationPlan, SubjectStatus};
 use super::{Answer, RegistryCall, cluster_id, ids, release, settings, subjects, types};
 use crate::SchemaService;
 use millrace_http::schemas::IN_CONTEXT;
@@ -26,6 +27,7 @@ const SUBJECT: Parameter = Parameter::of::<String>("subject", "A subject that gi
 const NORMALIZE: Parameter = Parameter::of::<bool>("normalize", "Normalizes the schema first.");
 const CASCADE: Parameter = Parameter::of::<bool>("cascade", "Soft-deletes although other schemas have references.");
 const PERMANENT: Parameter = Parameter::of::<bool>("permanent", "Permanently removes what is soft-deleted.");
+const EXPECT: Parameter = Parameter::of::<String>("expect", "The `revision` that the subject must still have.");
 const INHERITS: Parameter = Parameter::of::<bool>("defaultToGlobal", "Answers with what is inherited, too.");
 /// The text of a schema is sent under the registry's media types, even if it is not JSON.
 const TEXT: Content = Content::of("application/json");
@@ -84,7 +86,7 @@ fn of_subjects(service: &Arc<SchemaService>) -> Vec<Route> {
             .takes(Content::json::<Posted>())
             .returns(Content::json::<Shown<'_>>()),
         route(service, Method::DELETE, "/subjects/{subject}", subjects::delete, "Deletes all versions, and lists them")
-            .parameters([PERMANENT, CASCADE])
+            .parameters([PERMANENT, CASCADE, EXPECT])
             .returns(Content::json::<Vec<i32>>()),
         route(
             service,
@@ -101,6 +103,12 @@ fn of_subjects(service: &Arc<SchemaService>) -> Vec<Route> {
             "Compares a schema with the versions that the level demands",
         ),
         check("/compatibility/subjects/{subject}/versions/{version}", "Compares a schema with one version"),
+        route(service, Method::GET, "/v1/subjects/{subject}", review::status, "Returns the topics of a subject")
+            .returns(Content::json::<SubjectStatus>()),
+        route(service, Method::POST, "/v1/subjects/{subject}/plan", review::plan, "Says what a registration would do")
+            .parameters([NORMALIZE])
+            .takes(Content::json::<Posted>())
+            .returns(Content::json::<RegistrationPlan>()),
     ]
 }
 
@@ -115,7 +123,7 @@ fn of_versions(service: &Arc<SchemaService>) -> Vec<Route> {
             .parameters(PAGE)
             .returns(Content::json::<Vec<i32>>()),
         route(service, Method::POST, all, subjects::register, "Registers a schema")
-            .parameters([NORMALIZE, Parameter::of::<bool>("force", "Skips the check of compatibility.")])
+            .parameters([NORMALIZE, Parameter::of::<bool>("force", "Skips the check of compatibility."), EXPECT])
             .takes(Content::json::<Posted>())
             .returns(Content::json::<Shown<'_>>()),
         route(service, Method::GET, one, subjects::version, "Returns a version, or the latest")
@@ -123,7 +131,7 @@ fn of_versions(service: &Arc<SchemaService>) -> Vec<Route> {
             .parameters(FORM)
             .returns(Content::json::<Shown<'_>>()),
         route(service, Method::DELETE, one, subjects::delete_version, "Deletes a version, and returns its number")
-            .parameters([PERMANENT, CASCADE])
+            .parameters([PERMANENT, CASCADE, EXPECT])
             .returns(Content::json::<Option<i32>>()),
         route(service, Method::GET, text, subjects::text, "Returns the text of a version")
             .parameters([DELETED])
@@ -203,6 +211,7 @@ fn of_settings(service: &Arc<SchemaService>, config: &'static str, mode: &'stati
             .parameters([INHERITS])
             .returns(Content::json::<SubjectConfig>()),
         route(service, Method::PUT, config, settings::set_config, "Changes the fields of a config that the body has")
+            .parameters([EXPECT])
             .takes(Content::json::<ConfigChange>())
             .returns(Content::json::<ConfigChange>()),
         route(service, Method::DELETE, config, settings::delete_config, "Deletes a config, and returns it")

@@ -2,7 +2,7 @@
 
 use super::{Guard, feeds};
 use millrace_access::{Caller, Operation, Resource, rights};
-use millrace_api::{Backlog, Hold, OpenTransaction, PluginInfo, TopicInfo, UsageAnswer};
+use millrace_api::{Backlog, Hold, OpenTransaction, PluginInfo, Revision, TopicInfo, UsageAnswer};
 use millrace_connect::only_waits_for_right;
 use millrace_metadata::security::Owner;
 use millrace_metadata::{Connector, ConnectorKind, Image, Plugin, Topic};
@@ -46,6 +46,8 @@ impl Guard {
         let mut info = PluginInfo::new(plugin, image);
         info.built_in = self.builtins.iter().any(|it| it.name == plugin.name && it.version == plugin.version);
         info.topics.retain(|topic| self.may_topic(caller, Operation::DescribeConfigs, topic));
+        info.rollback_topics.retain(|topic| self.may_topic(caller, Operation::DescribeConfigs, topic));
+        info.revision = Revision::of(&serde_json::json!([info.hash, info.rollback_topics]));
         info
     }
 
