@@ -141,7 +141,6 @@ fn figures_that_a_dead_node_lacks_look_unknown_or_partial() {
 
 #[needs(chromium, nginx, node)]
 #[test]
-#[ignore = "a further case: .ci/campaign full"]
 fn users_log_in_at_an_identity_provider_or_with_its_token() {
     run("login.js", &mut start(1, &[]));
 }

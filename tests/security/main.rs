@@ -23,6 +23,7 @@ mod audited_reads;
 mod caller_sdks;
 mod callers;
 mod connections;
+mod console_login;
 mod cost;
 mod delegation;
 mod dependents;

@@ -29,7 +29,9 @@ async function serve(request, response) {
 	const { pathname, searchParams: query } = new URL(request.url, issuer);
 	if (pathname === "/authorize") {
 		const back = new URLSearchParams({ state: query.get("state"), code: query.get("nonce") });
-		const page = `<link rel="icon" href="data:,"><a href="${query.get("redirect_uri")}?${back}">Continue as alice</a>`;
+		const denied = new URLSearchParams({ state: query.get("state"), error: "access_denied" });
+		const page = `<link rel="icon" href="data:,"><a href="${query.get("redirect_uri")}?${back}">Continue as alice</a>
+			<a href="${query.get("redirect_uri")}?${denied}">Decline</a>`;
 		return response.writeHead(200, { "Content-Type": "text/html" }).end(page);
 	}
 	const nonce = new URLSearchParams(Buffer.concat(await request.toArray()).toString()).get("code");
@@ -43,8 +45,15 @@ async function serve(request, response) {
 await ask(`trust ${port}`);
 
 await run({
-	async "the provider leads back to the view that was asked for, and a logout ends the session"(tab) {
+	async "a refusal of the provider leads back to the login, which shows it"(tab) {
 		tab.origins.push(site);
+		await tab.open("/topics");
+		await tab.click("Continue with single sign-on");
+		await tab.click("Decline");
+		await tab.see("Log in to the console", 'The provider answers "access_denied"');
+	},
+
+	async "the provider leads back to the view that was asked for, and a logout ends the session"(tab) {
 		await tab.open("/topics?search=ord");
 		await tab.see("Log in to the console");
 		await tab.audit("login-provider");
