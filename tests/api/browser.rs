@@ -212,3 +212,9 @@ fn plugins_are_inspected_and_operated_by_those_who_may() {
 fn queries_are_run_followed_and_downloaded() {
     run("sql.js", &mut start(1, &[]));
 }
+
+#[needs(chromium, node)]
+#[test]
+fn mistakes_and_changes_of_others_are_shown_in_the_workbench_the_schemas_and_sql() {
+    run("mistakes.js", &mut start(1, &[]));
+}

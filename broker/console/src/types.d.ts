@@ -142,8 +142,28 @@ export interface Impact {
 	reason: string;
 }
 
+/** What a change destroys or exposes. */
+export interface Hazard {
+	topic: string;
+	kind: "records" | "state" | "order" | "exposure";
+	/** True if it follows from something that a file leaves out. */
+	omitted: boolean;
+	text: string;
+}
+
+/** A value that a file lacks, and that stays because no file has set it. */
+export interface KeptValue {
+	topic: string;
+	what: string;
+	value: string;
+}
+
 export interface Plan {
 	differences: Difference[];
+	hazards?: Hazard[];
+	kept?: KeptValue[];
+	/** The change takes this as `expect`. */
+	version?: string;
 	applied: boolean;
 	starts?: { topic: string; name: string; offsets: Int64[] }[];
 	warnings?: string[];

@@ -14,6 +14,7 @@ export * from "./parts/chart.js";
 export * from "./parts/code.js";
 export * from "./parts/dialog.js";
 export * from "./parts/diff.js";
+export * from "./parts/draft.js";
 export * from "./parts/editor.js";
 export * from "./parts/form.js";
 export * from "./parts/icon.js";

@@ -106,7 +106,8 @@ await run({
 		await tab.see("You may not see this page");
 		assert.equal(await tab.control("Access").count(), 0);
 		await tab.click("Schemas");
-		await tab.see("1 in all");
+		await tab.see("1 in all", "Avro");
+		assert.equal(await tab.control("Register a schema").count(), 0);
 		await tab.click("shop-orders-value");
 		await tab.see('"string"');
 		assert.equal(

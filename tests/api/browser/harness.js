@@ -207,13 +207,17 @@ class Tab {
 			await this.screenshot("failure");
 			const text = await this.page.locator("body").innerText();
 			console.log(`FAILED: ${name}\n${this.#faults.join("\n")}\n--- ${this.page.url()}\n${text.slice(0, 3000)}\n---`);
+			this.#faults = [];
 			throw error;
 		}
 	}
 }
 
-/** Runs steps in order, in one tab. They are an object with a function for each name, which gets the `Tab`. */
-export async function run(steps) {
+/**
+ * Runs steps in order, in one tab. They are an object with a function for each name, which gets the `Tab`.
+ * With `areIndependent`, the others still run after one has failed.
+ */
+export async function run(steps, { areIndependent = false } = {}) {
 	assert(nodes.length > 0, "give the address of a node, such as http://127.0.0.1:8092");
 	const executablePath = PATH.split(delimiter)
 		.map((dir) => join(dir, "chromium"))
@@ -235,7 +239,13 @@ export async function run(steps) {
 		});
 		const page = await context.newPage();
 		const tab = new Tab(page, await context.newCDPSession(page));
-		for (const [name, step] of Object.entries(steps)) if (new RegExp(STEPS).test(name)) await tab.step(name, step);
+		for (const [name, step] of Object.entries(steps).filter(([name]) => new RegExp(STEPS).test(name))) {
+			await tab.step(name, step).catch((error) => {
+				if (!areIndependent) throw error;
+				console.log(error);
+				process.exitCode = 1;
+			});
+		}
 	} finally {
 		await browser.close();
 	}

@@ -72,6 +72,7 @@ await run({
 	},
 
 	async "a plan that is out of date is not applied, and the new one fixes the plugin"(tab) {
+		tab.expectRefusal(409, /\/v1\/apply$/);
 		await replace(tab, '"later"', '"dead-letter"');
 		await tab.see("The topic orders-dead-letters does not exist");
 		await tab.fill({ "Also create the topic orders-dead-letters": true });
@@ -80,7 +81,7 @@ await run({
 		await tab.scope.getByRole("list", { name: "Differences" }).waitFor();
 		await apply(orders('config = { "retention.ms" = 86400000 }'));
 		await tab.click("Apply");
-		await tab.see("Nothing was changed", "The topic has changed since you began this draft");
+		await tab.see("Nothing has changed", "The topic has changed since you began this draft");
 		await tab.scope.getByText("retention.ms").first().waitFor();
 		assert.equal((await attached())[0].info.on_fault, "halt");
 		await tab.audit("workbench-plan");

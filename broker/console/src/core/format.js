@@ -71,9 +71,20 @@ export function ago(milliseconds) {
 	return Math.abs(age) < 5000 ? "just now" : age > 0 ? `${text} ago` : `in ${text}`;
 }
 
+/** The words with which messages begin. Any other first word may be a name, whose case must stay. */
+const OPENERS = new Set(
+	`a after all an another apply ask at cannot check choose compare correct create delete each every expected find fix for
+	give grant if in install invalid it its let look make move no nobody node not nothing one only partition raise register
+	remove repeat restart restore resume run see set several some somebody start stop that the there these they this to too
+	try unknown use wait when with without write you your`.split(/\s+/),
+);
+
 /** Makes a sentence of a message of the broker, which begins in lower case. @param {string} message */
-export const sentence = (message) =>
-	message.replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase()).replace(/(?<=[\w"`)])$/, ".");
+export function sentence(message) {
+	const [first = ""] = message.split(" ", 1);
+	const start = OPENERS.has(first) ? message.charAt(0).toUpperCase() : message.charAt(0);
+	return (start + message.slice(1)).replace(/(?<=[\w"`)])$/, ".");
+}
 
 /** Quotes a name for a command that the user copies to a shell. @param {string} name */
 export const shellWord = (name) => (/^[\w@%+=:,./-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`);

@@ -6,6 +6,7 @@ import { match, route } from "../core/router.js";
 import { checkNode, logOut } from "../core/session.js";
 import { SECTIONS } from "../sections.js";
 import {
+	Alerts,
 	Allowed,
 	ApiError,
 	Button,
@@ -53,6 +54,7 @@ function Content({ node }) {
 	return html`
 		<${Gate} title=${isRefused ? "You have no rights here" : "The console cannot start"}>
 			<${ErrorNotice} error=${error} />
+			<${Alerts} />
 			${
 				isRefused &&
 				html`
@@ -88,7 +90,7 @@ function Frame({ node }) {
 				<a class="skip button primary" href="#content" onClick=${skip}>Skip to the content</a>
 			<//>
 			<main id="content">
-				${node.error && html`<${Banner} node=${node} />`}
+				<div class="pinned">${node.error && html`<${Banner} node=${node} />`}<${Alerts} /></div>
 				<div class=${node.error ? "page stale" : "page"}>
 					<${Boundary} key=${segments.join("/")}>${!first && content}<${Dialogs} /><//>
 				</div>

@@ -41,8 +41,10 @@ export function Dialog({ title, wide, bare, children }) {
 		return () => dialog?.close();
 	}, []);
 	const onClick = (/** @type {Event} */ event) => bare && event.target === element.current && closeDialog();
+	// A file picker that is cancelled sends this event, too.
+	const onCancel = (/** @type {Event} */ event) => event.target === element.current && closeDialog();
 	return html`
-		<dialog ref=${element} class=${classes(wide && "wide", bare && "bare")} aria-labelledby=${id} onCancel=${closeDialog} onClick=${onClick}>
+		<dialog ref=${element} class=${classes(wide && "wide", bare && "bare")} aria-labelledby=${id} onCancel=${onCancel} onClick=${onClick}>
 			<header class=${bare ? "unseen" : undefined}>
 				<h2 id=${id} class="grow"><${Text} value=${title} /></h2>
 				${!bare && html`<${Button} kind="quiet" icon="close" label="Close" onClick=${closeDialog} />`}
@@ -71,18 +73,31 @@ export function FormDialog({ title, wide, onSubmit, actions, ...form }) {
 	return html`<${Dialog} title=${title} wide=${wide}><${Form} onSubmit=${submit} actions=${buttons} ...${form} /><//>`;
 }
 
+/**
+ * Returns whether the user has typed a name, and the field for it. Without a name, there is nothing to type.
+ * @param {string | undefined} name
+ * @param {string} [subject] What is confirmed. If it changes, the name must be typed again.
+ * @returns {[boolean, Children]}
+ */
+export function useTypedName(name, subject) {
+	const [typed, setTyped] = useState("");
+	useLayoutEffect(() => setTyped(""), [subject]);
+	if (name === undefined) return [true, null];
+	const label = html`Type <strong><${Text} mono value=${name} /></strong> to confirm`;
+	const field = html`<${TextField} label=${label} hint="This cannot be undone." mono value=${typed} onChange=${setTyped} />`;
+	// Hidden characters are typed as they are shown.
+	return [typed === name || typed === printable(name), field];
+}
+
 /** @param {Confirmation} props */
 function Confirm({ title, effect, preview, name, submit, danger = true, run }) {
-	const [typed, setTyped] = useState("");
 	const plan = useQuery(preview ? "preview" : null, async (signal) => preview?.(signal));
-	// Hidden characters are typed as they are shown.
-	const isNamed = name === undefined || typed === name || typed === printable(name);
-	const label = html`Type <strong><${Text} mono value=${name} /></strong> to confirm`;
+	const [isNamed, nameField] = useTypedName(name);
 	return html`
 		<${FormDialog} title=${title} submit=${submit} danger=${danger} disabled=${!isNamed || (preview && !plan.data)} onSubmit=${run}>
 			${typeof effect === "string" ? html`<p><${Message} value=${effect} /></p>` : effect}
 			${preview && html`<${Loaded} query=${plan}>${(data) => html`<${PlanView} plan=${data} empty=${null} />`}<//>`}
-			${name !== undefined && html`<${TextField} label=${label} hint="This cannot be undone." mono value=${typed} onChange=${setTyped} />`}
+			${nameField}
 		<//>`;
 }
 

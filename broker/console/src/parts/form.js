@@ -2,6 +2,7 @@
 
 import { useId, useState } from "../../vendor/hooks.js";
 import { ApiError } from "../core/api.js";
+import { refresh } from "../core/data.js";
 import { sentence } from "../core/format.js";
 import { classes, html } from "../core/html.js";
 import { Button } from "./button.js";
@@ -105,8 +106,11 @@ export function Form({ onSubmit, submit, danger, disabled, actions, children }) 
 		try {
 			await onSubmit();
 			setState({});
-		} catch (error) {
-			setState({ error: ApiError.from(error) });
+		} catch (thrown) {
+			const error = ApiError.from(thrown);
+			// A conflict means that the page is out of date.
+			if (error.status === 409) refresh();
+			setState({ error });
 		}
 	}
 	return html`

@@ -61,17 +61,45 @@ function impactView({ subject, repeated, skipped, exact, reason }) {
 	return html`<${Notice} tone=${repeated === 0 && skipped === 0 ? "good" : "warn"} title=${title}>${sentence(reason)}<//>`;
 }
 
-/** Shows differences, impacts and warnings, or `empty` if there are none. @param {{plan: Plan, empty?: Children}} props */
+/** @param {KeptValue} kept */
+function keptView({ topic, what, value }) {
+	return html`
+		<li class="row">
+			<${Badge}>stays<//>
+			<strong><${Text} value=${topic} /></strong>
+			<span class="muted"><${Text} mono value=${what} /></span>
+			<${Text} mono max=${2000} value=${value} />
+		</li>`;
+}
+
+/** @type {Record<Hazard["kind"], string>} */
+const HAZARDS = {
+	records: "This deletes records",
+	state: "This deletes a state",
+	order: "This ends the order of a queue",
+	exposure: "This exposes data",
+};
+
+/** @param {Hazard} hazard */
+function hazardView({ kind, omitted, text }) {
+	const title = `${HAZARDS[kind]}${omitted ? ", because the file leaves something out" : ""}`;
+	return html`<${Notice} tone="bad" title=${title}>${sentence(text)}<//>`;
+}
+
+/** Shows hazards, differences, impacts and warnings, or `empty` if there are none. @param {{plan: Plan, empty?: Children}} props */
 export function PlanView({ plan, empty = html`<${Notice} tone="good">Nothing changes.<//>` }) {
-	const { differences, impacts = [], warnings = [], starts = [], queries = [] } = plan;
-	if (differences.length + impacts.length + warnings.length + starts.length === 0) return empty;
+	const { differences, hazards = [], kept = [], impacts = [], warnings = [], starts = [], queries = [] } = plan;
+	if (differences.length + hazards.length + kept.length + impacts.length + warnings.length + starts.length === 0)
+		return empty;
 	const startViews = starts.map(({ topic, name, offsets }) => {
 		const shown = offsets.slice(0, 20).join(", ") + (offsets.length > 20 ? ", …" : "");
 		return html`<${Notice}>${`The plugin ${name} of ${topic} begins at the offsets ${shown}.`}<//>`;
 	});
 	return html`
 		<div class="stack">
+			${hazards.map(hazardView)}
 			${differences.length > 0 && html`<ul class="plan" aria-label="Differences">${differences.map(differenceView)}</ul>`}
+			${kept.length > 0 && html`<ul class="plan" aria-label="Values that stay">${kept.map(keptView)}</ul>`}
 			${queries.map(queryView)}
 			${impacts.map(impactView)}
 			${warnings.map((warning) => html`<${Notice} tone="warn">${sentence(warning)}<//>`)}

@@ -32,7 +32,9 @@ export function escaped(text, multiline = false) {
  */
 export function Text({ value, mono, multiline, max = 10_000 }) {
 	const rest = value.length > max && html`<span class="muted">… ${count(value.length - max)} more characters</span>`;
-	return html`<bdi class=${classes("text", mono && "mono")}>${escaped(value.slice(0, max), multiline)}${rest}</bdi>`;
+	// A table breaks a single word last.
+	const name = /^\S{1,80}$/.test(value) ? value : undefined;
+	return html`<bdi class=${classes("text", mono && "mono")} data-name=${name}>${escaped(value.slice(0, max), multiline)}${rest}</bdi>`;
 }
 
 /** Makes a `Text` of a string, and leaves other content as it is. @param {Children} content @returns {Children} */

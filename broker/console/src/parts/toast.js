@@ -33,14 +33,24 @@ export function done(message, warnings = []) {
 	refresh();
 }
 
+/** @param {Toast} toast */
+const toastView = ({ id, message, tone }) => html`
+	<div key=${id} class="toast ${tone}">
+		<${Icon} name=${tone} />
+		<p><${Message} value=${message} /></p>
+		<button type="button" class="button quiet square" aria-label="Dismiss" onClick=${() => dismiss(id)}>
+			<${Icon} name="close" />
+		</button>
+	</div>`;
+
+/** The messages that go by themselves. They float above the page. */
 export function Toasts() {
-	const show = (/** @type {Toast} */ { id, message, tone }) => html`
-		<div key=${id} class="toast ${tone}">
-			<${Icon} name=${tone} />
-			<p><${Message} value=${message} /></p>
-			<button type="button" class="button quiet square" aria-label="Dismiss" onClick=${() => dismiss(id)}>
-				<${Icon} name="close" />
-			</button>
-		</div>`;
-	return html`<section class="toasts" aria-label="Notifications" aria-live="polite">${useStore(toasts).map(show)}</section>`;
+	const shown = useStore(toasts).filter(({ tone }) => tone === "good");
+	return html`<section class="toasts" aria-label="Notifications" aria-live="polite">${shown.map(toastView)}</section>`;
+}
+
+/** The messages that stay. They take room of their own, so that they cover no button. */
+export function Alerts() {
+	const shown = useStore(toasts).filter(({ tone }) => tone !== "good");
+	return html`<section class="alerts" aria-label="Warnings" aria-live="polite">${shown.map(toastView)}</section>`;
 }

@@ -84,7 +84,11 @@ function QuotaDialog({ quota }) {
 			.filter(([key, value]) => value !== null || quota?.values[key ?? ""]);
 		if (!Object.values(entity).some(Boolean)) throw new Error("name a user, a client id or an address");
 		if (set.length === 0) throw new Error("give at least one limit");
-		return change({ "set-quotas": { entity, set: Object.fromEntries(set) } }, "The quotas are saved.");
+		return change(
+			{ "set-quotas": { entity, set: Object.fromEntries(set) } },
+			"The quotas are saved.",
+			quota?.revision ?? "none",
+		);
 	}
 	const hint = "A star is each one without a quota of its own.";
 	return html`
@@ -116,7 +120,7 @@ function remove(quota) {
 		title: "Remove the quotas",
 		effect: `The quotas of ${titleOf(quota)} end at once. A default applies then, if there is one.`,
 		submit: "Remove",
-		run: () => change({ "set-quotas": { entity: quota.entity, set } }, "The quotas are removed."),
+		run: () => change({ "set-quotas": { entity: quota.entity, set } }, "The quotas are removed.", quota.revision),
 	});
 }
 

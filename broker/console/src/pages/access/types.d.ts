@@ -8,6 +8,7 @@ export interface User {
 	roles: string[];
 	acls: number;
 	has_file: boolean;
+	revision: string;
 }
 
 export interface Acl {
@@ -22,6 +23,7 @@ export type QuotaName = "default" | { named: string };
 export interface Quota {
 	entity: Partial<Record<"user" | "client-id" | "ip", QuotaName | null>>;
 	values: Record<string, number>;
+	revision: string;
 }
 
 export interface Decision {

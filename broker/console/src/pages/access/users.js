@@ -73,10 +73,14 @@ function AddUser() {
 }
 
 /** @param {{user: User}} props */
-function SetPassword({ user: { name } }) {
+function SetPassword({ user: { name, revision } }) {
 	const [password, setPassword] = useState("");
 	const save = async () =>
-		change({ "set-password": { name, credentials: await credentialsOf(password) } }, "The password is changed.");
+		change(
+			{ "set-password": { name, credentials: await credentialsOf(password) } },
+			"The password is changed.",
+			revision,
+		);
 	return html`
 		<${FormDialog} title=${`Set the password of ${name}`} submit="Save" onSubmit=${save}>
 			<${PasswordField} required hint="The old password cannot log in again. Open connections stay." value=${password} onChange=${setPassword} />
@@ -84,13 +88,14 @@ function SetPassword({ user: { name } }) {
 }
 
 /** @param {{user: User}} props */
-function ChangeRoles({ user: { name, roles } }) {
+function ChangeRoles({ user: { name, roles, revision } }) {
 	const [kept, bind] = useFields(Object.fromEntries(roles.map((role) => [role, true])));
 	const [added, setAdded] = useState("");
 	const save = () =>
 		change(
 			{ "change-roles": { name, add: rolesOf(added), remove: roles.filter((role) => !kept[role]) } },
 			"The roles are changed.",
+			revision,
 		);
 	return html`
 		<${FormDialog} title=${`Change the roles of ${name}`} submit="Save" onSubmit=${save}>
@@ -100,13 +105,14 @@ function ChangeRoles({ user: { name, roles } }) {
 }
 
 /** @param {User} user */
-function remove({ name }) {
+function remove({ name, revision }) {
 	confirmChange({
 		title: "Remove the user",
 		effect: `This removes the password, the roles, the ACLs, the quotas and the delegation tokens of ${name}.`,
 		name,
 		submit: "Remove",
-		run: () => change({ "remove-user": name }, `The user ${name} is removed.`).then(() => navigate(link`/access`)),
+		run: () =>
+			change({ "remove-user": name }, `The user ${name} is removed.`, revision).then(() => navigate(link`/access`)),
 	});
 }
 

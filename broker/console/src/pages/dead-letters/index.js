@@ -1,6 +1,7 @@
 import * as ui from "../../ui.js";
 import { RecordList } from "../topics/record.js";
 import { DiscardDialog, RedriveDialog } from "./redrive.js";
+import { TrialButtons } from "./trial.js";
 
 /** @import { StoredRecord } from "../topics/types.js" */
 /** @import { Chosen, LetterTopic, Letters } from "./types.js" */
@@ -131,17 +132,10 @@ function LettersPage({ name }) {
 	const query = ui.useGet(may("describe") ? withQuery("/v1/dead-letters", { search: name }) : null, { every: 3000 });
 	// A topic whose sources are gone is not listed, but still has its letters.
 	const topic = query.data?.find((it) => it.topic === name);
-	const source = topic?.sources.find((it) => it.topic);
-	const trial = {
-		from: "letters",
-		letters: name,
-		pipeline: source?.kind === "follow" ? source.name.split("@")[0] : null,
-	};
-	const workbench = source?.topic && withQuery(link`/plugins/~topic/${source.topic}/workbench`, trial);
 	const redrive = () => ui.openDialog(html`<${RedriveDialog} topic=${name} />`);
 	const discard = () => ui.openDialog(html`<${DiscardDialog} topic=${name} />`);
 	const actions = html`
-		${workbench && html`<${Button} icon="edit" href=${workbench}>Try them in the workbench<//>`}
+		${topic && html`<${TrialButtons} topic=${topic} />`}
 		${may("write") && html`<${Button} onClick=${discard}>Discard all<//>`}
 		${may("write") && html`<${Button} kind="primary" icon="undo" onClick=${redrive}>Redrive<//>`}`;
 	const view = () => html`

@@ -10,8 +10,8 @@ const { Button, html, path, send } = ui;
 const subjectOf = ({ name, info }) => (info.follow?.query ? "the query" : name);
 
 /** @param {Attachment} plugin @param {unknown} action @param {string} result */
-const command = ({ topic, name, info }, action, result) =>
-	send("POST", path`/v1/topics/${topic}/plugins/${name}`, action).then(() =>
+const command = ({ topic, name, info, revision }, action, result) =>
+	send("POST", path`/v1/topics/${topic}/plugins/${name}?expect=${revision}`, action).then(() =>
 		ui.done(`${info.follow?.query ? "The query" : name} is ${result}.`),
 	);
 
@@ -55,39 +55,33 @@ export function Commands({ plugin }) {
 		<${Button} icon="restart" label="Reset ${subjectOf(plugin)}" onClick=${() => ui.openDialog(html`<${ResetDialog} plugin=${plugin} />`)}>Reset<//>`;
 }
 
-/** Returns true if two plans change the same values in the same way. @param {Plan} one @param {Plan} other */
-const isSamePlan = (one, other) => ui.stringifyJson(one.differences) === ui.stringifyJson(other.differences);
-
 /**
- * Shows a plan, and runs it only if the broker still makes the same one. Otherwise it shows the new plan.
+ * Shows a plan, and asks for the topic's name if it destroys or exposes something. If the broker would make another change
+ * by now, it refuses, and the dialog shows the new plan.
  * @param {PlanProps} props
  */
-export function PlanDialog({ title, effect, submit, plan, run }) {
-	const first = ui.useQuery("plan", plan);
-	const [newer, setNewer] = ui.useState(/** @type {Plan | undefined} */ (undefined));
-	const shown = newer ?? first.data;
-	async function check() {
-		const now = await plan();
-		if (shown && isSamePlan(shown, now)) return run();
-		setNewer(now);
-		throw new Error("nothing was changed, because the topic has changed since the plan was made; check the new plan");
-	}
+export function PlanDialog({ title, topic, effect, submit, plan, run }) {
+	const query = ui.useQuery("plan", plan);
+	const shown = query.data;
+	const isHazardous = !!shown?.hazards?.length;
+	const [isNamed, nameField] = ui.useTypedName(isHazardous ? topic : undefined, shown?.version);
 	return html`
-		<${ui.FormDialog} wide title=${title} submit=${submit} disabled=${!shown?.differences.length} onSubmit=${check}>
+		<${ui.FormDialog} wide title=${title} submit=${submit} danger=${isHazardous} disabled=${!shown?.differences.length || !isNamed} onSubmit=${() => shown && run(shown)}>
 			<p class="muted">${effect}</p>
-			<${ui.Loaded} query=${{ ...first, data: shown }}>${(data) => html`<${ui.PlanView} plan=${data} />`}<//>
+			<${ui.Loaded} query=${query}>${(data) => html`<${ui.PlanView} plan=${data} />`}<//>
+			${nameField}
 		<//>`;
 }
 
 /** @param {string} topic */
 export function rollBack(topic) {
 	const plan = (/** @type {AbortSignal} */ signal) => send("POST", "/v1/preview", { rollback: topic }, { signal });
-	async function run() {
+	async function run(/** @type {Plan} */ { version }) {
 		/** @type {Plan} */
-		const { warnings } = await send("POST", path`/v1/topics/${topic}/rollback`, {});
+		const { warnings } = await send("POST", path`/v1/topics/${topic}/rollback`, { expect: version });
 		ui.done("The plugins are rolled back.", warnings);
 	}
 	ui.openDialog(html`
-		<${PlanDialog} title="Roll back the plugins of ${topic}" submit="Roll back" plan=${plan} run=${run}
+		<${PlanDialog} title="Roll back the plugins of ${topic}" topic=${topic} submit="Roll back" plan=${plan} run=${run}
 			effect="This restores versions, configs and options, but not records, offsets or state. A second rollback undoes it." />`);
 }

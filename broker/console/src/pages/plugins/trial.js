@@ -21,6 +21,10 @@ const [MOST_LINES, MOST_RESULTS] = [10, 3];
 /** @param {string | undefined} text */
 const numberOf = (text) => BigInt(/^\d{1,18}$/.test(text ?? "") ? (text ?? "") : 0);
 
+/** Returns the condition for the dead letters of a topic, because others can share its dead-letter topic. @param {string} topic */
+const lettersOf = (topic) =>
+	`$header.millrace.topic == '${topic}' or $header.millrace.topic starts-with '__repartition.${topic}.'`;
+
 /**
  * Runs the trial whenever the file or the parameters change. After an error, `data` is that of the last success.
  * @param {string} topic
@@ -37,7 +41,7 @@ export function useTrial(topic, bundle) {
 		const records =
 			from === "offset"
 				? { partition: numberOf(partition), offset: numberOf(offset) }
-				: { order: "newest", cursor, waiting: from === "letters" };
+				: { order: "newest", cursor, ...(from === "letters" && { waiting: true, where: lettersOf(topic) }) };
 		const request = { bundle, records, dead_letters: from === "letters" ? letters : undefined };
 		/** @type {Trial} */
 		const data = await ui.send("POST", ui.path`/v1/topics/${topic}/trial`, request, { signal });
@@ -190,7 +194,7 @@ function Tried({ stored, input, result }) {
 }
 
 /** `hasPassed` is true if the topic has plugins at the produce stage. @param {{data: Trial, hasPassed: boolean}} props */
-function Records({ data: { pipelines, records, notes }, hasPassed }) {
+function Records({ data: { pipelines, records, notes, has_query }, hasPassed }) {
 	const { pipeline = "", from } = ui.useParams();
 	const options = pipelines.map((it) => [it.name ?? `~${it.stage}`, it.name ?? `Stage ${it.stage}`]);
 	const at = Math.max(
@@ -198,7 +202,10 @@ function Records({ data: { pipelines, records, notes }, hasPassed }) {
 		options.findIndex(([id]) => id === pipeline),
 	);
 	if (pipelines.length === 0)
-		return html`<${ui.Empty} icon="plugin" title="The file has no plugins">Add one to see what it makes of the records. To try the query of a topic, use the page SQL.<//>`;
+		return (
+			!has_query &&
+			html`<${ui.Empty} icon="plugin" title="The file has no plugins">Add one to see what it makes of the records.<//>`
+		);
 	const tried = records.flatMap(({ stored, input, results }) =>
 		results[at] ? [{ stored, input, result: results[at] }] : [],
 	);
@@ -206,9 +213,10 @@ function Records({ data: { pipelines, records, notes }, hasPassed }) {
 		const count = tried.filter((it) => it.result.outcome === outcome).length;
 		return count > 0 && html`<${Badge} tone=${tone}>${`${count} ${title}`}<//>`;
 	});
+	const absent = pipelines[at]?.absent_fields ?? [];
 	const hints = notes.filter((it) => !it.endsWith("`next`"));
 	if (pipelines[at]?.stage === "produce" && hasPassed && from !== "letters") {
-		const isSame = tried.every((it) => it.result.outcome === "kept");
+		const isSame = absent.length === 0 && tried.every((it) => it.result.outcome === "kept");
 		const result = isSame ? "add a plugin or change a config to see a difference" : "a trial runs these a second time";
 		hints.unshift(`stored records have already passed the plugins in force, so ${result}`);
 	}
@@ -223,6 +231,7 @@ function Records({ data: { pipelines, records, notes }, hasPassed }) {
 			${options.length > 1 ? choice : html`<h2>${options[0]?.[1]}</h2>`}
 			<div class="row end grow" role="status">${counts}</div>
 		</div>
+		${absent.map((field) => html`<${Notice} tone="warn" title="No record has this path: ${field}">Check its spelling and its case. A field with another path is not hidden.<//>`)}
 		${hints.length > 0 && html`<p class="hint"><${ui.Message} value=${hints.map(format.sentence).join(" ")} /></p>`}
 		${
 			shown.length > 0

@@ -44,6 +44,7 @@ export interface Attachment {
 	halted: boolean;
 	problems: { code: string; since: number; cause: string; next_step: string }[];
 	usage: Usage | null;
+	revision: string;
 	/** Records and seconds for each second, which the console computes from two responses. */
 	rates?: { records: number; load: number };
 }
@@ -65,7 +66,9 @@ export interface Version {
 	hash: string;
 	size: number;
 	topics: string[];
+	rollback_topics?: string[];
 	built_in: boolean;
+	revision: string;
 }
 
 export interface Refusal {
@@ -73,6 +76,7 @@ export interface Refusal {
 	plugin: string;
 	partition: number;
 	offset?: Int64;
+	origin?: { topic: string; partition: number; offset: Int64 };
 	effect: string;
 	reason: string;
 }
@@ -100,9 +104,16 @@ export interface TrialResult {
 }
 
 export interface Trial {
-	pipelines: { stage: string; name: string | null; plugins: string[]; at_end?: TrialResult }[];
+	pipelines: {
+		stage: string;
+		name: string | null;
+		plugins: string[];
+		absent_fields?: string[];
+		at_end?: TrialResult;
+	}[];
 	records: { stored: StoredRecord; input?: string; results: TrialResult[] }[];
 	again: string | null;
+	has_query?: boolean;
 	notes: string[];
 }
 
@@ -116,10 +127,11 @@ export interface Draft {
 
 export interface PlanProps {
 	title: string;
+	topic: string;
 	effect: string;
 	submit: string;
 	plan: (signal?: AbortSignal) => Promise<Plan>;
-	run: () => Promise<void>;
+	run: (shown: Plan) => Promise<void>;
 }
 
 export interface Line {

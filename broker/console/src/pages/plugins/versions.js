@@ -31,19 +31,26 @@ function UploadDialog() {
 }
 
 /** @param {Version} version */
-function remove({ name, version }) {
+function remove({ name, version, rollback_topics = [], revision }) {
+	const effect = html`
+		<p><${Text} value="${name}@${version} leaves the plugin store. No file can use it until it is uploaded again." /></p>
+		${rollback_topics.length > 0 && html`<${ui.Notice} tone="warn" title="A rollback needs this version">${`These topics had it before their last change, and cannot be rolled back without it: ${rollback_topics.join(", ")}.`}<//>`}`;
 	ui.confirmChange({
 		title: "Delete the version",
-		effect: `${name}@${version} leaves the plugin store. No file can use it until it is uploaded again.`,
+		effect,
 		name,
 		submit: "Delete",
-		run: () => ui.send("DELETE", path`/v1/plugins/${name}/${version}`).then(() => ui.done("The version is deleted.")),
+		run: () =>
+			ui
+				.send("DELETE", path`/v1/plugins/${name}/${version}?expect=${revision}`)
+				.then(() => ui.done("The version is deleted.")),
 	});
 }
 
 /** @param {Version} version */
-function usersOf({ name, version, topics }) {
-	if (topics.length === 0) return "–";
+function usersOf({ name, version, topics, rollback_topics = [] }) {
+	if (topics.length === 0)
+		return rollback_topics.length > 0 ? `For the rollback of ${rollback_topics.join(", ")}` : "–";
 	const links = topics.slice(0, 3).map((it) => html`<a href=${pageOf(it)}><${Text} value=${it} /></a>`);
 	const all = ui.withQuery(ui.link`/plugins`, { search: `${name}@${version}` });
 	return html`<div class="row">${links}${topics.length > 3 && html`<a href=${all}>and ${format.count(topics.length - 3)} more</a>`}</div>`;

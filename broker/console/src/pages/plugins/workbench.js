@@ -2,6 +2,7 @@
 
 import * as ui from "../../ui.js";
 import { PlanDialog } from "./commands.js";
+import { QueryTrial } from "./query.js";
 import { AddDialog } from "./snippets.js";
 import { pageOf, topicOfFile, useAttachments } from "./status.js";
 import { Results, Source, useTrial } from "./trial.js";
@@ -10,42 +11,10 @@ import { Results, Source, useTrial } from "./trial.js";
 
 const { Button, html, link, Notice, path, send } = ui;
 
-/** The drafts of this document, for a browser that refuses its storage. @type {Map<string, Draft | null>} */
-const drafts = new Map();
-
-/** @param {string} key @returns {Draft | null} */
-function storedDraft(key) {
-	try {
-		return drafts.has(key) ? (drafts.get(key) ?? null) : JSON.parse(sessionStorage.getItem(key) ?? "null");
-	} catch {
-		return null;
-	}
-}
-
-/**
- * Keeps the draft of a user in the storage of the tab. It can have secrets, so it does not outlive the tab.
- * @param {string} topic
- * @returns {[Draft | null, (draft: Draft | null) => void]}
- */
-function useDraft(topic) {
-	const key = `draft ${ui.useNode().session?.principal} ${topic}`;
-	const [draft, setDraft] = ui.useState(() => storedDraft(key));
-	function save(/** @type {Draft | null} */ next) {
-		drafts.set(key, next);
-		setDraft(next);
-		try {
-			if (next) sessionStorage.setItem(key, JSON.stringify(next));
-			else sessionStorage.removeItem(key);
-		} catch {
-			ui.toast("The browser does not store the draft, so a reload would lose it.", "warn");
-		}
-	}
-	return [draft, save];
-}
-
 /** Returns the place of the record that halts a plugin, if there is one. @param {string} topic @param {Attachment[]} plugins @param {AbortSignal} signal */
 async function haltingRecord(topic, plugins, signal) {
 	const halted = plugins.find((it) => it.halted);
+	if (halted?.info.follow?.query) return {};
 	// The offsets of an internal topic are not those of the topic.
 	if (halted?.topic !== topic) return halted ? { pipeline: halted.name } : {};
 	showPlugin(halted.position);
@@ -59,15 +28,16 @@ async function haltingRecord(topic, plugins, signal) {
 
 /** @param {string} topic @param {Bundle} bundle @param {() => void} onApplied */
 function showPlan(topic, bundle, onApplied) {
-	async function run() {
+	async function run(/** @type {Plan} */ { version, hazards = [] }) {
+		const request = { ...bundle, expect: version, allow_removal: hazards.some(({ omitted }) => omitted) };
 		/** @type {Plan} */
-		const { warnings } = await send("POST", "/v1/apply", bundle);
+		const { warnings } = await send("POST", "/v1/apply", request);
 		onApplied();
 		ui.navigate(pageOf(topic));
 		ui.done("The file is applied.", warnings);
 	}
 	ui.openDialog(html`
-		<${PlanDialog} title="The plan for ${topic}" submit="Apply" run=${run} plan=${(signal) => send("POST", "/v1/plan", bundle, { signal })}
+		<${PlanDialog} title="The plan for ${topic}" topic=${topic} submit="Apply" run=${run} plan=${(signal) => send("POST", "/v1/plan", bundle, { signal })}
 			effect="If you keep this file under version control, change it there too, or its next apply undoes this." />`);
 }
 
@@ -115,11 +85,17 @@ function Tools({ file, text, inForce, onDiscard }) {
 /** @param {{topic: string, bundle: Bundle, plugins: Attachment[], may: May}} props */
 function Workbench({ topic, bundle, plugins, may }) {
 	const { file = "", text: inForce = "" } = bundle.files[0] ?? {};
-	const [draft, setDraft] = useDraft(topic);
+	/** @type {[Draft | null, (draft: Draft | null) => void]} */
+	const [draft, setDraft] = ui.useDraft(topic);
 	const { text = inForce, creates = [] } = draft ?? {};
 	const edit = (/** @type {string} */ text) => setDraft(text === inForce ? null : { base: inForce, ...draft, text });
 	const others = creates.map((name) => ({ file: `new-${name}.toml`, text: `[topic]\nname = "${name}"\n` }));
-	const withText = (/** @type {string} */ text) => ({ ...bundle, files: [{ file, text }, ...others] });
+	const withText = (/** @type {string} */ text) => ({
+		...bundle,
+		files: [{ file, text }, ...others],
+		only_topic: topic,
+		create_only: creates,
+	});
 	const [mayTry, { from }] = [may("alter-configs") && may("read"), ui.useParams()];
 	const start = ui.useQuery(mayTry && !from ? "start" : null, async (signal) => {
 		ui.setParams(await haltingRecord(topic, plugins, signal));
@@ -138,8 +114,14 @@ function Workbench({ topic, bundle, plugins, may }) {
 	const tools = html`<${Tools} file=${file} text=${text} inForce=${inForce} onDiscard=${() => setDraft(null)} />`;
 	const marks = trial.error?.problems.map((it) => (it.file === file ? it : { ...it, line: 0 }));
 	const plan = () => showPlan(topic, withText(text), () => setDraft(null));
+	const isValid = !trial.loading && !trial.error;
+	const queryBundle = isValid ? { ...bundle, files: [{ file, text: settled }] } : null;
+	const hasOnlyQuery = trial.data?.has_query && trial.data.pipelines.length === 0;
 	const results = mayTry
-		? html`<${Source} plugins=${plugins} trial=${trial} /><${Results} trial=${trial} plugins=${plugins} isStale=${settled !== text} />`
+		? html`
+			${!hasOnlyQuery && html`<${Source} plugins=${plugins} trial=${trial} />`}
+			<${Results} trial=${trial} plugins=${plugins} isStale=${settled !== text} />
+			${trial.data?.has_query && html`<${QueryTrial} topic=${topic} plugins=${plugins} bundle=${queryBundle} />`}`
 		: html`<${ui.Empty} icon="lock" title="You may not try this file">A trial needs READ and ALTER_CONFIGS on the topic. You can edit and copy the file.<//>`;
 	return html`
 		${draft && draft.base !== inForce && html`<${Outdated} draft=${draft} inForce=${inForce} />`}

@@ -10,6 +10,7 @@ import {
 	NameLink,
 	Page,
 	ROOT,
+	rightsOn,
 	setParams,
 	Time,
 	useList,
@@ -21,11 +22,21 @@ import { RegisterPage } from "./register.js";
 import { FORMATS, latestOf } from "./registry.js";
 import { SubjectPage } from "./subject.js";
 
+/** @param {string[]} subjects */
+async function mayWriteOneOf(subjects) {
+	for (const subject of subjects) if ((await rightsOn("subject", subject)).includes("write")) return true;
+	return false;
+}
+
 function SubjectsPage() {
-	const isDeleted = useParams().deleted === "true";
+	const { deleted, search } = useParams();
+	const isDeleted = deleted === "true";
 	/** @type {Query<ListPage<string>>} */
 	const list = useList(withQuery("/subjects", { deletedOnly: isDeleted || null }), { every: 10_000 });
 	const names = isDeleted ? [] : (list.data?.rows ?? []);
+	// The rights on "*" are those on a new name. Who may write only some names finds the button by a search for one.
+	const candidates = ["*", ...(search ? [search] : []), ...names];
+	const mayRegister = useQuery(JSON.stringify(candidates), () => mayWriteOneOf(candidates), { keep: true }).data;
 	const loadLatest = async (/** @type {AbortSignal} */ signal) =>
 		new Map(await Promise.all(names.map(async (name) => /** @type {const} */ ([name, await latestOf(name, signal)]))));
 	const latest = useQuery(JSON.stringify(names), loadLatest, { keep: true }).data;
@@ -55,7 +66,7 @@ function SubjectsPage() {
 		<//>`;
 	return html`
 		<${Page} title="Schemas" about="The subjects of the registry, in Avro, Protobuf and JSON Schema."
-			actions=${html`<${Button} kind="primary" icon="plus" href=${link`/schemas/~new`}>Register a schema<//>`}>
+			actions=${mayRegister && html`<${Button} kind="primary" icon="plus" href=${link`/schemas/~new`}>Register a schema<//>`}>
 			<${List} label="subjects" list=${list} columns=${columns} rowKey=${(name) => name} tools=${tools} empty=${empty} />
 		<//>`;
 }

@@ -9,6 +9,7 @@ import {
 	done,
 	Editor,
 	Form,
+	get,
 	html,
 	indentJson,
 	Loaded,
@@ -24,10 +25,12 @@ import {
 	useQuery,
 	useRights,
 	useState,
+	withQuery,
 } from "../../ui.js";
-import { FORMATS, latestOf, segment, TRAIL, textOf, versionLink } from "./registry.js";
+import { FORMATS, latestOf, segment, statusUrl, TRAIL, textOf, versionLink } from "./registry.js";
+import { UntypedTopics } from "./topics.js";
 
-/** @import { Reference, Verdict, Version } from "./types.js" */
+/** @import { Reference, RegistrationPlan, SubjectStatus, Version } from "./types.js" */
 /** @typedef {{schemaType: string, schema: string, references: Reference[]}} Registration */
 
 /** @type {Record<string, string>} */
@@ -57,8 +60,8 @@ function ReferenceFields({ value, onChange }) {
 	return html`${rows}<div class="row"><${Button} icon="plus" onClick=${add}>Add a reference<//></div>`;
 }
 
-/** @param {string} subject @param {Registration} body @param {Version} [latest] */
-function review(subject, body, latest) {
+/** @param {string} subject @param {Registration} body @param {SubjectStatus} status @param {Version} [latest] */
+function review(subject, body, status, latest) {
 	const [verdict, text] = [
 		latest ? `is compatible, and follows version ${latest.version} of` : "is valid, and begins",
 		body.schema,
@@ -68,11 +71,13 @@ function review(subject, body, latest) {
 		danger: false,
 		effect: html`
 			<${Notice} tone="good">${`The schema ${verdict} the subject ${subject}.`}<//>
+			<${UntypedTopics} subject=${subject} topics=${status.topics} />
 			${latest && html`<${Diff} before=${textOf(latest)} after=${body.schemaType === "PROTOBUF" ? text : indentJson(text)} />`}`,
 		submit: "Register",
 		async run() {
+			const url = withQuery(`/subjects/${segment(subject)}/versions`, { expect: status.revision });
 			/** @type {Version} */
-			const { version, id } = await send("POST", `/subjects/${segment(subject)}/versions`, body);
+			const { version, id } = await send("POST", url, body);
 			navigate(versionLink(subject, version));
 			done(`The schema is version ${version}, with the id ${id}.`);
 		},
@@ -92,16 +97,17 @@ function SchemaForm({ fixed, latest }) {
 		if (!(await rightsOn("subject", subject)).includes("write"))
 			throw new Error(`you lack WRITE on the subject ${subject}`);
 		const registration = { ...body, references: body.references.map((it) => ({ ...it, version: Number(it.version) })) };
-		/** @type {Verdict} */
-		const verdict = await send(
-			"POST",
-			`/compatibility/subjects/${segment(subject)}/versions?verbose=true`,
-			registration,
-		);
-		setObjections(verdict.messages);
-		if (!verdict.is_compatible)
-			throw new Error(`the registry would refuse this schema: ${verdict.messages[0]?.slice(0, 300)}`);
-		review(subject, registration, await latestOf(subject));
+		// The revision comes first, so that it is not newer than what the review shows.
+		/** @type {SubjectStatus} */
+		const status = await get(statusUrl(subject));
+		/** @type {RegistrationPlan} */
+		const plan = await send("POST", `${statusUrl(subject)}/plan`, registration);
+		setObjections(plan.objections);
+		if (plan.objections.length > 0)
+			throw new Error("the registry would refuse this schema; the reason is below the editor");
+		if (plan.existing !== null)
+			throw new Error(`this is already version ${plan.existing} of ${subject}, so registering it would change nothing`);
+		review(subject, registration, status, await latestOf(subject));
 	}
 	const marks = objections.map((reason) => ({ reason, line: Number(/\bline (\d+)/.exec(reason)?.[1] ?? 0) }));
 	return html`

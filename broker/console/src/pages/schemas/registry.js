@@ -10,6 +10,9 @@ export const TRAIL = [["Schemas", link`/schemas`]];
 /** Returns a subject as a segment of a path. With its context, a browser can also ask for "." and "..". @param {string} subject */
 export const segment = (subject) => path`${/^\.\.?$/.test(subject) ? `:.:${subject}` : subject}`;
 
+/** @param {string} subject */
+export const statusUrl = (subject) => `/v1/subjects/${segment(subject)}`;
+
 /** @param {string} subject @param {number} version */
 export const versionLink = (subject, version) => withQuery(link`/schemas/${subject}`, { version });
 

@@ -30,17 +30,17 @@ import {
 	Tabs,
 	Text,
 	Time,
-	useGet,
 	useParams,
 	useQuery,
 	useRights,
 	useState,
 	withQuery,
 } from "../../ui.js";
-import { FORMATS, segment, TRAIL, textOf, versionLink, versionOf } from "./registry.js";
+import { FORMATS, segment, statusUrl, TRAIL, textOf, versionLink, versionOf } from "./registry.js";
+import { TypedTopics, UntypedTopics } from "./topics.js";
 
-/** @import { Reference, Version } from "./types.js" */
-/** @typedef {{subject: string, numbers: number[], may: May}} Subject The numbers of deleted versions are negative. */
+/** @import { Reference, SubjectStatus, Version } from "./types.js" */
+/** @typedef {{subject: string, numbers: number[], status: SubjectStatus, may: May}} Subject The numbers of deleted versions are negative. */
 
 /** @type {Record<string, string>} */
 const LEVELS = {
@@ -61,19 +61,23 @@ const optionsOf = (numbers) =>
 const chosen = (numbers, wanted) => Number(wanted) || Math.abs(numbers.findLast((it) => it > 0) ?? numbers.at(-1) ?? 0);
 
 /** Deletes a version, or without one the subject. @param {Subject} of @param {boolean} permanent @param {number} [version] */
-function remove({ subject, numbers }, permanent, version) {
+function remove({ subject, numbers, status }, permanent, version) {
 	const what = version ? `version ${version}` : "the subject";
+	const effect = permanent
+		? `This removes ${what} of ${subject}. Records with its ids cannot be read any more, unless another subject has the same schemas.`
+		: `This hides ${version ? what : "all versions"} of ${subject}. Records can still be read by their ids.`;
 	confirmChange({
 		title: `Delete ${what}${permanent ? " permanently" : ""}`,
-		effect: permanent
-			? `This removes ${what} of ${subject}. Records with its ids cannot be read any more, unless another subject has the same schemas.`
-			: `This hides ${version ? what : "all versions"} of ${subject}. Records can still be read by their ids.`,
+		effect: html`<p><${Text} value=${effect} /></p><${TypedTopics} status=${status} version=${version} permanent=${permanent} />`,
 		name: subject,
 		submit: "Delete",
 		async run() {
 			await send(
 				"DELETE",
-				withQuery(`/subjects/${segment(subject)}${version ? `/versions/${version}` : ""}`, { permanent }),
+				withQuery(`/subjects/${segment(subject)}${version ? `/versions/${version}` : ""}`, {
+					permanent,
+					expect: status.revision,
+				}),
 			);
 			if (permanent || !version) navigate(version && numbers.length > 1 ? link`/schemas/${subject}` : link`/schemas`);
 			done(`Deleted ${what}.`);
@@ -183,10 +187,16 @@ function Differences({ subject, numbers }) {
 }
 
 /** @param {Subject & {level: string}} props */
-function Compatibility({ subject, level, may }) {
-	const [wanted, setWanted] = useState(level);
-	const save = () =>
-		send("PUT", `/config/${segment(subject)}`, { compatibility: wanted }).then(() => done(`The level is ${wanted}.`));
+function Compatibility({ subject, level, status, may }) {
+	// The page is loaded again from time to time, and a choice belongs to the revision at which it was made.
+	const [choice, setChoice] = useState(/** @type {{level: string, expect: string} | null} */ (null));
+	const wanted = choice?.level ?? level;
+	const setWanted = (/** @type {string} */ level) => setChoice({ level, expect: status.revision });
+	async function save() {
+		const url = withQuery(`/config/${segment(subject)}`, { expect: choice?.expect });
+		await send("PUT", url, { compatibility: wanted }).finally(() => setChoice(null));
+		done(`The level is ${wanted}.`);
+	}
 	const field = html`
 		<div class="fields">
 			<${SelectField} label="Level" value=${wanted} options=${Object.keys(LEVELS)} hint=${LEVELS[wanted]} disabled=${!may("alter-configs")} onChange=${setWanted} />
@@ -197,21 +207,29 @@ function Compatibility({ subject, level, may }) {
 		<//>`;
 }
 
+/** @param {string} subject @param {May} may @param {AbortSignal} signal */
+async function loadSubject(subject, may, signal) {
+	// The revision comes first, so that it is not newer than what the page shows.
+	/** @type {SubjectStatus} */
+	const status = await get(statusUrl(subject), { signal });
+	/** @type {number[]} */
+	const numbers = await get(`/subjects/${segment(subject)}/versions?deletedAsNegative=true`, { signal });
+	/** @type {{compatibilityLevel?: string}} */
+	const config = may("describe-configs")
+		? await get(`/config/${segment(subject)}?defaultToGlobal=true`, { signal })
+		: {};
+	return { status, numbers: numbers.toSorted((a, b) => Math.abs(a) - Math.abs(b)), level: config.compatibilityLevel };
+}
+
 /** @param {{subject: string}} props */
 export function SubjectPage({ subject }) {
 	const may = useRights("subject", subject);
-	/** @type {Query<number[]>} */
-	const versions = useGet(may("describe") ? `/subjects/${segment(subject)}/versions?deletedAsNegative=true` : null, {
+	const query = useQuery(may("describe") ? subject : null, (signal) => loadSubject(subject, may, signal), {
 		every: 10_000,
 	});
-	/** @type {Query<{compatibilityLevel: string}>} */
-	const config = useGet(may("describe-configs") ? `/config/${segment(subject)}?defaultToGlobal=true` : null);
-	const numbers = (versions.data ?? []).toSorted((a, b) => Math.abs(a) - Math.abs(b));
-	const [of, level, isDeleted] = [
-		{ subject, numbers, may },
-		config.data?.compatibilityLevel,
-		numbers.every((it) => it < 0),
-	];
+	const { status, level, numbers = [] } = query.data ?? {};
+	const of = status && { subject, numbers, status, may };
+	const isDeleted = numbers.every((it) => it < 0);
 	const readable = (/** @type {typeof Versions} */ view) => () =>
 		html`<${Allowed} may=${may} needs="read"><${view} ...${of} /><//>`;
 	const tabs = [
@@ -220,19 +238,19 @@ export function SubjectPage({ subject }) {
 		!!level && {
 			id: "compatibility",
 			title: "Compatibility",
-			view: () => html`<${Compatibility} key=${level} level=${level} ...${of} />`,
+			view: () => html`<${Compatibility} level=${level} ...${of} />`,
 		},
 	];
 	const badges =
-		versions.data &&
-		(isDeleted ? html`<${Badge} tone="warn">Deleted<//>` : level && html`<${Badge} tone="accent">${level}<//>`);
+		of && (isDeleted ? html`<${Badge} tone="warn">Deleted<//>` : level && html`<${Badge} tone="accent">${level}<//>`);
 	const actions =
-		versions.data &&
+		of &&
 		html`
 		${may("delete") && html`<${Button} icon="trash" onClick=${() => remove(of, isDeleted)}>${isDeleted ? "Delete permanently" : "Delete"}<//>`}
 		${may("write") && html`<${Button} kind="primary" icon="plus" href=${link`/schemas/${subject}/new`}>New version<//>`}`;
 	return html`
 		<${Page} title=${subject} trail=${TRAIL} badges=${badges} actions=${actions}>
-			<${Allowed} may=${may} needs="describe"><${Loaded} query=${versions}>${() => html`<${Tabs} tabs=${tabs} />`}<//><//>
+			${!isDeleted && html`<${UntypedTopics} subject=${subject} topics=${status?.topics} />`}
+			<${Allowed} may=${may} needs="describe"><${Loaded} query=${query}>${() => html`<${Tabs} tabs=${tabs} />`}<//><//>
 		<//>`;
 }

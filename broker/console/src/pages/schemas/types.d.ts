@@ -22,7 +22,20 @@ export interface Version {
 	deleted: boolean;
 }
 
-export interface Verdict {
-	is_compatible: boolean;
-	messages: string[];
+export interface SubjectTopic {
+	topic: string;
+	part: "key" | "value";
+	typed: boolean;
+}
+
+export interface SubjectStatus {
+	/** Those that are not deleted. */
+	versions: number[];
+	topics: SubjectTopic[];
+	revision: string;
+}
+
+export interface RegistrationPlan {
+	existing: number | null;
+	objections: string[];
 }

@@ -5,13 +5,19 @@ import { Result } from "./result.js";
 import { useRun } from "./run.js";
 import { Tables } from "./tables.js";
 
-await ui.loadStyles(import.meta.resolve("./sql.css"));
-
 const { Button, Card, CheckField, Disclosure, Editor, ErrorNotice, html, Page, TextField } = ui;
 
 /** The most characters of fields that the URL gets. */
 const LONGEST_LINK = 2000;
 const EMPTY = { query: "", columns: "", zone: "", from: "", until: "", grace: "" };
+const OPTIONS = {
+	from: "from a time",
+	until: "until a time",
+	zone: "zone",
+	grace: "grace period",
+	columns: "columns",
+	drops: "without faulty records",
+};
 
 /** @param {string} text */
 function declarations(text) {
@@ -38,11 +44,14 @@ function requestOf({ query, columns, zone, from, until, grace }, follow) {
 	};
 }
 
-/** @param {{bind: (key: string) => object, open: boolean}} props */
-function Options({ bind, open }) {
+/** Its title names the options that are set, because they also apply while it is folded. @param {{values: Record<string, unknown>, bind: (key: string) => object, open: boolean}} props */
+function Options({ values, bind, open }) {
 	const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
+	const badges = Object.entries(OPTIONS).map(
+		([key, title]) => values[key] && html`<${ui.Badge} tone="accent">${title}<//>`,
+	);
 	return html`
-		<${Disclosure} title="Options" open=${open}>
+		<${Disclosure} title=${["Options", badges]} open=${open}>
 			<div class="fields" style=${{ "--column": "210px" }}>
 				<${TextField} label="From" type="datetime-local" step="1" hint=${timeZone} ...${bind("from")} />
 				<${TextField} label="Until" type="datetime-local" step="1" hint=${timeZone} ...${bind("until")} />
@@ -57,7 +66,16 @@ function Options({ bind, open }) {
 function SqlPage() {
 	const params = ui.useParams();
 	const linked = ui.useMemo(() => Object.entries(params).filter(([key]) => Object.hasOwn(EMPTY, key)), []);
-	const [{ drops, ...fields }, bind] = ui.useFields({ ...EMPTY, ...Object.fromEntries(linked), drops: false });
+	/** @type {[{search: string, values: object} | null, (draft: {search: string, values: object}) => void]} */
+	const [draft, saveDraft] = ui.useDraft("/sql");
+	// A draft belongs to the URL at which it was typed, so a link to another query shows that one.
+	const initial = draft?.search === location.search ? draft.values : Object.fromEntries(linked);
+	const [values, bind] = ui.useFields({ ...EMPTY, drops: false, ...initial });
+	const unedited = ui.useRef(values).current;
+	ui.useLayoutEffect(() => {
+		if (values !== unedited) saveDraft({ search: location.search, values });
+	}, [values, location.search]);
+	const { drops, ...fields } = values;
 	const { run, start, stop } = useRun();
 	function submit({ follow = false, explain = false } = {}) {
 		try {
@@ -77,7 +95,7 @@ function SqlPage() {
 			<div class="sql"><div class="stack">
 			<${Card}>
 				<${Editor} label="Query" rows=${5} placeholder="SELECT * FROM orders LIMIT 10" marks=${marks} onKeyDown=${onKeyDown} ...${bind("query")} />
-				<${Options} bind=${bind} open=${linked.some(([key]) => key !== "query")} />
+				<${Options} values=${values} bind=${bind} open=${linked.some(([key]) => key !== "query")} />
 				<div class="row">
 					<${Button} kind="primary" icon="play" title="Ctrl+Enter" disabled=${isEmpty} onClick=${submit}>Run<//>
 					<${Button} icon="topic" disabled=${isEmpty} onClick=${() => submit({ follow: true })}>Follow<//>

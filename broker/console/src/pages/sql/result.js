@@ -4,6 +4,8 @@ import * as ui from "../../ui.js";
 
 /** @import { Run, SqlPlan } from "./types.js" */
 
+await ui.loadStyles(import.meta.resolve("./sql.css"));
+
 const { Badge, Button, Card, csvCell, Empty, format, html, jsonMembers, Notice, Progress, Table, Text } = ui;
 
 const PAGE = 50;
@@ -132,7 +134,12 @@ export function Result({ run }) {
 	const about =
 		progress &&
 		`${format.count(progress.scanned)} of ${format.plural(progress.total, "offset")} read, ${format.bytes(progress.scanned_bytes)}`;
+	const bounds = [
+		request.from !== undefined && `from ${format.time(request.from)}`,
+		request.until !== undefined && `before ${format.time(request.until)}`,
+	].filter(Boolean);
 	const actions = html`
+		${bounds.length > 0 && html`<${Badge} tone="warn">${`Only records ${bounds.join(", ")}`}<//>`}
 		${state === "running" && !isLive && html`<${Progress} label="Offsets read" value=${progress && Number(progress.scanned)} max=${Number(progress?.total)} />`}
 		<span role="status"><${Badge} dot tone=${tone}>${isLive ? "Following" : title}<//></span>
 		<${Downloads} run=${run} plan=${plan} />`;

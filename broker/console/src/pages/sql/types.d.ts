@@ -1,5 +1,5 @@
 import type { ApiError } from "../../core/api.js";
-import type { FileProblem } from "../../types.js";
+import type { FileProblem, Int64 } from "../../types.js";
 
 export interface SqlPlan {
 	columns: { name: string; type: string }[];
@@ -35,7 +35,7 @@ export type SqlEvent =
 	| { event: "progress" | "end"; data: SqlProgress }
 	| { event: "error"; data: { kind: string; error: string; problems?: FileProblem[] } };
 
-export type SqlRequest = { query: string; follow?: boolean; explain?: boolean } & Record<string, unknown>;
+export type SqlRequest = { from?: Int64; until?: Int64; follow?: boolean; explain?: boolean } & Record<string, unknown>;
 
 /** What the page knows of one run of a query. */
 export interface Run {

@@ -19,11 +19,16 @@ import {
 /** A file ends after so many records, or characters of them. */
 const [MOST_RECORDS, MOST_TEXT] = [10_000, 100e6];
 
-/** JSON is embedded as it is, so that its numbers keep every digit. @param {Payload} payload */
-function jsonOf({ encoding, text, truncated }) {
+/**
+ * Objects and arrays are embedded as they are, so that their numbers keep every digit. A text such as `1.10` or `null` is
+ * JSON only by chance, and stays a string. Only the schema of a value says that it is more; a typed key is also its bare text.
+ * @param {Payload} payload
+ */
+function jsonOf({ encoding, text, truncated }, isValue = false) {
 	if (encoding === "null") return "null";
 	if (encoding === "binary") return JSON.stringify({ base64: text });
-	return encoding === "text" || truncated ? JSON.stringify(text) : readableJson(text);
+	const isJson = encoding !== "text" && !truncated && (/^\s*[[{]/.test(text) || (isValue && encoding !== "json"));
+	return isJson ? readableJson(text) : JSON.stringify(text);
 }
 
 /** @param {StoredRecord} record */
@@ -35,13 +40,15 @@ const isCut = ({ key, value, headers, header_count }) =>
 	header_count > headers.length || [key, value, ...headers.map((it) => it.value)].some((it) => it.truncated);
 
 /** @param {Payload} payload */
-const textOf = (payload) =>
-	/^(null|text)$/.test(payload.encoding) || payload.truncated ? payload.text : jsonOf(payload);
+function textOf(payload) {
+	if (payload.encoding === "binary" && !payload.truncated) return jsonOf(payload);
+	return payload.encoding === "text" || payload.truncated ? payload.text : readableJson(payload.text);
+}
 
 /** @param {StoredRecord[]} records */
 function asJson(records) {
 	const line = (/** @type {StoredRecord} */ it) =>
-		`{"partition":${it.partition},"offset":${it.offset},"timestamp":${it.timestamp},"key":${jsonOf(it.key)},"value":${jsonOf(it.value)},"headers":${headersOf(it)},"truncated":${isCut(it)}}`;
+		`{"partition":${it.partition},"offset":${it.offset},"timestamp":${it.timestamp},"key":${jsonOf(it.key)},"value":${jsonOf(it.value, true)},"headers":${headersOf(it)},"truncated":${isCut(it)}}`;
 	return `[\n${records.map(line).join(",\n")}\n]\n`;
 }
 

@@ -13,6 +13,7 @@ import {
 	TextField,
 	useFields,
 } from "../../ui.js";
+import { UnusedSchema } from "../schemas/topics.js";
 
 /** @import { TopicSummary } from "./types.js" */
 /** @typedef {{name: string, value: string}} Header */
@@ -75,6 +76,7 @@ export function Produce({ topic: { name, partitions } }) {
 	}
 	return html`
 		<${FormDialog} title="Produce a record" wide submit="Produce" onSubmit=${produce}>
+			${["key", "value"].map((part) => html`<${UnusedSchema} topic=${name} subject="${name}-${part}" />`)}
 			<div class="fields">
 				<${TextField} label="Key" mono placeholder="None" ...${bind("key")} />
 				<${SelectField} label="Form of the key" options=${FORMS} ...${bind("keyForm")} />

@@ -225,6 +225,15 @@ function Pages({ given, reading, isNewest }) {
 		</nav>`;
 }
 
+/** Offers the condition that a text such as `id=137` or `city: Oslo` probably means. @param {{text: string}} props */
+function NoText({ text }) {
+	const [, field, value = ""] = /^["']?([\p{L}_][\p{L}\d_.-]*)["']?\s*[=:]\s*["']?([^"'\\]+)["']?$/u.exec(text) ?? [];
+	if (!field) return html`<${Empty} icon="search" title="No record has this text" />`;
+	const where = `${field} == ${/^(-?(0|[1-9]\d*)(\.\d+)?|true|false|null)$/.test(value) ? value : `'${value}'`}`;
+	const search = html`<${Button} icon="search" onClick=${() => setParams({ where, text: null, ...FIRST_PAGE })}>Search for ${where}<//>`;
+	return html`<${Empty} icon="search" title="No record has this text" actions=${search}>To compare a field, write a condition.<//>`;
+}
+
 /** @param {{given: Given, reading: Reading, topic: string}} props */
 function Nothing({ given: { from, where, text, partition, cursor }, reading: { end, error, isStopped }, topic }) {
 	if (error || isStopped) return null;
@@ -234,7 +243,7 @@ function Nothing({ given: { from, where, text, partition, cursor }, reading: { e
 	if (end.progress.unanswered.length > 0) return html`<${NoneKnown} label="records" />`;
 	if (where)
 		return html`<${Empty} icon="search" title="No record meets the condition">Texts need quotes, and upper and lower case differ.<//>`;
-	if (text) return html`<${Empty} icon="search" title="No record has this text" />`;
+	if (text) return html`<${NoText} text=${text} />`;
 	if (partition || cursor || (from && from !== "beginning"))
 		return html`<${Empty} title="No records here">Choose another start or another partition.<//>`;
 	return html`<${Empty} title="No records yet" command="millrace produce ${topic} hello">Produce one here, with a Kafka client, or with this command.<//>`;
