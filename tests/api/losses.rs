@@ -50,7 +50,7 @@ fn advance(sandbox: &Sandbox, hours: i64) {
 
 #[test]
 fn losses_are_listed_across_a_restart_until_their_hour_is_over_and_not_again() {
-    let sandbox = Sandbox::with_topics(&[JOBS], &[]);
+    let sandbox = Sandbox::with_topics(&[&format!("{JOBS}dead-letter-topic = false")], &[]);
     let join = || Worker::join(sandbox.bootstrap(), "workers", "jobs");
     post(sandbox.http(), "jobs", 0, 1);
     let mut worker = join();
@@ -234,8 +234,7 @@ fn a_group_and_a_paused_plugin_are_listed_and_the_plugin_does_not_count_again() 
 
 #[test]
 fn a_queue_holds_a_job_beyond_the_retention_also_on_a_new_leader_until_it_is_done() {
-    let held = format!("{JOBS}hold-retention = '1GiB'\n");
-    let sandbox = Sandbox::with_topics(&[&held], &["--nodes", "3"]);
+    let sandbox = Sandbox::with_topics(&[JOBS], &["--nodes", "3"]);
     let lead = |node: i32| sandbox.post("/leader", json!({"topic": "jobs", "partition": 0, "node": node}));
     let first_offset = || get(sandbox.http(), "/v1/topics/jobs/partitions")[0]["first_offset"].clone();
     lead(1);
@@ -315,6 +314,7 @@ fn a_queue_holds_its_jobs_after_a_seek_and_across_a_restart() {
 
 #[test]
 fn whatever_deletes_records_names_the_readers_that_have_not_read_them() {
+    const NO_HOLD: &str = "hold-retention = false";
     let broker = broker(&[]);
     let port = broker.http();
     let file = |config: &str, hold: &str| {
@@ -322,7 +322,7 @@ fn whatever_deletes_records_names_the_readers_that_have_not_read_them() {
     };
     let (small, hold) = ("config.'retention.bytes' = 1", "hold-retention = '1GiB'");
     let view = "[topic]\nname = 'shown'\nkind = 'view'\nof = 'jobs'\n[[plugin]]\nuse = 'add-headers'\nstage = 'fetch'\nconfig.texts.v = '2'";
-    ok(port, "POST /v1/apply", &bundle(&[&file("", ""), view]));
+    ok(port, "POST /v1/apply", &bundle(&[&file("", NO_HOLD), view]));
     post(port, "jobs", 0, 10);
     done(port, "group seek billing --to 7 -t jobs");
     done(port, "group seek audit --to 4 -t shown");
@@ -332,9 +332,10 @@ fn whatever_deletes_records_names_the_readers_that_have_not_read_them() {
     let [workers, audit, billing] = ["the queue workers", "the group audit on the view shown", "the group billing"];
 
     let all = json!([[workers, audit, billing], [10, 6, 3]]);
-    assert_eq!(skipped(plan(small, "")), all);
+    assert_eq!(skipped(plan(small, NO_HOLD)), all);
+    assert_eq!(skipped(plan(small, "")), json!([[audit, billing], [6, 3]]));
     assert_eq!(skipped(plan(small, hold)), json!([[audit, billing], [6, 3]]));
-    assert_eq!(plan("config.'retention.ms' = '1h'", "")["impacts"], Value::Null, "no record is that old");
+    assert_eq!(plan("config.'retention.ms' = '1h'", NO_HOLD)["impacts"], Value::Null, "no record is that old");
     let altered = until(
         || done_json(port, "topic alter-config jobs -c retention.ms=1 --dry-run"),
         |it| it["impacts"].as_array().is_some_and(|impacts| impacts.len() == 3),

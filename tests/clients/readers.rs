@@ -143,7 +143,7 @@ fn consume_names_the_transaction_that_holds_a_queue_back() {
     }
     let broker = Broker::start();
     let _producer = hold_back_shipping(&broker);
-    apply(&broker, &[("parcels", "[[queue]]\ngroup = 'workers'\ncommitted-only = true\n")]);
+    apply(&broker, &[("parcels", "[[queue]]\ngroup = 'workers'\n")]);
     until(|| run(&broker, &["consume", "parcels", "--queue", "workers"], ""), |(_, _, err)| err.contains("packer-7"));
     let described: Value =
         serde_json::from_str(&done(&broker, &["group", "describe", "workers", "--json"], "")).unwrap();

@@ -173,7 +173,7 @@ fn the_configs_of_a_group_name_only_topics_on_which_their_author_has_rights() {
         node.port("kafka"),
         rights.map(|(host, operation, kind)| acl(host, Permission::Allow, operation, kind)).into(),
     );
-    for key in ["errors.deadletterqueue.topic.name", "millrace.topics"] {
+    for key in ["errors.deadletterqueue.topic.name", "millrace.topics", "millrace.worker.topics"] {
         let configs = vec![AlterableConfig::default().with_name(key.into()).with_value(Some("dlq.other".into()))];
         let resource = AlterConfigsResource::default().with_resource_type(32).with_resource_name("own".into());
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource.with_configs(configs)]);

@@ -83,6 +83,53 @@ fn a_hold_needs_the_right_to_change_the_retention_of_each_topic_of_the_group() {
 }
 
 #[test]
+fn a_worker_that_may_only_read_creates_no_queue_and_learns_why() {
+    let site = start();
+    site.post("jobs", 1);
+    let route = "POST /v1/topics/jobs/queues/own/receive";
+    site.grant("bob", &["read topic jobs", "all group own"]);
+    let (status, answer) = site.ask("bob", route, &json!({"wait_ms": 0}));
+    assert!(status == 403 && answer.to_string().contains("jobs has no queue own"), "{status} {answer}");
+    site.grant("bob", &["read topic jobs", "alter-configs topic jobs", "all group own"]);
+    until(|| site.ask("bob", route, &json!({"wait_ms": 5000})).1, |answer| answer["jobs"][0]["offset"] == 0);
+}
+
+#[test]
+fn the_default_dead_letters_need_no_right_of_a_file_and_show_a_job_only_to_the_readers_of_its_topic() {
+    const LETTERS: &str = "dlq.queue.workers";
+    let site = start();
+    let view = "[topic]\nname = 'masked'\nkind = 'view'\nof = 'secrets'\n[[queue]]\ngroup = 'workers'\nlock = '60s'\n\
+        [[plugin]]\nuse = 'mask-fields'\nstage = 'fetch'\nconfig.fields = ['card']\nlimits.time = '5s'";
+    site.post("jobs", 1);
+    site.ok("alice", &route("reject"), &json!({"receipts": [receive(&site, "alice")["jobs"][0]["receipt"]]}));
+    let read = |user: &str| site.ask(user, &format!("GET /v1/topics/{LETTERS}/records"), &Value::Null);
+    until(|| read("admin").1, |page| page["records"][0].is_object());
+    let status_with = |rights: &[&str]| {
+        site.grant("bob", rights);
+        read("bob").0
+    };
+    assert_eq!(status_with(&["all topic dlq.*"]), 403);
+    assert_eq!(status_with(&["read topic jobs"]), 403);
+    assert_eq!(status_with(&["all topic dlq.*", "read topic jobs"]), 200);
+
+    // Bob can extend the queue without any right on its dead letters, or to read.
+    site.grant("bob", &["all group workers", "create topic more", "alter-configs topic more"]);
+    site.apply("bob", &["[topic]\nname = 'more'\n[[queue]]\ngroup = 'workers'\nlock = '60s'"]);
+
+    // A view can show its workers what it hides from Bob.
+    site.apply("admin", &["[topic]\nname = 'secrets'", view]);
+    site.post("secrets", 2);
+    let of_view = |action: &str, body: &Value| {
+        site.ask("admin", &format!("POST /v1/topics/masked/queues/workers/{action}"), body).1
+    };
+    let received = until(|| of_view("receive", &json!({})), |answer| answer["jobs"][0].is_object());
+    of_view("reject", &json!({"receipts": [received["jobs"][0]["receipt"]]}));
+    until(|| read("admin").1, |page| page["records"][1].is_object());
+    assert_eq!(status_with(&["all topic dlq.*", "read topic jobs", "read topic masked"]), 403);
+    assert_eq!(status_with(&["all topic dlq.*", "read topic jobs", "read topic secrets"]), 200);
+}
+
+#[test]
 fn a_worker_beyond_its_quota_gets_no_jobs_and_other_users_do() {
     let site = start();
     let quota = json!({"entity": {"user": {"named": "alice"}}, "set": {"consumer_byte_rate": 100.0}});

@@ -99,7 +99,7 @@ pub fn files(replicas: u8) -> Vec<SourceFile> {
         let name = kind.name();
         format!(
             "[[queue]]\ngroup = '{name}'\nlock = '{LOCK_MS}ms'\ndeliveries = 4\nin-flight = 100\nbackoff = '200ms'\n\
-             committed-only = true\ndead-letter-topic = 'dlq.{name}'\n{keys}\n"
+             dead-letter-topic = 'dlq.{name}'\n{keys}\n"
         )
     };
     let retention = format!("'retention.ms' = {RETENTION_MS}");
@@ -107,13 +107,14 @@ pub fn files(replicas: u8) -> Vec<SourceFile> {
     let mask = "[[plugin]]\nuse = 'mask-fields@1'\nstage = 'produce'\non-fault = 'reject'\nconfig.fields = ['card']\n";
     let view = "[topic]\nname = 'viewed'\nkind = 'view'\nof = 'unfiltered'\n\
                 [[plugin]]\nuse = 'filter-fields@1'\nstage = 'fetch'\nconfig.where = \"content == 'Shown'\"\n";
-    let (hold, order) = ("hold-retention = '1GiB'", "hold-retention = '1GiB'\norder = 'key'");
+    let no_hold = "hold-retention = false";
+    let order = "hold-retention = '1GiB'\norder = 'key'";
     let texts = [
-        ("short", [topic(Kind::Short, &retention), queue(Kind::Short, "")].concat()),
+        ("short", [topic(Kind::Short, &retention), queue(Kind::Short, no_hold)].concat()),
         ("ordered", [topic(Kind::Ordered, &retention), mask.to_owned(), queue(Kind::Ordered, order)].concat()),
-        ("compacted", [topic(Kind::Compacted, compaction), queue(Kind::Compacted, "")].concat()),
+        ("compacted", [topic(Kind::Compacted, compaction), queue(Kind::Compacted, no_hold)].concat()),
         ("unfiltered", topic(Kind::Viewed, &retention)),
-        ("viewed", [view.to_owned(), queue(Kind::Viewed, hold)].concat()),
+        ("viewed", [view.to_owned(), queue(Kind::Viewed, "")].concat()),
     ];
     texts.into_iter().map(|(name, text)| SourceFile { file: format!("{name}.toml"), text }).collect()
 }

@@ -7,7 +7,7 @@ use millrace_model::Compression;
 use millrace_tests::patience::until;
 
 const DAY: i64 = 86_400_000;
-const QUEUE: &str = "[[queue]]\ngroup = 'delayed'\ndead-letter-topic = 'dlq.delayed'\n";
+const QUEUE: &str = "[[queue]]\ngroup = 'delayed'\ndead-letter-topic = 'dlq.delayed'\nhold-retention = false\n";
 
 /// Returns a plugin that takes the delivery time from the field `due`.
 fn scheduler(stage: &str) -> String {
@@ -42,7 +42,7 @@ fn a_time_that_a_view_sets_delays_the_job_or_makes_it_a_dead_letter() {
 
 #[test]
 fn an_old_job_that_retention_would_delete_before_its_time_is_refused_or_becomes_a_dead_letter() {
-    let Some(broker) = start("") else { return };
+    let Some(broker) = start("hold-retention = false") else { return };
     let (mut builder, due) = (BatchBuilder::new().compression(Compression::Zstd, None), (now() + 3 * DAY).to_string());
     let headers = [(&b"millrace.deliver-at"[..], Some(due.as_bytes()))];
     builder.append(Timestamp::new(now() - 5 * DAY), None, Some(b"job"), HeaderSource::Pairs(&headers)).unwrap();
@@ -58,7 +58,7 @@ fn an_old_job_that_retention_would_delete_before_its_time_is_refused_or_becomes_
 
 #[test]
 fn a_time_that_the_output_of_a_plugin_refuses_does_not_keep_the_record_from_its_dead_letter() {
-    let Some(broker) = start("") else { return };
+    let Some(broker) = start("hold-retention = false") else { return };
     let copy = "[[plugin]]\nuse = 'add-headers'\nstage = 'follow'\noutputs = ['jobs']\non-fault = 'dead-letter'\n\
                 dead-letter-topic = 'failed'\nconfig.texts.v = '2'\n";
     apply(&broker, &[("in", &format!("config.'retention.ms' = -1\n{copy}")), ("failed", "")]);

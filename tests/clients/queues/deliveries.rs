@@ -13,7 +13,7 @@ use std::time::Duration;
 
 #[test]
 fn a_restart_keeps_what_was_acknowledged_and_delivers_the_gaps() {
-    let Some(mut broker) = start("") else { return };
+    let Some(mut broker) = start(AS_IN_KAFKA) else { return };
     produce(&broker, 0..10);
     let mut worker = join(&broker);
     worker.take(10);
@@ -57,7 +57,7 @@ fn an_acknowledgement_that_is_refused_changes_nothing() {
 
 #[test]
 fn a_lock_ends_with_its_time_or_its_connection_unless_it_is_renewed() {
-    let Some(broker) = start("lock = '6s'\ndeliveries = 3") else { return };
+    let Some(broker) = start(&format!("{AS_IN_KAFKA}lock = '6s'\ndeliveries = 3")) else { return };
     produce(&broker, 0..2);
     let (mut slow, mut other) = (join(&broker), join(&broker));
     let began = now();
@@ -115,7 +115,7 @@ fn records_that_are_deleted_while_they_are_held_or_wait_are_reported_and_block_n
 
 #[test]
 fn only_a_group_that_reads_committed_records_waits_for_transactions_and_skips_aborted_ones() {
-    let Some(broker) = start("committed-only = true\n[[queue]]\ngroup = 'eager'") else { return };
+    let Some(broker) = start("[[queue]]\ngroup = 'eager'\ncommitted-only = false") else { return };
     let patience = Duration::from_secs(60);
     let producer: Closing<ThreadedProducer<DefaultProducerContext>> =
         config(&broker.bootstrap()).set("transactional.id", "app").create().map(Closing::new).unwrap();
@@ -170,7 +170,7 @@ fn records_that_wait_hold_up_no_others_and_wait_on_after_a_restart() {
 
 #[test]
 fn a_delivery_time_that_is_none_or_too_far_is_refused_with_the_reason() {
-    let Some(broker) = start("") else { return };
+    let Some(broker) = start("hold-retention = false") else { return };
     let century = now() + 100 * 365 * 86_400_000;
     let after_retention = now() + 8 * 86_400_000;
     for time in [century.to_string(), after_retention.to_string(), (now() / 1000).to_string(), "tomorrow".to_owned()] {

@@ -21,7 +21,8 @@ fn a_plan_shows_the_changes_of_a_queue_and_names_the_line_of_a_mistake() {
         ("lock = '2h'", &["jobs.toml:5", "in the range 1000 to 60000", "group.share.max.record.lock.duration.ms"]),
         ("deliveries = 1", &["jobs.toml:5", "at least 2"]),
         ("backoff = '36500d'", &["jobs.toml:5", "7d"]),
-        ("max-backoff = '1m'", &["jobs.toml:5", "add backoff"]),
+        ("max-backoff = '10ms'", &["jobs.toml:5", "a shorter time"]),
+        ("dead-letter-topic = false\nowner = 'node'", &["jobs.toml:6", "add dead-letter-topic"]),
         ("backoff = '1m'\nmax-backoff = '1s'", &["jobs.toml:6", "a shorter time"]),
         ("dead-letter-topic = 'dlq.new'", &["dlq.new (new topic)"]),
         ("from = 'earliest'", &["jobs.toml:5", "write beginning"]),
@@ -84,8 +85,7 @@ fn consume_takes_each_record_of_a_queue_once() {
     );
     assert_eq!(consume(&[GROUP]).1, String::from_iter((2..1_200).map(|n| format!("{n}\n"))));
     assert_eq!(counts(&broker, GROUP), [0; 4]);
-    let (code, out, err) = consume(&["new"]);
-    assert!(code == 0 && out.is_empty() && err.contains("begins at its end"), "{err}");
+    assert_eq!(consume(&["new", "-n", "2"]), (0, "0\n1\n".to_owned(), String::new()));
     done(&broker, &["consume", TOPIC, "--group", "readers", "-n", "1"], "");
     let (code, _, err) = consume(&["readers"]);
     assert!(code == 1 && err.contains("not a share group"), "{err}");

@@ -13,12 +13,12 @@ use std::net::{Shutdown, TcpStream};
 
 const QUEUE: &str = "/v1/topics/jobs/queues/workers";
 
-fn ask(port: u16, method: &str, path: &str, body: &Value) -> (u16, Value) {
+pub(super) fn ask(port: u16, method: &str, path: &str, body: &Value) -> (u16, Value) {
     let (status, body) = rest::call(port, method, path, Some(body)).unwrap();
     (status, serde_json::from_str(&body).unwrap())
 }
 
-fn get(port: u16, path: &str) -> Value {
+pub(super) fn get(port: u16, path: &str) -> Value {
     ask(port, "GET", path, &Value::Null).1
 }
 
@@ -42,7 +42,7 @@ fn take_from(port: u16, topic: &str, count: usize) -> Vec<Value> {
     all
 }
 
-fn take(port: u16, count: usize) -> Vec<Value> {
+pub(super) fn take(port: u16, count: usize) -> Vec<Value> {
     take_from(port, TOPIC, count)
 }
 
@@ -51,12 +51,12 @@ fn receipts(jobs: &[Value]) -> Value {
 }
 
 #[track_caller]
-fn settle(port: u16, action: &str, jobs: &[Value]) {
+pub(super) fn settle(port: u16, action: &str, jobs: &[Value]) {
     assert_eq!(post(port, action, &receipts(jobs)), (200, json!({"acknowledged": jobs.len()})));
 }
 
 /// Returns the offsets of jobs with the numbers of their deliveries.
-fn delivered(jobs: &[Value]) -> Vec<(i64, i64)> {
+pub(super) fn delivered(jobs: &[Value]) -> Vec<(i64, i64)> {
     jobs.iter().map(|job| (job["offset"].as_i64().unwrap(), job["delivery"].as_i64().unwrap())).collect()
 }
 

@@ -19,7 +19,7 @@ fn at_second_delivery(broker: &Broker) -> Worker {
 
 #[test]
 fn an_orderly_restart_does_not_use_up_the_last_delivery() {
-    let Some(mut broker) = start("deliveries = 2\nlock = '60s'") else { return };
+    let Some(mut broker) = start("backoff = '0s'\ndeliveries = 2\nlock = '60s'") else { return };
     let mut workers = vec![at_second_delivery(&broker)];
     for _ in 0..3 {
         broker.stop();
@@ -33,7 +33,7 @@ fn an_orderly_restart_does_not_use_up_the_last_delivery() {
 
 #[test]
 fn a_delivery_counts_if_the_consumer_closes_the_connection_but_not_if_the_broker_does() {
-    let Some(broker) = start("deliveries = 3\nlock = '60s'") else { return };
+    let Some(broker) = start("backoff = '0s'\ndeliveries = 3\nlock = '60s'") else { return };
     let mut worker = at_second_delivery(&broker);
     // Closing the connection is the only way to refuse a request that gets no response.
     let refused = produce_to("unknown", 0, Some(batch([("job".to_owned(), None)])), 0);

@@ -1,6 +1,7 @@
 //! Share groups.
 
 mod cost;
+mod defaults;
 mod delays;
 mod deliveries;
 mod expiry;
@@ -35,6 +36,9 @@ const GROUP: &str = "workers";
 const VIEW: &str = "urgent";
 const SHOWN: &str = r#"{"priority":1}"#;
 const HIDDEN: &str = r#"{"priority":2}"#;
+
+/// The lines with which a queue delivers a failed job again at once, and only counts a dead one.
+const AS_IN_KAFKA: &str = "backoff = '0s'\ndead-letter-topic = false\n";
 
 /// Returns options that allow short locks, with few partitions in the internal topics.
 fn options() -> Options {

@@ -79,7 +79,7 @@ fn dead_letters_that_are_deleted_while_they_wait_are_listed() {
 
 #[test]
 fn a_job_that_is_given_up_without_a_dead_letter_is_listed_also_after_a_restart() {
-    let Some(mut broker) = start("") else { return };
+    let Some(mut broker) = start(AS_IN_KAFKA) else { return };
     produce(&broker, 0..1);
     let mut worker = join(&broker);
     let got = worker.take(1);

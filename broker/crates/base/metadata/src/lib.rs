@@ -145,7 +145,9 @@ pub use query::{
     QUERY_STAGE, Query, QueryBuild, QueryChange, QueryInput, QueryMark, QueryOutput, QueryStep, QueryTask, QueryTime,
     StepInput, is_query_table, is_time_log, may_write_results, query_of_internal, query_of_step,
 };
-pub use queues::{HOLD_RETENTION, QUEUE_CONFIGS_OF_V12, QueueChange};
+pub use queues::{
+    DEFAULT_DEAD_LETTER_PREFIX, HOLD_RETENTION, QUEUE_CONFIGS_OF_V12, QueueChange, default_dead_letter_topic,
+};
 pub use recover::RecoveryCost;
 pub use restore::{DeletionStep, RestoreChange, RestoredCluster};
 pub use routed::{OUTPUT_HEADER, RoutedOutputs};

@@ -1,7 +1,7 @@
 //! What the metadata has of a share group beside its configs: on whose behalf it writes dead letters, and of which topics.
 
 use crate::security::Owner;
-use crate::{Command, DEAD_LETTER_TOPIC, Image, Relation, Response};
+use crate::{Command, ContentHash, DEAD_LETTER_TOPIC, Image, Relation, Response};
 use millrace_model::IntoOrdered as _;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +9,25 @@ use std::sync::Arc;
 
 /// The group config with the size up to which a queue holds back the retention of its topics.
 pub const HOLD_RETENTION: &str = "millrace.hold.retention.bytes";
+
+/// The beginning of the names of the dead-letter topics that queues get by default.
+pub const DEFAULT_DEAD_LETTER_PREFIX: &str = "dlq.queue.";
+/// The most characters of a group in the name of such a topic.
+const GROUP_IN_NAME: usize = 200;
+
+/// Returns the dead-letter topic of a queue whose configs name none.
+///
+/// A hash tells apart the groups whose names cannot be used as they are. That includes those with `_`, because the names of
+/// two topics must differ in more than `_` and `.`.
+pub fn default_dead_letter_topic(group: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '.');
+    if group.len() <= GROUP_IN_NAME && group.chars().all(is_plain) {
+        return format!("{DEFAULT_DEAD_LETTER_PREFIX}{group}");
+    }
+    let plain: String = group.chars().map(|letter| if is_plain(letter) { letter } else { '-' }).collect();
+    let hash = ContentHash::of(group.as_bytes()).to_string();
+    format!("{DEFAULT_DEAD_LETTER_PREFIX}{plain:.GROUP_IN_NAME$}.{hash:.12}")
+}
 
 /// A change of one share group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +59,18 @@ impl Image {
     /// Returns the client that has last changed where the dead letters of a share group go, or what they have.
     pub fn queue_owner(&self, group: &str) -> Option<&Owner> {
         self.queue_owners.get(group)
+    }
+
+    /// Returns the topics and views whose records can be in a topic because it is the default dead-letter topic of their queue.
+    pub fn sources_of_default_dead_letters(&self, topic: &str) -> Vec<&str> {
+        if !topic.starts_with(DEFAULT_DEAD_LETTER_PREFIX) {
+            return Vec::new();
+        }
+        let sources = self.lineage.iter().filter_map(|link| match &link.0 {
+            Relation::GivenUpByQueue(group) if default_dead_letter_topic(group) == topic => Some(link.1.as_str()),
+            _ => None,
+        });
+        sources.collect()
     }
 
     /// Returns true if all groups have the same configs in another image. Parts that both share are not compared.
@@ -79,6 +110,16 @@ impl Image {
 mod tests {
     use super::*;
     use crate::MetadataVersion;
+
+    #[test]
+    fn each_group_has_a_valid_default_dead_letter_topic_of_its_own() {
+        assert_eq!(default_dead_letter_topic("mail-workers.v2"), "dlq.queue.mail-workers.v2");
+        let long = "x".repeat(255);
+        let groups = ["a.b", "a_b", "a-b", "a/b", "a b", "aäb", &long, &long[1..]];
+        let names = groups.map(default_dead_letter_topic);
+        assert!(names.iter().all(|name| crate::names::check_topic_name(name).is_ok()), "{names:?}");
+        assert_eq!(names.iter().map(|name| name.replace('_', ".")).into_set().len(), groups.len());
+    }
 
     #[test]
     fn the_newer_configs_of_a_queue_need_metadata_version_12() {

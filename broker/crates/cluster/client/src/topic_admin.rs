@@ -22,8 +22,9 @@ const TIMEOUT_MS: i32 = 8_000;
 /// The last version of DeleteTopics that has only names.
 const DELETION_BY_NAME: i16 = 5;
 /// The operations of IncrementalAlterConfigs.
-const SET: i8 = 0;
+pub(crate) const SET: i8 = 0;
 const DELETE: i8 = 1;
+pub(crate) const APPEND: i8 = 2;
 
 /// What has configs. The numbers are Kafka's resource types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,9 @@
 //! Writes the records that a share group has given up to its dead-letter topic (KIP-1191).
 //!
 //! A record waits until its dead letter is committed, so after a failover it can get a second one.
+//!
+//! A queue whose configs name no topic gets its default one with its first dead letter. The name is then stored, because
+//! redrives and the lists of copies and readers find dead letters by that config.
 
 use crate::QueueContext;
 use crate::read::Collected;
@@ -8,11 +11,15 @@ use crate::task::Task;
 use millrace_access::queues::{self, of_dead_letters};
 use millrace_access::{Caller, rights};
 use millrace_client::{Acks, Client, PartitionRef};
-use millrace_config::kafka_keys::{BrokerKeys, DeadLetterSettings, KeyError, TopicSettings};
+use millrace_config::kafka_keys::{
+    BrokerKeys, DEAD_LETTER_TOPIC, DeadLetterSettings, KeyError, TopicSettings, declared_topics, is_queue,
+};
 use millrace_dead_letter_format::queue::{Cause, Encoder};
 use millrace_dead_letter_format::times::Timestamps;
 use millrace_dead_letter_format::topic::missing_configs;
-use millrace_metadata::{Command, MetadataVersion, NewTopic, Placement, QueueChange, Relation, Topic};
+use millrace_metadata::{
+    Command, ConfigOf, MetadataVersion, NewTopic, Placement, QueueChange, Relation, Topic, default_dead_letter_topic,
+};
 use millrace_model::{Batch, Offset, PartitionId, Random, TopicId, lock};
 use millrace_problems::Code;
 use std::collections::BTreeMap;
@@ -104,6 +111,7 @@ async fn write_all(task: &Task) -> Option<Obstacle> {
 /// Writes the dead letters of the first records. Returns the offset after these.
 async fn write_some(task: &Task, settings: &DeadLetterSettings, dying: &Dying) -> Result<Offset, Obstacle> {
     let (context, queue) = (task.queues.context(), &task.queue);
+    store_default_topic(task, settings).await?;
     let (topic, rules) = destination(task, settings).await?;
     report_topic(task).await?;
     let is_view = queue.key.at.topic != queue.source.id().topic;
@@ -206,6 +214,32 @@ fn authorize(task: &Task, settings: &DeadLetterSettings, reader: Option<&Caller>
             which makes you the owner of the queue";
         obstacle(format!("the owner {denied}"), next_step)
     })
+}
+
+/// Stores the name of the default dead-letter topic, if the group has none in its configs.
+async fn store_default_topic(task: &Task, settings: &DeadLetterSettings) -> Result<(), Obstacle> {
+    let QueueContext { node, authorizer, .. } = task.queues.context();
+    let group = &*task.queue.key.group;
+    let image = node.cluster.image();
+    let configs =
+        image.group_config(group).filter(|configs| is_queue(configs) && !configs.contains_key(DEAD_LETTER_TOPIC));
+    let Some(configs) = configs.filter(|_| settings.topic == default_dead_letter_topic(group)) else { return Ok(()) };
+    if authorizer.is_on() && image.version() < MetadataVersion::V14 {
+        return Err(obstacle(
+            format!("a node of an earlier release could show {} to users who may not read the jobs", settings.topic),
+            "raise the metadata version to 14, or set `dead-letter-topic` in the queue's [[queue]] table",
+        ));
+    }
+    let set = BTreeMap::from([(DEAD_LETTER_TOPIC.to_owned(), Some(settings.topic.clone()))]);
+    let command = Command::All(vec![
+        Command::ExpectConfig { of: ConfigOf::Group(group.to_owned()), configs: configs.clone() },
+        Command::SetGroupConfig { group: group.to_owned(), set, replace: false },
+    ]);
+    let Err(error) = node.cluster.propose(command).await else { return Ok(()) };
+    // The queue of another partition may have been quicker.
+    let is_stored =
+        node.cluster.image().group_config(group).is_some_and(|configs| configs.contains_key(DEAD_LETTER_TOPIC));
+    if is_stored { Ok(()) } else { Err(passing(error)) }
 }
 
 /// Notes in the metadata that the group has dead letters of this topic. A redrive does not take that from the dead
@@ -312,9 +346,15 @@ async fn destination(task: &Task, settings: &DeadLetterSettings) -> Result<(Arc<
     if let Some(source) =
         image.topic_by_id(task.queue.source.id().topic).filter(|_| settings.creates_topic && existing.is_none())
     {
-        let topics = vec![new_topic(name, &[&**source], &broker, &*node.random).map_err(passing)?];
-        if let Err(error) = node.cluster.propose(Command::CreateTopics { topics }).await {
-            tracing::warn!(topic = ?name, %error, "a dead-letter topic could not be created");
+        let declared = image.group_config(&task.queue.key.group).into_iter().flat_map(declared_topics);
+        let declared = declared.filter_map(|name| image.topic(name)).map(|topic| image.source(topic));
+        let sources = Vec::from_iter(declared.chain([&**source]));
+        let topics = vec![new_topic(name, &sources, &broker, &*node.random).map_err(passing)?];
+        // `All` fails with the error of a topic. The queue of another partition may have been quicker.
+        if let Err(error) = node.cluster.propose(Command::All(vec![Command::CreateTopics { topics }])).await
+            && node.cluster.image().topic(name).is_none()
+        {
+            return Err(passing(format!("the topic {name:.250} cannot be created: {error}")));
         }
         node.partitions.opened(node.cluster.image().index(), &[name]).await;
     }

@@ -1,13 +1,15 @@
-//! Keeps the queues of topic files running, also without consumers.
+//! Keeps the queues that topic files and first workers have declared running, also without consumers.
 //!
 //! So their records are counted from the start, their dead letters are written, and producers learn of invalid delivery
-//! times. A group names such topics in its config `millrace.topics`.
+//! times. A group names such topics in its configs `millrace.topics` and `millrace.worker.topics`.
 
 use crate::task::longer;
 use crate::{Queues, StateKey};
+use futures::future::BoxFuture;
 use millrace_client::{ClientError, CoordinatorKind, check_with, group_id, text, topic_name};
-use millrace_config::kafka_keys::declared_topics;
-use millrace_metadata::{Feature, Image, Topic};
+use millrace_cluster::ProposeError;
+use millrace_config::kafka_keys::{WORKER_TOPICS, declared_topics};
+use millrace_metadata::{Command, Feature, Image, Topic};
 use millrace_model::lock;
 use millrace_problems::{Code, Slot};
 use millrace_protocol::messages::ShareGroupHeartbeatRequest;
@@ -27,6 +29,21 @@ fn declared(image: &Image) -> impl Iterator<Item = (&String, &Arc<Topic>)> {
 }
 
 impl Queues {
+    /// Ends what workers have declared of a group that was deleted, and with that its hold on the retention.
+    ///
+    /// # Errors
+    /// Fails if the metadata cannot be changed. The queue then creates its group again.
+    pub fn end_queue_of_workers<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let cluster = &self.context().node.cluster;
+            if cluster.image().group_config(group).is_none_or(|configs| !configs.contains_key(WORKER_TOPICS)) {
+                return Ok(());
+            }
+            let set = BTreeMap::from([(WORKER_TOPICS.to_owned(), None)]);
+            cluster.propose(Command::SetGroupConfig { group: group.to_owned(), set, replace: false }).await.map(drop)
+        })
+    }
+
     /// Returns true if a queue that is starting was declared before its topic had any record.
     pub(crate) fn is_as_old_as_its_topic(&self, key: &StateKey) -> bool {
         lock(&self.0.new_queues).contains(&(key.group.to_string(), key.at.topic))

@@ -6,7 +6,7 @@
 //!       Timetable ┴──┘ records with a time                             └─dead letters─▶ dead-letter topic
 //! ```
 //! A queue is one partition as one group reads it. It lives in memory while this node leads the partition and somebody uses it, or a topic
-//! file describes it.
+//! file or a first worker has declared it.
 //!
 //! Invariants:
 //! - The state in memory runs ahead of the stored one and is never rolled back. A change is written again until it is stored, or

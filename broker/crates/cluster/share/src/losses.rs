@@ -11,8 +11,8 @@ use millrace_model::lock;
 use millrace_problems::Code;
 use std::sync::atomic::Ordering;
 
-const KEEP_RECORDS: &str = "set or raise `hold-retention` in the queue's [[queue]] table, raise retention.ms or \
-    retention.bytes of the topic, or add consumers to the group";
+const KEEP_RECORDS: &str = "add consumers to the group, or raise retention.ms or retention.bytes of the topic; a \
+    [[queue]] in the topic's file keeps its jobs while the disk has room, unless `hold-retention` limits that";
 
 impl Task {
     /// Reports records that were deleted from the log before they were done.
@@ -108,8 +108,8 @@ impl Task {
         if records > 0 && self.queue.look(|it| it.settings.dead_letters.is_none()) == Some(true) {
             let cause =
                 format!("the share group has given up {records} records, and has no dead-letter topic for them");
-            let next_step = "set `dead-letter-topic` in the queue's [[queue]] table, so that a redrive can deliver \
-                such records again; `millrace group seek` delivers all records again from an earlier offset";
+            let next_step = "describe the group as a [[queue]] without `dead-letter-topic = false`, so that a redrive \
+                can deliver such records again; `millrace group seek` delivers all records again from an earlier offset";
             self.report_loss(Code::JobsGivenUp, records, cause, next_step);
         }
     }

@@ -162,7 +162,7 @@ pub(crate) async fn follow_log(task: &Task) -> Infallible {
                         cause,
                         "change the producer so that the header contains a time in \
                          milliseconds since 1970, at most 366 days ahead and within the topic's retention.ms \
-                         after the timestamp of the record; a queue with `hold-retention` can wait longer than the retention",
+                         after the timestamp of the record; a queue that holds the retention back can wait for longer",
                     );
                 } else if let Some(offset) = expiries.invalid.filter(|offset| *offset >= offsets.start) {
                     invalid.report_for(

@@ -4,9 +4,9 @@ use crate::deliveries::Deliveries;
 use crate::queue::{Queue, QueueState, Ticket};
 use crate::resting::RestingQueue;
 use crate::{QueueError, Queues, dead_letters, expiry, keys, scan};
-use millrace_config::kafka_keys::{QueueSettings, QueueStart};
+use millrace_config::kafka_keys::{QUEUE_START, QueueSettings, QueueStart};
 use millrace_coordinator::share_state::{FROM_BEGINNING, Operation, ShareState, StateError};
-use millrace_metadata::{Image, MetadataVersion};
+use millrace_metadata::{Command, Image, MetadataVersion};
 use millrace_model::{Offset, lock, millis};
 use millrace_partition::{OffsetQuery, Waiter};
 use millrace_problems::{Code, Slot};
@@ -103,8 +103,8 @@ impl Task {
 
     fn settings(&self, image: &Image) -> QueueSettings {
         let broker = self.queues.broker_keys(image);
-        let resolved =
-            QueueSettings::resolve(image.group_config(&self.queue.key.group).unwrap_or(&BTreeMap::new()), &broker);
+        let group = &self.queue.key.group;
+        let resolved = QueueSettings::of_group(group, image.group_config(group).unwrap_or(&BTreeMap::new()), &broker);
         resolved
             .inspect_err(|error| tracing::error!(%error, "a share group has invalid configs, and gets the defaults"))
             .unwrap_or_default()
@@ -177,8 +177,11 @@ impl Task {
         let (waiter, end) = (Waiter::new(), source.log_end());
         let _waiting = source.wait(&waiter);
         while source.high_watermark() < end && timeout(TICK, waiter.woken()).await.is_ok() {}
+        let committed = source.last_stable_offset();
+        let replicated = source.high_watermark();
+        self.await_configs().await;
         let settings = self.settings(&node.cluster.image());
-        let end = if settings.reads_committed { source.last_stable_offset() } else { source.high_watermark() };
+        let end = if settings.reads_committed { committed } else { replicated };
         let since = match settings.start {
             QueueStart::Earliest if self.queues.is_as_old_as_its_topic(&self.queue.key) => return Ok(Offset::ZERO),
             QueueStart::Earliest => return Ok(log_start),
@@ -187,6 +190,23 @@ impl Task {
         };
         let found = source.find_offset(OffsetQuery::Since(since), end).await;
         Ok(found.map_err(|error| QueueError::Unreadable(error.to_string()))?.map_or(end, |found| found.offset))
+    }
+
+    /// Catches up with the metadata if the group has no start. Another node may just have created it as a queue, and with
+    /// Kafka's default this node would skip its jobs.
+    async fn await_configs(&self) {
+        let cluster = &self.queues.context().node.cluster;
+        let has_start = cluster
+            .image()
+            .group_config(&self.queue.key.group)
+            .is_some_and(|configs| configs.contains_key(QUEUE_START));
+        if has_start || cluster.is_alone() {
+            return;
+        }
+        // A proposal returns when this node has all earlier changes. Without a controller, there are no new ones.
+        if let Err(error) = cluster.propose(Command::All(Vec::new())).await {
+            tracing::debug!(group = ?self.queue.key.group, %error, "a share group begins with the configs that this node has");
+        }
     }
 
     /// Makes one exchange with the share coordinator after the other. `last` has the epochs, and the last sequence

@@ -45,7 +45,7 @@ pub struct ConsumeOptions {
     /// Begin at the committed offsets of this group, unless --from is given, and commit the offsets of printed records
     #[arg(long, short, value_name = "NAME")]
     pub group: Option<String>,
-    /// Read as a member of this share group, and accept the printed records, so that no other member gets them
+    /// Take jobs from the queue of this group, and accept the printed ones. A new queue begins with the oldest record
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["from", "group", "partition", "uncommitted"])]
     pub queue: Option<String>,
     /// Continue with new records after the last one. A topic that does not exist gets 15 s to be created

@@ -23,8 +23,7 @@ pub async fn consume(
     output: &mut Output,
 ) -> Result<(), CliError> {
     kafka.partition_count(&options.topic, None).await?;
-    let is_new =
-        kafka.queue_counts(group).await.is_ok_and(|counts| counts.keys().all(|(topic, _)| *topic != options.topic));
+    kafka.ensure_queue(group, &options.topic).await?.map_err(CliError::new)?;
     let (mut worker, most) = (Worker::new(group, &options.topic), options.max.unwrap_or(usize::MAX));
     let (mut left, mut failures, mut printer) = (most, 0, Printer::new(options, output));
     let (mut checked, mut named) = ((left, Instant::now()), BTreeSet::new());
@@ -56,10 +55,6 @@ pub async fn consume(
         note_holds(group, options, &mut named, output);
     }
     worker.leave(kafka).await;
-    if outcome.is_ok() && left == most && is_new {
-        let group = printable(group);
-        output.note(format!("note: {group} had not read this topic. It begins at its end, unless a topic file describes it as a [[queue]]"));
-    }
     outcome.map_err(CliError::from).and(printer.outcome)
 }
 

@@ -59,7 +59,7 @@ impl Partitions {
                 let options = Arc::clone(&self.local().options);
                 let examine = move || {
                     let dir = options.dirs.get(index);
-                    (dir.examine(), options.disk.space(dir.path()).ok())
+                    (dir.examine(), dir.measure())
                 };
                 let is_stalled = self.local().stalled.load().contains(&index);
                 let examined = if is_stalled { None } else { self.unless_hung(index, examine).await };

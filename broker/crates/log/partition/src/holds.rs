@@ -1,4 +1,4 @@
-//! Keeps retention from deleting the records that a queue has not finished, up to a size.
+//! Keeps retention from deleting the records that a queue has not finished: up to a size, or while the disk has room.
 //!
 //! The metadata says which queues hold a topic, so every replica knows them before it applies retention. Only a running
 //! queue says how far it has come. Without one, as on a follower or after a restart, all records count as unfinished.
@@ -6,11 +6,25 @@
 //! Local retention ignores the holds, because a queue can read the history.
 
 use super::handle::PartitionHandle;
+use super::partitions::Partitions;
 use super::state::PartitionState;
-use millrace_config::kafka_keys::RetentionHold;
+use millrace_config::kafka_keys::{RetentionHold, UNLIMITED_HOLD};
 use millrace_model::{Offset, TopicId, lock};
+use millrace_storage::data_dir::Shortage;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
+
+/// The size up to which a log keeps its jobs on any disk, because deleting them would not help.
+const NEGLIGIBLE_BYTES: u64 = 1 << 20;
+
+/// Returns the size of the newest records that a log may still hold on a disk that lacks room, or `None` for all of them.
+///
+/// It gives up about what the disk lacks, in whole segments. It keeps as much as is still free, so the largest logs yield first,
+/// and a small one loses nothing because other files take the space.
+fn bytes_to_keep(log_bytes: u64, segment_bytes: u64, shortage: Shortage) -> Option<u64> {
+    let kept = log_bytes.saturating_sub(shortage.missing).saturating_sub(segment_bytes).max(shortage.free);
+    (log_bytes > shortage.free.max(NEGLIGIBLE_BYTES)).then_some(kept)
+}
 
 /// How far a queue has come in a partition. It counts until it is ended or dropped.
 #[derive(Debug)]
@@ -60,18 +74,68 @@ impl PartitionHandle {
     }
 }
 
+impl Partitions {
+    /// Returns the replicas whose queues give up jobs, because their disks lack room.
+    pub(super) fn with_yielding_holds(&self) -> Vec<PartitionHandle> {
+        if self.options().dirs.iter().all(|(_, dir)| dir.shortage().is_none()) {
+            return Vec::new();
+        }
+        self.select(|partition| partition.inner().is_hold_yielding())
+    }
+}
+
 impl PartitionState {
+    /// Returns true if a queue without a limit of its own holds less than all its jobs.
+    pub(super) fn is_hold_yielding(&self) -> bool {
+        self.rules().holds.iter().any(|hold| hold.bytes == UNLIMITED_HOLD) && self.room_for_jobs().is_some()
+    }
+
+    /// Returns [`bytes_to_keep`] if the disk lacks room. A log with a history frees its disk by local retention instead.
+    fn room_for_jobs(&self) -> Option<u64> {
+        let shortage = self.options.dirs.get(self.location().dir).shortage().filter(|_| !self.archive.has_history())?;
+        bytes_to_keep(self.reader().size(), self.rules().settings.segment_bytes.into(), shortage)
+    }
+
+    /// Returns the first offset that fits into a hold.
+    fn start_of_hold(&self, hold: &RetentionHold) -> Offset {
+        if hold.bytes < UNLIMITED_HOLD {
+            return self.start_of_newest(hold.bytes);
+        }
+        match self.room_for_jobs() {
+            None => Offset::ZERO,
+            // The last segment may be all that this log can free.
+            Some(..NEGLIGIBLE_BYTES) => self.log_end(),
+            Some(bytes) => self.reader().start_of_newest(bytes),
+        }
+    }
+
     /// See [`PartitionHandle::before_held`].
     pub(super) fn before_held(&self, upto: Offset) -> Offset {
         let first_held = |hold: &RetentionHold| {
+            let start = self.log_start().max(self.start_of_hold(hold));
             let queues = lock(&self.queues);
             let running = queues
                 .iter()
                 .filter_map(Weak::upgrade)
                 .filter(|queue| queue.is_of(hold) && !queue.has_ended.load(Ordering::Relaxed));
             let finished = running.map(|queue| queue.finished.load(Ordering::Relaxed)).min().unwrap_or(0);
-            Offset::new(finished).max(self.log_start()).max(self.start_of_newest(hold.bytes))
+            Offset::new(finished).max(start)
         };
         self.rules().holds.iter().map(first_held).fold(upto, Offset::min)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_gives_up_what_the_disk_lacks_unless_it_is_small() {
+        const GIB: u64 = 1 << 30;
+        let kept = |log: u64, free: u64| bytes_to_keep(log, GIB, Shortage { free, missing: 100 * GIB - free });
+        assert_eq!(kept(800 * GIB, 98 * GIB), Some(797 * GIB));
+        assert_eq!(kept(60 * GIB, 98 * GIB), None);
+        assert_eq!(kept(60 * GIB, 20 * GIB), Some(20 * GIB));
+        assert_eq!([kept(60 * GIB, 0), kept(1_000, 0)], [Some(0), None]);
     }
 }

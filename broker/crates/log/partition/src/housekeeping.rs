@@ -89,6 +89,7 @@ impl Partitions {
             if since_freeing >= RETENTION_WHEN_FULL {
                 since_freeing = Duration::ZERO;
                 self.retain_each(self.on_full_disks(), &mut retentions).await;
+                self.retain_each(self.with_yielding_holds(), &mut retentions).await;
             }
             if since_closing >= CLOSE_UNUSED_FILES {
                 since_closing = Duration::ZERO;
@@ -226,6 +227,7 @@ impl Partition {
         drop(self.reader().learn_ages());
         self.retain_locally(clock.earliest());
         let is_full = self.is_on_full_disk();
+        let is_space_urgent = is_full || self.is_hold_yielding();
         let retained = {
             let mut writer = self.lock();
             let Ok(log) = writer.log() else { return };
@@ -242,8 +244,9 @@ impl Partition {
             log.renamed(paths, now);
             retained
         });
-        // On a full disk, the space is more urgent than the reads that `file.delete.delay.ms` protects.
-        let deleted = log.sweep(if is_full { Timestamp::new(i64::MAX) } else { now });
+        // The space is more urgent than the reads that `file.delete.delay.ms` protects. And until it is free, a hold gives
+        // up further jobs.
+        let deleted = log.sweep(if is_space_urgent { Timestamp::new(i64::MAX) } else { now });
         drop(writer);
         match retained {
             Ok(retained) if retained.segments > 0 => tracing::info!(

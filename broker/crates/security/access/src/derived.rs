@@ -1,9 +1,11 @@
-//! The topics in which the broker keeps what plugins and connectors have seen of other topics. Their own ACLs are not enough: a wildcard, or
+//! The topics in which the broker keeps what plugins, connectors and queues have seen of other topics. Their own ACLs are not enough: a wildcard, or
 //! the lack of any ACL, would open the records of a topic that has stricter ones.
 
 use crate::origins::parents;
 use crate::{Authorizer, Identity, Operation, Proof, RecordHolder, Resource, ResourceType, origins};
-use millrace_metadata::{CONNECTOR_OFFSETS, Connector, INBOXES, Image, PLUGIN_LOGS, inbox_name, topic_of_file};
+use millrace_metadata::{
+    CONNECTOR_OFFSETS, Connector, DEFAULT_DEAD_LETTER_PREFIX, INBOXES, Image, PLUGIN_LOGS, inbox_name, topic_of_file,
+};
 
 impl Authorizer {
     /// Decides by the ACLs of a resource, and for such a topic also by those of its origin.
@@ -19,6 +21,19 @@ impl Authorizer {
         }
         let by_acls = |operation, resource: Resource<'_>| self.acls_permit(image, identity, operation, resource);
         let name = resource.name;
+        if resource.kind == ResourceType::Topic
+            && operation == Operation::Read
+            && name.starts_with(DEFAULT_DEAD_LETTER_PREFIX)
+        {
+            // The origins include this topic. One of this kind must not be searched again, because queues can form a cycle.
+            return origins(image, RecordHolder::Topic(name)).iter().all(|origin| {
+                if origin.starts_with(DEFAULT_DEAD_LETTER_PREFIX) {
+                    by_acls(operation, Resource::topic(origin))
+                } else {
+                    self.permits(image, identity, operation, Resource::topic(origin))
+                }
+            });
+        }
         if resource.kind != ResourceType::Topic || !name.starts_with("__") {
             return by_acls(operation, resource);
         }

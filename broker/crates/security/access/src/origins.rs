@@ -33,7 +33,7 @@ pub enum RecordHolder<'a> {
 }
 
 /// Returns the topics whose records can be in a place, because they get there now or ever did. None of them is a topic that the broker
-/// fills from others.
+/// fills from others, except for the default dead-letter topic of a queue, which comes with the topics of that queue.
 pub fn origins(image: &Image, holder: RecordHolder<'_>) -> BTreeSet<String> {
     let (mut next, mut seen, mut found) = (inputs(image, holder), BTreeSet::new(), BTreeSet::new());
     while let Some(name) = next.pop() {
@@ -42,6 +42,8 @@ pub fn origins(image: &Image, holder: RecordHolder<'_>) -> BTreeSet<String> {
         }
         let parents = parents(image, &name);
         if parents.is_empty() {
+            let sources = image.sources_of_default_dead_letters(&name);
+            next.extend(sources.into_iter().flat_map(|source| inputs_of_queue(image, source)));
             found.insert(name);
             continue;
         }
@@ -55,6 +57,18 @@ pub fn origins(image: &Image, holder: RecordHolder<'_>) -> BTreeSet<String> {
         next.extend(image.linked(&Relation::CopiedInto(name)));
     }
     found
+}
+
+/// Returns the topics whose records a queue has got from a topic or a view. A view may have shown its workers other records
+/// than it shows anybody else.
+fn inputs_of_queue(image: &Image, name: &str) -> BTreeSet<String> {
+    let mut inputs = image.linked(&Relation::SourceOf(name.to_owned()));
+    if inputs.is_empty() {
+        inputs.insert(name.to_owned());
+    } else {
+        inputs.extend(image.linked(&Relation::TableOf(name.to_owned())));
+    }
+    inputs
 }
 
 /// Returns the topics from which a place gets records directly.

@@ -1,8 +1,11 @@
 //! The dead letters of share groups. The node writes them, so whoever says where they go needs the rights to copy the records there.
+//!
+//! The default dead-letter topic needs no such rights and has no owner, because only those who may read the queue's topics can
+//! read it (`access/derived.rs`).
 
 use crate::{Authorizer, Caller, Denied, Operation, Right};
-use millrace_config::kafka_keys::{COPIES_RECORD, DEAD_LETTER_TOPIC, declared_topics, held_bytes};
-use millrace_metadata::{Command, Image, MetadataVersion, QueueChange, Settings};
+use millrace_config::kafka_keys::{COPIES_RECORD, DEAD_LETTER_TOPIC, UNLIMITED_HOLD, declared_topics, held_bytes};
+use millrace_metadata::{Command, Image, MetadataVersion, QueueChange, Settings, default_dead_letter_topic};
 
 /// Returns the dead-letter topic in the configs of a group, and whether its dead letters have the records.
 pub fn dead_letter_settings(configs: &Settings) -> Option<(&str, bool)> {
@@ -25,9 +28,10 @@ fn of_holds(image: &Image, group: &str, configs: &Settings) -> Vec<Right> {
     let bytes = held_bytes(configs);
     let before = image.group_config(group).filter(|before| held_bytes(before) == bytes);
     let is_new = |name: &&str| bytes > 0 && before.is_none_or(|before| declared_topics(before).all(|old| old != *name));
+    let purpose = if bytes == UNLIMITED_HOLD { "a queue without `hold-retention = false`" } else { "hold-retention" };
     let right = |name: &str| {
         let source = image.topic(name).map_or(name, |topic| image.source(topic).name.as_str());
-        Right::topic(Operation::AlterConfigs, source).needed_for("hold-retention")
+        Right::topic(Operation::AlterConfigs, source).needed_for(purpose)
     };
     declared_topics(configs).filter(is_new).map(right).collect()
 }
@@ -49,6 +53,9 @@ impl Authorizer {
         self.require(image, caller, &of_holds(image, group, configs))?;
         let Some(wanted @ (topic, copies)) = dead_letter_settings(configs) else { return Ok(None) };
         let before = image.group_config(group).filter(|before| dead_letter_settings(before) == Some(wanted));
+        if before.is_some() && image.queue_owner(group).is_none() && topic == default_dead_letter_topic(group) {
+            return Ok(None);
+        }
         let is_new = |name: &&str| before.is_none_or(|before| declared_topics(before).all(|old| old != *name));
         let mut needed = of_dead_letters(topic, declared_topics(configs).filter(|name| copies && is_new(name)));
         needed.retain(|right| before.is_none() || right.operation == Operation::Read);

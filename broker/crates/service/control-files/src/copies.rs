@@ -6,7 +6,8 @@ use super::FileService;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{CopyKind, DataCopy, TopicCopies};
 use millrace_config::kafka_keys::{
-    BrokerKeys, DELETE_SCOPE, TableRules, TopicSettings, copies_of, declared_topics, has_typed_keys, table_rules,
+    BrokerKeys, DELETE_SCOPE, TableRules, TopicSettings, copies_of, declared_topics, has_typed_keys, retention_holds,
+    table_rules,
 };
 use millrace_connect::Connectors;
 use millrace_control::requests::existing;
@@ -24,6 +25,8 @@ use std::time::Duration;
 const MARGIN: Duration = Duration::from_secs(15 * 60);
 
 const UNREACHED: &str = "a look-up or a plugin writes it, and a tombstone of the source may not delete its copy";
+
+const HELD: &str = "a queue keeps its unfinished jobs beyond the retention; `hold-retention = false` ends that";
 
 const IN_ONE_PLACE: &str = "max.compaction.lag.ms, if the tombstone has the partition and the key's schema of its row; \
                             millrace.delete.scope = topic lifts that";
@@ -102,6 +105,7 @@ impl Search<'_> {
         let settings = TopicSettings::of(topic, &self.keys).ok();
         let (time, reason) = match settings {
             None => (None, "its configs are not valid"),
+            Some(settings) if !settings.compact && retention_holds(self.image).contains_key(&topic.id) => (None, HELD),
             Some(it) if it.compact && self.unreached.contains(&topic.name) => {
                 let time = time_of_log(topic, &TopicSettings { compact: false, ..it }, TableRules::default());
                 if time.0.is_some() { time } else { (None, UNREACHED) }

@@ -6,8 +6,8 @@ use millrace_access::queues::of_dead_letters;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::ApplyRequest;
 use millrace_config::kafka_keys::{
-    BrokerKeys, DEAD_LETTER_TOPIC, DECLARED_TOPICS, DeadLetterSettings, KeyError, QueueSettings, declared_topics,
-    validate_group,
+    BrokerKeys, DEAD_LETTER_TOPIC, DECLARED_TOPICS, DeadLetterSettings, KeyError, QueueSettings, WORKER_TOPICS,
+    listed_topics, validate_group,
 };
 use millrace_config::{Problem, Problems};
 use millrace_control::{ControlError, Guard};
@@ -15,7 +15,9 @@ use millrace_control_plan::{Desired, Differences, FileGuard, Plan};
 use millrace_dead_letter_format::topic::missing_configs;
 use millrace_files::queue::Queue;
 use millrace_files::topic::{TopicFile, parse_all};
-use millrace_metadata::{Command, Feature, Image, MetadataVersion, QUEUE_CONFIGS_OF_V12, QueueChange, Topic};
+use millrace_metadata::{
+    Command, Feature, Image, MetadataVersion, QUEUE_CONFIGS_OF_V12, QueueChange, Topic, default_dead_letter_topic,
+};
 use millrace_model::Random;
 use millrace_share::{StateKey, dead_letters};
 use std::collections::{BTreeMap, BTreeSet};
@@ -113,7 +115,8 @@ impl Planner<'_> {
 
     /// Returns the topics for which files have described a group.
     fn topics_of(&self, group: &str) -> BTreeSet<String> {
-        self.image.group_config(group).into_iter().flat_map(declared_topics).map(str::to_owned).collect()
+        let configs = self.image.group_config(group).into_iter();
+        configs.flat_map(|configs| listed_topics(configs, DECLARED_TOPICS)).map(str::to_owned).collect()
     }
 
     /// Changes the configs of a group for the file of a topic. Returns the names of those that differ.
@@ -126,6 +129,15 @@ impl Planner<'_> {
     ) -> Result<Vec<String>, ControlError> {
         set.insert(DECLARED_TOPICS.to_owned(), Some(topics.iter().join(",")).filter(|it| !it.is_empty()));
         let present = self.image.group_config(group).cloned().unwrap_or_default();
+        // The file takes over a queue that a worker has created.
+        let of_workers = listed_topics(&present, WORKER_TOPICS).filter(|other| *other != topic).join(",");
+        set.insert(WORKER_TOPICS.to_owned(), Some(of_workers).filter(|list| !list.is_empty()));
+        // The broker stores the default with the first dead letter.
+        if set.get(DEAD_LETTER_TOPIC) == Some(&None)
+            && present.get(DEAD_LETTER_TOPIC) == Some(&default_dead_letter_topic(group))
+        {
+            set.remove(DEAD_LETTER_TOPIC);
+        }
         let mut differences = Differences::of(topic);
         set.retain(|name, value| present.get(name) != value.as_ref());
         for (name, value) in &set {
@@ -173,17 +185,22 @@ impl Planner<'_> {
         let mut topics = self.topics_of(group);
         topics.insert(topic.clone());
         let changed = self.set(topic, group, queue.changes(), &topics)?;
-        if let Some(other) =
-            topics.iter().find(|it| !has_file(it)).filter(|_| changed.iter().any(|name| name != DECLARED_TOPICS))
+        if let Some(other) = topics
+            .iter()
+            .find(|it| !has_file(it))
+            .filter(|_| changed.iter().any(|name| name != DECLARED_TOPICS && name != WORKER_TOPICS))
         {
             self.plan.warnings.push(format!(
                 "the settings of the queue {group} also change for {other}, whose file is not among these"
             ));
         }
         let configs = self.image.group_config(group).cloned().unwrap_or_default();
-        let settings = validate_group(&configs, &self.keys).and_then(|()| QueueSettings::resolve(&configs, &self.keys));
+        let settings =
+            validate_group(&configs, &self.keys).and_then(|()| QueueSettings::of_group(group, &configs, &self.keys));
         let settings = settings.map_err(|error| problem(error.key(), with_hint(&error)))?;
-        let Some((dead_letters, source)) = settings.dead_letters.zip(self.image.topic(topic).cloned()) else {
+        // A queue creates its default topic when it needs it.
+        let named = settings.dead_letters.filter(|_| queue.configs.contains_key(DEAD_LETTER_TOPIC));
+        let Some((dead_letters, source)) = named.zip(self.image.topic(topic).cloned()) else {
             return Ok(());
         };
         self.name_owner(topic, queue, &dead_letters)?;

@@ -108,7 +108,7 @@ pub fn configs<'a>(
         let (keys, none) = (io.broker_keys(image), BTreeMap::new());
         let (resource, defaults, unlisted) = match owner {
             ConfigOwner::Topic => (Resource::topic(name), describe_topic(&none, &keys), schema_keys()),
-            ConfigOwner::Group => (Resource::group(name), describe_group(&none, &keys), &[][..]),
+            ConfigOwner::Group => (Resource::group(name), describe_group(name, &none, &keys), &[][..]),
             ConfigOwner::Broker => (Resource::CLUSTER, Ok(Vec::new()), &[][..]),
         };
         if !guard.may(caller, Operation::DescribeConfigs, resource) {

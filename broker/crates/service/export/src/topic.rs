@@ -1,15 +1,17 @@
 //! Topic files.
 
 use super::{ExportedFile, IsRegistered, Owners, query};
-use millrace_config::kafka_keys::{BrokerKeys, DEAD_LETTER_TOPIC, DECLARED_TOPICS, QueueSettings, QueueStart};
+use millrace_config::kafka_keys::{
+    BrokerKeys, DEAD_LETTER_TOPIC, DECLARED_TOPICS, QueueSettings, QueueStart, UNLIMITED_HOLD, WORKER_TOPICS,
+};
 use millrace_config::units::{date_text, exact_bytes, timestamp_text};
 use millrace_files::query::{Definition, PluginTable, default_limits, plugin_tables};
 use millrace_files::queue;
 use millrace_files::topic::{MEMORY, TIME, TIME_WITH_STATE};
 use millrace_metadata::Property;
 use millrace_metadata::{
-    Attachment, Follow, Grants, HostGrants, Image, LookupTable, REPARTITION_PREFIX, StartAt, Topic, is_merged,
-    topic_of_file,
+    Attachment, Follow, Grants, HostGrants, Image, LookupTable, REPARTITION_PREFIX, StartAt, Topic,
+    default_dead_letter_topic, is_merged, topic_of_file,
 };
 use millrace_secrets::withheld;
 use serde_json::{Map, Value};
@@ -46,7 +48,14 @@ pub fn topic_file(
     query::write_declarations(&mut file, image, topic, is_registered);
     plugins(&mut file, image, topic, is_registered, owners);
     for (group, configs) in queues.iter().filter_map(|group| Some((group, image.group_config(group)?))) {
-        write_queue(&mut file, group, configs);
+        let mut configs = configs.clone();
+        // The broker has stored this name, and would choose it again.
+        if image.queue_owner(group).is_none()
+            && configs.get(DEAD_LETTER_TOPIC) == Some(&default_dead_letter_topic(group))
+        {
+            configs.remove(DEAD_LETTER_TOPIC);
+        }
+        write_queue(&mut file, group, &configs);
         if configs.get(DEAD_LETTER_TOPIC).is_some_and(|name| !name.is_empty()) {
             file.owner(image.queue_owner(group), owners);
         }
@@ -182,16 +191,20 @@ fn write_queue(file: &mut ExportedFile, group: &str, configs: &BTreeMap<String, 
             ("lock" | "backoff" | "max-backoff" | "expire-after", Some(text)) => {
                 file.set(key, text.parse().ok().map(duration))
             }
-            // A file cannot have a smaller size, and 0 is the default.
+            ("hold-retention", Some("0")) | ("dead-letter-topic", Some("")) => file.set(key, false),
+            // A file cannot have a smaller size.
             ("hold-retention", Some(text)) => {
-                file.set(key, text.parse::<u64>().ok().filter(|it| *it > 0).map(|it| exact_bytes(it.max(1 << 20))));
+                let bytes = text.parse::<u64>().ok().filter(|bytes| *bytes < UNLIMITED_HOLD);
+                file.set(key, bytes.map(|bytes| exact_bytes(bytes.max(1 << 20))));
             }
             ("committed-only", Some(text)) => file.set(key, text == "read_committed"),
-            ("dead-letter-topic", Some(text)) => file.set(key, Some(text).filter(|it| !it.is_empty())),
+            ("dead-letter-topic", Some(text)) => file.set(key, text),
             (_, Some(text)) => file.set_text(key, &text.to_lowercase()),
         }
     }
-    let has_key = |name: &str| name == DECLARED_TOPICS || queue::keys().any(|(_, config)| config == name);
+    let has_key = |name: &str| {
+        [DECLARED_TOPICS, WORKER_TOPICS].contains(&name) || queue::keys().any(|(_, config)| config == name)
+    };
     for name in configs.keys().filter(|name| !has_key(name)) {
         file.notes.push(format!(
             "a file has no key for the config {name} of the group {group}; set it with kafka-configs.sh"
@@ -200,7 +213,7 @@ fn write_queue(file: &mut ExportedFile, group: &str, configs: &BTreeMap<String, 
 }
 
 fn start(config: &str, text: Option<&str>) -> String {
-    let configs = text.map(|text| (config.to_owned(), text.to_owned())).into_iter().collect();
+    let configs = BTreeMap::from([(config.to_owned(), text.unwrap_or("earliest").to_owned())]);
     match QueueSettings::resolve(&configs, &BrokerKeys::default()).map(|it| it.start) {
         Ok(QueueStart::Earliest) => "beginning".to_owned(),
         Ok(QueueStart::Before(age)) => duration((age.as_secs_f64() * 1000.0).round() as u64),

@@ -6,17 +6,17 @@
 //! from = "beginning"                   # or "end", or an age such as "1h"
 //! lock = "30s"
 //! deliveries = 5
-//! backoff = "1s"
+//! backoff = "1s"                       # or "0s"
 //! max-backoff = "5m"
-//! hold-retention = "10GiB"
+//! hold-retention = "10GiB"             # or false
 //! order = "key"
 //! expire-after = "1d"
-//! dead-letter-topic = "dlq.jobs"
+//! dead-letter-topic = "dlq.jobs"       # or false
 //! ```
 
 use super::document::{Located, Section};
 use super::owner::NamedOwner;
-use millrace_config::kafka_keys::DEAD_LETTER_TOPIC;
+use millrace_config::kafka_keys::{DEAD_LETTER_TOPIC, DEFAULT_BACKOFF_MS, QUEUE_START};
 use millrace_config::topic_name::check_topic_name;
 use millrace_config::units;
 use millrace_metadata::HOLD_RETENTION;
@@ -28,12 +28,12 @@ type Reader = fn(&Section<'_, '_>, &'static str) -> Option<Located<String>>;
 
 /// The keys of a queue, each with its group config.
 const KEYS: [(&str, &str, Reader); 12] = [
-    ("from", "share.auto.offset.reset", |it, key| it.parsed(key, start)),
+    ("from", QUEUE_START, |it, key| it.parsed(key, start)),
     ("lock", "share.record.lock.duration.ms", milliseconds),
     ("renew", "share.renew.acknowledge.enable", |it, key| Some(text(it.flag(key)?, |flag| flag.to_string()))),
     ("deliveries", "share.delivery.count.limit", count),
     ("in-flight", "share.partition.max.record.locks", count),
-    ("backoff", "share.delivery.backoff.ms", milliseconds),
+    ("backoff", "share.delivery.backoff.ms", backoff),
     ("max-backoff", "share.delivery.backoff.max.ms", milliseconds),
     ("order", "share.delivery.order", |it, key| it.parsed(key, order)),
     ("expire-after", "share.record.expiry.ms", |it, key| {
@@ -42,12 +42,8 @@ const KEYS: [(&str, &str, Reader); 12] = [
     ("committed-only", "share.isolation.level", |it, key| {
         Some(text(it.flag(key)?, |flag| if flag { "read_committed" } else { "read_uncommitted" }.to_owned()))
     }),
-    ("hold-retention", HOLD_RETENTION, |it, key| {
-        Some(text(it.quantity(key, units::bytes, ["1MiB", "1048576GiB"])?, |bytes: u64| bytes.to_string()))
-    }),
-    ("dead-letter-topic", DEAD_LETTER_TOPIC, |it, key| {
-        it.parsed(key, |name| check_topic_name(name).map(|()| name.to_owned()))
-    }),
+    ("hold-retention", HOLD_RETENTION, hold),
+    ("dead-letter-topic", DEAD_LETTER_TOPIC, dead_letter_topic),
 ];
 
 /// Returns the keys of a queue, each with the name of its group config.
@@ -69,9 +65,15 @@ pub struct Queue {
 impl Queue {
     /// Returns the configs that a file decides about, each with its value, or with `None` if it is to have its default.
     pub fn changes(&self) -> BTreeMap<String, Option<String>> {
-        KEYS.iter()
+        let mut changes = KEYS
+            .iter()
             .map(|(_, name, _)| ((*name).to_owned(), self.configs.get(name).map(|it| it.value.clone())))
-            .into_map()
+            .into_map();
+        // This default is stored, because the partitions may still have leaders that know only Kafka's.
+        if !self.configs.contains_key(QUEUE_START) {
+            changes.insert(QUEUE_START.to_owned(), Some("earliest".to_owned()));
+        }
+        changes
     }
 }
 
@@ -82,17 +84,15 @@ pub(super) fn read(root: &Section<'_, '_>) -> Vec<Queue> {
             1..=255 => Ok(name.to_owned()),
             _ => Err("the name of a group has 1 to 255 bytes".to_owned()),
         });
-        let mut configs = KEYS.iter().filter_map(|(key, name, read)| Some((*name, read(&section, key)?))).into_map();
-        // Whoever declares a queue expects its records to wait for the first consumer.
-        configs.entry(KEYS[0].1).or_insert_with(|| Located { value: "earliest".to_owned(), place: section.place() });
+        let configs = KEYS.iter().filter_map(|(key, name, read)| Some((*name, read(&section, key)?))).into_map();
         let ms = |name| configs.get(name).and_then(|it| it.value.parse::<u64>().ok());
         if let Some(longest) = ms("share.delivery.backoff.max.ms")
-            && ms("share.delivery.backoff.ms").is_none_or(|first| first > longest)
+            && ms("share.delivery.backoff.ms").unwrap_or(DEFAULT_BACKOFF_MS) > longest
         {
-            section.complain("max-backoff", "it limits a backoff that doubles: add backoff with a shorter time");
+            section.complain("max-backoff", "it limits a backoff that doubles: set backoff to a shorter time");
         }
         let owner = NamedOwner::read(&section);
-        if owner.is_some() && !configs.contains_key(DEAD_LETTER_TOPIC) {
+        if owner.is_some() && configs.get(DEAD_LETTER_TOPIC).is_none_or(|topic| topic.value.is_empty()) {
             section.complain("owner", "it is the owner of the dead letters: add dead-letter-topic");
         }
         section.finish();
@@ -111,6 +111,24 @@ fn count(section: &Section<'_, '_>, key: &'static str) -> Option<Located<String>
 
 fn milliseconds(section: &Section<'_, '_>, key: &'static str) -> Option<Located<String>> {
     Some(text(section.quantity(key, units::duration, ["1ms", "7d"])?, |time: Duration| time.as_millis().to_string()))
+}
+
+fn backoff(section: &Section<'_, '_>, key: &'static str) -> Option<Located<String>> {
+    Some(text(section.quantity(key, units::duration, ["0s", "7d"])?, |time: Duration| time.as_millis().to_string()))
+}
+
+fn hold(section: &Section<'_, '_>, key: &'static str) -> Option<Located<String>> {
+    if section.is_false(key) {
+        return Some(Located { value: "0".to_owned(), place: section.place_of(key) });
+    }
+    Some(text(section.quantity(key, units::bytes, ["1MiB", "1048576GiB"])?, |bytes: u64| bytes.to_string()))
+}
+
+fn dead_letter_topic(section: &Section<'_, '_>, key: &'static str) -> Option<Located<String>> {
+    if section.is_false(key) {
+        return Some(Located { value: String::new(), place: section.place_of(key) });
+    }
+    section.parsed(key, |name| check_topic_name(name).map(|()| name.to_owned()))
 }
 
 fn order(text: &str) -> Result<String, String> {

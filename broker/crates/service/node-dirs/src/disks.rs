@@ -9,7 +9,7 @@ use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_node_base::{CLUSTER_DIR, PLUGINS_DIR};
 use millrace_partition::{Directory, PartitionHandle, Partitions};
 use millrace_problems::{Code, Repaired, Slot};
-use millrace_storage::data_dir::{Condition, Repair};
+use millrace_storage::data_dir::{Condition, Repair, margin};
 use millrace_storage::io::{Disk, Priority, ReservingDisk};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -124,7 +124,7 @@ fn topic_sizes(directory: &Directory, partitions: &Partitions) -> TopicSizes {
 /// Returns the subjects of the owners that must leave the rest of a directory to others, each with the cause. A full
 /// directory has no rest, and other nodes may have taken over its partitions.
 fn waiting_owners(cluster: &ClusterHandle, directory: &Directory, partitions: &Partitions) -> Vec<(String, String)> {
-    let low = directory.space.filter(|(total, free)| directory.is_writable() && *free < space::margin(*total));
+    let low = directory.space.filter(|(total, free)| directory.is_writable() && *free < margin(*total));
     let Some(low) = low else { return Vec::new() };
     let place = (cluster.node_id(), directory.path.as_path());
     space::waiting_owners(&cluster.image(), place, low, &topic_sizes(directory, partitions))

@@ -6,6 +6,7 @@ use millrace_metadata::security::Owner;
 use millrace_metadata::{ConnectorKind, Image};
 use millrace_model::{NodeId, SharedSort as _};
 use millrace_problems::owner_subject;
+use millrace_storage::data_dir::margin;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -14,18 +15,11 @@ use std::sync::Arc;
 /// What an operator can do.
 pub(super) const NEXT_STEP: &str = "delete one of these topics, lower its retention.ms or retention.bytes, or add disk \
     space; the tasks then continue automatically. A quota with a producer_byte_rate slows them down for good";
-/// The most that a quarter of a volume counts for its margin.
-const MARGIN_OF_SMALL_VOLUMES: u64 = 1 << 30;
 /// The least bytes that tasks write between two examinations of the directories.
 const LEAST_ROOM: u64 = 2 << 20;
 
 /// The bytes of the topics in a directory.
 pub(super) type TopicSizes = BTreeMap<Arc<str>, u64>;
-
-/// Returns the free bytes below which a volume of this size is nearly full.
-pub(super) fn margin(total: u64) -> u64 {
-    (total / 10).max((total / 4).min(MARGIN_OF_SMALL_VOLUMES))
-}
 
 /// Returns the bytes that tasks may write before a volume has to be examined again.
 pub(super) fn room((total, free): (u64, u64)) -> u64 {

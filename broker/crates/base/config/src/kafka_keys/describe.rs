@@ -2,6 +2,7 @@
 
 use super::broker::UNLISTED;
 use super::keys::{BrokerKeys, Source, topic_value};
+use super::queue::with_queue_defaults;
 use super::{Key, KeyError, Kind, broker_key, broker_keys, group_keys, parse, topic_keys};
 use std::collections::BTreeMap;
 
@@ -56,9 +57,20 @@ pub fn describe_topic(configs: &BTreeMap<String, String>, broker: &BrokerKeys) -
 ///
 /// # Errors
 /// Fails like [`super::validate_group`], never for configs that were accepted.
-pub fn describe_group(configs: &BTreeMap<String, String>, broker: &BrokerKeys) -> Result<Vec<Entry>, KeyError> {
-    let unlisted = super::unlisted_group_keys().iter().filter(|key| configs.contains_key(key.name));
-    group_keys().iter().chain(unlisted).map(|key| own_entry(key, Source::Group, configs, broker)).collect()
+pub fn describe_group(
+    group: &str,
+    configs: &BTreeMap<String, String>,
+    broker: &BrokerKeys,
+) -> Result<Vec<Entry>, KeyError> {
+    let in_force = with_queue_defaults(group, configs);
+    let describe = |key: &'static Key| match in_force.get(key.name) {
+        Some(default) if !configs.contains_key(key.name) => {
+            Ok(entry(key, Some(default.clone()), vec![Synonym::new(key, default.clone(), Source::Default)]))
+        }
+        _ => own_entry(key, Source::Group, configs, broker),
+    };
+    let unlisted = super::unlisted_group_keys().iter().filter(|key| in_force.contains_key(key.name));
+    group_keys().iter().chain(unlisted).map(describe).collect()
 }
 
 /// Returns all configs of a subscription to the metrics of clients, sorted by name.

@@ -64,9 +64,12 @@ const LONGEST_BACKOFF: i64 = 7 * 86_400_000;
 #[rustfmt::skip]
 static UNLISTED: &[Key] = &[
     key("millrace.hold.retention.bytes", Long, "0", AtLeast(0), Acts, &[],
-        "Retention keeps the records of `millrace.topics` that the share group has not finished, up to this size in each partition."),
+        "Retention keeps the records that a queue has not finished, up to this size in each partition. A queue without this \
+         config keeps them while the disk has room."),
     key("millrace.topics", List, "", Any, Acts, &[],
-        "The topics whose files describe this share group. It reads them even while it has no members."),
+        "The topics whose files describe this share group. It reads them even while it has no members, and has the defaults of a queue."),
+    key("millrace.worker.topics", List, "", Any, Acts, &[],
+        "The same for the topics on which a first worker has created the queue. Deleting the group removes them."),
     key("share.delivery.backoff.max.ms", Long, "0", Between(0, LONGEST_BACKOFF), Acts, &[],
         "If it is longer than `share.delivery.backoff.ms`, the backoff doubles with each delivery up to this, and varies by a fifth."),
     key("share.delivery.backoff.ms", Long, "0", Between(0, LONGEST_BACKOFF), Acts, &[],

@@ -1,6 +1,6 @@
 //! The queues that keep retention from deleting their unfinished records.
 
-use super::{declared_topics, own_config};
+use super::{UNLIMITED_HOLD, declared_topics, is_queue, own_config};
 use millrace_metadata::{HOLD_RETENTION, Image};
 use millrace_model::TopicId;
 use std::collections::BTreeMap;
@@ -12,13 +12,15 @@ pub struct RetentionHold {
     pub group: String,
     /// What it reads: the topic, or a view of it.
     pub topic: TopicId,
-    /// It holds only the newest records of each partition that have this size.
+    /// It holds only the newest records of each partition that have this size. With [`UNLIMITED_HOLD`], it holds
+    /// all of them while the disk has room.
     pub bytes: u64,
 }
 
 /// Returns the size up to which the configs of a group hold back retention, or 0.
 pub fn held_bytes(configs: &BTreeMap<String, String>) -> u64 {
-    own_config(Some(configs), HOLD_RETENTION, 0)
+    let default = if is_queue(configs) { UNLIMITED_HOLD } else { 0 };
+    own_config(Some(configs), HOLD_RETENTION, default)
 }
 
 /// Returns the holds of all queues by the topic that stores their records.

@@ -54,8 +54,8 @@ pub use oauth::{KeySource, OAuthSettings};
 pub use options::{GroupOptions, QuorumOptions, ReplicationOptions, TxnOptions};
 pub use provider::{ProviderAccess, Proxy};
 pub use queue::{
-    COPIES_RECORD, DEAD_LETTER_TOPIC, DECLARED_TOPICS, DeadLetterSettings, QueueSettings, QueueStart, ShareOptions,
-    declared_topics,
+    COPIES_RECORD, DEAD_LETTER_TOPIC, DECLARED_TOPICS, DEFAULT_BACKOFF_MS, DeadLetterSettings, QUEUE_START,
+    QueueSettings, QueueStart, ShareOptions, UNLIMITED_HOLD, WORKER_TOPICS, declared_topics, is_queue, listed_topics,
 };
 pub use quotas::{QuotaSettings, QuotaWindows};
 pub use sasl::{Mechanism, MechanismSettings, SaslSettings};

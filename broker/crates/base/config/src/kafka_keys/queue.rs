@@ -4,6 +4,7 @@ use super::group::GroupValues;
 use super::keys::{BrokerKeys, Values};
 use super::value::iso_duration;
 use super::{KeyError, list_items, options::of_defaults};
+use millrace_metadata::{HOLD_RETENTION, default_dead_letter_topic};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -14,9 +15,57 @@ pub const COPIES_RECORD: &str = "errors.deadletterqueue.copy.record.enable";
 /// The group config that lists the topics whose files describe it.
 pub const DECLARED_TOPICS: &str = "millrace.topics";
 
-/// Returns the topics that the configs of a group list in [`DECLARED_TOPICS`].
+/// The group config that lists the topics on which a first worker has created it as a queue. No file removes them.
+pub const WORKER_TOPICS: &str = "millrace.worker.topics";
+/// The group config that says where it begins to read.
+pub const QUEUE_START: &str = "share.auto.offset.reset";
+/// The pause before a queue's second delivery, unless its configs have another.
+pub const DEFAULT_BACKOFF_MS: u64 = 1_000;
+/// The limit up to which that pause doubles.
+const DEFAULT_MAX_BACKOFF_MS: u64 = 300_000;
+/// The size of a hold that only the disk limits. It is the largest value of its config.
+pub const UNLIMITED_HOLD: u64 = i64::MAX.unsigned_abs();
+
+/// Returns the topics in one of the lists [`DECLARED_TOPICS`] and [`WORKER_TOPICS`].
+pub fn listed_topics<'a>(configs: &'a BTreeMap<String, String>, list: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    configs.get(list).into_iter().flat_map(|list| list_items(list))
+}
+
+/// Returns the topics of which a file or a first worker has made a group a queue.
 pub fn declared_topics(configs: &BTreeMap<String, String>) -> impl Iterator<Item = &str> {
-    configs.get(DECLARED_TOPICS).into_iter().flat_map(|list| list_items(list))
+    let of_files = || listed_topics(configs, DECLARED_TOPICS);
+    let of_workers = listed_topics(configs, WORKER_TOPICS).filter(move |topic| of_files().all(|other| other != *topic));
+    of_files().chain(of_workers)
+}
+
+/// Returns true if a group has the defaults of a queue. Any other share group has Kafka's.
+pub fn is_queue(configs: &BTreeMap<String, String>) -> bool {
+    declared_topics(configs).next().is_some()
+}
+
+/// Returns the configs of a group. If it is a queue, those that it lacks get the values with which it keeps its jobs.
+///
+/// These defaults are not stored, so they also hold for the queues that earlier releases have stored.
+pub(super) fn with_queue_defaults(group: &str, configs: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut all = configs.clone();
+    if !is_queue(configs) {
+        return all;
+    }
+    let mut defaults = vec![
+        (QUEUE_START, "earliest".to_owned()),
+        ("share.isolation.level", "read_committed".to_owned()),
+        (HOLD_RETENTION, UNLIMITED_HOLD.to_string()),
+        (DEAD_LETTER_TOPIC, default_dead_letter_topic(group)),
+    ];
+    // A backoff that is set without a limit does not double.
+    if !configs.contains_key("share.delivery.backoff.ms") {
+        defaults.push(("share.delivery.backoff.ms", DEFAULT_BACKOFF_MS.to_string()));
+        defaults.push(("share.delivery.backoff.max.ms", DEFAULT_MAX_BACKOFF_MS.to_string()));
+    }
+    for (name, value) in defaults {
+        all.entry(name.to_owned()).or_insert(value);
+    }
+    all
 }
 
 /// Where a share group begins to read a partition.
@@ -71,13 +120,30 @@ pub struct DeadLetterSettings {
 }
 
 impl QueueSettings {
-    /// Resolves the settings of a group.
+    /// Returns the settings in force for a group: with the defaults of a queue if it is one, and else with Kafka's.
+    ///
+    /// # Errors
+    /// Fails like [`Self::resolve`].
+    pub fn of_group(group: &str, configs: &BTreeMap<String, String>, broker: &BrokerKeys) -> Result<Self, KeyError> {
+        let mut settings = Self::resolve(&with_queue_defaults(group, configs), broker)?;
+        if let Some(letters) = &mut settings.dead_letters
+            && is_queue(configs)
+            && letters.topic == default_dead_letter_topic(group)
+        {
+            // The broker has chosen this name, so its limits for the names of clients do not apply.
+            letters.prefix.clear();
+            letters.creates_topic = true;
+        }
+        Ok(settings)
+    }
+
+    /// Resolves configs with Kafka's defaults.
     ///
     /// # Errors
     /// Fails like [`super::validate_group`], never for configs that were accepted.
     pub fn resolve(configs: &BTreeMap<String, String>, broker: &BrokerKeys) -> Result<Self, KeyError> {
         let values = GroupValues { configs, broker };
-        let start = match values.text("share.auto.offset.reset")?.as_str() {
+        let start = match values.text(QUEUE_START)?.as_str() {
             "earliest" => QueueStart::Earliest,
             other => {
                 other.strip_prefix("by_duration:").and_then(iso_duration).map_or(QueueStart::Latest, QueueStart::Before)

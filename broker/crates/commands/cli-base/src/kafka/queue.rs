@@ -3,7 +3,7 @@
 use super::records::{self, MAX_BYTES, Record};
 use super::{FETCH_WAIT_MS, Kafka, Reply, check, named};
 use futures::future::BoxFuture;
-use millrace_client::{ClientError, CoordinatorKind, Destination, group_id, text, topic_name};
+use millrace_client::{ClientError, CoordinatorKind, Destination, QueueRefusal, group_id, text, topic_name};
 use millrace_model::{Batch, Offset, PartitionId, Random, SystemRandom, TopicId, duration_of};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::share_acknowledge_request::{AcknowledgePartition, AcknowledgeTopic};
@@ -23,6 +23,11 @@ const ACCEPT: i8 = 1;
 const RECORD_LIMIT: i8 = 1;
 
 impl Kafka {
+    /// Creates the queue of a topic, unless the group reads that topic already.
+    pub fn ensure_queue<'a>(&'a mut self, group: &'a str, topic: &'a str) -> Reply<'a, Result<(), QueueRefusal>> {
+        Box::pin(async move { self.client.retry(&self.retry(), || self.client.ensure_queue(group, topic)).await })
+    }
+
     /// Returns the counts of each partition that a share group reads. The start offset is -1 before its first fetch.
     pub fn queue_counts<'a>(&'a mut self, group: &'a str) -> Reply<'a, BTreeMap<(String, i32), QueueCounts>> {
         Box::pin(async move {

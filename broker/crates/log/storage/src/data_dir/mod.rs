@@ -44,7 +44,7 @@ pub use failed_syncs::FailedSyncs;
 pub use meta::{Meta, decode_uuid, encode_uuid};
 pub use repairs::Repair;
 pub use several::{DataDirs, DirIndex};
-pub use writable::Condition;
+pub use writable::{Condition, Shortage, margin};
 
 use checkpoints::{LIMIT as CHECKPOINT_LIMIT, Offsets, read_text};
 use meta::partition_meta;
@@ -109,6 +109,8 @@ pub struct DataDir {
     probe_failed: AtomicBool,
     is_full: AtomicBool,
     probe_turn: Mutex<()>,
+    /// The total and the free bytes of the volume when it was last measured.
+    space: Mutex<Option<(u64, u64)>>,
 }
 
 impl DataDir {
@@ -145,6 +147,7 @@ impl DataDir {
             probe_failed: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             probe_turn: Mutex::default(),
+            space: Mutex::default(),
             _lock: lock,
             clean,
             same_boot,

@@ -12,6 +12,22 @@ const PROBE: &str = ".write-test";
 const PROBE_BYTES: usize = 16 << 10;
 /// The free space without which a directory gets no new logs.
 const ROOM_FOR_LOGS: u64 = 1 << 20;
+/// The most that a quarter of a volume counts for its margin.
+const MARGIN_OF_SMALL_VOLUMES: u64 = 1 << 30;
+
+/// Returns the free bytes below which a volume of this size is nearly full.
+pub fn margin(total: u64) -> u64 {
+    (total / 10).max((total / 4).min(MARGIN_OF_SMALL_VOLUMES))
+}
+
+/// The space of a volume that is nearly full, or full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shortage {
+    /// The bytes that records can still use.
+    pub free: u64,
+    /// The bytes that it lacks to its [`margin`].
+    pub missing: u64,
+}
 
 /// The condition of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +55,27 @@ impl DataDir {
     /// Returns true if the last [`Self::examine`] has found it full.
     pub fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Acquire)
+    }
+
+    /// Returns the total and the free bytes of the volume, if the system reports them. Blocks.
+    pub fn measure(&self) -> Option<(u64, u64)> {
+        let space = self.disk.space(&self.path).ok();
+        *lock(&self.space) = space;
+        space
+    }
+
+    /// Returns what the volume lacks, if the last [`Self::measure`] or [`Self::examine`] has found it nearly full or full.
+    pub fn shortage(&self) -> Option<Shortage> {
+        let space = *lock(&self.space);
+        if self.is_full() {
+            // A quota can be used up although the volume has room.
+            return Some(Shortage {
+                free: 0,
+                missing: space.map_or(MARGIN_OF_SMALL_VOLUMES, |(total, _)| margin(total)),
+            });
+        }
+        let (total, free) = space?;
+        (free < margin(total)).then(|| Shortage { free, missing: margin(total) - free })
     }
 
     /// Returns the condition of the directory, and restores its reserve. After a failed write, this writes a file. Blocks.

@@ -1,6 +1,6 @@
 //! The member of a share group that stands for all workers of one user on this node.
 //!
-//! Its heartbeats create the group, and show that the queue has consumers. Requests send them, so the member leaves the
+//! Its first heartbeat creates the queue if there is none. Its heartbeats show that the queue has consumers. Requests send them, so the member leaves the
 //! group by its session timeout when the workers stop.
 //!
 //! The member also waits for jobs. It has one watch on each leader, however many requests wait, and a watch that ends
@@ -9,7 +9,8 @@
 use super::{QueueAccess, ask};
 use crate::ingest::HTTP_CLIENT;
 use millrace_api::ErrorKind;
-use millrace_client::{ClientError, CoordinatorKind, check_with, group_id, text, topic_name};
+use millrace_client::{ClientError, CoordinatorKind, QueueRefusal, check_with, group_id, text, topic_name};
+use millrace_config::kafka_keys::declared_topics;
 use millrace_control::ControlError;
 use millrace_model::{NodeId, Random, duration_of, lock};
 use millrace_protocol::jobs::JobAction;
@@ -130,9 +131,9 @@ impl Member {
             *next = Instant::now() + HEARTBEAT_TIME + RETRY_PAUSE;
             match timeout(HEARTBEAT_TIME, self.heartbeat(queue)).await {
                 Ok(Ok(time)) => *next = time,
-                Ok(Err(error)) if is_final(&error) => {
+                Ok(Err(HeartbeatError::Refused(error))) => {
                     self.has_joined.store(false, Ordering::Relaxed);
-                    return Err(not_admitted(queue, &error));
+                    return Err(error);
                 }
                 _ => {}
             }
@@ -155,8 +156,8 @@ impl Member {
                     *next = time;
                     self.has_joined.store(true, Ordering::Relaxed);
                 }
-                Err(error) if is_final(&error) => return Err(not_admitted(queue, &error)),
-                Err(error) => {
+                Err(HeartbeatError::Refused(error)) => return Err(error),
+                Err(HeartbeatError::Transient(error)) => {
                     *reason = error.to_string();
                     sleep(RETRY_PAUSE).await;
                 }
@@ -165,8 +166,18 @@ impl Member {
         Ok(())
     }
 
-    /// Returns the time of the next heartbeat. Each has the epoch 0, which joins the group unless the member is in it.
-    async fn heartbeat(&self, queue: &QueueAccess<'_>) -> Result<Instant, ClientError> {
+    /// Returns the time of the next heartbeat. Each looks for the queue, because the group may have been deleted since the last.
+    async fn heartbeat(&self, queue: &QueueAccess<'_>) -> Result<Instant, HeartbeatError> {
+        let failed = |error| HeartbeatError::of(queue, error);
+        let configs = queue.image.group_config(queue.group);
+        if configs.into_iter().flat_map(declared_topics).all(|topic| topic != queue.topic.name) {
+            queue.client.ensure_queue(queue.group, &queue.topic.name).await.map_err(failed)??;
+        }
+        self.send_heartbeat(queue).await.map_err(failed)
+    }
+
+    /// Sends a heartbeat with the epoch 0, which joins the group unless the member is in it.
+    async fn send_heartbeat(&self, queue: &QueueAccess<'_>) -> Result<Instant, ClientError> {
         let request = ShareGroupHeartbeatRequest::default()
             .with_group_id(group_id(queue.group))
             .with_member_id(text(&self.id))
@@ -200,12 +211,31 @@ impl Member {
     }
 }
 
-/// Returns true if the coordinator has refused the member, and would do so again.
-fn is_final(error: &ClientError) -> bool {
-    error.response().is_some() && !error.is_of_failover()
+/// Why a heartbeat has failed.
+enum HeartbeatError {
+    /// The member is refused, and would be refused again.
+    Refused(ControlError),
+    /// Another attempt can succeed.
+    Transient(ClientError),
 }
 
-fn not_admitted(queue: &QueueAccess<'_>, error: &ClientError) -> ControlError {
-    let kind = if error.lacks_right() { ErrorKind::Forbidden } else { ErrorKind::Conflict };
-    ControlError::Other { kind, reason: format!("the group {:.250} cannot be read as a queue: {error}", queue.group) }
+impl HeartbeatError {
+    fn of(queue: &QueueAccess<'_>, error: ClientError) -> Self {
+        if error.response().is_none() || error.is_of_failover() {
+            return Self::Transient(error);
+        }
+        let kind = if error.lacks_right() { ErrorKind::Forbidden } else { ErrorKind::Conflict };
+        let reason = format!("the group {:.250} cannot be read as a queue: {error}", queue.group);
+        Self::Refused(ControlError::Other { kind, reason })
+    }
+}
+
+impl From<QueueRefusal> for HeartbeatError {
+    fn from(refusal: QueueRefusal) -> Self {
+        let kind = match refusal {
+            QueueRefusal::Forbidden { .. } => ErrorKind::Forbidden,
+            QueueRefusal::WouldSkipJobs { .. } => ErrorKind::Conflict,
+        };
+        Self::Refused(ControlError::Other { kind, reason: refusal.to_string() })
+    }
 }

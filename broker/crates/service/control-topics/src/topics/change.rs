@@ -5,7 +5,7 @@ use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{
     AddPartitionsRequest, AlterConfigsRequest, CreateTopicRequest, CreatedTopic, ErrorKind, Hazard, PlanAnswer,
 };
-use millrace_config::kafka_keys::declared_topics;
+use millrace_config::kafka_keys::{DECLARED_TOPICS, listed_topics};
 use millrace_control::requests::{client_for, failure, refusal};
 use millrace_control::{ControlError, required};
 use millrace_control_plan::impact::Deletions;
@@ -194,7 +194,9 @@ fn answer(
 
 /// Returns true if a topic has something that a file has given it. The metadata does not say which other topics have one.
 fn has_file(image: &Image, topic: &Topic) -> bool {
-    let has_queue = || image.group_configs().any(|(_, configs)| declared_topics(configs).any(|it| it == topic.name));
+    let has_queue = || {
+        image.group_configs().any(|(_, configs)| listed_topics(configs, DECLARED_TOPICS).any(|name| name == topic.name))
+    };
     let has_plugins = topic.plugins().next().is_some() || !topic.previous_attachments.is_empty();
     let has_table = connector_of(image, &topic.name).is_some();
     let has_configs = image.has_values_from_file(&FileSubject::Topic(topic.name.clone()));

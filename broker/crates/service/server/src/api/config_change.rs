@@ -91,7 +91,7 @@ pub(super) fn authorize(cx: &RequestContext, operation: Operation, kind: i8, nam
 fn authorize_topics(cx: &RequestContext, op: &ConfigOp) -> Result<(), Refused> {
     let (operation, right) = match op.key.as_str() {
         kafka_keys::DEAD_LETTER_TOPIC => (Operation::Write, "WRITE"),
-        kafka_keys::DECLARED_TOPICS => (Operation::AlterConfigs, "ALTER_CONFIGS"),
+        kafka_keys::DECLARED_TOPICS | kafka_keys::WORKER_TOPICS => (Operation::AlterConfigs, "ALTER_CONFIGS"),
         _ => return Ok(()),
     };
     let mut topics = op.value.iter().flat_map(|list| list.split(',')).map(str::trim).filter(|name| !name.is_empty());

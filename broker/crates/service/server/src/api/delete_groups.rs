@@ -17,10 +17,11 @@ pub(super) async fn handle(cx: RequestContext, request: DeleteGroupsRequest) -> 
     let (ids, refused): (Vec<_>, Vec<_>) = ids.partition(|id| cx.allows(Operation::Delete, Resource::group(id)));
     let mut deleted = cx.server.groups.delete_groups(ids).await;
     deleted.iter().filter(|(_, error)| error.is_none()).for_each(|(id, _)| cx.changed(&format!("group {id}")));
-    for (id, error) in &deleted {
-        if error.is_none()
-            && let Err(reason) = cx.server.queues.refresh_holds(id).await
-        {
+    for (id, _) in deleted.iter().filter(|(_, error)| error.is_none()) {
+        if let Err(error) = cx.server.queues.end_queue_of_workers(id).await {
+            tracing::warn!(group = ?id, %error, "a queue outlasts the deletion of its group; delete the group again");
+        }
+        if let Err(reason) = cx.server.queues.refresh_holds(id).await {
             tracing::warn!(group = ?id, reason, "the leader of a queue has not confirmed the deletion of its group");
         }
     }

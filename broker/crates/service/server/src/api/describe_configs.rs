@@ -119,7 +119,7 @@ fn entries(
             Err(_) => Err((ErrorCode::InvalidRequest, format!("Broker id must be an integer, but it is: {name}"))),
         },
         GROUP if name.is_empty() => Err((ErrorCode::InvalidRequest, "Group name must not be empty".to_owned())),
-        GROUP => describe_group(image.group_config(name).unwrap_or(&BTreeMap::new()), keys).map_err(broken),
+        GROUP => describe_group(name, image.group_config(name).unwrap_or(&BTreeMap::new()), keys).map_err(broken),
         CLIENT_METRICS if name.is_empty() => {
             Err((ErrorCode::InvalidRequest, "Client metrics subscription name must not be empty".to_owned()))
         }
