@@ -7,6 +7,7 @@
 //! | `frozen-8.tar.gz` | the release `c61ddea` | the same, an open window, a rate limit after a repartition, a dead letter, the offsets of a connector |
 //! | `frozen-11.tar.gz` | the release `9b67c7eb` | users, owners, schemas, typed records and a queue. It needs logins, so `tests/security/frozen.rs` uses it |
 //! | `frozen-12.tar.gz` | the release `f772af23` | a query with state, several segments, a compacted topic, a bucket and an Iceberg table. `frozen_bucket.rs` uses it |
+//! | `frozen-13.tar.gz` | metadata version 13 | topic configs, the offsets of a group, a queue of a file, and a share group that a worker of the HTTP port has created. It has no component |
 //!
 //! An archive must never be written again. `MILLRACE_BLESS=1` creates one that is missing, with the binary in `MILLRACE_BIN`. Build that with
 //! `examples/deploy/build-release`, because components contain the paths of their sources. The binaries that wrote the archives 11 and 12
@@ -22,11 +23,13 @@ use millrace_protocol::messages::update_features_request::FeatureUpdateKey;
 use millrace_tests::broker::{Broker, Options, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::librdkafka::config;
 use millrace_tests::patience::{Closing, PATIENCE, until};
+use millrace_tests::queue::{ACCEPT, REJECT, RELEASE, Worker};
 use millrace_tests::wire::ask;
-use millrace_tests::{paths, tools};
+use millrace_tests::{paths, rest, tools};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use rdkafka::{Offset, TopicPartitionList};
+use serde_json::{Value, json};
 use std::process::Command;
 
 const MASK: &str = "[[plugin]]\nuse = 'mask-fields'\nstage = 'produce'\nconfig.fields = ['card']";
@@ -192,4 +195,59 @@ fn a_node_continues_with_the_data_directory_of_the_second_release() {
     done(&broker, &["dead-letters", "redrive", "orders-dead-letters"], "");
     expect_values(&broker, "routed", r#"{"r":"eu"} {"r":"us"}"#);
     expect_values(&broker, "orders", r#"{"r":"us"} {"r":"eu"}"#);
+}
+
+const JOBS: &str =
+    "config = { 'retention.ms' = -1, 'max.message.bytes' = 50000 }\n[[queue]]\ngroup = 'workers'\ndeliveries = 3";
+
+fn call(broker: &Broker, method: &str, path: &str, body: Option<&Value>) -> Value {
+    let (_, answer) = until(|| rest::call(broker.http(), method, path, body).unwrap(), |(status, _)| *status == 200);
+    serde_json::from_str(&answer).unwrap()
+}
+
+/// Leaves the jobs 0 to 3 accepted, released, dead and never delivered.
+fn fill_queues(broker: &Broker) {
+    apply(broker, &[("jobs", JOBS)]);
+    done(broker, &["topic", "alter-config", "jobs", "-c", "segment.bytes=2000000"], "");
+    done(broker, &["produce", "jobs"], "0\n1\n2\n");
+    let mut worker = Worker::join(&broker.bootstrap(), "workers", "jobs");
+    worker.take(3);
+    worker.acknowledge(&[(0, 2, &[ACCEPT, RELEASE, REJECT])]).unwrap();
+    worker.leave();
+    done(broker, &["consume", "jobs", "--group", "readers"], "");
+    call(broker, "POST", "/v1/topics/jobs/queues/of-http/receive", Some(&json!({"wait_ms": 1000})));
+    // This stores where the group has begun.
+    done(broker, &["consume", "jobs", "--queue", "of-http"], "");
+    done(broker, &["produce", "jobs"], "3\n");
+}
+
+#[test]
+fn a_node_continues_with_the_queues_of_metadata_version_13_and_they_keep_their_jobs() {
+    let Some(mut broker) = continue_with(13, fill_queues) else { return };
+    // Each round has a released job and a new one, which it rejects.
+    for (released, new) in [(1, 3), (4, 5)] {
+        let file = call(&broker, "GET", "/v1/topics/jobs/file", None).to_string();
+        assert!(["= -1", "= 50000", "= 2000000", "deliveries = 3"].iter().all(|text| file.contains(text)), "{file}");
+        let mut worker = Worker::join(&broker.bootstrap(), "workers", "jobs");
+        let mut jobs = worker.take(2);
+        jobs.sort_by_key(|job| job.offset);
+        assert_eq!(Vec::from_iter(jobs.iter().map(|job| (job.offset, job.count))), [(released, 2), (new, 1)]);
+        worker.settle(&jobs[..1], ACCEPT).unwrap();
+        worker.settle(&jobs[1..], REJECT).unwrap();
+        let letters = || crate::commands::run(&broker, &["consume", "dlq.queue.workers", "--values"], "").1;
+        until(letters, |values| values.ends_with(&format!("{new}\n")));
+        if new == 3 {
+            done(&broker, &["produce", "jobs"], "4\n");
+            let job = worker.take(1);
+            worker.settle(&job, RELEASE).unwrap();
+            worker.leave();
+            done(&broker, &["produce", "jobs"], "5\n");
+            raise_the_metadata_version(&broker.bootstrap());
+            broker.stop();
+            broker.restart();
+        }
+    }
+    for reader in [["--group", "readers"], ["--queue", "of-http"]] {
+        assert_eq!(done(&broker, &[&["consume", "jobs", "--values"][..], &reader].concat(), ""), "3\n4\n5\n");
+    }
 }
