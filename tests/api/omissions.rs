@@ -167,6 +167,9 @@ fn a_file_that_leaves_out_a_state_or_the_order_or_the_hold_of_a_queue_is_refused
     apply(port, &[&file("clicks", DEDUPE), &file("out", ""), &file("counts", query)]);
     is_refused(port, &[&file("clicks", "")], "dedupe of clicks loses its state");
     is_refused(port, &[&file("counts", "")], "the query of counts is removed");
+    let divided = query.replace("[columns]", "[query]\npartitions = 3\n[columns]");
+    assert_eq!(column(&apply(port, &[&file("counts", &divided)])["hazards"], "omitted"), json!([false]));
+    is_refused(port, &[&file("counts", query)], "the query of counts starts over");
     let renamed = apply(port, &[&file("clicks", &format!("{DEDUPE}name = 'anew'"))]);
     assert_eq!(json!([renamed["hazards"][0]["kind"], renamed["hazards"][0]["omitted"]]), json!(["state", false]));
     is_refused(port, &[&file("clicks", DEDUPE)], "anew of clicks loses its state");
@@ -177,6 +180,7 @@ fn a_file_that_leaves_out_a_state_or_the_order_or_the_hold_of_a_queue_is_refused
     post(port, "jobs", 0, 4);
     is_refused(port, &[&queue("")], "no longer delivers the jobs of each key in order (up to 4 jobs");
     is_refused(port, &[&topic], "up to 4 unfinished jobs are deleted");
+    refused(port, "POST /v1/apply", &bundle(&[&format!("{topic}config.'retention.ms' = '1h'")]), 409, "4 unfinished jobs");
     let more = done(port, "topic add-partitions jobs -n 1 --dry-run");
     assert!(more.contains("a new job can overtake") && more.contains("up to 4 jobs"), "{more}");
     assert_eq!(column(&apply(port, &[&queue("order = 'none'")])["hazards"], "kind"), json!(["order"]));

@@ -1,7 +1,7 @@
 //! Plans `[iceberg]` in topic files. Each becomes a connector file, with the grants and the columns that follow from it.
 //!
 //! These grants are stored and authorized like those of any connector, so the table reaches nothing that its owner or the
-//! node's policy would not allow. A topic file describes its topic completely, so one without `[iceberg]` deletes the
+//! node's policy would not allow. Only a topic file makes such a connector, so one without `[iceberg]` deletes the
 //! connector.
 
 use super::FileService;

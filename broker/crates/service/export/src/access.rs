@@ -8,7 +8,7 @@ use millrace_metadata::security::{Acl, Pattern, Permission, QuotaName, ResourceT
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the file of a user, a role or an entity of quotas, with its ACLs. Returns `None` if no file can describe it, because
-/// Kafka's tools accept names and ACLs that files refuse. A file without one of them would revoke it.
+/// Kafka's tools accept names and ACLs that files refuse. A file would lack them.
 pub fn access_file(security: &Security, subject: &Subject, acls: &BTreeSet<Acl>) -> Option<ExportedFile> {
     let mut file = head(subject);
     let roles = BTreeSet::from_iter(subject.principal().iter().flat_map(|it| security.roles_of(it)).map(str::to_owned));

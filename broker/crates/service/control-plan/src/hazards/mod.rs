@@ -14,7 +14,8 @@ use millrace_api::{Difference, ErrorKind, Hazard, HazardKind};
 use millrace_config::builtin::Builtin;
 use millrace_control::requests::refusal;
 use millrace_control::{ControlError, PluginStore};
-use millrace_metadata::{Command, ContentHash, Delta, Image, Topic, topic_of_file};
+use millrace_files::query::Definition;
+use millrace_metadata::{Command, ContentHash, Delta, Image, Query, Topic, topic_of_file};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -96,12 +97,22 @@ fn state_of_query(name: &str, before: &Image, after: &Image) -> Option<(Hazard, 
     if changelogs.is_empty() || new.is_some_and(|new| new.number == old.number) {
         return None;
     }
+    let omitted = new.is_none_or(|new| only_loses_settings(&old.query, &new.query));
     let change = if new.is_some() { "starts over" } else { "is removed" };
     let text = format!("the query of {name} {change}, and its state is deleted");
     Some((
-        Hazard { topic: name.to_owned(), kind: HazardKind::State, omitted: new.is_none(), count: None, text },
+        Hazard { topic: name.to_owned(), kind: HazardKind::State, omitted, count: None, text },
         changelogs,
     ))
+}
+
+/// Returns true if a query keeps its text, and its file leaves out one of its settings or declarations of columns.
+fn only_loses_settings(old: &Query, new: &Query) -> bool {
+    let before = Definition::of_topic(old);
+    let after = Definition::of_topic(new);
+    let loses_key = before.keys.keys().any(|key| !after.keys.contains_key(key));
+    let loses_columns = before.columns.keys().any(|topic| !after.columns.contains_key(topic));
+    old.text.trim() == new.text.trim() && (loses_key || loses_columns)
 }
 
 /// Refuses a change that destroys or exposes something because files leave something out.

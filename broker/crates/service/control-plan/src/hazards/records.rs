@@ -23,6 +23,12 @@ pub(super) async fn deleted(deletions: &Deletions<'_>, after: &Image) -> Vec<Haz
             Deletion::Retention(_) | Deletion::History => of_configs(deletions, topic, after, until).await,
             Deletion::Hold(_) => of_hold(deletions, topic, &deletion, after, until).await,
         });
+        // A file can write out a shorter retention, and leave out the queue that would hold it back.
+        if let Deletion::Retention(settings) = deletion
+            && !deletions.image.has_group_configs_of(after)
+        {
+            hazards.extend(of_hold(deletions, topic, &Deletion::Hold(settings), after, until).await);
+        }
     }
     let is_consumed = |topic: &Topic| topic.followers().any(|(_, step)| step.deletes_processed);
     for new in after.topics().filter(|topic| is_consumed(topic) && !topic.name.starts_with("__")) {
