@@ -180,7 +180,13 @@ fn a_file_that_leaves_out_a_state_or_the_order_or_the_hold_of_a_queue_is_refused
     post(port, "jobs", 0, 4);
     is_refused(port, &[&queue("")], "no longer delivers the jobs of each key in order (up to 4 jobs");
     is_refused(port, &[&topic], "up to 4 unfinished jobs are deleted");
-    refused(port, "POST /v1/apply", &bundle(&[&format!("{topic}config.'retention.ms' = '1h'")]), 409, "4 unfinished jobs");
+    refused(
+        port,
+        "POST /v1/apply",
+        &bundle(&[&format!("{topic}config.'retention.ms' = '1h'")]),
+        409,
+        "4 unfinished jobs",
+    );
     let more = done(port, "topic add-partitions jobs -n 1 --dry-run");
     assert!(more.contains("a new job can overtake") && more.contains("up to 4 jobs"), "{more}");
     assert_eq!(column(&apply(port, &[&queue("order = 'none'")])["hazards"], "kind"), json!(["order"]));

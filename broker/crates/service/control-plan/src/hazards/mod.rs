@@ -100,10 +100,7 @@ fn state_of_query(name: &str, before: &Image, after: &Image) -> Option<(Hazard, 
     let omitted = new.is_none_or(|new| only_loses_settings(&old.query, &new.query));
     let change = if new.is_some() { "starts over" } else { "is removed" };
     let text = format!("the query of {name} {change}, and its state is deleted");
-    Some((
-        Hazard { topic: name.to_owned(), kind: HazardKind::State, omitted, count: None, text },
-        changelogs,
-    ))
+    Some((Hazard { topic: name.to_owned(), kind: HazardKind::State, omitted, count: None, text }, changelogs))
 }
 
 /// Returns true if a query keeps its text, and its file leaves out one of its settings or declarations of columns.
