@@ -71,6 +71,7 @@ impl Partitions {
         let mut since_checkpoint = intervals.checkpoint;
         let mut since_closing = Duration::ZERO;
         let (mut since_watermarks, mut watermarks) = (Duration::ZERO, Vec::new());
+        let mut recovery_points = Vec::new();
         let (mut are_checkpoints_stale, mut are_watermarks_stale) = (true, true);
         loop {
             tokio::time::sleep(TICK).await;
@@ -109,6 +110,9 @@ impl Partitions {
             if since_watermarks >= intervals.high_watermarks || self.has_full_disk() {
                 since_watermarks = Duration::ZERO;
                 are_watermarks_stale = are_watermarks_stale && !self.keep_high_watermarks(&mut watermarks).await;
+                if are_checkpoints_stale && !self.has_full_disk() {
+                    self.keep_recovery_points(&mut recovery_points).await;
+                }
             }
         }
     }
@@ -150,6 +154,16 @@ impl Partitions {
         let _permit = inner.lanes().retentions.acquire().await;
         let dir = partition.location().dir;
         self.await_unless_hung(dir, async move { partition.apply_retention().await }).await;
+    }
+
+    /// Writes the recovery points if those of the partitions without another replica in sync differ from `written`. After a power loss,
+    /// only they tell zeros in a synced batch from a write that never reached the disk.
+    async fn keep_recovery_points(&self, written: &mut Vec<Offset>) {
+        let alone = self.select(|partition| partition.inner().assignment().isr.len() <= 1);
+        let current: Vec<_> = alone.iter().map(|partition| partition.inner().flushed()).collect();
+        if current != *written && self.keep_everywhere(&[Checkpoint::RecoveryPoint]).await.is_empty() {
+            *written = current;
+        }
     }
 
     /// Writes the high watermarks if those of replicated partitions differ from `written`. After a restart, a leader without enough followers

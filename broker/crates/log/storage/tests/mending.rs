@@ -511,15 +511,65 @@ fn a_refill_leaves_out_a_batch_of_a_leader_epoch_that_the_log_never_had() {
 }
 
 #[test]
-fn after_a_power_loss_the_segments_after_a_damaged_one_stay_if_that_was_committed() {
+fn after_a_power_loss_the_segments_after_an_unwritten_sector_stay_if_that_was_committed() {
     for is_committed in [true, false] {
         let (disk, expected, _) = closed_log(config());
-        disk.corrupt(&path("00000000000000000000.log"), 600, 1);
+        let first = path("00000000000000000000.log");
+        let mut bytes = disk.content(&first).unwrap();
+        bytes[512..1024].fill(0);
+        disk.replace_behind(&first, Some(bytes));
         let end = expected.values().last().map(|(batch, _)| batch.header().next_offset());
         let high_watermark = end.filter(|_| is_committed);
         let log = open(&disk, config(), OpenContext { high_watermark, ..OpenContext::default() });
         assert_eq!(Some(log.end_offset()) == end, is_committed);
-        assert_eq!(read_all(&log.reader()).len() == expected.len() - 1, is_committed);
+        assert_eq!(read_all(&log.reader()).keys().last() == expected.keys().last(), is_committed);
+    }
+}
+
+#[test]
+fn an_only_replica_keeps_the_intact_batches_after_a_damaged_one_that_no_checkpoint_covers() {
+    // The length, the magic byte, the checksum and a record are changed, or the header is zeros.
+    let harms: [fn(&mut [u8]); 5] = [
+        |batch| batch[9] ^= 64,
+        |batch| batch[16] ^= 8,
+        |batch| batch[18] ^= 1,
+        |batch| batch[70] ^= 1,
+        |batch| batch[..61].fill(0),
+    ];
+    let count = 30;
+    for (same_boot, harm) in
+        [false, true].into_iter().flat_map(|same_boot| (0..harms.len()).map(move |harm| (same_boot, harm)))
+    {
+        for victim in 0..count - 1 {
+            let what = format!("harm {harm} of batch {victim}, same boot: {same_boot}");
+            let open = |disk: &SimDisk, context| {
+                disk.create_dir_all(Path::new(DIR)).unwrap();
+                Log::open(Arc::new(disk.clone()), Arc::<HandClock>::default(), DIR.into(), config(), context).unwrap()
+            };
+            let disk = SimDisk::new(1);
+            let mut log = open(&disk, OpenContext { fresh: true, ..OpenContext::default() });
+            let one = batch(1, 30).at(NOW.get(), 0).build();
+            for _ in 0..count {
+                log.append(std::slice::from_ref(&one), LeaderEpoch::new(1)).unwrap();
+            }
+            drop(log);
+            let disk = disk.restart(Crash::Process);
+            let per_segment = 1500 / one.bytes().len();
+            let file = path(&format!("{:020}.log", victim - victim % per_segment));
+            let mut bytes = disk.content(&file).unwrap();
+            let position = victim % per_segment * one.bytes().len();
+            harms[harm](&mut bytes[position..]);
+            // Zeros up to the end of a sector are what a power loss leaves.
+            if !same_boot && harm == 4 && position % 512 + 61 >= 512 {
+                continue;
+            }
+            disk.replace_behind(&file, Some(bytes));
+
+            let mut log = open(&disk, OpenContext { same_boot, recovery_point: Some(Offset::ZERO), ..<_>::default() });
+            scrub(&mut log);
+            let intact = Vec::from_iter((0..count).filter(|offset| *offset != victim).map(|offset| offset as i64));
+            assert_eq!(Vec::from_iter(read_all(&log.reader()).into_keys()), intact, "{what}");
+        }
     }
 }
 

@@ -18,7 +18,7 @@ use crate::epochs::Epochs;
 use crate::generations::Generations;
 use crate::index::{INDEX_ENTRY, IndexBuilder, MaxTimestamp, TIME_ENTRY, parse_index, parse_time};
 use crate::io::{Disk, DiskFile, Open};
-use crate::mend::has_batch_after;
+use crate::mend::{end_of_damage, has_batch_after};
 use crate::producers::Producers;
 use crate::reader::{NOTHING_HIDDEN, Shared};
 use crate::segment::{Access, Dir, Evidence, FileCache, Health, Kind, Segment};
@@ -325,7 +325,7 @@ impl Log {
         if !is_examined
             && (is_short
                 || end < self.extent(segment, None, context).end
-                || has_inner_damage(segment, scanned.as_ref())?)
+                || has_inner_damage(segment, scanned.as_ref(), &self.config)?)
         {
             segment.suspect();
             return Ok(None);
@@ -362,8 +362,8 @@ impl Log {
             .collect();
     }
 
-    /// Reads all segments that end after the recovery point, and truncates the log at the first invalid batch. If that is before
-    /// the recovery point or in a committed segment, it only suspects the segment. Returns an offset from which the transaction
+    /// Reads all segments that end after the recovery point, and truncates the log at the first write that a power loss
+    /// has torn. For any other invalid batch, it only suspects the segment. Returns an offset from which the transaction
     /// indexes can be rebuilt.
     fn check_segments(
         &mut self,
@@ -394,6 +394,7 @@ impl Log {
                 Some(next) => scanned.shows_damage_before(next, may_end_early, context),
                 None => scanned.shows_damage_at_end(&segment, context),
             };
+            let is_damaged = is_damaged || has_unsynced_damage(&segment, &scanned, next.is_some())?;
             segment.change_health(|health| health.is_suspect = is_damaged && !examined.contains(&segment.base));
             if segment.health().is_suspect {
                 // The later segments are not known to be unsound yet.
@@ -647,10 +648,27 @@ fn tidy(dir: &Arc<Dir>, config: &LogConfig, context: &mut OpenContext) -> Result
 }
 
 /// Returns true if intact batches follow the bytes at which a scan has ended. A process crash does not cause that.
-fn has_inner_damage(segment: &Arc<Segment>, scanned: Option<&Scanned>) -> Result<bool, StorageError> {
-    let Some(scanned) = scanned.filter(|scanned| scanned.is_torn()) else { return Ok(false) };
+fn has_inner_damage(
+    segment: &Arc<Segment>,
+    scanned: Option<&Scanned>,
+    config: &LogConfig,
+) -> Result<bool, StorageError> {
+    // The search would read all of a preallocated file.
+    let is_searched =
+        |scanned: &&Scanned| scanned.is_torn() || matches!(scanned.rest, Rest::Zeros) && !config.preallocate;
+    let Some(scanned) = scanned.filter(is_searched) else { return Ok(false) };
     let file = segment.read_file(Kind::Log, Access::WAITS)?;
     has_batch_after(&*file, &segment.path(Kind::Log), scanned.size..segment.size(), scanned.end)
+}
+
+/// Returns true if no power loss explains the bytes at which a scan has ended, and batches or segments follow them.
+fn has_unsynced_damage(segment: &Arc<Segment>, scanned: &Scanned, has_successor: bool) -> Result<bool, StorageError> {
+    if matches!(scanned.rest, Rest::Nothing) {
+        return Ok(false);
+    }
+    let file = segment.read_file(Kind::Log, Access::WAITS)?;
+    let end = end_of_damage(&*file, &segment.path(Kind::Log), scanned.size..segment.size(), scanned.end)?;
+    Ok(end.is_some_and(|end| has_successor || end < segment.size()))
 }
 
 /// Returns true if there are zeros where the next batch's header would be. Bytes after them do not matter, because batches are contiguous.

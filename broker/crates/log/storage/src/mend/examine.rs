@@ -1,5 +1,6 @@
 //! Reads a whole segment, and finds out which of its batches are intact.
 
+use super::torn::{end_of_damage, header_at, is_cut_off, next_batch};
 use crate::epochs::Epochs;
 use crate::index::IndexBuilder;
 use crate::io::{DiskFile, Open, read_if_exists};
@@ -7,9 +8,8 @@ use crate::log::read_control;
 use crate::reader::Shared;
 use crate::segment::{Evidence, Health, Kind, Segment, fits_epochs};
 use crate::summary::{SegmentState, Summary};
-use crate::walk::{HEADER_ONLY, SCAN, Walk, WalkStep};
+use crate::walk::{SCAN, Walk, WalkStep};
 use crate::{LogConfig, LogReader, StorageError};
-use millrace_model::batch::HEADER_LEN;
 use millrace_model::control::Marker;
 use millrace_model::{BatchHeader, LeaderEpoch, Offset};
 use std::io;
@@ -29,7 +29,7 @@ pub(crate) struct Extent {
     pub(crate) end: Offset,
     /// No batch ends after this offset.
     pub(crate) limit: Offset,
-    /// Damage from this offset on is a write that a crash has torn, and the segment ends there.
+    /// Unreadable bytes from this offset on can be a write that a power loss has torn. The segment then ends there.
     pub(crate) synced: Offset,
     /// Whether the end of the segment is only found out by reading it.
     pub(crate) is_open_ended: bool,
@@ -306,14 +306,30 @@ impl Examination {
         self.has_unreadable_bytes = true;
         self.last = None;
         let was_written = self.position < self.known.summary.size && self.known.evidence == Evidence::Recorded;
-        let is_torn = self.extent.is_open_ended && !was_written && is_cut_off(file, path, self.position, self.size)?;
-        let offsets = self.floor()..self.extent.limit;
-        let next = match is_torn || self.floor() >= self.extent.synced {
-            true => None,
-            false => next_batch(file, path, self.position..self.size, &offsets)?,
+        let bytes = self.position..self.size;
+        let floor = self.floor();
+        let next = if self.extent.is_open_ended && floor >= self.extent.synced {
+            self.pass_unsynced_damage(file, path)?
+        } else if floor >= self.extent.synced
+            || self.extent.is_open_ended && !was_written && is_cut_off(file, path, bytes.clone(), floor)?
+        {
+            None
+        } else {
+            next_batch(file, path, bytes, &(floor..self.extent.limit))?
         };
         self.position = next.unwrap_or(self.size);
         Ok(())
+    }
+
+    /// Returns the end of unreadable bytes after the recovery point, if they are damage. What follows them then counts as synced.
+    fn pass_unsynced_damage(&mut self, file: &dyn DiskFile, path: &Path) -> Result<Option<u64>, StorageError> {
+        let Some(end) = end_of_damage(file, path, self.position..self.size, self.floor())? else { return Ok(None) };
+        if let Some(next) = header_at(file, path, end)? {
+            self.extent.synced = next.next_offset();
+        } else if self.is_followed_at(self.extent.limit) {
+            self.extent.end = self.extent.limit;
+        }
+        Ok(Some(end))
     }
 
     /// Returns true if all bytes are one run.
@@ -422,59 +438,4 @@ impl Examination {
         }
         Ok(wrong)
     }
-}
-
-/// Returns true if an intact batch from the offset `floor` on follows the unreadable one at the start of `bytes`.
-pub(crate) fn has_batch_after(
-    file: &dyn DiskFile,
-    path: &Path,
-    bytes: Range<u64>,
-    floor: Offset,
-) -> Result<bool, StorageError> {
-    if is_cut_off(file, path, bytes.start, bytes.end)? {
-        return Ok(false);
-    }
-    Ok(next_batch(file, path, bytes, &(floor..floor.plus(i32::MAX.into())))?.is_some())
-}
-
-/// Returns true if the file ends within the batch at `position`. Its records could contain something that looks like a batch.
-fn is_cut_off(file: &dyn DiskFile, path: &Path, position: u64, size: u64) -> Result<bool, StorageError> {
-    Ok(claimed_end(file, path, position)?.is_some_and(|end| end > size))
-}
-
-fn claimed_end(file: &dyn DiskFile, path: &Path, position: u64) -> Result<Option<u64>, StorageError> {
-    let mut header = [0; HEADER_LEN];
-    file.read_at(position, &mut header).map_err(StorageError::io("read", path))?;
-    Ok(BatchHeader::parse(&header).ok().map(|header| position + header.total_len() as u64))
-}
-
-/// Returns the position of the first intact batch with these offsets after the unreadable one at the start of `bytes`.
-fn next_batch(
-    file: &dyn DiskFile,
-    path: &Path,
-    bytes: Range<u64>,
-    offsets: &Range<Offset>,
-) -> Result<Option<u64>, StorageError> {
-    let fits = |header: &BatchHeader| header.base_offset >= offsets.start && header.next_offset() <= offsets.end;
-    let is_batch_at = |position: u64| {
-        let step = Walk::new(file, path, position, bytes.end, Offset::ZERO, HEADER_ONLY, true).step()?;
-        Ok::<_, StorageError>(matches!(step, WalkStep::Batch(header) if fits(&header)))
-    };
-    // Usually the length is intact, and the search need not look into the records.
-    if let Some(end) = claimed_end(file, path, bytes.start)?
-        && (end == bytes.end || is_batch_at(end)?)
-    {
-        return Ok(Some(end));
-    }
-    let mut chunk = vec![0; SCAN + HEADER_LEN];
-    for from in (bytes.start + 1..bytes.end).step_by(SCAN) {
-        let read = file.read_at(from, &mut chunk).map_err(StorageError::io("read", path))?;
-        let headers = chunk.get(..read).unwrap_or_default().windows(HEADER_LEN).take(SCAN);
-        for (position, header) in (from..).zip(headers) {
-            if BatchHeader::parse(header).is_ok_and(|header| fits(&header)) && is_batch_at(position)? {
-                return Ok(Some(position));
-            }
-        }
-    }
-    Ok(None)
 }

@@ -21,10 +21,12 @@ mod examine;
 mod moved;
 mod refill;
 mod split;
+mod torn;
 
 pub use examine::Examination;
-pub(crate) use examine::{Extent, has_batch_after};
+pub(crate) use examine::Extent;
 pub use refill::Refill;
+pub(crate) use torn::{end_of_damage, has_batch_after};
 
 use crate::io::handover::lock;
 use crate::segment::Segment;

@@ -1,6 +1,7 @@
 //! Acts on an examination: rebuilds the derived files of an intact segment, or splits a damaged one.
 
 use super::examine::{Examination, Finding, Run};
+use super::torn::is_unwritten;
 use crate::StorageError;
 use crate::clean::{Cleaned, Entries, Output};
 use crate::segment::{Access, Evidence, Kind};
@@ -36,12 +37,7 @@ impl Examination {
     /// Mends the segment at which a log may end, before the log is loaded. If it only lacks its last batches, and the log need not have them,
     /// the caller cuts it. Otherwise this returns its parts, of which the last is an empty segment for new records.
     pub(crate) fn mend_open_ended(mut self) -> Result<Option<Cleaned>, StorageError> {
-        // After a power loss, what follows an unsynced hole can be older than the last truncation.
-        let synced = self.extent.synced;
-        let ends = std::iter::once(self.segment.base).chain(self.runs.iter().map(|run| run.offsets.end));
-        let is_kept = |(run, before): &(&Run, Offset)| run.bytes.start == 0 || run.offsets.start.max(*before) <= synced;
-        let kept = self.runs.iter().zip(ends).take_while(is_kept).count();
-        self.runs.truncate(kept);
+        self.runs.truncate(self.runs_before_torn_write()?);
 
         let intact = self.runs.last().map_or(0..0, |run| run.bytes.clone());
         let is_only_cut = intact == (0..self.found.size);
@@ -50,6 +46,25 @@ impl Examination {
         }
         self.extent.end = self.extent.end.max(self.floor());
         self.split().map(Some)
+    }
+
+    /// Returns the number of runs before the first write that a power loss has torn. The later ones were never synced, and
+    /// would be in the log without the batches that their producers have sent before them.
+    fn runs_before_torn_write(&self) -> Result<usize, StorageError> {
+        let Some(file) = &self.file else { return Ok(0) };
+        let path = self.segment.path(Kind::Log);
+        let mut end = self.segment.base;
+        let mut position = 0;
+        for (index, run) in self.runs.iter().enumerate() {
+            let is_unsynced = run.bytes.start > 0 && run.offsets.start.max(end) > self.extent.synced;
+            let gap = position..run.bytes.start;
+            if is_unsynced && (gap.is_empty() || is_unwritten(&**file, &path, gap, end)?) {
+                return Ok(index);
+            }
+            end = run.offsets.end;
+            position = run.bytes.end;
+        }
+        Ok(self.runs.len())
     }
 
     fn rebuild_files(&mut self, finding: Finding) -> Result<(), StorageError> {
@@ -143,7 +158,7 @@ impl Examination {
         Ok(())
     }
 
-    fn is_followed_at(&self, end: Offset) -> bool {
+    pub(super) fn is_followed_at(&self, end: Offset) -> bool {
         self.shared.segments.load().iter().any(|next| next.base == end && next.base > self.segment.base)
     }
 
