@@ -1,10 +1,13 @@
 //! Tables: those that plugins and sources fill, their history, and those of views and of the produce stage.
 
-use crate::aggregates::{apply, expect_values, files, read};
+use crate::aggregates::{apply, expect_values, files, read, read_partition};
+use crate::cluster_admin;
 use crate::commands::{done, run};
 use crate::problems::{await_problem, list};
 use millrace_tests::broker::{Broker, Options, skipped_on_kafka};
+use millrace_tests::cluster::Cluster;
 use millrace_tests::librdkafka::config;
+use millrace_tests::network::Network;
 use millrace_tests::patience::{Closing, PATIENCE, until};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use serde_json::json;
@@ -278,6 +281,31 @@ fn a_row_is_deleted_although_compaction_has_removed_its_tombstone_before_the_tab
     broker.kill();
     broker.restart();
     expect_values(&broker, "shown", &erased);
+}
+
+#[test]
+fn a_tombstone_stays_while_it_hides_a_row_on_another_node() {
+    if skipped_on_kafka("it compacts each partition by itself") {
+        return;
+    }
+    let config = vec![("log.cleaner.backoff.ms".to_owned(), "50".to_owned())];
+    let cluster = Cluster::with(&Options { config, ..Options::default() }, Network::Loopback);
+    let on = |line: &str| cluster_admin::run(&cluster, 3, &Vec::from_iter(line.split(' ')));
+    let rows = "replica-assignment = [[1], [2]]\nconfig = { 'cleanup.policy' = 'compact', 'segment.ms' = 1, \
+                'min.cleanable.dirty.ratio' = '0.001', 'delete.retention.ms' = 0 }\n";
+    let dir = files(&[("rows", rows)]);
+    on(&format!("apply {}", dir.path().display()));
+    on("produce rows old --key hidden --partition 0");
+    for key in ["hidden", "needless"] {
+        on(&format!("produce rows --tombstone --key {key} --partition 1"));
+    }
+    let compact = || {
+        on("produce rows value --key other --partition 1");
+        Vec::from_iter(read_partition(&cluster.bootstrap(), "rows", 1).into_iter().map(|(key, _)| key))
+    };
+    let keys = until(compact, |keys| keys.iter().all(|key| key != "needless"));
+    assert_eq!(keys[0], "hidden");
+    assert!(!on("lookup rows").contains("hidden"));
 }
 
 #[test]

@@ -131,7 +131,7 @@ impl Partitions {
                     bytes_before = stats.bytes_before, bytes_after = stats.bytes_after, "log cleaned",
                 );
                 inner.cleaning.set_clean(upto);
-                inner.erasure.note_round(upto, stats.next_expiry);
+                inner.erasure.note_round(upto, &stats);
                 self.keep_everywhere(&[Checkpoint::Cleaned]).await;
                 true
             }

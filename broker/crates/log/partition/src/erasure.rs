@@ -7,7 +7,7 @@
 use super::handle::PartitionHandle;
 use super::partitions::Partitions;
 use millrace_model::{Offset, Timestamp, lock, millis};
-use millrace_storage::clean::KeptTombstones;
+use millrace_storage::clean::{CleanStats, KeptTombstones};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -33,6 +33,8 @@ struct Passes {
     has_had_round: bool,
     /// The time at which the next tombstone can go, as of that round.
     next_expiry: Option<Timestamp>,
+    /// Whether that round has left tombstones.
+    has_tombstones: bool,
     /// What the last check against the other partitions has found.
     checked: Option<Arc<KeptTombstones>>,
 }
@@ -66,10 +68,12 @@ impl Erasure {
         lock(&self.0).ends.first().is_some_and(|end| *end <= upto)
     }
 
-    pub(super) fn note_round(&self, upto: Offset, next_expiry: Option<Timestamp>) {
+    pub(super) fn note_round(&self, upto: Offset, stats: &CleanStats) {
         let mut passes = lock(&self.0);
         passes.ends.retain(|end| *end > upto);
-        (passes.has_had_round, passes.next_expiry) = (true, next_expiry);
+        passes.has_had_round = true;
+        passes.next_expiry = stats.next_expiry;
+        passes.has_tombstones = stats.has_tombstones;
     }
 }
 
@@ -105,7 +109,13 @@ impl PartitionHandle {
 
     /// Returns true if its tombstones stay until they are [checked](Self::set_kept_tombstones).
     pub fn shares_keys(&self) -> bool {
-        self.inner().rules().table.spans_partitions
+        let rules = self.inner().rules();
+        rules.table.spans_partitions && rules.settings.compact
+    }
+
+    /// Returns true if the last round of the cleaner has left tombstones in the log.
+    pub fn has_tombstones(&self) -> bool {
+        lock(&self.inner().erasure.0).has_tombstones
     }
 
     /// Tells the cleaner which tombstones the other partitions of the topic still need.

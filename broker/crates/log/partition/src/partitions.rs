@@ -315,7 +315,7 @@ impl Partitions {
             for topic in changed {
                 let known = topics.get(&topic.id).cloned();
                 let held = holds.get(&topic.id).map_or(&[][..], Vec::as_slice);
-                let own = (&**topic, held, tables.get(&topic.id).copied().unwrap_or_default());
+                let own = (&**topic, held, tables.get(&topic.id).copied().unwrap_or_default().for_topic(topic));
                 let entry = self.0.reconfigured((&before.image, image), has_new_keys, own, known.as_deref());
                 // Replicas that other nodes have now.
                 let known = known.iter().flat_map(|known| known.iter());
@@ -344,8 +344,8 @@ impl Partitions {
     /// Returns the replicas that [share their keys](PartitionHandle::shares_keys) with other partitions, by topic.
     pub fn sharing_keys(&self) -> BTreeMap<TopicId, Vec<PartitionHandle>> {
         let table = self.0.table.load();
-        let ids = table.table_rules.iter().filter(|(_, rules)| rules.spans_partitions).map(|(id, _)| id);
-        ids.filter_map(|id| Some((*id, table.topics.get(id)?.iter().cloned().collect()))).into_map()
+        let shares_keys = |topic: &&Arc<TopicPartitions>| topic.iter().next().is_some_and(PartitionHandle::shares_keys);
+        table.topics.iter().filter(shares_keys).map(|topic| (topic.id, topic.iter().cloned().collect())).into_map()
     }
 
     /// Closes and syncs the partitions of a data directory, for a clean shutdown. Later appends fail.

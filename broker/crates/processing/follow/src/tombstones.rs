@@ -1,8 +1,8 @@
 //! Keeps a tombstone for as long as it hides a row in another partition of its table.
 //!
 //! Compaction sees one partition. If it removed such a tombstone, the row would return for the next reader. So the cleaner
-//! of a topic that is read as a table removes only the tombstones that a *check* has found needless. Each node with a
-//! replica checks by itself, twice within `delete.retention.ms`.
+//! of a topic with several partitions removes only the tombstones that a *check* has found needless. Each node with a
+//! replica checks by itself, twice within `delete.retention.ms`, from when its cleaner has met a tombstone.
 //!
 //! The same holds for a typed key whose row and tombstone name different schemas, because compaction compares their bytes.
 //!
@@ -118,6 +118,10 @@ impl CheckedTable {
     async fn check_if_due(&mut self, io: &TopicIo, topic: &Topic, replicas: &[PartitionHandle]) {
         let Some(any) = replicas.first() else { return };
         let deadline = any.erasure_deadline();
+        // A check reads the whole topic. Without a duty to erase rows, only the cleaner waits for its result.
+        if deadline.is_none() && !repeats_tombstones(topic) && !replicas.iter().any(PartitionHandle::has_tombstones) {
+            return self.hidden_rows.clear();
+        }
         let interval = any.settings().delete_retention.min(deadline.unwrap_or(Duration::MAX)) / 2;
         let interval = if self.has_succeeded { interval } else { interval.min(SOON) };
         let (now, began) = (io.clock.now(), Instant::now());

@@ -2,8 +2,8 @@
 //! inherits from its sources, and tombstones that stay for as long as they hide a row in another partition.
 
 use super::{BrokerKeys, RecordFormat, TopicSchemas, TopicSettings};
-use millrace_metadata::{Change, Connector, Delta, Image, InternalTopic, StepInput, Topic, inbox_name};
-use millrace_model::{IntoOrdered as _, TopicId};
+use millrace_metadata::{Change, Delta, Image, InternalTopic, Topic, inbox_name};
+use millrace_model::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +15,18 @@ pub use millrace_metadata::DELETE_SCOPE;
 pub struct TableRules {
     /// The shortest `max.compaction.lag.ms` of the topics whose records it has copies of.
     pub inherited_deadline: Option<Duration>,
-    /// Whether it is read as one table although a key can be in several partitions, or have several forms.
+    /// Whether a key can be in several partitions or have several forms. [`table_rules`] leaves it to [`Self::for_topic`].
     pub spans_partitions: bool,
 }
 
 impl TableRules {
+    /// Returns them with what follows from the partitions and the keys of their topic.
+    #[must_use]
+    pub fn for_topic(self, topic: &Topic) -> Self {
+        let has_several_places = topic.partitions.len() > 1 || has_typed_keys(topic);
+        Self { spans_partitions: has_several_places && InternalTopic::of(&topic.name).is_none(), ..self }
+    }
+
     /// Returns the time within which a deleted row must have left the logs of a topic with these settings.
     pub fn deadline(self, settings: &TopicSettings) -> Option<Duration> {
         self.inherited_deadline.into_iter().chain(settings.max_compaction_lag.filter(|_| settings.compact)).min()
@@ -38,7 +45,7 @@ pub fn copies_of(topic: &Topic) -> BTreeSet<String> {
     copies
 }
 
-/// Returns the rules of the topics that have any.
+/// Returns the rules of the topics that inherit any.
 pub fn table_rules(image: &Image, keys: &BrokerKeys) -> BTreeMap<TopicId, TableRules> {
     let mut all = BTreeMap::<TopicId, TableRules>::new();
     let is_compacted = |topic: &Topic| TopicSettings::of(topic, keys).is_ok_and(|it| it.compact);
@@ -59,12 +66,6 @@ pub fn table_rules(image: &Image, keys: &BrokerKeys) -> BTreeMap<TopicId, TableR
             }
         }
     }
-    for name in read_as_tables(image) {
-        let topic = image.topic(name).map(|it| image.source(it)).filter(|it| InternalTopic::of(&it.name).is_none());
-        if let Some(topic) = topic.filter(|it| (it.partitions.len() > 1 || has_typed_keys(it)) && is_compacted(it)) {
-            all.entry(topic.id).or_default().spans_partitions = true;
-        }
-    }
     all
 }
 
@@ -73,33 +74,15 @@ pub fn has_typed_keys(topic: &Topic) -> bool {
     TopicSchemas::of(&topic.name, &topic.config).key.format == RecordFormat::Registry
 }
 
-fn read_as_tables(image: &Image) -> BTreeSet<&str> {
-    let of_plugins = image.topics().flat_map(|it| &it.attachments).filter_map(|it| Some(&it.lookup_table()?.topic));
-    let of_sinks = image.connectors().filter(|it| it.spec.plugin.is_iceberg()).flat_map(|it| &it.topics);
-    let is_table = |topic: &Topic| {
-        let mut marks = topic.followers().filter_map(|(step, _)| step.query_mark());
-        topic.config.contains_key(DELETE_SCOPE) || marks.any(|mark| matches!(mark.input, StepInput::Table { .. }))
-    };
-    let others = image.topics().filter(|it| is_table(it)).map(|it| &it.name);
-    of_plugins.chain(of_sinks).chain(others).map(String::as_str).into_set()
-}
-
 /// Returns false if [`table_rules`] is the same after these changes. That spares a look at all topics for each new one.
 pub fn may_change_table_rules(delta: &Delta) -> bool {
     let of_topic = |change: &Change<Arc<Topic>>| match (change.before(), change.after()) {
         (Some(old), Some(new)) => {
             (&old.config, &old.attachments, &old.feeds) != (&new.config, &new.attachments, &new.feeds)
-                || old.partitions.len() != new.partitions.len()
         }
-        (old, new) => old.or(new).is_some_and(|it| {
-            InternalTopic::of(&it.name).is_some()
-                || it.config.contains_key(DELETE_SCOPE)
-                || it.plugins().chain(&it.feeds).next().is_some()
-        }),
+        (old, new) => old
+            .or(new)
+            .is_some_and(|it| InternalTopic::of(&it.name).is_some() || it.plugins().chain(&it.feeds).next().is_some()),
     };
-    let of_sink = |change: &Change<Arc<Connector>>| {
-        let [old, new] = [change.before(), change.after()].map(|it| it.filter(|it| it.spec.plugin.is_iceberg()));
-        old.map(|it| &it.topics) != new.map(|it| &it.topics)
-    };
-    delta.topics.iter().any(of_topic) || delta.connectors.iter().any(of_sink)
+    delta.topics.iter().any(of_topic)
 }

@@ -68,6 +68,8 @@ pub(super) struct Filter<'a> {
     pub(super) removed_records: i64,
     /// See [`super::CleanStats::next_expiry`].
     pub(super) next_expiry: Option<Timestamp>,
+    /// See [`super::CleanStats::has_tombstones`].
+    pub(super) has_tombstones: bool,
 }
 
 impl Filter<'_> {
@@ -115,6 +117,7 @@ impl Filter<'_> {
         let staying = stay.iter().filter(|stays| **stays).count();
         let fresh_horizon = ((tombstones || (idle && control)) && horizon.is_none())
             .then(|| self.now.plus_ms(self.delete_retention_ms));
+        self.has_tombstones |= tombstones && !control;
         if tombstones && !control && !is_over {
             self.next_expiry = self.next_expiry.into_iter().chain(horizon.or(fresh_horizon)).min();
         }

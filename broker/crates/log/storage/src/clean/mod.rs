@@ -112,6 +112,8 @@ pub struct CleanStats {
     pub removed_records: i64,
     /// The earliest time at which a further round can remove a tombstone, apart from the [kept](KeptTombstones) ones.
     pub next_expiry: Option<Timestamp>,
+    /// Whether tombstones have stayed.
+    pub has_tombstones: bool,
 }
 
 /// The result of a step.

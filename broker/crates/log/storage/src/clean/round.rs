@@ -315,6 +315,7 @@ impl Round {
             retains_expired: self.options.retains_expired,
             kept_tombstones: self.kept_tombstones.as_deref(),
             next_expiry: self.stats.next_expiry,
+            has_tombstones: self.stats.has_tombstones,
             delete_retention_ms: self.config.compaction.delete_retention_ms,
             decompressed_limit: self.options.decompressed_limit,
             removed_end: self.stats.removed_end,
@@ -339,6 +340,7 @@ impl Round {
         self.stats.removed_end = filter.removed_end;
         self.stats.removed_records = filter.removed_records;
         self.stats.next_expiry = filter.next_expiry;
+        self.stats.has_tombstones = filter.has_tombstones;
         let (kept, entry) = filtered.map_err(|error| rewrite.batches.corrupt_at(position, error.to_string()))?;
         rewrite.changed |= !matches!(kept, Kept::AsItIs);
         if let Kept::Changed(batch) = kept {
