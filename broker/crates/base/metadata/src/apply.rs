@@ -45,7 +45,7 @@ impl Image {
             Command::Query { topic, change } => self.change_query(*topic, change),
             Command::Connector { name, change } => self.change_connector(name, change),
             Command::SetMirror { topic, source } => self.set_mirror(*topic, source),
-            Command::SetClusterConfig { set, replace } => self.set_cluster_config(set, *replace),
+            Command::SetClusterConfig { set, replace } => self.choose_cluster_config(set, *replace),
             Command::SetBrokerConfig { broker, set, replace } => {
                 let all = Arc::make_mut(&mut self.broker_configs);
                 let mut configs = all.remove(broker).unwrap_or_default();
@@ -83,7 +83,7 @@ impl Image {
             Command::UnregisterBroker { id } => self.unregister_broker(*id),
             Command::RetireNode { id, directory } => {
                 Arc::make_mut(&mut self.retired).insert(*id, *directory);
-                Ok(Response::Done)
+                self.set_node_file(*id, None)
             }
             Command::FenceBrokers { brokers } => Ok(self.fence_brokers(brokers)),
             Command::UnfenceBroker(broker) => self.unfence_broker(*broker),
@@ -95,6 +95,8 @@ impl Image {
             Command::YieldReplicas { broker, partitions } => self.yield_replicas(*broker, partitions),
             Command::ReportLostRecords { broker, partitions } => self.report_lost_records(*broker, partitions),
             Command::ReportLogEnds { broker, ends } => self.report_log_ends(*broker, ends),
+            Command::ReportCuts(reports) => Ok(self.report_cuts(reports)),
+            Command::ReportNodeFile { node, configs } => self.set_node_file(*node, Some(configs)),
             Command::ControlFollower { topic, name, action } => self.control_follower(*topic, name, *action),
             Command::MoveReplicas { moves } => Ok(self.move_replicas(moves)),
             Command::UnpinPartitions => Ok(self.pin_all(false)),
@@ -217,7 +219,7 @@ impl Image {
         }
     }
 
-    fn set_cluster_config(
+    pub(crate) fn set_cluster_config(
         &mut self,
         set: &BTreeMap<String, Option<String>>,
         replace: bool,

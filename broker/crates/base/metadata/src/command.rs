@@ -260,6 +260,15 @@ pub enum Command {
         /// The partitions, each with the leader epoch at which it has no leader.
         ends: Vec<(TopicPartition, LeaderEpoch, LogEnd)>,
     },
+    /// Reports the offsets of [`Partition::unreported_cuts`]. Reports of former leaders are skipped. Needs metadata version 14.
+    ReportCuts(Vec<crate::CutReport>),
+    /// Reports the [`SHARED_CONFIGS`](crate::SHARED_CONFIGS) in the file of a node. Needs metadata version 14.
+    ReportNodeFile {
+        /// The node.
+        node: NodeId,
+        /// Those of the configs that its file has.
+        configs: BTreeMap<String, String>,
+    },
     /// Moves the replicas of partitions to other brokers. Each partition succeeds or fails independently of the others. A move ends when the new
     /// replicas are in sync. From metadata version 2 on, the partitions are pinned.
     ReassignPartitions {

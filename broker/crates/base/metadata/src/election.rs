@@ -19,7 +19,7 @@
 //!   returns becomes the leader.
 //! - The in-sync set is empty only if the brokers of all its replicas were unregistered or lost records. See `unclean_recovery` for the latter.
 
-use crate::{Broker, LogEnd, MetadataVersion, NO_LEADER, Partition};
+use crate::{Broker, CutCause, LogEnd, MetadataVersion, NO_LEADER, Partition};
 use millrace_model::{LeaderEpoch, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,6 +81,18 @@ impl ElectionRules<'_> {
             isr.extend(self.most_complete(old, &last_known));
         }
         let elected = self.elect(old, self.remaining(old, &isr, restarted), &elr);
+        let is_intact = |id: &NodeId| old.can_elect(*id) && Some(*id) != lost;
+        let cut = if elected.isr.is_empty() || elected.isr.iter().any(is_intact) {
+            None
+        } else if !elected.clean {
+            Some(CutCause::UncleanElection)
+        } else if !old.replicas.iter().all(|id| is_known(&id)) && !elected.isr.iter().any(|id| old.can_elect(*id)) {
+            Some(CutCause::LostNodes)
+        } else if last_known.len() > outsiders.len() + 1 || elected.isr.iter().any(|id| outsiders.contains(id)) {
+            Some(CutCause::AllReplicas)
+        } else {
+            Some(CutCause::PowerLoss)
+        };
         let complete = if elected.clean { [isr, elr].concat() } else { Vec::new() };
         if !elected.isr.is_empty() {
             last_known.retain(|id, _| !outsiders.contains(id));
@@ -88,7 +100,10 @@ impl ElectionRules<'_> {
         }
         let next = self.replaced(old, elected.leader, elected.isr, &complete, last_known, lost);
         let same = || Partition { partition_epoch: old.partition_epoch.saturating_add(1), ..old.clone() };
-        let next = next.or_else(|| (outsiders != old.outsiders).then(same))?;
+        let mut next = next.or_else(|| (outsiders != old.outsiders).then(same))?;
+        if let Some(cause) = cut {
+            next.add_cut(cause, self.version);
+        }
         Some(self.settle(Partition { outsiders, ..next }))
     }
 

@@ -56,6 +56,7 @@ mod connector;
 mod connector_placement;
 mod control;
 mod create;
+mod cuts;
 mod delta;
 mod dependents;
 mod earlier_plugins;
@@ -77,6 +78,7 @@ mod losses;
 mod mirror;
 mod names;
 mod native;
+mod node_configs;
 mod query;
 mod queues;
 mod reassign;
@@ -117,6 +119,7 @@ pub use connector::{
     RunState, Settings, TargetState,
 };
 pub use control::{FollowAction, FollowControl};
+pub use cuts::{Cut, CutCause, CutReport, CutSince};
 pub use delta::{Change, Delta};
 pub use dependents::{Conflict, DEPENDENTS, Dependent, DependentPart, Overrides, Stop, stops_dependents};
 pub use earlier_plugins::connector_reads_json;
@@ -141,6 +144,7 @@ pub use names::{
     is_plugin_topic, is_plugin_transaction, is_redrive_group, redrive_group, topic_of_changelog,
 };
 pub use native::{ICEBERG, IN_TOPIC_FILE, MIRROR};
+pub use node_configs::SHARED_CONFIGS;
 pub use query::{
     QUERY_STAGE, Query, QueryBuild, QueryChange, QueryInput, QueryMark, QueryOutput, QueryStep, QueryTask, QueryTime,
     StepInput, is_query_table, is_time_log, may_write_results, query_of_internal, query_of_step,

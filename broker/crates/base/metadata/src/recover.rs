@@ -4,7 +4,7 @@
 //! recovered metadata continues far above the last known ones.
 
 use crate::schemas::Schemas;
-use crate::{Image, MetadataVersion, Partition, Topic};
+use crate::{CutCause, Image, MetadataVersion, Partition, Topic};
 use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId};
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -31,10 +31,11 @@ impl Image {
     pub fn recovered(&self, lost: &BTreeSet<NodeId>) -> (Self, RecoveryCost) {
         let (mut image, mut cost) = (self.clone(), RecoveryCost::default());
         image.next_producer_id = self.next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS);
-        image.schemas.skip_ids(Schemas::SKIPPED_IDS);
+        image.schemas.skip_ids(Schemas::SKIPPED_IDS, self.version);
         image.fence_brokers(&self.brokers().map(|broker| broker.broker_epoch()).collect::<Vec<_>>());
         // This fails for a node that is only a controller.
         lost.iter().for_each(|id| drop(image.unregister_broker(*id)));
+        lost.iter().for_each(|id| drop(image.set_node_file(*id, None)));
         let brokers: Vec<_> = image.brokers.keys().copied().collect();
         let mut spare = brokers.iter().copied().cycle();
         for mut topic in image.topics().map(|topic| Topic::clone(topic)).collect::<Vec<_>>() {
@@ -44,6 +45,10 @@ impl Image {
                 partition.partition_epoch = partition.partition_epoch.saturating_add(SKIPPED_EPOCHS);
                 partition.last_known_elr.clear();
                 partition.outsiders.clear();
+                // A survivor may have left the in-sync set by a change that is lost.
+                if before.replicas.iter().any(|id| lost.contains(id)) {
+                    partition.add_cut(CutCause::LostNodes, self.version);
+                }
                 if brokers.iter().any(|id| before.can_elect(*id) && partition.can_elect(*id)) {
                     cost.complete += 1;
                 } else if let Some(stale) = before.best_survivor(&brokers) {

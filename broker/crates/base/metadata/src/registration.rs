@@ -93,7 +93,7 @@ impl Image {
         if self.placed().any(|one| one.partition.replicas.contains(&id)) {
             self.begin_spreading();
         }
-        Ok(Response::Done)
+        self.set_node_file(id, None)
     }
 
     fn begin_spreading(&mut self) {

@@ -103,7 +103,11 @@ impl Partition {
     fn restored(&self, broker: NodeId, skipped_epochs: i32) -> Self {
         let leader_epoch = LeaderEpoch::new(self.leader_epoch.get().saturating_add(skipped_epochs));
         let partition_epoch = self.partition_epoch.saturating_add(skipped_epochs);
-        Self { partition_epoch, ..Self::new(NO_LEADER, leader_epoch, vec![broker], vec![broker]) }
+        Self {
+            partition_epoch,
+            cuts: self.cuts.clone(),
+            ..Self::new(NO_LEADER, leader_epoch, vec![broker], vec![broker])
+        }
     }
 }
 
@@ -158,7 +162,8 @@ impl Image {
             spreading_since: None,
             ..self.clone()
         };
-        image.schemas.skip_ids(Schemas::SKIPPED_IDS * i32::from(restores));
+        image.schemas.skip_ids(Schemas::SKIPPED_IDS * i32::from(restores), self.version);
+        Arc::make_mut(&mut image.node_configs).files.clear();
         for topic in self.topics() {
             let partitions = topic.partitions.iter().map(|it| it.restored(id, SKIPPED_EPOCHS * i32::from(restores)));
             let (partitions, pinned) = (partitions.collect(), BTreeSet::new());

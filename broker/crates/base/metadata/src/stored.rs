@@ -10,11 +10,13 @@
 //! Version 10 adds `security`, which is omitted if it is empty.
 //! Version 11 adds `subscriptions`, `features` and `schemas`, which are omitted if they are empty.
 //! Version 12 adds `queue-owners`, `lineage`, `losses`, `bucket`, `archives` and `restores`, which are omitted if they are empty.
+//! Version 14 adds `node-configs`, which is omitted if it is empty.
 //!
 //! Fields that are added later have defaults, so that older snapshots stay readable. A snapshot with an unknown metadata version is
 //! rejected, because it may contain metadata that would be lost.
 
 use crate::lineage::Link;
+use crate::node_configs::NodeConfigs;
 use crate::restore::Restores;
 use crate::schemas::Schemas;
 use crate::security::Security;
@@ -41,6 +43,8 @@ struct Stored<'a> {
     plugins: Vec<Arc<Plugin>>,
     #[serde(default)]
     config: Arc<Configs>,
+    #[serde(default, skip_serializing_if = "NodeConfigs::is_empty")]
+    node_configs: Arc<NodeConfigs>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     broker_configs: Arc<BTreeMap<NodeId, Configs>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -96,6 +100,7 @@ impl Serialize for Image {
             brokers: self.brokers().cloned().collect(),
             plugins: self.plugins().cloned().collect(),
             config: Arc::clone(&self.config),
+            node_configs: Arc::clone(&self.node_configs),
             broker_configs: Arc::clone(&self.broker_configs),
             group_configs: self.group_configs().map(|(group, it)| (group.clone(), Cow::Borrowed(it))).collect(),
             subscriptions: self.subscriptions().map(|(name, it)| (name.clone(), Cow::Borrowed(it))).collect(),
@@ -131,6 +136,7 @@ impl<'de> Deserialize<'de> for Image {
             brokers: Arc::new(read.brokers.into_iter().map(|broker| (broker.id(), broker)).collect()),
             plugins: Arc::new(read.plugins.into_iter().map(keyed).collect()),
             config: read.config,
+            node_configs: read.node_configs,
             broker_configs: read.broker_configs,
             queue_owners: read.queue_owners,
             losses: read.losses,

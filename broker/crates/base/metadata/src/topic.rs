@@ -1,6 +1,6 @@
 //! Topics and their partitions.
 
-use crate::{Attachment, Follow, FollowControl, LogEnd, MirrorSource, QueryBuild, Stop};
+use crate::{Attachment, Cut, Follow, FollowControl, LogEnd, MirrorSource, QueryBuild, Stop};
 use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +41,9 @@ pub struct Partition {
     /// The replicas before the move that is under way, from metadata version 5 on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former: Vec<NodeId>,
+    /// The last times that its log may have lost records, the oldest first. From metadata version 14 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cuts: Vec<Cut>,
     /// Increases with every change of these fields.
     pub partition_epoch: i32,
 }
@@ -65,6 +68,7 @@ impl Partition {
             adding: Vec::new(),
             removing: Vec::new(),
             former: Vec::new(),
+            cuts: Vec::new(),
             partition_epoch: 0,
         }
     }

@@ -10,7 +10,7 @@
 
 use crate::election::{ElectionRules, Restart};
 use crate::replicas::Drafts;
-use crate::{ApplyError, BrokerEpoch, Image, MetadataVersion, Partition, Response};
+use crate::{ApplyError, BrokerEpoch, CutCause, Image, MetadataVersion, Partition, Response};
 use millrace_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -104,7 +104,10 @@ impl Image {
                 partition.last_known_elr.extend(partition.replicas.iter().map(|id| (*id, None)));
             }
             let restart = Restart { broker: broker.id, lost_records: true };
-            if let Some(next) = self.election_rules(topic).after_change(&partition, Some(restart)) {
+            if let Some(mut next) = self.election_rules(topic).after_change(&partition, Some(restart)) {
+                if next.can_elect(broker.id) {
+                    next.add_cut(CutCause::Damage, self.version);
+                }
                 drafts.replace(self, *at, next);
             }
         }

@@ -124,6 +124,9 @@ impl Command {
             | Self::MoveReplicas { .. }
             | Self::UnpinPartitions
             | Self::SetDrained { .. } => MetadataVersion::V2,
+            Self::ReportCuts(_)
+            | Self::ReportNodeFile { .. }
+            | Self::Schemas(crate::schemas::SchemaChange::SkipIds { .. }) => MetadataVersion::V14,
             Self::ReportLostRecords { .. } | Self::ReportLogEnds { .. } => MetadataVersion::V3,
             Self::SetReplicasOffline { .. } => MetadataVersion::V4,
             Self::SetFromFile { .. } => MetadataVersion::V14,

@@ -159,6 +159,8 @@ impl Image {
             let next_epoch = LeaderEpoch::new(leader_epoch.get().saturating_add(1));
             let mut next = Partition::new(leader, next_epoch, vec![leader], replicas.clone());
             next.partition_epoch = old.partition_epoch.saturating_add(1);
+            next.cuts.clone_from(&old.cuts);
+            next.add_cut(crate::CutCause::LostNodes, self.version);
             drafts.replace(self, *at, next);
             revived.push(*at);
         }

@@ -144,6 +144,26 @@ fn each_restore_of_a_point_continues_far_above_the_one_before() {
 }
 
 #[test]
+fn a_context_that_only_the_lost_voters_knew_uses_none_of_its_ids_again() {
+    let image = after(&original(), [Command::Upgrade(MetadataVersion::V14)]);
+    let stored = serde_json::to_string(&image.recovered(&BTreeSet::new()).0).unwrap();
+    let recovered: Image = serde_json::from_str(&stored).unwrap();
+    let subject = ":.shop:orders-value";
+    let new = crate::schemas::NewVersion {
+        subject: subject.to_owned(),
+        definition: serde_json::from_str(r#"{"schemaType": "AVRO", "schema": "\"int\""}"#).unwrap(),
+        guid: Uuid::nil(),
+        id: None,
+        version: None,
+        time: 0,
+        basis: recovered.schemas().basis(subject, &[]).unwrap(),
+    };
+    let (_, response) =
+        recovered.apply(recovered.index() + 1, &Command::Schemas(SchemaChange::Register(Box::new(new))));
+    assert_eq!(response, Ok(crate::Response::SchemaVersion { id: 10_001, version: 1 }));
+}
+
+#[test]
 fn schema_ids_that_may_have_been_assigned_after_the_point_are_not_used_again() {
     let mut image = original();
     image.schemas.change(&SchemaChange::ReserveIds { context: "shop".to_owned(), last_id: 3 }).unwrap();

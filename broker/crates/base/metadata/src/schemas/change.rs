@@ -5,7 +5,7 @@ use super::{
     Basis, Context, Definition, Mode, SchemaRefusal, Schemas, StoredSchema, SubjectConfig, Version, context_scope,
     split,
 };
-use crate::{ApplyError, Response};
+use crate::{ApplyError, MetadataVersion, Response};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -61,6 +61,13 @@ pub enum SchemaChange {
         context: String,
         /// The highest id that it does not assign.
         last_id: i32,
+    },
+    /// Lets all contexts leave out ids, also those that do not exist yet. Needs metadata version 14.
+    SkipIds {
+        /// The number of ids that each context leaves out after its last one.
+        count: i32,
+        /// No context assigns an id up to this one.
+        least: i32,
     },
     /// Takes an empty context off the list. Its ids stay used.
     DeleteContext {
@@ -132,6 +139,10 @@ impl Schemas {
                 let last_id = self.last_id(context).max(*last_id);
                 self.put_context(&context.as_str().into(), Context { last_id, deleted: false });
             }
+            SchemaChange::SkipIds { count, least } => {
+                self.skip_ids((*count).max(0), MetadataVersion::V14);
+                self.skipped_ids = self.skipped_ids.max(*least);
+            }
             SchemaChange::DeleteContext { context } => self.delete_context(context)?,
         }
         if self.bytes > Self::MOST_BYTES.max(bytes_before) {
@@ -197,7 +208,7 @@ impl Schemas {
         match existing {
             Some(schema) if schema.definition == new.definition => Ok(Some(Arc::clone(schema))),
             Some(schema) => Err(SchemaRefusal::IdTaken { context: context.to_owned(), id: schema.id }),
-            None => Ok(new.id.or_else(|| self.last_id(context).checked_add(1)).map(|id| {
+            None => Ok(new.id.or_else(|| self.last_id(context).max(self.skipped_ids).checked_add(1)).map(|id| {
                 let definition = Arc::clone(&new.definition);
                 Arc::new(StoredSchema { context: context.into(), id, guid: new.guid, definition })
             })),

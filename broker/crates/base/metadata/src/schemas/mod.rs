@@ -26,8 +26,8 @@ pub use references::Basis;
 pub use refusal::SchemaRefusal;
 pub use settings::{Compatibility, Mode, ScopeSettings, SubjectConfig};
 
-use crate::Image;
 use crate::sorted::{ByKey, Sorted};
+use crate::{Image, MetadataVersion};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -81,6 +81,8 @@ pub struct Schemas {
     contexts: Map<Arc<str>, Context>,
     versions: Map<VersionKey, Version>,
     settings: Map<Arc<str>, ScopeSettings>,
+    /// No context assigns an id up to this one, because lost metadata may have had the context.
+    skipped_ids: i32,
     // The other fields follow from those above.
     schemas: Map<SchemaKey, Arc<StoredSchema>>,
     by_guid: Map<(Uuid, SchemaKey), Arc<StoredSchema>>,
@@ -199,10 +201,22 @@ impl Schemas {
     }
 
     /// Lets each context leave out ids, because lost metadata may have given them to schemas that clients still use.
-    pub(crate) fn skip_ids(&mut self, count: i32) {
+    pub(crate) fn skip_ids(&mut self, count: i32, version: MetadataVersion) {
+        if version >= MetadataVersion::V14 {
+            self.skipped_ids = self.skipped_ids.saturating_add(count);
+        } else if version >= MetadataVersion::V11 && self.last_id(DEFAULT_CONTEXT) == 0 {
+            // These versions can skip ids only in the contexts that they know.
+            self.put_context(&DEFAULT_CONTEXT.into(), Context::default());
+        }
         for (name, context) in Vec::from_iter(self.contexts.iter().cloned()) {
             self.put_context(&name, Context { last_id: context.last_id.saturating_add(count), ..context });
         }
+    }
+
+    /// Returns the names of all contexts that have had ids, also of deleted ones. The default one is always among them.
+    pub fn used_contexts(&self) -> impl Iterator<Item = &str> {
+        let others = self.contexts.iter().map(|(name, _)| &**name).filter(|name| *name != DEFAULT_CONTEXT);
+        std::iter::once(DEFAULT_CONTEXT).chain(others)
     }
 
     fn put_context(&mut self, name: &Arc<str>, context: Context) {

@@ -1,4 +1,4 @@
-//! The format of the registry in snapshots: `contexts`, `schemas`, `subjects` and `settings`. The indexes are built when it is read.
+//! The format of the registry in snapshots: `contexts`, `schemas`, `subjects`, `settings` and `skipped_ids`. The indexes are built when it is read.
 
 use super::{Context, Schemas, ScopeSettings, StoredSchema, Version, split};
 use millrace_model::IntoOrdered as _;
@@ -13,6 +13,8 @@ struct Stored {
     schemas: Vec<Arc<StoredSchema>>,
     subjects: BTreeMap<Arc<str>, Vec<StoredVersion>>,
     settings: BTreeMap<Arc<str>, ScopeSettings>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skipped_ids: Option<i32>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -26,7 +28,7 @@ struct StoredVersion {
 
 impl Schemas {
     pub(crate) const fn is_empty(&self) -> bool {
-        self.bytes == 0
+        self.bytes == 0 && self.skipped_ids == 0
     }
 }
 
@@ -37,6 +39,7 @@ impl Serialize for Schemas {
             schemas: self.schemas.iter().map(|(_, schema)| Arc::clone(schema)).collect(),
             subjects: BTreeMap::new(),
             settings: self.settings.iter().cloned().collect(),
+            skipped_ids: Some(self.skipped_ids).filter(|id| *id > 0),
         };
         for (_, Version { subject, number, schema, time, is_deleted }) in self.versions.iter() {
             let version = StoredVersion { version: *number, id: schema.id, time: *time, deleted: *is_deleted };
@@ -49,6 +52,7 @@ impl Serialize for Schemas {
 impl<'de> Deserialize<'de> for Schemas {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (stored, mut all) = (Stored::deserialize(deserializer)?, Self::default());
+        all.skipped_ids = stored.skipped_ids.unwrap_or(0);
         let schemas = stored.schemas.iter().map(|it| ((&*it.context, it.id), it)).into_map();
         stored.contexts.iter().for_each(|(name, context)| all.put_context(name, *context));
         for (subject, versions) in &stored.subjects {

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod connectors;
+mod cuts;
 mod goals;
 mod histories;
 mod moves;
