@@ -63,3 +63,24 @@ fn internal_topics_get_their_replicas_when_brokers_join() {
     run(&cluster, 1, &["cluster", "reassign", "clicks", "--replication-factor", "3"]);
     have(&cluster, of_plugins, 3);
 }
+
+#[test]
+fn min_insync_replicas_follows_the_node_files_after_the_first_start() {
+    if skipped_on_kafka("it keeps the value of its first start") {
+        return;
+    }
+    let config = [("default.replication.factor", "1"), ("min.insync.replicas", "1")];
+    let config = config.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    let layout = Layout { roles: vec![BOTH], ..Layout::default() };
+    let mut cluster = Cluster::launch(&Options { config, ..Options::default() }, layout);
+    let file = fs::read_to_string(cluster.file(1)).unwrap();
+    let others = Vec::from_iter(file.lines().filter(|line| !line.contains("min.insync.replicas"))).join("\n");
+    for (line, in_force) in [("'min.insync.replicas' = 2\n", "2"), ("'min.insync.replicas' = 3\n", "3"), ("", "1")] {
+        cluster.stop(1);
+        fs::write(cluster.file(1), others.replace("[config]\n", &format!("[config]\n{line}"))).unwrap();
+        cluster.spawn(1);
+        cluster.wait_for_brokers(1, 1);
+        let dump: Value = serde_json::from_str(&run(&cluster, 1, &["metadata", "dump"])).unwrap();
+        assert_eq!(dump["config"]["min.insync.replicas"], in_force);
+    }
+}

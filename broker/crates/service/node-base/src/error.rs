@@ -61,6 +61,16 @@ pub enum StartError {
         /// This node.
         node: i32,
     },
+    /// Kafka has records that are not in the directories of this broker.
+    #[error("Kafka's data is not taken over, because these partitions {reason}: {partitions}; {next_step}")]
+    LeftBehind {
+        /// The first of the partitions.
+        partitions: String,
+        /// What they have in common.
+        reason: &'static str,
+        /// What an operator should do.
+        next_step: &'static str,
+    },
     /// One of several data directories does not fit the others.
     #[error("data-dir: {} {reason}", path.display())]
     Directory {

@@ -129,9 +129,7 @@ async fn join_and_adopt(
         let directory_id = Some(encode_uuid(known.unwrap_or_else(|| TopicId::new(seams.random.uuid()))));
         keep_meta(dir, Meta { directory_id, ..meta(Some(cluster.cluster_id())) })
     })?;
-    if table.is_some() {
-        shared_configs::share(&cluster, &options.keys).await?;
-    }
+    shared_configs::share(&cluster, &options.keys).await?;
     if unwitnessed.is_some()
         && loss.is_none()
         && let Some(log) = adopt::unknown_log(dirs, &cluster.image())
@@ -150,6 +148,11 @@ async fn join_and_adopt(
     if accepts_loss {
         // The first batches of a producer with a used id would be dropped as retries.
         cluster.propose_at_start(Command::AllocateProducerIds { count: LOST_PRODUCER_IDS }).await?;
+    }
+    // This comes before the adoption, so that a start which is interrupted leaves it to the next one.
+    let is_unadopted =
+        || !cluster.image().has_adopted(incarnation) && adopt::unknown_log(dirs, &cluster.image()).is_some();
+    if accepts_loss || was_member && table.is_none() && (is_new || is_unadopted()) {
         skip_schema_ids(&cluster, seams.clock.now()).await?;
     }
     let adoption = Adoption {
@@ -170,7 +173,6 @@ async fn join_and_adopt(
         removed.map_err(|source| ClusterError::Io { operation: "remove", path: marker, source })?;
     }
     if is_new && was_member && table.is_none() && cluster.image().topic_count() > 0 {
-        skip_schema_ids(&cluster, seams.clock.now()).await?;
         cluster.report_lost_metadata(format!("the directory {CLUSTER_DIR}/ with all metadata of the node was missing"));
     }
     Ok(cluster)
@@ -184,7 +186,12 @@ async fn skip_schema_ids(cluster: &ClusterHandle, now: Timestamp) -> Result<(), 
     }
     // The lost metadata may itself have skipped ids, and only the clock knows that it was earlier.
     let least = i32::try_from(now.get() / MS_PER_SCHEMA_ID).unwrap_or(0);
-    for context in image.schemas().contexts() {
+    if image.version() >= MetadataVersion::V14 {
+        let change = SchemaChange::SkipIds { count: Schemas::SKIPPED_IDS, least };
+        cluster.propose_at_start(Command::Schemas(change)).await?;
+        return Ok(());
+    }
+    for context in image.schemas().used_contexts() {
         let last_id = image.schemas().last_id(context).saturating_add(Schemas::SKIPPED_IDS).max(least);
         let change = SchemaChange::ReserveIds { context: context.to_owned(), last_id };
         cluster.propose_at_start(Command::Schemas(change)).await?;

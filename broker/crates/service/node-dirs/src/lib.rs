@@ -28,7 +28,7 @@ pub mod disks;
 pub mod first_start;
 pub mod joining;
 mod new_disk;
-mod shared_configs;
+pub mod shared_configs;
 mod space;
 mod watchdog;
 

@@ -34,7 +34,7 @@ pub(super) fn of_topic(topic: &str, kafka: &KafkaMetadata, broker: &BrokerKeys) 
         let one = [(key.clone(), value.clone())].into_map();
         match validate_topic(&one) {
             Ok(()) if key == REMOTE_STORAGE && value.trim().eq_ignore_ascii_case("true") => {
-                tracing::warn!(topic, "the topic is not tiered here, and has only the records on Kafka's disk");
+                tracing::warn!(topic, "the topic is not tiered here; all its records are on Kafka's disk");
             }
             Ok(()) => kept.extend(one),
             Err(error) => {
@@ -61,7 +61,7 @@ pub(super) fn follows_the_broker(topic: &str, kafka: &KafkaMetadata) -> bool {
 }
 
 /// Returns the commands that set Kafka's configs of the cluster, this broker and the groups. Configs that the cluster
-/// already has do not change.
+/// already has do not change, except for the `min.insync.replicas` that every cluster has.
 pub(super) fn of_the_rest(kafka: &KafkaMetadata, node: NodeId, keys: &BrokerKeys, there: &Configs) -> Vec<Command> {
     let mut cluster = checked("all brokers", &kafka.configs(BROKER, ""), |one| check_dynamic(one, false));
     let mut broker = checked("the broker", &kafka.configs(BROKER, &node.to_string()), |one| check_dynamic(one, true));
@@ -71,10 +71,9 @@ pub(super) fn of_the_rest(kafka: &KafkaMetadata, node: NodeId, keys: &BrokerKeys
         tracing::warn!(%error, "Kafka's broker configs contradict those of this node; none is adopted");
         (cluster, broker) = (Configs::new(), Configs::new());
     }
-    // As in Kafka since eligible leader replicas exist, `min.insync.replicas` is a config of the cluster and not of a
-    // node.
-    cluster.entry(MIN_INSYNC.to_owned()).or_insert_with(|| keys.get(MIN_INSYNC).unwrap_or("1").to_owned());
-    cluster.retain(|key, _| !there.contains_key(key));
+    // Kafka stores a `min.insync.replicas` for the cluster unasked: that of its file, or else the default.
+    let is_unasked = |value: &str| value == "1" || Some(value) == keys.get(MIN_INSYNC);
+    cluster.retain(|key, value| if key == MIN_INSYNC { !is_unasked(value) } else { !there.contains_key(key) });
     let mut commands = Vec::new();
     if !cluster.is_empty() {
         commands.push(Command::SetClusterConfig { set: changes(cluster), replace: false });

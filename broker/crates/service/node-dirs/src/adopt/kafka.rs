@@ -39,9 +39,11 @@ pub(super) struct KafkaMetadata {
 /// A topic in Kafka's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct KafkaTopic {
-    name: String,
+    pub(super) name: String,
     /// The leader epoch of each partition.
     pub(super) partitions: BTreeMap<i32, i32>,
+    /// The in-sync replicas of each partition.
+    pub(super) in_sync: BTreeMap<i32, Vec<i32>>,
 }
 
 impl KafkaMetadata {
@@ -75,6 +77,11 @@ impl KafkaMetadata {
         self.topics.get(&id).filter(|topic| topic.name == name)
     }
 
+    /// Returns all topics.
+    pub(super) fn topics(&self) -> impl Iterator<Item = &KafkaTopic> {
+        self.topics.values()
+    }
+
     /// Returns the id of the topic with this name.
     pub(super) fn id_of(&self, name: &str) -> Option<TopicId> {
         self.by_name.get(name).copied()
@@ -99,7 +106,7 @@ impl KafkaMetadata {
         match record {
             MetadataRecord::Topic { name, id } => {
                 self.by_name.insert(name.clone(), id);
-                self.topics.insert(id, KafkaTopic { name, partitions: BTreeMap::new() });
+                self.topics.insert(id, KafkaTopic { name, ..KafkaTopic::default() });
             }
             MetadataRecord::RemovedTopic { id } => {
                 self.removed.insert(id);
@@ -108,15 +115,17 @@ impl KafkaMetadata {
                     self.configs.remove(&(kraft::TOPIC, topic.name));
                 }
             }
-            MetadataRecord::Partition { topic, partition, leader_epoch } => {
+            MetadataRecord::Partition { topic, partition, leader_epoch, isr } => {
                 if let Some(topic) = self.topics.get_mut(&topic) {
                     topic.partitions.insert(partition, leader_epoch);
+                    topic.in_sync.insert(partition, isr);
                 }
             }
-            MetadataRecord::NewLeader { topic, partition } => {
-                let known = self.topics.get_mut(&topic).and_then(|topic| topic.partitions.get_mut(&partition));
-                if let Some(epoch) = known {
-                    *epoch = epoch.saturating_add(1);
+            MetadataRecord::PartitionChange { topic, partition, has_new_leader, isr } => {
+                let Some(topic) = self.topics.get_mut(&topic) else { return };
+                if let Some(epoch) = topic.partitions.get_mut(&partition) {
+                    *epoch = epoch.saturating_add(i32::from(has_new_leader));
+                    topic.in_sync.extend(isr.map(|isr| (partition, isr)));
                 }
             }
             MetadataRecord::Config { of, name, key, value } => {

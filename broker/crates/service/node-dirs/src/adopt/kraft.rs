@@ -32,11 +32,14 @@ pub(super) enum MetadataRecord {
         topic: TopicId,
         partition: i32,
         leader_epoch: i32,
+        isr: Vec<i32>,
     },
-    /// A change of the leader, or its loss, increases the leader epoch.
-    NewLeader {
+    PartitionChange {
         topic: TopicId,
         partition: i32,
+        /// A change of the leader, or its loss, increases the leader epoch.
+        has_new_leader: bool,
+        isr: Option<Vec<i32>>,
     },
     /// Without a value, the config is removed.
     Config {
@@ -107,26 +110,35 @@ fn record(from: &mut Reader<'_>, kind: u32) -> Result<MetadataRecord, WireError>
 
 fn partition(from: &mut Reader<'_>) -> Result<MetadataRecord, WireError> {
     let (partition, topic) = (from.i32()?, TopicId::new(from.uuid()?));
-    // The replicas, the in-sync replicas, and the replicas that are being added and removed.
-    for _ in 0..4 {
-        let count = from.nullable_length()?.unwrap_or(0);
-        from.take(count.saturating_mul(4))?;
-    }
+    let _replicas = brokers(from)?;
+    let isr = brokers(from)?;
+    let _removing = brokers(from)?;
+    let _adding = brokers(from)?;
     let _leader = from.i32()?;
-    Ok(MetadataRecord::Partition { topic, partition, leader_epoch: from.i32()? })
+    Ok(MetadataRecord::Partition { topic, partition, leader_epoch: from.i32()?, isr })
+}
+
+fn brokers(from: &mut Reader<'_>) -> Result<Vec<i32>, WireError> {
+    let count = from.nullable_length()?.unwrap_or(0);
+    let mut ids = Reader::new(from.take(count.saturating_mul(4))?);
+    (0..count).map(|_| ids.i32()).collect()
 }
 
 fn change(from: &mut Reader<'_>) -> Result<MetadataRecord, WireError> {
+    const ISR: u32 = 0;
     const LEADER: u32 = 1;
     const SAME: i32 = -2;
     let (partition, topic) = (from.i32()?, TopicId::new(from.uuid()?));
+    let mut has_new_leader = false;
+    let mut isr = None;
     for field in from.tagged_fields()? {
-        let (tag, field) = field?;
-        if tag == LEADER && Reader::new(field).i32()? != SAME {
-            return Ok(MetadataRecord::NewLeader { topic, partition });
+        match field? {
+            (ISR, field) => isr = Some(brokers(&mut Reader::new(field).flexible(true))?),
+            (LEADER, field) => has_new_leader = Reader::new(field).i32()? != SAME,
+            _ => {}
         }
     }
-    Ok(MetadataRecord::Ignored)
+    Ok(MetadataRecord::PartitionChange { topic, partition, has_new_leader, isr })
 }
 
 #[cfg(test)]
@@ -162,7 +174,7 @@ mod tests {
                 bytes(&format!(
                     "01030200000000{COMP}02000000010200000001010100000001000000000000000002799d9e447df83f9e6c8eba918665a4d000"
                 )),
-                MetadataRecord::Partition { topic: id(COMP), partition: 0, leader_epoch: 0 },
+                MetadataRecord::Partition { topic: id(COMP), partition: 0, leader_epoch: 0, isr: vec![1] },
             ),
             (
                 bytes("0104000208666f72657665720d726574656e74696f6e2e6d73032d3100"),
@@ -174,7 +186,12 @@ mod tests {
             ),
             (
                 bytes(&format!("01050200000001{TX}040001010104ffffffff0605020000000107050200000001")),
-                MetadataRecord::NewLeader { topic: id(TX), partition: 1 },
+                MetadataRecord::PartitionChange {
+                    topic: id(TX),
+                    partition: 1,
+                    has_new_leader: true,
+                    isr: Some(Vec::new()),
+                },
             ),
             (bytes("010f0000000001000000000000001100000000000003e800"), MetadataRecord::NextProducerId(1000)),
             (bytes("01170001001212426f6f747374726170207265636f726473"), MetadataRecord::Begin),

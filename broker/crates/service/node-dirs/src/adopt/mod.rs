@@ -11,11 +11,13 @@
 //! - Only directories of topics that this cluster deleted are removed. Other directories without a topic are renamed to `…-stray`, as Kafka
 //!   does, with a warning.
 //! - A topic whose configs are not known is created with configs that never delete a record.
+//! - Kafka's directories are refused unless they have all records of all its partitions.
 //! - A topic that had plugins accepts no records without them.
 
 mod configs;
 mod kafka;
 mod kraft;
+mod left_behind;
 mod plugins;
 mod security;
 mod survey;
@@ -31,7 +33,7 @@ use millrace_config::kafka_keys::{BrokerKeys, lost_security};
 use millrace_files::NodeOptions;
 use millrace_metadata::{Command, Image, MAX_PARTITIONS_PER_COMMAND, NewTopic, Placement, Response};
 use millrace_model::{NodeId, Random};
-use millrace_node_base::StartError;
+use millrace_node_base::{CLUSTER_DIR, StartError};
 use millrace_storage::StorageError;
 use millrace_storage::data_dir::{DataDir, DataDirs, PartitionDir};
 use millrace_storage::io::Disk;
@@ -49,14 +51,21 @@ fn kafka_log(disk: &dyn Disk, data_dir: &Path, keys: &BrokerKeys) -> PathBuf {
     separate.map_or(own, |dir| Path::new(dir).join(KAFKA_METADATA_DIR))
 }
 
-/// Fails if an adoption would lose dynamic configs that secure Kafka's listeners. Changes nothing.
-pub(super) fn check_security(options: &NodeOptions, disk: &dyn Disk) -> Result<(), StartError> {
+/// Fails if an adoption would lose records of Kafka's, or dynamic configs that secure its listeners. Changes nothing.
+pub(super) fn check_complete(options: &NodeOptions, disk: &dyn Disk) -> Result<(), StartError> {
+    let dirs: Vec<_> = std::iter::once(&options.data_dir).chain(&options.further_data_dirs).collect();
     if DataDir::was_used(disk, &options.data_dir) {
         return Ok(());
     }
     // The adoption itself warns of a log that cannot be read.
     let path = kafka_log(disk, &options.data_dir, &options.keys);
-    let Ok(Some(kafka)) = KafkaMetadata::read(disk, &path) else { return Ok(()) };
+    let kafka = KafkaMetadata::read(disk, &path).ok().flatten();
+    // A node that has lost its first disk, or was restored, has partitions that are not Kafka's.
+    let is_own = |dir: &&PathBuf| DataDir::was_used(disk, dir);
+    if !dirs.iter().any(is_own) && (kafka.is_some() || disk.stat(&options.data_dir.join(CLUSTER_DIR)).is_err()) {
+        left_behind::check(disk, &dirs, kafka.as_ref(), options.node_id)?;
+    }
+    let Some(kafka) = kafka else { return Ok(()) };
     let mut dynamic = kafka.configs(kraft::BROKER, "");
     dynamic.extend(kafka.configs(kraft::BROKER, &options.node_id.to_string()));
     match lost_security(&dynamic, &options.keys) {

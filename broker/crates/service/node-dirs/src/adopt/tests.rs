@@ -591,3 +591,51 @@ fn a_first_start_is_refused_while_a_dynamic_config_of_security_differs_from_the_
     let disk = kafka(0, &[], &[config("1", Some("required")), config("1", None), config("2", Some("required"))]);
     crate::first_start::check(&options, &disk).unwrap();
 }
+
+/// Returns why a takeover of the disk is refused, or an empty text.
+fn refusal(disk: &SimDisk) -> String {
+    let overrides = Overrides { data_dir: Some(DATA.into()), ..Overrides::default() };
+    let options = NodeOptions::from_text(None, &overrides).unwrap();
+    let operations = disk.operations();
+    let refusal = crate::first_start::check(&options, disk).err().map(|error| error.to_string());
+    assert_eq!(disk.operations(), operations, "Kafka must be able to start again");
+    refusal.unwrap_or_default()
+}
+
+#[test]
+fn a_takeover_is_refused_if_partitions_are_elsewhere() {
+    assert_eq!(refusal(&kafka(0, &TOPICS, &metadata())), "");
+    let disk = kafka(0, &TOPICS[..4], &metadata());
+    disk.remove_dir_all(&Path::new(DATA).join("orders-1")).unwrap();
+    assert!(refusal(&disk).contains("none of this broker's directories: orders-1, a_b-0;"), "{}", refusal(&disk));
+    ["orders-1", "a_b-0"].iter().for_each(|name| disk.create_dir_all(&Path::new(DATA).join(name)).unwrap());
+    assert_eq!(refusal(&disk), "");
+
+    let without_metadata = kafka(0, &TOPICS, &[]);
+    without_metadata.remove_file(&Path::new(DATA).join("forever-0/partition.metadata")).unwrap();
+    assert!(refusal(&without_metadata).contains("have no topic id: forever-0;"));
+    without_metadata.remove_dir_all(&Path::new(DATA).join("orders-0")).unwrap();
+    assert!(refusal(&without_metadata).contains("directories: orders-0;"));
+}
+
+#[test]
+fn a_takeover_is_refused_if_a_partition_has_gone_on_without_the_broker() {
+    // The change has one tagged field, in which the broker 2 is the only one in sync.
+    let change = [&[1, 5, 2, 0, 0, 0, 1][..], id(1).get().as_bytes(), &[1, 0, 5, 2, 0, 0, 0, 2]].concat();
+    let disk = kafka(0, &TOPICS, &[metadata(), vec![change]].concat());
+    assert!(refusal(&disk).contains("newer records on other brokers: orders-1;"), "{}", refusal(&disk));
+}
+
+#[test]
+fn a_takeover_is_refused_while_records_are_only_in_tiered_storage() {
+    let tiered = record::config(TOPIC, "forever", "remote.storage.enable", Some("true"));
+    let disk = kafka(0, &TOPICS, &[metadata(), vec![tiered]].concat());
+    assert_eq!(refusal(&disk), "");
+    for partition in ["forever-0", "orders-0"] {
+        let segment = |base: i64| Path::new(DATA).join(format!("{partition}/{base:020}.log"));
+        disk.rename(&segment(0), &segment(500)).unwrap();
+    }
+    assert!(refusal(&disk).contains("tiered storage: forever-0 before offset 500;"), "{}", refusal(&disk));
+    write(&disk, "log-start-offset-checkpoint", b"0\n1\nforever 0 500\n");
+    assert_eq!(refusal(&disk), "");
+}
