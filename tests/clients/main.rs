@@ -109,6 +109,7 @@ mod timers;
 mod times;
 mod transactions;
 mod trials;
+mod truncated;
 mod tutorial;
 mod typed;
 mod update_voter;

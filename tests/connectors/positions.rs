@@ -4,7 +4,7 @@ use crate::runtime::{Target, broker, delete_topic, name, order, position, write}
 use crate::support::{command, deploy, metric, rest, task_in_state};
 use millrace_protocol::messages::DeleteRecordsRequest;
 use millrace_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use millrace_tests::broker::Broker;
+use millrace_tests::broker::{Broker, skipped_on_several_nodes};
 use millrace_tests::patience::until;
 use millrace_tests::wire::ask;
 use serde_json::json;
@@ -67,6 +67,36 @@ fn a_position_after_the_end_repeats_no_record() {
     order(http, "out", "resume");
     assert_fails(http, "out", "in-0 ends at offset 1, before the sink's offset 2");
     assert_eq!(target.lines().len(), 2);
+}
+
+#[test]
+fn a_sink_moves_back_after_a_loss_of_records_and_stops_if_its_target_would_ignore_the_new_ones() {
+    if skipped_on_several_nodes("the topic has one replica") {
+        return;
+    }
+    let mut broker = broker();
+    let targets = [Target::new(), Target::new()];
+    let http = broker.http();
+    command(http, &["topic", "create", "in", "--partitions", "1", "--config", "flush.messages=1000000"]);
+    write(&broker, "in", &["a"]);
+    let segment = broker.data_dir().join("in-0/00000000000000000000.log");
+    let kept = fs::read(&segment).unwrap();
+    write(&broker, "in", &["lost"]);
+    deploy(http, "plain", targets[0].config(json!({"topics": "in"})));
+    deploy(http, "exact", targets[1].config(json!({"topics": "in", "keeps.positions": true})));
+    for (sink, target) in ["plain", "exact"].into_iter().zip(&targets) {
+        target.values(2);
+        order(http, sink, "pause");
+        task_in_state(http, sink, "PAUSED");
+    }
+    broker.kill();
+    fs::write(&segment, kept).unwrap();
+    fs::write(broker.data_dir().join("boot-id"), "another").unwrap();
+    broker.restart();
+    write(&broker, "in", &["b", "c"]);
+    ["plain", "exact"].into_iter().for_each(|sink| order(http, sink, "resume"));
+    assert_fails(http, "exact", "in-0 has lost its records from offset 1 on");
+    assert_eq!(targets[0].values(4), ["a", "lost", "b", "c"]);
 }
 
 #[test]

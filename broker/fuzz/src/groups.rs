@@ -211,10 +211,12 @@ pub(crate) fn group_seeds() -> Vec<Vec<u8>> {
         committed_at: START.wall,
         expires_at: Timestamp::NONE,
         topic_id: TopicId::NIL,
+        cut_epoch: LeaderEpoch::NONE,
     };
     let offsets = [
         offset.clone(),
         OffsetValue { topic_id: topic, ..offset.clone() },
+        OffsetValue { cut_epoch: LeaderEpoch::new(2), ..offset.clone() },
         OffsetValue { expires_at: START.wall, leader_epoch: LeaderEpoch::NONE, ..offset },
     ];
     let offsets = offsets.map(Some).into_iter().chain([None]);

@@ -33,6 +33,8 @@ codes! {
     MetadataDamaged = "metadata-damaged",
     /// Records are missing or damaged, and neither a replica nor the bucket has an intact copy.
     RecordsLost = "records-lost",
+    /// A partition continues with a log that may lack its last records.
+    LogTruncated = "log-truncated",
     /// Records of a replica are missing or damaged, and the replica waits for an intact copy.
     ReplicaDamaged = "replica-damaged",
     /// The wall clock of a node is wrong.

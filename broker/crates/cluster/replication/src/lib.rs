@@ -39,6 +39,7 @@
 //! Fetchers do not use `millrace-client`, because no other reader needs a fetch session, a replica id and leader
 //! epochs.
 
+mod cuts;
 mod failed_disk;
 mod fetcher;
 mod in_sync;
@@ -48,6 +49,7 @@ mod repair;
 mod selection;
 mod session;
 
+pub use cuts::report_cuts;
 pub use lost_records::report_lost_records;
 pub use repair::{CopyReport, CopyRequest, copies, other_replicas, repair};
 

@@ -27,10 +27,9 @@ pub async fn report_lost_records(
             let is_candidate = partition.can_elect(broker.id) || partition.last_known_elr.contains_key(&broker.id);
             // The leader may have proposed to add any other replica to the in-sync set. The report makes that proposal fail (KIP-903).
             let counts = is_candidate || is_by_partition && partition.replicas.contains(&broker.id);
-            if counts
-                && (partition.replicas.len() > 1 || image.can_recover_from_bucket())
-                && has_lost(&topic.name, topic.at(index))
-            {
+            // The report of an only replica lets it take records from the bucket, and moves its readers back.
+            let has_effect = image.can_recover_from_bucket() || image.version() >= MetadataVersion::V14;
+            if counts && (partition.replicas.len() > 1 || has_effect) && has_lost(&topic.name, topic.at(index)) {
                 if is_candidate {
                     tracing::warn!(topic = topic.name, partition = %index, "the log of a replica is missing or has lost records");
                 }

@@ -12,8 +12,8 @@ use millrace_access::{Denied, KeptDecision, Operation, RecordHolder, Right, orig
 use millrace_client::{FetchOptions, FetchPosition, GroupOffset, OffsetSpec, PartitionRef, PendingOffsets};
 use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_dead_letters::inbox;
-use millrace_metadata::{Connector, Image, Topic};
-use millrace_model::{IntoOrdered as _, NodeId, Offset, TopicPartition};
+use millrace_metadata::{Connector, CutSince, Image, Partition, Topic};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, Offset, TopicPartition};
 use millrace_plugin_host::connector::{Failure, Position};
 use millrace_shares::Tenant;
 use millrace_topic_io::TopicIo;
@@ -59,6 +59,10 @@ pub(crate) struct Assigned {
     pub durable: i64,
     /// The offset in the consumer group, or -1.
     pub saved: i64,
+    /// The epoch of the last [cut](Partition::cut_epoch) of the log when the task got the partition. It is saved with the offset.
+    cut_epoch: LeaderEpoch,
+    /// That epoch as an earlier task has saved it. `None` if the offset is not the progress of a task.
+    saved_cut_epoch: Option<LeaderEpoch>,
     /// Whether the task has chosen the offset itself, and no open sink has compared it with that of its target yet.
     pub is_tentative: bool,
     /// Whether the last fetch found no further records.
@@ -102,6 +106,20 @@ impl Assigned {
     pub fn position(&self, at: TopicPartition, offset: i64) -> Position {
         let (topic, partition) = self.for_sink(at);
         Position { topic: topic.to_string(), partition, offset }
+    }
+
+    /// Returns what the cuts since the task got the partition have left of its log.
+    fn new_cut(&self, image: &Image, at: TopicPartition) -> CutSince {
+        image.source_partition(at).map_or(CutSince::Never, |partition| partition.cut_since(self.cut_epoch))
+    }
+
+    /// Returns true if its durable offset may be after records that the log has lost.
+    fn is_after_cut(&self, image: &Image, at: TopicPartition) -> bool {
+        match self.new_cut(image, at) {
+            CutSince::Never => false,
+            CutSince::Unknown => true,
+            CutSince::At(end) => self.durable > end.get(),
+        }
     }
 
     /// Returns the metadata of its saved offset.
@@ -310,6 +328,8 @@ impl Feed {
                 starts: RunStarts::read(found.map_or("", |it| &it.metadata)),
                 durable: saved,
                 saved,
+                cut_epoch: image.source_partition(at).map_or(LeaderEpoch::NONE, Partition::cut_epoch),
+                saved_cut_epoch: found.filter(|offset| is_saved_by_task(offset)).map(|offset| offset.leader_epoch),
                 is_tentative,
                 is_at_end: false,
                 is_stopped: false,
@@ -360,6 +380,17 @@ impl Feed {
                  offset in the target system; otherwise set the connector's offset to {offset}"
             )));
         }
+        // Such a target would take the new records at these offsets for those that it has.
+        let image = io.cluster.image();
+        let log = image.source_partition(at).zip(assigned.saved_cut_epoch);
+        if let Some(CutSince::At(end)) = log.map(|(log, epoch)| log.cut_since(epoch))
+            && *offset > end.get()
+        {
+            return Err(Failure::fatal(format!(
+                "{topic}-{partition} has lost its records from offset {end} on, and new records get these offsets, but \
+                 the target system has stored the offset {offset}. Set that offset to {end}, and restart the connector"
+            )));
+        }
         if *offset >= assigned.next.get() {
             assigned.next = Offset::new(*offset);
             return Ok(());
@@ -373,12 +404,25 @@ impl Feed {
         Ok(())
     }
 
-    /// Marks the tentative offsets as compared with the target, so that they are saved again.
+    /// Marks the tentative offsets and those from before a cut as compared with the target, so that they are saved again.
     pub fn settle(&mut self) {
+        let is_before_cut =
+            |partition: &Assigned| partition.saved_cut_epoch.is_some_and(|epoch| epoch < partition.cut_epoch);
+        for partition in self.partitions.values_mut().filter(|partition| is_before_cut(partition)) {
+            partition.saved = -1;
+        }
         for partition in self.partitions.values_mut().filter(|it| it.is_tentative && !it.is_stopped) {
             partition.is_tentative = false;
             partition.saved = -1;
         }
+    }
+
+    /// Returns true if a log may have lost records since the task got it. The group then knows where to continue. A table compares
+    /// its own offsets with the log.
+    pub fn has_new_cut(&self) -> bool {
+        let image = self.io.cluster.image();
+        !self.is_for_tables()
+            && self.partitions.iter().any(|(at, partition)| partition.new_cut(&image, *at) != CutSince::Never)
     }
 
     /// Returns true if the task now has other partitions.
@@ -404,13 +448,22 @@ impl Feed {
         self.partitions.values().any(|partition| partition.fetch_position().0.get() != partition.durable)
     }
 
-    /// Returns the durable offsets that are not saved, except those in deleted topics.
+    /// Returns the durable offsets that are not saved, except those in deleted topics and after lost records.
     pub fn unsaved(&self) -> Vec<GroupOffset> {
         let image = self.io.cluster.image();
         let moved = self.partitions.iter().filter(|(_, it)| it.durable != it.saved && it.durable >= 0);
         let offsets = moved
             .filter(|(at, _)| image.topic_by_id(at.topic).is_some())
-            .map(|(at, it)| GroupOffset::new(&it.topic, at.partition, Offset::new(it.durable), it.metadata(*at)));
+            .filter(|(at, partition)| self.is_for_tables() || !partition.is_after_cut(&image, **at))
+            .map(|(at, partition)| GroupOffset {
+                leader_epoch: partition.cut_epoch,
+                ..GroupOffset::new(
+                    &partition.topic,
+                    at.partition,
+                    Offset::new(partition.durable),
+                    partition.metadata(*at),
+                )
+            });
         offsets.collect()
     }
 

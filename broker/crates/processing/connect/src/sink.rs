@@ -62,12 +62,12 @@ impl<'a> SinkTask<'a> {
         Box::new(Self { worker, target, settings, transforms, producer, feed, waiting: BTreeMap::new() })
     }
 
-    /// Runs the task until it must stop, or must be opened again because it has other partitions.
+    /// Runs the task until it must stop, or must be opened again because it has other partitions or a log has lost records.
     pub async fn run(mut self: Box<Self>) -> Result<(), Failure> {
         Box::pin(self.open()).await?;
         let mut timer = FlushTimer::new(self.worker.io.cluster.watch());
         let mut outdated_since = None;
-        while !self.worker.must_stop() && self.feed.check_rights().is_ok() {
+        while !self.worker.must_stop() && self.feed.check_rights().is_ok() && !self.feed.has_new_cut() {
             if self.target.awaits_flush(&self.feed) {
                 Box::pin(self.flush(false)).await?;
             }
@@ -303,6 +303,9 @@ impl<'a> SinkTask<'a> {
                 return Err(Failure::retriable(format!(
                     "{partition} has lost records before the sink's offset {from}"
                 )));
+            }
+            Missing::AfterEnd(_) if self.feed.has_new_cut() => {
+                return Err(Failure::retriable(format!("{partition} has lost records, so the sink moves back")));
             }
             // It is not known which records of the log the target has, so no offset is right.
             Missing::AfterEnd(end) => {

@@ -6,7 +6,7 @@ use millrace_files::NodeOptions;
 use millrace_metrics::Metrics;
 use millrace_node_base::Seams;
 use millrace_node_base::tasks::{keep_running, once};
-use millrace_node_dirs::disks;
+use millrace_node_dirs::{disks, shared_configs};
 use millrace_partition::{Intervals, Partitions};
 use millrace_plugins::Plugins;
 use millrace_server::Limits;
@@ -51,6 +51,12 @@ pub(super) fn background_tasks(
         // The task ends if `log.cleaner.enable` is false.
         keep_running("log cleaner", for_partitions(), move |(cluster, partitions)| {
             once(partitions.keep_clean(cleaner_follows.clone(), millrace_replication::other_replicas(cluster)))
+        }),
+        keep_running("truncated logs", for_partitions(), |(cluster, partitions)| {
+            millrace_replication::report_cuts(cluster, partitions)
+        }),
+        keep_running("configs of the node file", (cluster.clone(), options.keys.clone()), |(cluster, keys)| {
+            once(shared_configs::report_after_upgrade(cluster, keys))
         }),
         keep_running("unused plugins", for_plugins(), |(cluster, plugins)| plugins.remove_unused(cluster.watch())),
     ];

@@ -13,7 +13,8 @@ use super::types::{
     TopicOutcome, TopicPartitions,
 };
 use crate::runtime::machine::DeletedTopic;
-use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, Timestamp, TopicId};
+use millrace_metadata::{CutSince, Image, Partition};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -36,6 +37,7 @@ impl GroupMachine {
             -1 => Timestamp::NONE,
             retention_ms => now.wall.plus_ms(retention_ms),
         };
+        let image = self.images.image();
         let mut records = Vec::new();
         let mut outcomes = Vec::with_capacity(commit.topics.len());
         for CommitTopic { name, id, partitions } in commit.topics {
@@ -43,16 +45,16 @@ impl GroupMachine {
             for CommitPartition { partition, offset, leader_epoch, metadata } in partitions {
                 // The offset metadata of a plugin has a bound of its own, and a lower limit for clients must not stop
                 // it.
-                if self.is_too_long(&commit.group, metadata.as_deref())
-                    && !self.images.image().is_group_of_follower(&commit.group)
-                {
+                if self.is_too_long(&commit.group, metadata.as_deref()) && !image.is_group_of_follower(&commit.group) {
                     outcome.push((partition, Some(GroupError::OffsetMetadataTooLarge)));
                     continue;
                 }
                 outcome.push((partition, None));
                 let metadata = metadata.unwrap_or_default();
+                let cut_epoch = log_of(&image, &name, partition).map_or(LeaderEpoch::NONE, Partition::cut_epoch);
+                let committed_at = now.wall;
                 let value =
-                    OffsetValue { offset, leader_epoch, metadata, committed_at: now.wall, expires_at, topic_id: id };
+                    OffsetValue { offset, leader_epoch, metadata, committed_at, expires_at, topic_id: id, cut_epoch };
                 records.push(offset_record(&commit.group, &name, partition, Some(value)));
             }
             outcomes.push(TopicOutcome { name, id, partitions: outcome });
@@ -111,8 +113,9 @@ impl GroupMachine {
             Some(Kind::Streams(group)) => group.validate_fetch(fetch.member_id.as_deref(), fetch.member_epoch)?,
             _ => {}
         }
-        Ok(match &fetch.topics {
-            Some(topics) => topics.iter().map(|topic| self.fetch_topic(group, fetch, topic)).collect(),
+        let image = self.images.image();
+        match &fetch.topics {
+            Some(topics) => topics.iter().map(|topic| self.fetch_topic(&image, group, fetch, topic)).collect(),
             None => {
                 let mut topics = BTreeMap::<&Arc<str>, Vec<i32>>::new();
                 for (topic, partition, _) in group.into_iter().flat_map(|group| group.offsets.all()) {
@@ -123,12 +126,18 @@ impl GroupMachine {
                     id: TopicId::NIL,
                     partitions,
                 });
-                named.map(|topic| self.fetch_topic(group, fetch, &topic)).collect()
+                named.map(|topic| self.fetch_topic(&image, group, fetch, &topic)).collect()
             }
-        })
+        }
     }
 
-    fn fetch_topic(&self, group: Option<&Group>, fetch: &OffsetFetch, asked: &TopicPartitions) -> FetchedTopic {
+    fn fetch_topic(
+        &self,
+        image: &Image,
+        group: Option<&Group>,
+        fetch: &OffsetFetch,
+        asked: &TopicPartitions,
+    ) -> Result<FetchedTopic, GroupError> {
         let fetched = asked.partitions.iter().map(|&partition| {
             let unstable = fetch.require_stable && self.is_undecided(&fetch.group, &asked.name, partition);
             let stored = group.and_then(|group| group.offsets.get(&asked.name, partition));
@@ -137,15 +146,24 @@ impl GroupMachine {
                 let theirs = stored.value.topic_id;
                 !unstable && (asked.id == TopicId::NIL || theirs == TopicId::NIL || theirs == asked.id)
             });
-            FetchedPartition {
+            let offset = match (stored, log_of(image, &asked.name, partition)) {
+                (None, _) => Offset::new(-1),
+                // A plugin moves back by itself, together with its state.
+                (Some(stored), Some(log)) if !log.cuts.is_empty() && !is_group_of_plugin(image, &fetch.group) => {
+                    offset_after_cuts(&stored.value, log)?
+                }
+                (Some(stored), _) => stored.value.offset,
+            };
+            Ok(FetchedPartition {
                 partition,
-                offset: stored.map_or(Offset::new(-1), |stored| stored.value.offset),
+                offset,
                 leader_epoch: stored.map_or(LeaderEpoch::NONE, |stored| stored.value.leader_epoch),
                 metadata: stored.map(|stored| stored.value.metadata.clone()).unwrap_or_default(),
                 error: unstable.then_some(GroupError::UnstableOffsetCommit),
-            }
+            })
         });
-        FetchedTopic { name: Arc::clone(&asked.name), id: asked.id, partitions: fetched.collect() }
+        let partitions = fetched.collect::<Result<_, GroupError>>()?;
+        Ok(FetchedTopic { name: Arc::clone(&asked.name), id: asked.id, partitions })
     }
 
     /// Returns true if an open transaction contains an offset of this partition.
@@ -285,6 +303,28 @@ impl GroupMachine {
             return now >= value.expires_at;
         }
         now.since(unused_since) >= self.options.offsets_retention_ms
+    }
+}
+
+/// Returns the partition that has the records of a partition of a topic or a view.
+fn log_of<'a>(image: &'a Image, topic: &str, partition: i32) -> Option<&'a Partition> {
+    image.source(image.topic(topic)?).partition(PartitionId::new(partition))
+}
+
+/// Returns true for the group of a plugin at the follow stage, but not for that of a sink.
+fn is_group_of_plugin(image: &Image, group: &str) -> bool {
+    image.is_group_of_follower(group) && image.sink_of_group(group).is_none()
+}
+
+/// Returns a committed offset, moved back if the log has lost records before it since the commit.
+fn offset_after_cuts(committed: &OffsetValue, log: &Partition) -> Result<Offset, GroupError> {
+    // The client's epoch shows a cut that this node had not learned of yet. A lower one proves nothing, because some clients
+    // always send the same. One that the partition has never had is from another cluster.
+    let read_at = Some(committed.leader_epoch).filter(|epoch| *epoch <= log.leader_epoch);
+    match log.cut_since(committed.cut_epoch.max(read_at.unwrap_or(LeaderEpoch::NONE))) {
+        CutSince::Never => Ok(committed.offset),
+        CutSince::At(end) => Ok(committed.offset.min(end)),
+        CutSince::Unknown => Err(GroupError::Loading),
     }
 }
 

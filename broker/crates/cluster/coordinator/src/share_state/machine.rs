@@ -13,6 +13,7 @@ use super::state::{self, Stored};
 use super::{Operation, ShareState, StateError, StateKey};
 use crate::group::machine::Images;
 use crate::runtime::machine::{CoordinatorError, DeletedTopic, KeyValue, Machine, MachineStep, Now, Tick, Token};
+use millrace_metadata::{CutSince, Partition};
 use millrace_model::{LeaderEpoch, Offset, ProducerId, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,6 +25,21 @@ impl ShareState {
     /// Returns true for the result of the first read since the state was created or reset.
     pub const fn is_first_read(&self) -> bool {
         self.progress.sequence == SEQUENCES
+    }
+
+    /// Removes what it says about the offsets from `end` on, because the log has other records there.
+    fn forget_from(&mut self, end: i64) {
+        let ends = self.batches.iter().map(|batch| batch.last_offset.saturating_add(1));
+        if ends.fold(self.start.max(self.progress.end), i64::max) <= end {
+            return;
+        }
+        self.batches.retain(|batch| batch.first_offset < end);
+        self.batches.iter_mut().for_each(|batch| batch.last_offset = batch.last_offset.min(end - 1));
+        self.start = self.start.min(end);
+        self.complete = -1;
+        self.progress.end = end;
+        self.progress.deferred_from = self.progress.deferred_from.min(end);
+        self.progress.deferred_until = self.progress.deferred_until.min(end);
     }
 }
 /// The log is pruned after this many records, and eight more for each state.
@@ -203,16 +219,17 @@ impl StateMachine {
             return invalid("The group id is longer than what can be stored.");
         }
         let (stored, nothing) = (self.states.get(key), ShareState::default());
+        let image = self.images.image();
+        let partition = image.source_partition(key.at);
         let decided = match operation {
             Operation::Summary => (None, stored.map(Stored::summary).unwrap_or_default()),
             Operation::Delete => (stored.map(|_| StateRecord::Snapshot(None)), nothing),
-            Operation::Initialize { state_epoch, start } => (initialize(stored, state_epoch, start, now)?, nothing),
-            Operation::Read { leader_epoch } => read(stored, leader_epoch)?,
+            Operation::Initialize { state_epoch, start } => {
+                (initialize(stored, partition, state_epoch, start, now)?, nothing)
+            }
+            Operation::Read { leader_epoch } => read(stored, partition, leader_epoch)?,
             Operation::Write(change) => (Some(write(stored, change)?), nothing),
         };
-        let image = self.images.image();
-        let partition =
-            image.topic_by_id(key.at.topic).and_then(|topic| image.source(topic).partition(key.at.partition));
         // A restored topic gets its states before it exists.
         let is_known = partition.is_some() || image.is_being_restored(key.at.topic);
         is_known.then_some(decided).ok_or(StateError::UnknownPartition)
@@ -221,6 +238,7 @@ impl StateMachine {
 
 fn initialize(
     stored: Option<&Stored>,
+    partition: Option<&Partition>,
     state_epoch: i32,
     start: i64,
     now: Now,
@@ -229,19 +247,36 @@ fn initialize(
         _ if state_epoch < 0 => invalid("The state epoch cannot be a negative number."),
         Some(stored) if state_epoch < stored.head.state_epoch => Err(StateError::FencedStateEpoch),
         Some(_) if start < 0 => Ok(None),
-        _ => Ok(Some(state::initial(state_epoch, start.max(super::FROM_BEGINNING), now.wall))),
+        _ => {
+            // Earlier cuts of the log do not concern this start.
+            let leader_epoch = partition.map_or(0, |partition| partition.cut_epoch().get().max(0));
+            Ok(Some(state::initial(state_epoch, leader_epoch, start.max(super::FROM_BEGINNING), now.wall)))
+        }
     }
 }
 
-fn read(stored: Option<&Stored>, leader_epoch: i32) -> Result<(Option<StateRecord>, ShareState), StateError> {
+fn read(
+    stored: Option<&Stored>,
+    partition: Option<&Partition>,
+    leader_epoch: i32,
+) -> Result<(Option<StateRecord>, ShareState), StateError> {
     match stored {
         _ if leader_epoch < 0 => invalid("The leader epoch cannot be a negative number."),
         None => invalid("Read operation on uninitialized share partition not allowed."),
         Some(stored) if leader_epoch < stored.head.leader_epoch => Err(StateError::FencedLeaderEpoch),
+        // After this read, the state would count as one from after the cut.
+        Some(_) if partition.is_some_and(|partition| partition.unreported_cuts().next().is_some()) => {
+            Err(StateError::Loading)
+        }
         Some(stored) => {
-            let mut state = ShareState { leader_epoch, ..stored.summary() };
+            let mut state = ShareState { leader_epoch, batches: stored.batches(), ..stored.summary() };
+            let cut = partition.map(|partition| partition.cut_since(LeaderEpoch::new(stored.head.leader_epoch)));
+            if let Some(CutSince::At(end)) = cut {
+                state.forget_from(end.get());
+            }
+            let batches = std::mem::take(&mut state.batches);
             state.progress.sequence = state.progress.sequence.max(0).saturating_add(SEQUENCES);
-            Ok((Some(stored.change(state.clone())), ShareState { batches: stored.batches(), ..state }))
+            Ok((Some(stored.change(state.clone())), ShareState { batches, ..state }))
         }
     }
 }

@@ -185,11 +185,11 @@ impl Stored {
 }
 
 /// Returns the first record of a state.
-pub(super) fn initial(state_epoch: i32, start: i64, now: Timestamp) -> StateRecord {
+pub(super) fn initial(state_epoch: i32, leader_epoch: i32, start: i64, now: Timestamp) -> StateRecord {
     StateRecord::Snapshot(Some(ShareSnapshotValue {
         snapshot_epoch: 0,
         state_epoch,
-        leader_epoch: 0,
+        leader_epoch,
         start_offset: start,
         delivery_complete_count: if start < 0 { -1 } else { 0 },
         create_timestamp: now.get(),

@@ -125,9 +125,9 @@ impl Log {
         Ok(())
     }
 
-    /// Records that the log was longer, before the evidence is removed. Only a replicated log needs that.
+    /// Records that the log was longer, before the evidence is removed.
     pub(super) fn note_lost_end(&mut self) -> Result<(), StorageError> {
-        if self.is_replicated && !std::mem::replace(&mut self.has_lost_end, true) {
+        if !std::mem::replace(&mut self.has_lost_end, true) {
             let path = self.shared.dir.path().join(LOST_END);
             self.shared.dir.disk.open(&path, Open::Create).map_err(StorageError::io("create", path))?;
         }

@@ -249,6 +249,7 @@ mod tests {
             committed_at: Timestamp::new(1),
             expires_at: Timestamp::NONE,
             topic_id,
+            cut_epoch: LeaderEpoch::NONE,
         });
         GroupRecord::Offset { group: group.into(), topic: "orders".into(), partition: 0, value }.encode().unwrap()
     }

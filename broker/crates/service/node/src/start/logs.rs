@@ -60,14 +60,21 @@ impl Logs {
         let sources = SourceBuckets::open(options, seams, cluster)?;
         let history = sources.history(bucket.as_ref().map(OpenBucket::history));
         let partitions = open_partitions(dirs, options, seams, cluster, plugins, counts, history).await?;
+        let image = cluster.image();
+        let is_replicated = |at| image.partition(at).is_some_and(|(_, partition)| partition.replicas.len() > 1);
         report_lost_records(cluster, |topic, at| {
-            partitions.replica(at).is_some_and(|it| {
-                it.has_lost_end() || Some(it.log_end()) < dirs.get(it.location().dir).reached(topic, at.partition)
+            partitions.replica(at).is_some_and(|replica| {
+                let dir = dirs.get(replica.location().dir);
+                // The registration has reported a power loss. A write that it has torn in an only replica is no further loss.
+                let counts = is_replicated(at) || dir.was_clean() || dir.same_boot();
+                replica.has_lost_end() && counts || Some(replica.log_end()) < dir.reached(topic, at.partition)
             })
         })
         .await?;
         for replica in partitions.select(PartitionHandle::has_lost_end) {
-            list_lost_end(cluster, dirs, &replica);
+            if is_replicated(replica.id()) {
+                list_lost_end(cluster, dirs, &replica);
+            }
             replica.forget_lost_end();
         }
         directories::mark_recovered(dirs, &partitions)?;

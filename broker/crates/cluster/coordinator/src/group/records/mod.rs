@@ -234,10 +234,13 @@ pub(super) mod tests {
             committed_at: Timestamp::new(1),
             expires_at: Timestamp::new(99),
             topic_id: TopicId::NIL,
+            cut_epoch: LeaderEpoch::NONE,
         };
         let bytes = encode_offset(&value);
         assert_eq!(bytes[..2], [0, 1]);
         assert_eq!(decode_offset(&bytes).unwrap(), value);
+        let after_cut = OffsetValue { cut_epoch: LeaderEpoch::new(3), ..value.clone() };
+        assert_eq!(decode_offset(&encode_offset(&after_cut)).unwrap(), after_cut);
         let unknown_topic = OffsetValue { expires_at: Timestamp::NONE, ..value };
         assert_eq!(encode_offset(&unknown_topic)[..2], [0, 3]);
         assert_eq!(decode_offset(&encode_offset(&unknown_topic)).unwrap(), unknown_topic);
