@@ -95,6 +95,7 @@ impl Image {
             Command::YieldReplicas { broker, partitions } => self.yield_replicas(*broker, partitions),
             Command::ReportLostRecords { broker, partitions } => self.report_lost_records(*broker, partitions),
             Command::ReportLogEnds { broker, ends } => self.report_log_ends(*broker, ends),
+            Command::ReportOldLogs { node, partitions } => Ok(self.report_old_logs(*node, partitions)),
             Command::ReportCuts(reports) => Ok(self.report_cuts(reports)),
             Command::ReportNodeFile { node, configs } => self.set_node_file(*node, Some(configs)),
             Command::ControlFollower { topic, name, action } => self.control_follower(*topic, name, *action),

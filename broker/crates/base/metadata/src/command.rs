@@ -260,6 +260,13 @@ pub enum Command {
         /// The partitions, each with the leader epoch at which it has no leader.
         ends: Vec<(TopicPartition, LeaderEpoch, LogEnd)>,
     },
+    /// Follows [`Command::ReportLostRecords`] for logs that lack even synced records. Needs metadata version 14.
+    ReportOldLogs {
+        /// The broker whose logs are missing or old copies.
+        node: NodeId,
+        /// The partitions.
+        partitions: Vec<TopicPartition>,
+    },
     /// Reports the offsets of [`Partition::unreported_cuts`]. Reports of former leaders are skipped. Needs metadata version 14.
     ReportCuts(Vec<crate::CutReport>),
     /// Reports the [`SHARED_CONFIGS`](crate::SHARED_CONFIGS) in the file of a node. Needs metadata version 14.

@@ -11,7 +11,7 @@
 
 use crate::replicas::Drafts;
 use crate::{Image, MetadataVersion, NO_LEADER, Partition, Response};
-use millrace_model::{LeaderEpoch, Offset, TopicPartition};
+use millrace_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 /// The most cuts of a partition. Beyond that the oldest two become one, so their readers may repeat records, but skip none.
@@ -53,7 +53,7 @@ pub struct CutReport {
     pub leader_epoch: LeaderEpoch,
     /// The epoch of the cut.
     pub epoch: LeaderEpoch,
-    /// Its offset. `None` removes the cut, because the log gets the same records again.
+    /// Its offset. `None` removes the cut, because the log has lost nothing, or gets the same records again.
     pub offset: Option<Offset>,
 }
 
@@ -124,6 +124,23 @@ impl Image {
     /// Returns the partition whose log has the records of a partition of a topic or a view.
     pub fn source_partition(&self, at: TopicPartition) -> Option<&Partition> {
         self.source(self.topic_by_id(at.topic)?).partition(at.partition)
+    }
+
+    /// Adds a cut to the partitions that compare their logs, and have counted on that of the node. Their election would assume a power loss.
+    pub(crate) fn report_old_logs(&mut self, node: NodeId, partitions: &[TopicPartition]) -> Response {
+        let mut drafts = Drafts::default();
+        for at in partitions {
+            let Ok((_, partition)) = drafts.partition(self, *at) else { continue };
+            let was_complete = partition.last_known_elr.contains_key(&node) && !partition.outsiders.contains(&node);
+            if was_complete && partition.isr.is_empty() && partition.elr.is_empty() {
+                let mut next = partition.clone();
+                next.add_cut(CutCause::Damage, self.version);
+                next.partition_epoch = next.partition_epoch.saturating_add(1);
+                drafts.replace(self, *at, next);
+            }
+        }
+        self.put_drafts(drafts);
+        Response::Done
     }
 
     pub(crate) fn report_cuts(&mut self, reports: &[CutReport]) -> Response {

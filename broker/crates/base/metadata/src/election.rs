@@ -88,7 +88,7 @@ impl ElectionRules<'_> {
             Some(CutCause::UncleanElection)
         } else if !old.replicas.iter().all(|id| is_known(&id)) && !elected.isr.iter().any(|id| old.can_elect(*id)) {
             Some(CutCause::LostNodes)
-        } else if last_known.len() > outsiders.len() + 1 || elected.isr.iter().any(|id| outsiders.contains(id)) {
+        } else if last_known.len() > outsiders.len() + 1 {
             Some(CutCause::AllReplicas)
         } else {
             Some(CutCause::PowerLoss)

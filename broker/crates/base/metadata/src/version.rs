@@ -125,6 +125,7 @@ impl Command {
             | Self::UnpinPartitions
             | Self::SetDrained { .. } => MetadataVersion::V2,
             Self::ReportCuts(_)
+            | Self::ReportOldLogs { .. }
             | Self::ReportNodeFile { .. }
             | Self::Schemas(crate::schemas::SchemaChange::SkipIds { .. }) => MetadataVersion::V14,
             Self::ReportLostRecords { .. } | Self::ReportLogEnds { .. } => MetadataVersion::V3,

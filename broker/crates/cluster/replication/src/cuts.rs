@@ -71,27 +71,34 @@ fn find(image: &Image, partitions: &Partitions, at: TopicPartition) -> Option<Ve
     }
     let found = |cut: &Cut| {
         let (_, end) = replica.epoch_end(LeaderEpoch::new(cut.epoch.get().saturating_sub(1)));
-        let offset = (!is_mirror).then_some(end.max(Offset::ZERO));
+        let offset = (!is_mirror && !was_synced(&replica, cut.cause)).then_some(end.max(Offset::ZERO));
         let report = CutReport { at, leader_epoch, epoch: cut.epoch, offset };
         FoundCut { report, replica: replica.clone(), cause: cut.cause }
     };
     Some(partition.unreported_cuts().map(found).collect())
 }
 
+/// Returns true if only a power loss has happened, and the log had synced all records that anybody could read.
+fn was_synced(replica: &PartitionHandle, cause: CutCause) -> bool {
+    let settings = replica.settings();
+    let syncs_each_record = settings.flush_messages == Some(1);
+    match cause {
+        CutCause::PowerLoss => syncs_each_record || settings.syncs_when_alone,
+        CutCause::AllReplicas => syncs_each_record,
+        CutCause::Damage | CutCause::UncleanElection | CutCause::LostNodes => false,
+    }
+}
+
 impl FoundCut {
     /// Returns the offset from which acknowledged records may be lost, or `None` if none are.
     fn lost_from(&self, has_outdated_disk: bool) -> Option<Offset> {
         let offset = self.report.offset?;
-        let settings = self.replica.settings();
-        let syncs_each_record = settings.flush_messages == Some(1);
         let is_harmless = match self.cause {
-            CutCause::PowerLoss => syncs_each_record || settings.syncs_when_alone,
-            CutCause::AllReplicas => syncs_each_record,
             // A log is also missing if its node has stopped before it could create it. A lost disk is listed as such.
             CutCause::Damage if offset == Offset::ZERO => !has_outdated_disk,
             // The records of a hole keep their offsets, and are listed as damage.
             CutCause::Damage => self.replica.damage().holes.iter().any(|hole| hole.end == offset),
-            CutCause::UncleanElection | CutCause::LostNodes => false,
+            _ => false,
         };
         (!is_harmless).then_some(offset)
     }

@@ -50,7 +50,7 @@ mod selection;
 mod session;
 
 pub use cuts::report_cuts;
-pub use lost_records::report_lost_records;
+pub use lost_records::{report_lost_records, report_old_logs};
 pub use repair::{CopyReport, CopyRequest, copies, other_replicas, repair};
 
 use fetcher::{Fetcher, Throttles};

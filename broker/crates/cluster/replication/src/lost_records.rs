@@ -56,6 +56,30 @@ pub async fn report_lost_records(
     Ok(())
 }
 
+/// Reports the replicas for which `is_old` returns true, because no power loss explains what they lack. It must follow
+/// [`report_lost_records`].
+///
+/// # Errors
+/// Fails if the controller refuses the report.
+pub async fn report_old_logs(
+    cluster: &ClusterHandle,
+    is_old: impl Fn(TopicPartition) -> bool,
+) -> Result<(), ProposeError> {
+    let image = cluster.image();
+    let node = cluster.node_id();
+    let mut old = Vec::new();
+    for topic in image.topics().filter(|_| image.version() >= MetadataVersion::V14) {
+        let compared = topic
+            .numbered()
+            .filter(|(_, partition)| partition.isr.is_empty() && partition.last_known_elr.contains_key(&node));
+        old.extend(compared.map(|(index, _)| topic.at(index)).filter(|at| is_old(*at)));
+    }
+    for part in old.chunks(MOST) {
+        cluster.propose_at_start(Command::ReportOldLogs { node, partitions: part.to_vec() }).await?;
+    }
+    Ok(())
+}
+
 /// Reports where logs end whenever an election waits for that. Runs until it is dropped.
 pub(super) async fn report_log_ends(cluster: ClusterHandle, partitions: Partitions) {
     let mut awaiting = Selection::default();

@@ -37,6 +37,17 @@ fn a_partition_gets_a_cut_only_when_no_complete_replica_is_left() {
 }
 
 #[test]
+fn an_old_copy_of_the_last_complete_replica_is_not_taken_for_a_power_loss() {
+    let mut cluster = cluster(&[1, 2]);
+    cluster.alter_isr(&[1]).unwrap();
+    cluster.register_after_power_loss(1);
+    for (node, expected) in [(2, vec![]), (1, vec![CutCause::Damage])] {
+        cluster.run(Command::ReportOldLogs { node: NodeId::new(node), partitions: vec![at(0)] });
+        assert_eq!(causes(cluster.partition(0)), expected);
+    }
+}
+
+#[test]
 fn a_position_moves_back_to_the_lowest_cut_after_its_epoch() {
     let mut cluster = cluster(&[1]);
     let epochs = [50, 90, 70].map(|offset| cut_at(&mut cluster, offset));

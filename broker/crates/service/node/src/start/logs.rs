@@ -11,9 +11,9 @@ use millrace_node_reports::counters;
 use millrace_partition::{History, PartitionHandle, Partitions};
 use millrace_plugins::Plugins;
 use millrace_problems::Repaired;
-use millrace_replication::report_lost_records;
+use millrace_replication::{report_lost_records, report_old_logs};
 use millrace_storage::data_dir::DataDirs;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Brings the data directories in line with the metadata, and reports the replicas that are missing or outdated.
@@ -29,9 +29,21 @@ pub(super) async fn prepare_directories(member: &Member<'_>, mut dirs: DataDirs)
     if is_outdated {
         tracing::error!("the data directory is an old copy; its replicas must catch up before they can lead");
     }
+    let image = cluster.image();
+    let all = image.topics().flat_map(|topic| topic.numbered().map(|(index, _)| topic.at(index)));
+    let on_lost_disks: BTreeSet<_> = all.filter(|at| dirs.is_gone(*at)).collect();
     // Before the logs are opened, because that creates their directories.
     let missing = directories::locate(&dirs, cluster).await?;
-    report_lost_records(cluster, |_, at| is_outdated || missing.contains(&at)).await?;
+    // A power loss can remove the directory of a log, but only if nothing in it was synced.
+    let first = dirs.first();
+    let has_lost_power = !first.is_foreign() && !first.was_clean() && !first.same_boot();
+    let is_old = |at| is_outdated || missing.contains(&at) && (!has_lost_power || on_lost_disks.contains(&at));
+    let has_copies = |at| {
+        image.can_recover_from_bucket()
+            || image.partition(at).is_some_and(|(_, partition)| partition.replicas.len() > 1)
+    };
+    report_lost_records(cluster, |_, at| is_old(at) || missing.contains(&at) && has_copies(at)).await?;
+    report_old_logs(cluster, is_old).await?;
     Ok(Arc::new(dirs))
 }
 
