@@ -1,7 +1,10 @@
 //! The rights, the quota and the audit of workers that use the HTTP port.
 
+use millrace_protocol::messages::UpdateFeaturesRequest;
+use millrace_protocol::messages::update_features_request::FeatureUpdateKey;
 use millrace_tests::node::Node;
 use millrace_tests::patience::until;
+use millrace_tests::{ports, wire};
 use serde_json::{Value, json};
 
 use crate::site::{Site, files, node_file};
@@ -127,6 +130,30 @@ fn the_default_dead_letters_need_no_right_of_a_file_and_show_a_job_only_to_the_r
     until(|| read("admin").1, |page| page["records"][1].is_object());
     assert_eq!(status_with(&["all topic dlq.*", "read topic jobs", "read topic masked"]), 403);
     assert_eq!(status_with(&["all topic dlq.*", "read topic jobs", "read topic secrets"]), 200);
+}
+
+#[test]
+fn a_dead_job_waits_for_its_default_dead_letter_until_all_nodes_can_protect_that() {
+    let address = format!("127.0.0.1:{}", ports::free());
+    let file = |version: i16| {
+        let cluster =
+            format!("[cluster]\nlisten = '{address}'\nseeds = ['{address}']\nmax-metadata-version = {version}");
+        node_file(&format!("node-id = 1\n{cluster}"), "") + "'share.coordinator.state.topic.num.partitions' = 1"
+    };
+    let mut site = Site(Node::with(&file(13)));
+    site.apply("admin", &["[topic]\nname = 'jobs'\n[[queue]]\ngroup = 'workers'\nlock = '60s'"]);
+    site.post("jobs", 1);
+    site.ok("admin", &route("reject"), &json!({"receipts": [receive(&site, "admin")["jobs"][0]["receipt"]]}));
+    site.await_problem("letters-waiting", "earlier release");
+    assert_eq!(site.ask("admin", "GET /v1/topics/dlq.queue.workers", &Value::Null).0, 404);
+
+    site.0.stop();
+    site.0.start(&file(14));
+    let update = FeatureUpdateKey::default().with_feature("millrace.metadata.version".into());
+    let request = UpdateFeaturesRequest::default().with_feature_updates(vec![update.with_max_version_level(14)]);
+    until(|| wire::ask(&site.0.address("kafka"), &request).unwrap().error_code, |code| *code == 0);
+    site.await_text("/v1/dead-letters", "dlq.queue.workers");
+    site.await_numbers("dlq.queue.workers", &[1]);
 }
 
 #[test]

@@ -91,7 +91,7 @@ fn a_record_stays_until_its_letter_is_written() {
     set("errors.deadletterqueue.group.enable=true");
     says("rejects the dead letter for offset 0");
     assert_eq!(counts(&broker, GROUP), [0, 1, 1, 0]);
-    crate::aggregates::apply(&broker, &[(LETTERS, "config.'errors.deadletterqueue.group.enable' = true")]);
+    done(&broker, &["topic", "alter-config", LETTERS, "-c", "max.message.bytes=1000"], "");
     until(|| counts(&broker, GROUP), |counts| *counts == [0, 1, 0, 1]);
     assert_eq!(done(&broker, &["consume", LETTERS, "--values"], ""), "0\n");
 }
