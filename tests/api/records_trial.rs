@@ -62,6 +62,26 @@ fn dead_letters_are_counted_explained_tried_and_marked_when_they_are_redriven() 
 }
 
 #[test]
+fn discarded_dead_letters_are_told_from_redriven_ones() {
+    let (_broker, site) = start(&[]);
+    site.apply(&[&format!("{ORDERS}{ROUTER}"), OUTPUTS[0], OUTPUTS[1], LETTERS]);
+    (0..4).for_each(|_| site.put("orders", r#"{"to":"mars"}"#));
+    let letters = || site.read("orders-dead-letters", "", usize::MAX).as_array().unwrap().clone();
+    let states = || Value::from_iter(letters().iter().map(|record| record["dead_letter"]["state"].clone()));
+    let all = patience::until(letters, |all| all.len() == 4);
+    let fixed = ROUTER.replace("us = 'us' }", "us = 'us' }, otherwise = 'us'");
+    site.apply(&[&format!("{ORDERS}{fixed}")]);
+    let redrive = |request: Value| site.post("/v1/topics/orders-dead-letters/redrive", &request);
+
+    redrive(json!({"only": {"0": [all[1]["offset"]]}, "discard": true}));
+    redrive(json!({"only": {"0": [all[2]["offset"]]}}));
+    assert_eq!(states(), json!(["waiting", "discarded", "redriven", "waiting"]));
+    redrive(json!({"only": {"0": [all[0]["offset"]]}}));
+    redrive(json!({"discard": true}));
+    assert_eq!(states(), json!(["redriven", "discarded", "redriven", "discarded"]));
+}
+
+#[test]
 fn a_trial_is_repeated_on_the_same_records_although_newer_ones_arrive() {
     let (_broker, site) = start(&[]);
     site.apply(&[ORDERS]);

@@ -81,8 +81,10 @@ pub struct DeadLetterInfo {
 pub enum DeadLetterState {
     /// The next redrive gets it.
     Waiting,
-    /// A redrive has sent it back, skipped it or discarded it.
+    /// A redrive has sent it back.
     Redriven,
-    /// The coordinator that has the progress of redrives does not answer.
+    /// It was discarded, or a redrive has left it out.
+    Discarded,
+    /// The coordinator that has the progress of redrives does not answer, or no longer knows which of the two has happened.
     Unknown,
 }

@@ -111,11 +111,15 @@ impl Dispatcher<'_> {
 
         if planned.chosen.is_none() {
             progress.pass(from..next);
-        } else {
-            // The markers after a chosen dead letter are passed with it, or they would remain as gaps.
-            let ends = dead_letters.iter().skip(1).map(|(offset, _)| *offset).chain([next]);
-            let spans = dead_letters.iter().zip(ends).map(|((offset, _), end)| *offset..end);
-            spans.filter(|span| planned.verdicts.contains_key(&span.start)).for_each(|span| progress.pass(span));
+        }
+        // The markers after a dead letter share its fate, or they would remain as gaps.
+        let ends = dead_letters.iter().skip(1).map(|(offset, _)| *offset).chain([next]);
+        for ((offset, _), end) in dead_letters.iter().zip(ends) {
+            let Some(verdict) = planned.verdicts.get(offset) else { continue };
+            progress.pass(*offset..end);
+            if matches!(verdict, Verdict::Discard | Verdict::LeaveOut(_)) {
+                progress.discard(*offset..end);
+            }
         }
         let offset = GroupOffset::new(&topic.name, partition, progress.offset(), progress.metadata());
         self.producer.commit_with(&redrive_group(&topic.name), &[offset]).await?;

@@ -343,13 +343,18 @@ impl Reader {
         }
         let Ok(redriven) = self.service.redriven(&leaders.image.source(&leaders.topic).name).await else { return };
         found.retain_mut(|Found { info, .. }| {
-            let progress = redriven.get(&PartitionId::new(info.partition));
-            let is_passed = progress.is_some_and(|it| it.has_passed(Offset::new(info.offset)));
+            let offset = Offset::new(info.offset);
+            let passed = redriven.get(&PartitionId::new(info.partition)).filter(|progress| progress.has_passed(offset));
             if let Some(dead_letter) = &mut info.dead_letter {
-                dead_letter.state = if is_passed { DeadLetterState::Redriven } else { DeadLetterState::Waiting };
+                dead_letter.state = match passed.map(|progress| progress.is_discarded(offset)) {
+                    None => DeadLetterState::Waiting,
+                    Some(None) => DeadLetterState::Unknown,
+                    Some(Some(is_discarded)) if is_discarded => DeadLetterState::Discarded,
+                    Some(Some(_)) => DeadLetterState::Redriven,
+                };
             }
             // Chosen dead letters can be passed while earlier ones wait.
-            !(is_waiting_only && is_passed)
+            !(is_waiting_only && passed.is_some())
         });
     }
 }
