@@ -30,6 +30,7 @@ const BLOCK: u64 = 4096;
 const MISSING: &str = "a line feed or a closing quote is missing";
 const COMPLETE: &str = "complete the record in the file, or set last.line.wait.ms in the connector's config so that \
     the end of a file also ends a line";
+const FIND: &str = "correct the path in the connector's config, or create the file, which the source then reads";
 const WITHOUT_TOTALS: &str = "the row is already in the topic, so make the topic's consumers ignore that record, for \
     example by reading a view whose filter-fields plugin drops it. Leave the row of totals out of future exports. \
     This problem is listed until the file is replaced or removed, or the task restarts";
@@ -243,11 +244,24 @@ impl Files {
 
     /// Reports what an operator should look at although the task runs. A task has one entry in the list of problems.
     pub fn report_problem(&mut self, polled: &mut Polled) {
-        if let Some(cause) = self.waiting() {
+        if let Some(cause) = self.missing() {
+            polled.report_waiting(&cause, FIND);
+        } else if let Some(cause) = self.waiting() {
             polled.report_waiting(&cause, COMPLETE);
         } else if let Some(cause) = self.totals() {
             polled.report_waiting(&cause, WITHOUT_TOTALS);
         }
+    }
+
+    /// Says that there is nothing to read. A pattern may match no file for a while, as long as one is still known.
+    fn missing(&self) -> Option<String> {
+        let Selection { name, is_pattern, .. } = &self.selection;
+        let is_found = |tail: &Tail| *is_pattern || tail.name == *name && !tail.is_missing;
+        if self.must_search || self.tails.iter().any(is_found) {
+            return None;
+        }
+        let path = self.selection.path(name);
+        Some(if *is_pattern { format!("no file matches {path}") } else { format!("the file {path} does not exist") })
     }
 
     /// Describes the files in which this task has read a row of totals.

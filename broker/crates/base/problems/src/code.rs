@@ -111,6 +111,8 @@ codes! {
     WarehouseNotShared = "warehouse-not-shared",
     /// The task of a connector has failed, or tries again and again.
     TaskFailed = "task-failed",
+    /// A topic that a sink names does not exist, or none matches its pattern.
+    TopicMissing = "topic-missing",
     /// A task waits for the quota of its owner, or for space on a disk.
     TaskThrottled = "task-throttled",
     /// An Iceberg table gets its records, but its files cannot be merged or deleted.
@@ -127,7 +129,7 @@ codes! {
     JobsGivenUp = "jobs-given-up",
     /// A share group has given up a record because its time of delivery or of expiry is invalid.
     DeliveryTimeInvalid = "delivery-time-invalid",
-    /// A source has read bytes that it cannot turn into records yet.
+    /// A source waits for its input, or has read bytes that it cannot turn into records yet.
     BytesWaiting = "bytes-waiting",
     /// The config of a plugin does not fit the schemas of its records.
     SchemaConflict = "schema-conflict",

@@ -1,9 +1,10 @@
 //! The problems that the metadata shows: fenced brokers, partitions without a leader or with too few replicas, stopped dependents,
-//! and failed connectors.
+//! failed connectors, and sinks without their topics.
 
+use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_metadata::{
-    Connector, DependentPart, Image, InternalFactors, NO_LEADER, Partition, RunState, Stop, TargetState, Topic,
-    topic_of_file,
+    Connector, ConnectorKind, DependentPart, Image, InternalFactors, NO_LEADER, Partition, RunState, Stop, TargetState,
+    Topic, topic_of_file,
 };
 use millrace_model::NodeId;
 use millrace_problems::{Code, PARTLY_STOPPED};
@@ -33,6 +34,7 @@ pub(super) fn find(image: &Image, factors: InternalFactors) -> Vec<Finding> {
     all.extend(not_regained(image));
     all.extend(image.topics().flat_map(|topic| topic.stops.iter().map(|stop| stopped(topic, stop))));
     all.extend(image.connectors().flat_map(|connector| failed_runs(connector)));
+    all.extend(image.connectors().filter_map(|connector| missing_topics(connector, image)));
     all
 }
 
@@ -217,4 +219,34 @@ fn failed_runs(connector: &Connector) -> Vec<Finding> {
         Some(Finding { code: Code::TaskFailed, subject, cause, next_step })
     });
     findings.collect()
+}
+
+/// Finds a running sink that waits for a topic. As in Kafka Connect, its tasks do not fail for that.
+fn missing_topics(sink: &Connector, image: &Image) -> Option<Finding> {
+    if sink.spec.kind != ConnectorKind::Sink || sink.target != TargetState::Running {
+        return None;
+    }
+    // A config can also get its topics from a secret, which only its task resolves.
+    let is_resolved_later = |key: &str| sink.spec.settings.get(key).is_some_and(|value| value.contains("${"));
+    if is_resolved_later("topics") || is_resolved_later("topics.regex") {
+        return None;
+    }
+    let (cause, key) = match ConnectorSettings::read(sink.spec.kind, &sink.spec.settings).0.topics {
+        Topics::Named(mut names) => {
+            names.retain(|name| image.topic(name).is_none());
+            names.first()?;
+            (
+                format!("the sink gets no records from these topics, because they do not exist: {}", named(names)),
+                "topics",
+            )
+        }
+        pattern if image.topics().any(|topic| pattern.contains(&topic.name)) => return None,
+        _ => ("the sink gets no records, because no topic matches its pattern".to_owned(), "topics.regex"),
+    };
+    Some(Finding {
+        code: Code::TopicMissing,
+        subject: format!("connector {}", sink.name),
+        cause,
+        next_step: format!("correct `{key}` in the config of the connector, or create the topic, which it then reads"),
+    })
 }
