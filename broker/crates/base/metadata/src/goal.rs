@@ -5,12 +5,14 @@
 
 use crate::spread::{Layout, Placed, replaced};
 use crate::{ApplyError, Command, ElectionKind, Image, InternalFactors, MetadataVersion, Move, Reassignment};
-use millrace_model::{NodeId, PartitionId, SharedSort as _, TopicId};
+use millrace_model::{IntoOrdered as _, NodeId, PartitionId, SharedSort as _, TopicId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The most leaders that are elected at a time, so that clients do not have to find all leaders anew at once. Kafka has the same limit.
 const MAX_ELECTIONS: usize = 1000;
+/// Maximum number of commands that an error suggests.
+const MAX_COMMANDS: usize = 8;
 
 /// Where the replicas should be.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -255,9 +257,42 @@ impl Image {
         };
         if has_brokers {
             return Ok(());
+        } else if let Goal::Drain(broker) = goal {
+            return Err(self.too_few_for_drain(*broker));
         }
         let reason = "needs more running brokers that are not drained; start one, or choose a lower replication factor";
         Err(ApplyError::request(format!("{}/{} {reason}", one.topic.name, one.at.partition)))
+    }
+
+    /// Returns the error for a broker whose replicas have nowhere to go, with the commands that make room.
+    fn too_few_for_drain(&self, drained: NodeId) -> ApplyError {
+        let others = self.brokers().filter(|broker| broker.takes_replicas() && broker.id() != drained);
+        let others: Vec<_> = others.map(|broker| broker.id()).collect();
+        let refusal = format!("node {drained} cannot be drained, because no other running broker can take");
+        if others.is_empty() {
+            return ApplyError::request(format!("{refusal} replicas; start another broker"));
+        }
+        let is_stuck = |one: &Placed<'_>| {
+            let replicas = one.partition.target();
+            replicas.contains(&drained) && others.iter().all(|other| replicas.contains(other))
+        };
+        // A changelog has the replicas of its source.
+        let stuck = self.placed().filter(is_stuck).map(|one| match self.source_of_changelog(one.topic) {
+            Some(source) => source.name.as_str(),
+            None => one.topic.name.as_str(),
+        });
+        let topics = stuck.into_set();
+        let factor = others.len();
+        let command = |topic| format!("`millrace cluster reassign {topic} --replication-factor {factor}`");
+        let mut commands: Vec<_> = topics.iter().take(MAX_COMMANDS).map(command).collect();
+        if topics.len() > MAX_COMMANDS {
+            commands.push(format!("and the same for {} more topics", topics.len() - MAX_COMMANDS));
+        }
+        ApplyError::request(format!(
+            "{refusal} some of its replicas. To stop it only for a while, you need no drain. To remove it, start \
+             another broker, or first keep fewer replicas, which tolerate fewer failures: {}",
+            commands.join(", ")
+        ))
     }
 
     fn move_command(&self, goal: &Goal, moves: Vec<Move>) -> Command {
