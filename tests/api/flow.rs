@@ -1,12 +1,15 @@
 //! The overview and the flow.
 
+use std::fs::File;
+use std::io::Write as _;
+
 use millrace_config::kafka_keys::STANDARD_AUTHORIZER;
 use millrace_tests::cluster::Cluster;
 use millrace_tests::patience::until;
 use millrace_tests::rest;
 use serde_json::{Value, json};
 
-use crate::admin::{broker, bundle, column, done, get, ok, post, refused};
+use crate::admin::{ask, broker, bundle, column, done, get, ok, post, refused};
 
 const FILES: [&str; 5] = [
     "[topic]\nname = 'orders'\npartitions = 1\n\
@@ -64,6 +67,105 @@ fn the_flow_counts_the_way_of_records_puts_a_halted_plugin_first_and_hides_what_
         assert!(answer.contains("orders") && !answer.contains("secret") && !answer.contains("hidden"), "{answer}");
     }
     assert!(!get(port, "/v1/export").to_string().contains("topic-secret"));
+}
+
+#[test]
+fn the_edges_of_sources_and_sinks_count_records_without_markers_before_they_are_durable() {
+    let broker = broker(&[]);
+    let port = broker.http();
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    let mut input = File::create(path("in.log")).unwrap();
+    done(port, "topic create lines");
+    let source = json!({"connector.class": "file-source", "topic": "lines", "file": path("in.log"), "poll.interval.ms": 20, "grants.read": dir.path()});
+    ok(port, "PUT /connectors/tail/config", &source);
+    for (name, key) in [("copy", "file"), ("export", "directory")] {
+        let sink = json!({"connector.class": "file-sink", "topics": "lines", key: path(name), "file.max.age.ms": 3_600_000, "grants.write": dir.path()});
+        ok(port, &format!("PUT /connectors/{name}/config"), &sink);
+    }
+    // Each line gets a transaction, and so a marker, of its own.
+    let mut write = |lines: std::ops::RangeInclusive<u64>| {
+        for line in lines {
+            writeln!(input, "{line}").unwrap();
+            until(|| get(port, "/v1/topics/lines/partitions"), |all| all[0]["end_offset"] == 2 * line);
+        }
+    };
+    let to = |flow: &Value, sink: &str| edge(flow, "topic lines", &format!("connector {sink}"));
+
+    write(1..=4);
+    let has_all = |edge: Value| edge["records"].as_u64() >= Some(4) && edge["lag"] == 0;
+    let before = until(|| get(port, "/v1/flow"), |flow| has_all(to(flow, "copy")) && has_all(to(flow, "export")));
+    assert!(to(&before, "copy")["records"] == 4 && to(&before, "export")["records"] == 4, "{before}");
+    let saved = get(port, "/v1/groups/connect-export/positions");
+    assert_eq!(saved[0]["committed_offset"], 0, "the file of the sink is still open");
+
+    ok(port, "PUT /connectors/copy/pause", &Value::Null);
+    until(|| get(port, "/connectors/copy/status"), |status| status["tasks"][0]["state"] == "PAUSED");
+    write(5..=7);
+    // Nobody else asks for the flow, so each rate is that since the last response with other counters.
+    let mut earlier = to(&before, "export");
+    let mut counted_by_rates = 0.0;
+    let take = || {
+        let flow = get(port, "/v1/flow");
+        let now = to(&flow, "export");
+        let seconds = (now["time_ms"].as_f64().unwrap() - earlier["time_ms"].as_f64().unwrap()) / 1000.0;
+        counted_by_rates += now["records_per_second"].as_f64().unwrap_or(0.0) * seconds;
+        earlier = now;
+        flow
+    };
+    let is_whole = |flow: &Value| {
+        to(flow, "export")["records"] == 7 && edge(flow, "connector tail", "topic lines")["records"] == 7
+    };
+    let flow = until(take, is_whole);
+    assert_eq!(counted_by_rates.round(), 3.0);
+    assert_eq!(to(&flow, "copy")["lag"], 3);
+}
+
+#[test]
+fn a_source_without_its_file_and_a_sink_without_its_topic_have_a_problem_until_these_exist() {
+    let broker = broker(&[]);
+    let port = broker.http();
+    let dir = tempfile::tempdir().unwrap();
+    let source = |key: &str, name: &str| json!({"connector.class": "file-source", "topic": "lines", key: dir.path().join(name), "poll.interval.ms": 20, "grants.read": dir.path()});
+    let sink = |key: &str, topics: &str| json!({"connector.class": "file-sink", key: topics, "file": dir.path().join(key), "grants.write": dir.path()});
+    done(port, "topic create lines");
+    let connectors = [
+        ("file", source("file", "app.log"), "app.log does not exist"),
+        ("files", source("file.pattern", "*.log"), "no file matches"),
+        ("named", sink("topics", "lines,ordres"), "they do not exist: ordres"),
+        ("pattern", sink("topics.regex", "ordre.*"), "no topic matches"),
+    ];
+    let problems = || get(port, "/v1/problems")["problems"].take();
+    for (name, config, _) in &connectors {
+        ok(port, &format!("PUT /connectors/{name}/config"), config);
+    }
+    for (_, _, cause) in &connectors {
+        until(problems, |all| all.to_string().contains(cause));
+    }
+    until(|| get(port, "/v1/flow?limit=1"), |flow| flow["parts"][0]["state"] == "warning");
+
+    File::create(dir.path().join("app.log")).unwrap();
+    done(port, "topic create ordres");
+    until(problems, |all| *all == json!([]));
+}
+
+#[test]
+fn a_drain_without_room_names_the_commands_that_make_room() {
+    let cluster = Cluster::start();
+    let port = cluster.http(1);
+    ok(port, "POST /v1/topics", &json!({"name": "orders", "partitions": 1, "replication_factor": 3}));
+    until(|| crate::admin::run(port, "group seek billing --to start -t orders"), |(succeeded, ..)| *succeeded);
+    let (status, refusal) = ask(port, "POST /v1/moves", &json!({"goal": {"drain": 3}, "dry_run": true}));
+    let quoted = refusal["error"].as_str().unwrap().split('`');
+    let commands: Vec<_> = quoted.filter_map(|text| text.strip_prefix("millrace ")).collect();
+    assert!(
+        status == 409 && commands.contains(&"cluster reassign __consumer_offsets --replication-factor 2"),
+        "{refusal}"
+    );
+    for command in commands.into_iter().chain(["cluster drain 3"]) {
+        done(port, command);
+    }
+    until(|| get(port, "/v1/overview"), |overview| overview["nodes"][2]["replicas"] == 0);
 }
 
 #[test]

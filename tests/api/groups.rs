@@ -43,6 +43,27 @@ fn a_seek_shows_what_it_repeats_and_skips_and_a_dry_run_changes_nothing() {
 }
 
 #[test]
+fn the_records_of_a_partition_without_an_offset_wait_for_the_group() {
+    let broker = broker(&[]);
+    let port = broker.http();
+    done(port, "topic create orders -p 2");
+    post(port, "orders", 0, 3);
+    done(port, "group seek billing --to end -t orders:0");
+    post(port, "orders", 1, 500);
+
+    let trim = ok(port, "POST /v1/topics/orders/trim", &json!({"before": "end", "dry_run": true}));
+    assert_eq!(trim["warnings"], json!(["the group billing has not read 500 of these offsets"]));
+    let impact = ok(port, "POST /v1/preview", &json!({"delete-topics": ["orders"]}))["impacts"][0].take();
+    assert!(impact["subject"] == "the group billing" && impact["skipped"] == 500, "{impact}");
+    let positions = get(port, "/v1/groups/billing/positions");
+    assert_eq!(column(&positions, "committed_offset"), json!([3, null]));
+    assert_eq!(column(&positions, "lag"), json!([0, 500]));
+    until(|| get(port, "/v1/groups"), |all| all[0]["lag"] == 500 && all[0]["backlog"]["records"] == 500);
+    until(|| get(port, "/v1/topic-summaries"), |all| all[0]["largest_lag"] == 500);
+    until(|| get(port, "/v1/flow?search=billing"), |flow| flow["edges"][0]["lag"] == 500);
+}
+
+#[test]
 fn a_group_of_kip_848_shows_its_state_and_is_not_changed_while_it_has_a_member() {
     let broker = broker(&[]);
     let port = broker.http();

@@ -40,6 +40,7 @@ mod sandbox_control;
 mod sandbox_cost;
 mod sandbox_faults;
 mod scale;
+mod shown;
 mod sql;
 mod sql_names;
 mod sql_reach;

@@ -75,7 +75,7 @@ fn a_trim_counts_its_records_and_names_the_groups_that_have_not_read_them() {
     done(port, "group seek billing --to 1 -t orders:0");
     let starts = || column(&get(port, "/v1/topics/orders/partitions"), "first_offset");
     let said = done(port, "topic trim orders --before end --dry-run");
-    assert!(said.contains("13 records would be deleted") && said.contains("billing has not read 9"), "{said}");
+    assert!(said.contains("13 records would be deleted") && said.contains("billing has not read 12"), "{said}");
     refused(
         port,
         "POST /v1/topics/orders/trim",

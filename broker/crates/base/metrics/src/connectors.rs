@@ -4,6 +4,7 @@ use super::PluginUsage;
 use super::balance::{self, BalanceCounter};
 use super::iceberg::{IcebergFamilies, IcebergMetrics};
 use super::snapshot::{family, gauge, single};
+use super::traffic::{TopicTraffic, TrafficCounter};
 use millrace_metadata::{Connector, ConnectorKind, Image, RunState};
 use millrace_model::{NodeId, lock};
 use prometheus_client::collector::Collector;
@@ -51,6 +52,8 @@ pub struct ConnectorMetrics {
     pub failures: Counter,
     /// The outcomes of the records that this task has committed. It is not shared with other tasks.
     pub balance: BalanceCounter,
+    /// What this task has read from each topic, or written to it.
+    pub traffic: TrafficCounter,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -100,6 +103,8 @@ pub struct ConnectorFamilies {
     replica_ages: Family<ReplicaLabel, Gauge>,
     tables: IcebergFamilies,
     balances: Mutex<TaskBalances>,
+    /// By the name of the connector and the number of the task.
+    traffic: Mutex<BTreeMap<String, BTreeMap<u32, TrafficCounter>>>,
 }
 
 impl ConnectorFamilies {
@@ -144,6 +149,15 @@ impl ConnectorFamilies {
             .collect()
     }
 
+    /// Returns the traffic of all tasks, by the name of their connector.
+    pub fn traffic(&self) -> BTreeMap<String, Vec<TopicTraffic>> {
+        let mut all = BTreeMap::new();
+        for (name, tasks) in lock(&self.traffic).iter() {
+            all.insert(name.clone(), tasks.values().flat_map(TrafficCounter::get).collect());
+        }
+        all
+    }
+
     /// Returns the counters of a connector, with the balance of one of its tasks. `subject` is its name among topics.
     pub fn of(&self, connector: &Connector, subject: String, task: Option<u32>) -> ConnectorMetrics {
         let Connector { name, spec, .. } = connector;
@@ -155,9 +169,12 @@ impl ConnectorFamilies {
                 PluginUsage { topic: subject, plugin: spec.plugin.to_string(), stage, task, ..PluginUsage::default() };
             balance.clone()
         });
+        let traffic = task.map_or_else(TrafficCounter::default, |number| {
+            lock(&self.traffic).entry(name.clone()).or_default().entry(number).or_default().clone()
+        });
         let [records, skipped, retried, uncertain, failures] =
             self.counters.each_ref().map(|it| it.get_or_create_owned(&Label::of(name)));
-        ConnectorMetrics { records, skipped, retried, uncertain, failures, balance }
+        ConnectorMetrics { records, skipped, retried, uncertain, failures, balance, traffic }
     }
 
     /// Removes the series of a connector that no longer runs on this node.
@@ -167,6 +184,7 @@ impl ConnectorFamilies {
         }
         self.mirror_lags.remove(&Label::of(name));
         lock(&self.balances).retain(|(connector, _), _| connector != name);
+        lock(&self.traffic).remove(name);
     }
 }
 

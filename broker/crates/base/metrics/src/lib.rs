@@ -19,6 +19,7 @@ mod plugins;
 mod process;
 mod shares;
 mod snapshot;
+mod traffic;
 mod usage;
 
 pub use access::AccessMetrics;
@@ -33,6 +34,7 @@ pub use snapshot::{
     ClientSample, CommittedOffset, MOST_SERIES, PartitionSample, QueueSample, ReaderSample, ReplicationSample,
     SchemaSample, Snapshot,
 };
+pub use traffic::{ShownPositions, TopicTraffic, TrafficCounter};
 pub use usage::PluginUsage;
 
 use bucket::BucketFamilies;

@@ -24,6 +24,10 @@ pub const MIRROR_END_TAG: i32 = 10_000;
 /// and plugins that it breaks. Any client may send it.
 pub const CASCADE_TAG: i32 = 10_001;
 
+/// The tag of a field in an InitProducerId request that is only meant to abort one transaction. Its value, an `i64`, is the time at which that
+/// transaction began. If it has been committed or another one has begun, the request fails with INVALID_TXN_STATE and fences nobody.
+pub const ABORTED_START_TAG: i32 = 10_002;
+
 /// The length of the header of a request, with the size field and without a client id.
 const REQUEST_HEADER: usize = 14;
 

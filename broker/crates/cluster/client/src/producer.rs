@@ -5,6 +5,7 @@ use crate::{
     Acks, Client, ClientError, CoordinatorKind, Destination, ErrorResponse, GroupOffset, PartitionRecords,
     PartitionRef, Retry, check, group_id, text, topic_name,
 };
+use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
 use millrace_model::batch::add_sequence;
 use millrace_model::{Batch, IntoOrdered as _, Offset, ProducerEpoch, ProducerId, rewrite};
@@ -13,6 +14,7 @@ use millrace_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use millrace_protocol::messages::{EndTxnRequest, InitProducerIdRequest, TransactionalId, TxnOffsetCommitRequest};
+use millrace_protocol::node::ABORTED_START_TAG;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,13 +96,32 @@ impl Producer {
         })
     }
 
-    async fn init(client: &Client, to: Destination, id: Option<&str>, acks: Acks) -> Result<Self, ClientError> {
-        let request = InitProducerIdRequest::default()
+    /// Aborts the transaction of a transactional id that began at this time, and fences its producer. Fails with
+    /// INVALID_TXN_STATE if that transaction has ended.
+    pub fn abort_started_at<'a>(
+        client: &'a Client,
+        id: &'a str,
+        started_ms: i64,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let coordinator = client.coordinator(CoordinatorKind::Transaction, id).await?;
+            let start = Bytes::copy_from_slice(&started_ms.to_be_bytes());
+            let request = &Self::init_request(client, Some(id)).with_unknown_tagged_field(ABORTED_START_TAG, start);
+            let attempt = || async move { check("InitProducerId", client.ask(coordinator, request).await?.error_code) };
+            client.retry(&WHILE_CONCURRENT, attempt).await
+        })
+    }
+
+    fn init_request(client: &Client, id: Option<&str>) -> InitProducerIdRequest {
+        InitProducerIdRequest::default()
             .with_transactional_id(id.map(|id| TransactionalId(text(id))))
             .with_transaction_timeout_ms(transaction_timeout_ms(client))
             .with_producer_id((-1).into())
-            .with_producer_epoch(-1);
-        let answer = client.ask(to, &request).await?;
+            .with_producer_epoch(-1)
+    }
+
+    async fn init(client: &Client, to: Destination, id: Option<&str>, acks: Acks) -> Result<Self, ClientError> {
+        let answer = client.ask(to, &Self::init_request(client, id)).await?;
         check("InitProducerId", answer.error_code)?;
         Ok(Self {
             client: client.clone(),

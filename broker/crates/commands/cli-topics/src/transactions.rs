@@ -97,7 +97,7 @@ fn abort(options: &AbortOptions, output: &mut Output) -> Result<(), CliError> {
         (None, None) => return Err(CliError::new("give a transactional id, or --producer-id")),
     };
     let answer: AbortAnswer =
-        Client::new(&options.connection)?.post(&path, &AbortRequest { dry_run: options.dry_run })?;
+        Client::new(&options.connection)?.post(&path, &AbortRequest { dry_run: options.dry_run, expect: None })?;
     if options.connection.json {
         return output.json(&answer);
     }
@@ -110,7 +110,7 @@ fn abort(options: &AbortOptions, output: &mut Output) -> Result<(), CliError> {
 }
 
 fn show(transaction: &TransactionInfo, output: &mut Output) {
-    let TransactionInfo { id, producer_id, producer_epoch, state, age_ms, timeout_ms, client, partitions } =
+    let TransactionInfo { id, producer_id, producer_epoch, state, age_ms, timeout_ms, client, partitions, .. } =
         transaction;
     let name = output.paint(Paint::Bold, printable(id.as_deref().unwrap_or("without an id")));
     output.line(format!("{name}  {}, producer {producer_id}, epoch {producer_epoch}", printable(state)));

@@ -44,9 +44,29 @@ impl Connectors {
     /// # Errors
     /// Fails if the controller refuses the change, or cannot be reached.
     pub fn change<'a>(&'a self, name: &'a str, change: ConnectorChange) -> BoxFuture<'a, Result<(), ConnectError>> {
+        self.change_seen(name, None, change)
+    }
+
+    /// Like [`Self::change`]. If the caller has seen the connector, this also fails unless it is still the same.
+    fn change_seen<'a>(
+        &'a self,
+        name: &'a str,
+        seen: Option<&'a Connector>,
+        change: ConnectorChange,
+    ) -> BoxFuture<'a, Result<(), ConnectError>> {
         Box::pin(async move {
-            match self.io.cluster.propose(Command::Connector { name: name.to_owned(), change }).await {
+            let mut command = Command::Connector { name: name.to_owned(), change };
+            if let Some(seen) = seen {
+                // Each new config begins a new run, so the controller refuses the command if one has come in between.
+                let run = RunId { task: None, epoch: seen.run.epoch };
+                let confirm = Command::Connector { name: name.to_owned(), change: ConnectorChange::Confirm(run) };
+                command = Command::All(vec![confirm, command]);
+            }
+            match self.io.cluster.propose(command).await {
                 Ok(_) => Ok(()),
+                Err(ProposeError::Refused(ApplyError::StaleRun)) if seen.is_some() => {
+                    Err(ConnectError::Changed(name.to_owned()))
+                }
                 Err(ProposeError::Refused(ApplyError::UnknownConnector { name })) => Err(ConnectError::Unknown(name)),
                 Err(ProposeError::Refused(ApplyError::ConnectorExists { name })) => Err(ConnectError::Exists(name)),
                 Err(ProposeError::Refused(error)) => Err(ConnectError::Request(error.to_string())),
@@ -55,7 +75,8 @@ impl Connectors {
         })
     }
 
-    /// Checks and stores a config. With an initial state, the connector must be new. Unknown keys are ignored, as in Kafka Connect.
+    /// Checks and stores a config. With an initial state, the connector must be new, and with `seen`, it must still be that one.
+    /// Unknown keys are ignored, as in Kafka Connect.
     ///
     /// # Errors
     /// Fails if the config has problems, and like [`Self::change`].
@@ -65,6 +86,7 @@ impl Connectors {
         name: &'a str,
         mut settings: Settings,
         initial: Option<TargetState>,
+        seen: Option<&'a Connector>,
     ) -> BoxFuture<'a, Result<(), ConnectError>> {
         Box::pin(async move {
             let image = self.io.cluster.image();
@@ -82,7 +104,7 @@ impl Connectors {
             let spec = Box::new(spec);
             match initial {
                 Some(state) => self.change(name, ConnectorChange::Create(spec, state)).await,
-                None => self.change(name, ConnectorChange::Put(spec)).await,
+                None => self.change_seen(name, seen, ConnectorChange::Put(spec)).await,
             }
         })
     }
@@ -119,10 +141,10 @@ impl Connectors {
     /// Stops a connector, so that its tasks store what they have and end, and then deletes it. Its offsets remain.
     ///
     /// # Errors
-    /// Fails like [`Self::change`].
-    pub fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ConnectError>> {
+    /// Fails like [`Self::change`], and with `seen` unless the connector is still that one.
+    pub fn delete<'a>(&'a self, name: &'a str, seen: Option<&'a Connector>) -> BoxFuture<'a, Result<(), ConnectError>> {
         Box::pin(async move {
-            self.change(name, ConnectorChange::SetTarget(TargetState::Stopped)).await?;
+            self.change_seen(name, seen, ConnectorChange::SetTarget(TargetState::Stopped)).await?;
             let connector =
                 self.wait(name, |connector| connector.is_stopped() || connector.run.broker.is_none()).await?;
             if !connector.is_stopped() {

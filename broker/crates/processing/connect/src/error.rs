@@ -18,6 +18,9 @@ pub enum ConnectError {
     /// A connector with this name exists.
     #[error("the connector {0} already exists")]
     Exists(String),
+    /// The connector with this name is no longer the one that the caller has seen.
+    #[error("nothing was changed, because the connector {0} has changed since it was shown; look at it first")]
+    Changed(String),
     /// The config needs a right that the caller does not have.
     #[error(transparent)]
     Forbidden(#[from] Denied),

@@ -18,6 +18,7 @@ use millrace_client::{GroupOffset, OffsetSpec, Producer};
 use millrace_connector_config::ConnectorSettings;
 use millrace_dead_letters::inbox;
 use millrace_metadata::{ConnectorChange, RunState};
+use millrace_metrics::ShownPositions;
 use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
 use millrace_plugin_host::connector::{Failure, Outcome, Position, Unconfirmed};
 use millrace_problems::Code;
@@ -47,6 +48,7 @@ pub(crate) struct SinkTask<'a> {
     feed: Feed,
     /// The partitions whose records the sink gets again. The others continue meanwhile.
     waiting: BTreeMap<TopicPartition, Delivery>,
+    positions: ShownPositions,
 }
 
 impl<'a> SinkTask<'a> {
@@ -59,7 +61,8 @@ impl<'a> SinkTask<'a> {
         transforms: Option<Arc<Transforms>>,
         target: Box<dyn SinkTarget>,
     ) -> Box<Self> {
-        Box::new(Self { worker, target, settings, transforms, producer, feed, waiting: BTreeMap::new() })
+        let positions = worker.metrics.traffic.positions();
+        Box::new(Self { worker, target, settings, transforms, producer, feed, waiting: BTreeMap::new(), positions })
     }
 
     /// Runs the task until it must stop, or must be opened again because it has other partitions or a log has lost records.
@@ -373,7 +376,9 @@ impl<'a> SinkTask<'a> {
             self.tolerate(at, &mut delivery).await?;
         }
         let end = open.or(delivery.refused.iter().map(|it| it.source).min());
+        let passed_before = delivery.passed;
         delivery.pass(at, end, &self.settings, &mut self.worker.ledger);
+        self.worker.metrics.traffic.add(at.topic, delivery.passed.saturating_sub(passed_before) as u64);
         let next = end.and_then(|source| delivery.offsets.get(source)).copied().unwrap_or(delivery.next);
         self.feed.advance(at, next, delivery.last_epoch);
         if let Some(failure) = halt {
@@ -444,6 +449,8 @@ impl<'a> SinkTask<'a> {
 
     /// Saves the offsets, but none after a record that the sink only buffers.
     async fn save(&mut self, buffered: &[Position]) -> Result<(), Failure> {
+        let next: Vec<_> = self.feed.partitions.iter().map(|(at, partition)| (*at, partition.next.get())).collect();
+        self.positions.set(&next);
         self.feed.partitions.values_mut().for_each(|partition| partition.durable = partition.next.get());
         for first in buffered {
             let Some((_, partition)) = self.feed.find(first) else { continue };

@@ -17,7 +17,7 @@ use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_metadata::{ConnectorChange, MOST_CONNECTOR_TOPICS, check_topic_name};
 use millrace_metrics::RecordBalance;
 use millrace_model::record::NewRecord;
-use millrace_model::{IntoOrdered as _, PartitionId, Timestamp, partition_of_key};
+use millrace_model::{IntoOrdered as _, PartitionId, Timestamp, TopicId, partition_of_key};
 use millrace_plugin_host::RoutePartition;
 use millrace_plugin_host::connector::{ConnectorInstance, Failure, Polled, SourceOffset};
 use millrace_problems::{Code, Slot, names_full_disk};
@@ -124,6 +124,8 @@ struct Written {
     without_results: Vec<usize>,
     /// The number of records that the topics have accepted.
     results: usize,
+    /// The number of records that were sent to each topic.
+    sent: BTreeMap<TopicId, u64>,
     transforms: TransformBalances,
 }
 
@@ -338,6 +340,9 @@ impl SourceTask<'_> {
         self.worker.ledger.committing(balance);
         self.producer.commit_records().await.map_err(|_| StoreError::Unknown)?;
         self.worker.ledger.settle_round(|_| true);
+        for (topic, records) in written.sent {
+            self.worker.metrics.traffic.add(topic, records);
+        }
         round.offsets.clone().into_iter().for_each(|(partition, offset)| self.saved.set(partition, offset));
         self.worker.metrics.records.inc_by(task.written + task.filtered);
         self.worker.metrics.skipped.inc_by(task.dead_letters + task.dropped);
@@ -357,8 +362,11 @@ impl SourceTask<'_> {
             refused.append(&mut effects.refused);
             dead_letters.extend(self.tolerate(round, &mut refused).await?);
             written.is_open = true;
-            written.results +=
-                batches.iter().map(|it| it.batch.header().records_count.unsigned_abs() as usize).sum::<usize>();
+            for OutputBatch { at, batch, .. } in &batches {
+                let records = batch.header().records_count.unsigned_abs();
+                written.results += records as usize;
+                *written.sent.entry(at.topic).or_default() += u64::from(records);
+            }
             let by_output = self.worker.io.produce(&mut self.producer, batches).await?.into_iter();
             let source = |index: i32| usize::try_from(index).unwrap_or_default();
             let mut by_output: Vec<_> = by_output

@@ -199,6 +199,9 @@ pub struct SeekRequest {
     /// The partitions. The default is all of the topics in which the group, or the other group of `to`, has offsets.
     #[serde(default)]
     pub topics: Vec<ChosenPartitions>,
+    /// The response to a dry run. The group then gets exactly those offsets, unless its own have changed since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expect: Option<SeekAnswer>,
     /// Whether the effect is only shown.
     #[serde(default)]
     pub dry_run: bool,
@@ -235,9 +238,11 @@ pub struct SeekAnswer {
 }
 
 /// The query of `DELETE /v1/groups/NAME`.
-#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct DeleteGroupQuery {
+    /// The header `X-Revision` of a dry run. If the group has other offsets by now, it is not deleted.
+    pub expect: Option<crate::Revision>,
     /// Whether the deletion is only checked.
     pub dry_run: bool,
 }

@@ -90,7 +90,7 @@ pub use records::{
 pub use redrive::{RedriveReport, RedriveRequest, RedriveStop};
 pub use relay::{CallerProof, RelayInfo, RelayQuery};
 pub use restore::{LostOffsets, RestorePoint, RestoreTopicAnswer, RestoreTopicRequest};
-pub use revision::{ExpectQuery, Revision};
+pub use revision::{ExpectQuery, REVISION_HEADER, Revision};
 pub use schemas::{SchemaQuery, SchemaText};
 pub use session::{
     CallbackQuery, CredentialsAnswer, CredentialsRequest, LoginRequest, LoginWays, OidcQuery, RightsQuery,

@@ -5,7 +5,7 @@ use crate::{
     TransactionClient, TransactionInfo,
 };
 use crate::{LogLevelChange, NodeLogLevels, NodeSupport};
-use millrace_metrics::PluginUsage;
+use millrace_metrics::{PluginUsage, TopicTraffic};
 use millrace_model::TopicId;
 use millrace_problems::Problem;
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ pub struct ReportRequest {
     pub node: bool,
     /// Whether it has [`Report::groups`].
     pub groups: bool,
-    /// Whether it has [`Report::producers`], [`Report::plugins`] and [`Report::problems`].
+    /// Whether it has [`Report::producers`], [`Report::plugins`], [`Report::connectors`] and [`Report::problems`].
     pub flow: bool,
     /// The topics of [`Report::ends`].
     pub ends: Vec<TopicId>,
@@ -74,6 +74,8 @@ pub struct Report {
     pub producers: Vec<ProducerReport>,
     /// What its plugins and connectors have done.
     pub plugins: Vec<PluginUsage>,
+    /// What its connectors have read or written, by their names.
+    pub connectors: BTreeMap<String, Vec<TopicTraffic>>,
     /// The problems that it knows.
     pub problems: Vec<Problem>,
     /// For each topic, the partitions that it leads with their offsets.
@@ -239,6 +241,9 @@ pub struct TopicOffsetsReport {
     pub topic: String,
     /// The partitions with their committed offsets, or with the start offsets of a share group.
     pub offsets: Vec<(i32, i64)>,
+    /// The other partitions, if all their records wait for the group. The node that has asked for the report adds them.
+    #[serde(skip)]
+    pub unread: Vec<i32>,
     /// The lag. A coordinator knows it only for a share group.
     pub lag: Option<u64>,
     /// The number of records that a share group has given up.
@@ -252,6 +257,11 @@ pub struct TopicOffsetsReport {
 }
 
 impl TopicOffsetsReport {
+    /// Returns the partitions with their offsets, and then the unread ones with the offset 0.
+    pub fn positions(&self) -> impl Iterator<Item = (i32, i64)> {
+        self.offsets.iter().copied().chain(self.unread.iter().map(|partition| (*partition, 0)))
+    }
+
     /// Returns the sum of the offsets.
     pub fn sum(&self) -> u64 {
         self.offsets.iter().map(|(_, offset)| (*offset).max(0).unsigned_abs()).fold(0, u64::saturating_add)

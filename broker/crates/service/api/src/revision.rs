@@ -5,11 +5,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+/// The header with the revision of what a response shows, if its body has no field for that.
+pub const REVISION_HEADER: &str = "x-revision";
+
 /// The digits of a revision. They only have to tell two states of one thing apart.
 const DIGITS: usize = 16;
 
 /// Identifies a state of something. What does not exist has the revision `none`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, derive_more::Display)]
 pub struct Revision(String);
 
 impl Revision {

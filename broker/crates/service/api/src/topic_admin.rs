@@ -43,6 +43,8 @@ pub enum ReplicaHealth {
     UnderReplicated,
     /// A plugin of the topic processes no records. A partition never has this state.
     PluginHalted,
+    /// A change of another topic has stopped the query or a plugin of the topic. A partition never has this state.
+    Stopped,
     /// Fewer replicas are in sync than `min.insync.replicas`, so records with `acks=all` are refused.
     UnderMinIsr,
     /// There is no leader.
@@ -63,7 +65,7 @@ pub struct TopicSummary {
     pub partitions: usize,
     /// The number of replicas of each partition.
     pub replication_factor: usize,
-    /// The state of its worst partition, or `plugin-halted`.
+    /// The state of its worst partition, or `plugin-halted` or `stopped`.
     pub health: ReplicaHealth,
     /// Its plugins in order, as `name@version`. They need DESCRIBE_CONFIGS.
     pub plugins: Vec<String>,
@@ -102,6 +104,12 @@ pub struct TopicDetail {
     /// The groups with offsets in it that the caller may describe, by name. `lag` and `topics` are only about this
     /// topic.
     pub groups: Vec<crate::GroupSummary>,
+    /// What a deletion with `cascade` does to each view, query and plugin that depends on it.
+    #[serde(default)]
+    pub dependents: Vec<String>,
+    /// Identifies the topic with these dependents.
+    #[serde(default)]
+    pub revision: crate::Revision,
     /// The brokers that have not answered.
     pub unanswered: Vec<UnansweredBroker>,
 }
@@ -265,6 +273,9 @@ pub struct TrimRequest {
     pub before: TrimPoint,
     /// The partitions. The default is all.
     pub partitions: Option<Vec<i32>>,
+    /// The response to a dry run. The trim then deletes exactly those records, whatever has arrived since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expect: Option<TrimAnswer>,
     /// Whether the records are only counted.
     #[serde(default)]
     pub dry_run: bool,
@@ -286,6 +297,9 @@ pub struct TrimmedPartition {
 /// The response to a [`TrimRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TrimAnswer {
+    /// The id of the topic.
+    #[serde(default)]
+    pub topic_id: String,
     /// The chosen partitions.
     pub partitions: Vec<TrimmedPartition>,
     /// False if the numbers of records are upper bounds.

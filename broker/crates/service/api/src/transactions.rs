@@ -41,6 +41,9 @@ pub struct TransactionInfo {
     /// Kafka's name for its state, such as `Ongoing`. Without an id, it is `Hanging` if no coordinator knows the
     /// transaction, or `Unknown` while a coordinator does not answer.
     pub state: String,
+    /// When it began, in milliseconds since 1970. It is null if it has ended, or if no coordinator has named it.
+    #[serde(default)]
+    pub started_ms: Option<i64>,
     /// The time since it began, in milliseconds. Without an id, it is the time since its last record.
     pub age_ms: Option<i64>,
     /// The age at which its coordinator aborts it, in milliseconds.
@@ -102,6 +105,9 @@ impl fmt::Display for OpenTransaction {
 pub struct AbortRequest {
     /// Whether the transaction is only shown.
     pub dry_run: bool,
+    /// The `started_ms` of the transaction that is meant. If that one has ended, nothing is aborted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expect: Option<i64>,
 }
 
 /// The response to an [`AbortRequest`].

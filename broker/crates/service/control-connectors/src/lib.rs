@@ -17,12 +17,13 @@ pub use iceberg::{CatalogEntry, CatalogService};
 
 use millrace_access::{Caller, Denied, Operation, RecordHolder, Resource, Right, rights};
 use millrace_api::connect::{ConnectorInfo, ConnectorStatus, ExpandedConnector, RunStatus, TaskId, TaskInfo};
-use millrace_api::{LogsAnswer, LogsQuery, Page, PageQuery};
+use millrace_api::{ExpectQuery, LogsAnswer, LogsQuery, Page, PageQuery, Revision};
 use millrace_config::HostPort;
 use millrace_config::builtin::Builtin;
 use millrace_connect::{Checked, ConnectError, Connectors, Described, only_waits_for_right};
 use millrace_connector_config::{CLASS, ConnectorSettings, find_plugin, shown, shown_of};
 use millrace_control::logs::read_log;
+use millrace_control::requests::require_revision;
 use millrace_control::stats::ClusterStats;
 use millrace_control::{
     BEFORE_START, ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, WITHHELD, required,
@@ -186,6 +187,7 @@ impl ConnectorService {
         name: &str,
         mut settings: Settings,
         initial: Option<TargetState>,
+        expected: &ExpectQuery,
     ) -> Result<(ConnectorInfo, bool), ControlError> {
         match initial {
             Some(_) => self.guard.authorize(caller, Operation::Create, Resource::connector(name))?,
@@ -200,9 +202,16 @@ impl ConnectorService {
         if !settings.contains_key(CLASS) {
             return Err(invalid(format!("Connector config contains no connector type: {CLASS} is missing")));
         }
+        let seen = self.seen(name, expected)?;
         let tasks_before = self.connector(name).ok().map(|before| before.tasks.len());
         self.runtime()?
-            .put(caller, name, with_durations(&self.metadata.image(), self.builtins, settings), initial)
+            .put(
+                caller,
+                name,
+                with_durations(&self.metadata.image(), self.builtins, settings),
+                initial,
+                seen.as_deref(),
+            )
             .await?;
         let span = self.guard.defined_connector(caller, "put-connector", name);
         tracing::info!(parent: &span, connector = name, "config of a connector stored");
@@ -211,9 +220,15 @@ impl ConnectorService {
     }
 
     /// Stops and deletes a connector. Its offsets remain.
-    pub async fn delete_connector(&self, caller: &Caller, name: &str) -> Result<(), ControlError> {
+    pub async fn delete_connector(
+        &self,
+        caller: &Caller,
+        name: &str,
+        expected: &ExpectQuery,
+    ) -> Result<(), ControlError> {
         self.guard.authorize(caller, Operation::Delete, Resource::connector(name))?;
-        self.runtime()?.delete(name).await?;
+        let seen = self.seen(name, expected)?;
+        self.runtime()?.delete(name, seen.as_deref()).await?;
         let span = self.guard.changed(caller, "delete-connector", name);
         tracing::info!(parent: &span, connector = name, "connector deleted");
         Ok(())
@@ -271,8 +286,10 @@ impl ConnectorService {
         caller: &Caller,
         name: &str,
         wanted: Option<Vec<ConnectorOffset>>,
+        expected: &ExpectQuery,
     ) -> Result<(), ControlError> {
         let connector = self.read_connector(caller, Operation::Alter, name)?;
+        self.seen(name, expected)?;
         // The owner of such a sink has not given it the older records.
         if ConnectorSettings::read(connector.spec.kind, &connector.spec.settings).0.begins_at_end {
             self.guard.require(
@@ -284,6 +301,14 @@ impl ConnectorService {
         let span = self.guard.changed(caller, "alter-connector-offsets", name);
         tracing::info!(parent: &span, connector = name, "offsets of a connector changed");
         Ok(())
+    }
+
+    /// Returns the connector that a caller has seen, if the request names a revision. Fails if its config has another one.
+    fn seen(&self, name: &str, expected: &ExpectQuery) -> Result<Option<Arc<Connector>>, ControlError> {
+        let connector = self.connector(name).ok();
+        let present = connector.as_ref().map(|connector| revision(&shown(&connector.spec))).unwrap_or_default();
+        require_revision(expected, &present, &format!("the connector {name}"))?;
+        Ok(connector.filter(|_| expected.expect.is_some()))
     }
 
     /// The change is logged, so it must not have a config.
@@ -355,6 +380,11 @@ impl ConnectorService {
         self.guard.authorizer().audit_read_by_connector(&self.metadata.image(), caller, "connector-logs", &connector);
         read_log(required(&self.io)?, &connector_subject(name), query).await
     }
+}
+
+/// Returns the revision of a config as it is shown, which is without its passwords.
+fn revision(shown: &Settings) -> Revision {
+    Revision::of(&serde_json::json!(shown))
 }
 
 fn invalid(reason: String) -> ControlError {

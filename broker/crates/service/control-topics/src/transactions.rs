@@ -5,7 +5,9 @@
 
 use crate::groups::WHILE_LOADING;
 use millrace_access::{Caller, Operation, Resource};
-use millrace_api::{AbortAnswer, ErrorKind, OpenTransaction, PageQuery, TransactionInfo, TransactionPartition};
+use millrace_api::{
+    AbortAnswer, AbortRequest, ErrorKind, OpenTransaction, PageQuery, TransactionInfo, TransactionPartition,
+};
 use millrace_client::{Client, ClientError, CoordinatorKind, Destination, Producer, check, text, topic_name};
 use millrace_control::requests::{client_for, failure, refusal};
 use millrace_control::stats::{ClusterStats, HANGING, Transactions, brokers};
@@ -90,6 +92,7 @@ impl TransactionService {
             producer_id: state.producer_id.0,
             producer_epoch: state.producer_epoch,
             state: state.transaction_state.to_string(),
+            started_ms: Some(state.transaction_start_time_ms).filter(|_| state.transaction_state.as_str() == ONGOING),
             age_ms: None,
             timeout_ms: Some(state.transaction_timeout_ms),
             client: None,
@@ -100,21 +103,37 @@ impl TransactionService {
     /// Aborts the open transaction of a transactional id, and fences its producer, as a new producer with that id would.
     ///
     /// # Errors
-    /// Fails like [`Self::describe`], if no transaction is open, or if it belongs to a plugin, a connector or a redrive.
-    pub async fn abort(&self, caller: &Caller, id: &str, dry_run: bool) -> Result<AbortAnswer, ControlError> {
+    /// Fails like [`Self::describe`], if no transaction or another than the expected one is open, or if it belongs to a plugin, a
+    /// connector or a redrive.
+    pub async fn abort(
+        &self,
+        caller: &Caller,
+        id: &str,
+        AbortRequest { dry_run, expect }: AbortRequest,
+    ) -> Result<AbortAnswer, ControlError> {
         self.guard.authorize(caller, Operation::Write, Resource::transactional_id(id))?;
         let transaction = self.describe(caller, id).await?;
         if is_plugin_transaction(id) {
             let reason =
                 format!("the transaction {id:.250} belongs to the broker; pause its plugin or connector instead");
             return Err(refusal(ErrorKind::Conflict, reason));
+        } else if expect.is_some() && (expect != transaction.started_ms || transaction.state != ONGOING) {
+            return Err(ended(id));
         } else if transaction.state != ONGOING {
             let reason = format!("{id:.250} has no open transaction; its state is {}", transaction.state);
             return Err(refusal(ErrorKind::Conflict, reason));
         }
         if !dry_run {
             let client = client_for(&self.io, caller)?;
-            Producer::transactional(&client, id).await.map_err(|error| failed(id, &error))?;
+            // The producer can commit until the coordinator has the request.
+            let aborted = match transaction.started_ms {
+                Some(started_ms) => Producer::abort_started_at(&client, id, started_ms).await,
+                None => Producer::transactional(&client, id).await.map(drop),
+            };
+            match aborted {
+                Err(error) if error.code() == Some(ErrorCode::InvalidTxnState) => return Err(ended(id)),
+                aborted => aborted.map_err(|error| failed(id, &error))?,
+            }
             drop(self.guard.changed(caller, "abort-transaction", id));
             tracing::info!(?caller, transactional_id = ?id, "transaction aborted");
             required(&self.stats)?.expire_groups().await;
@@ -211,6 +230,11 @@ async fn write_marker(
     let response = client.ask(Destination::Broker(leader), &request).await?;
     let mut results = response.markers.iter().flat_map(|it| &it.topics).flat_map(|it| &it.partitions);
     results.try_for_each(|it| check("WriteTxnMarkers", it.error_code))
+}
+
+fn ended(id: &str) -> ControlError {
+    let reason = format!("this transaction has ended, so nothing was aborted, and the producer of {id:.250} continues");
+    refusal(ErrorKind::Conflict, reason)
 }
 
 fn failed(name: &str, error: &ClientError) -> ControlError {

@@ -144,7 +144,8 @@ impl ControlError {
                 ProposeError::Stopped { .. } => ErrorKind::Unavailable,
             },
             Self::Ingest(IngestError::NotFound(_)) | Self::Connect(ConnectError::Unknown(_)) => ErrorKind::NotFound,
-            Self::Ingest(IngestError::Closed(_)) | Self::Connect(ConnectError::Exists(_)) => ErrorKind::Conflict,
+            Self::Ingest(IngestError::Closed(_))
+            | Self::Connect(ConnectError::Exists(_) | ConnectError::Changed(_)) => ErrorKind::Conflict,
             Self::Ingest(IngestError::NotNow(_) | IngestError::Unavailable(_)) => ErrorKind::Unavailable,
             Self::Unavailable(_) | Self::NoServices | Self::Connect(ConnectError::Unavailable(_)) => {
                 ErrorKind::Unavailable

@@ -96,6 +96,7 @@ impl Reporter<ReportRequest, Report> for NodeReporter {
             }
             if request.flow {
                 (report.producers, report.plugins) = (self.producers(), self.node.metrics.plugin_usage());
+                report.connectors = self.node.metrics.connectors.traffic();
             }
             if request.consumers {
                 report.throttled = self.clients.throttled().into_iter().map(consumer).collect();
@@ -367,6 +368,7 @@ fn transaction(described: &TxnDescription, now: Timestamp) -> TransactionInfo {
         producer_id: described.producer.id.get(),
         producer_epoch: described.producer.epoch.get(),
         state: described.state.name().to_owned(),
+        started_ms: Some(described.started.get()).filter(|time| *time >= 0),
         age_ms: age(now, described.started),
         timeout_ms: Some(described.timeout_ms),
         client: None,

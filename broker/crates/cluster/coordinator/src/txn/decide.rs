@@ -133,6 +133,13 @@ pub(super) fn is_exhausted(epoch: ProducerEpoch) -> bool {
 }
 
 pub(super) fn init(known: Option<&Txn>, ask: &InitProducer, now: Timestamp) -> Result<Init, TxnError> {
+    if let Some(started) = ask.aborted_start {
+        // The request is repeated until the abort that it has begun is complete.
+        let states = [TxnState::Ongoing, TxnState::PrepareAbort, TxnState::CompleteAbort];
+        if !known.is_some_and(|txn| txn.started == started && states.contains(&txn.state)) {
+            return Err(TxnError::InvalidState);
+        }
+    }
     let Some(txn) = known else {
         let Some(fresh) = ask.fresh else { return Ok(Init::NeedsFreshId) };
         return increment(&Txn::new(fresh, ask.timeout_ms, now), ask, now);

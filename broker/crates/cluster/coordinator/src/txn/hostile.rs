@@ -87,6 +87,7 @@ fn hostile_replay(seed: u64) {
                 id,
                 timeout_ms: 1000,
                 expected: (dice.roll(2) == 0).then_some(producer),
+                aborted_start: None,
                 fresh,
             }),
             2 => Request::Add(AddPartitions { id, producer, partitions: [("t".into(), 0)].into(), version }),

@@ -101,7 +101,7 @@ impl Bench {
 
     fn init_as(&mut self, expected: Option<ProducerIdentity>) -> Reply {
         let fresh = Some(ProducerId::new(1_000 + i64::try_from(self.tokens).unwrap()));
-        let ask = InitProducer { id: "id".into(), timeout_ms: 60_000, expected, fresh };
+        let ask = InitProducer { id: "id".into(), timeout_ms: 60_000, expected, aborted_start: None, fresh };
         match self.ask(Request::Init(ask)) {
             Ok(Granted::Producer(producer)) => Ok(Granted::Producer(usable(producer))),
             other => other,
@@ -210,6 +210,30 @@ fn a_transaction_of_an_older_client_keeps_its_epoch() {
     assert_eq!(bench.write_markers()[0].producer, producer);
     assert_eq!(bench.end_as(producer, false, V0), Ok(producer));
     assert_eq!(bench.end_as(producer, true, V0), Err(TxnError::InvalidState));
+}
+
+#[test]
+fn the_abort_of_one_transaction_spares_the_next_one_with_the_same_epoch() {
+    let abort = |started| {
+        let aborted_start = Some(started);
+        Request::Init(InitProducer { id: "id".into(), timeout_ms: 60_000, expected: None, aborted_start, fresh: None })
+    };
+    let mut bench = Bench::new();
+    let producer = bench.init();
+    bench.add_as(producer, 0, V0).unwrap();
+    let first = bench.txn().started;
+    bench.end_as(producer, true, V0).unwrap();
+    bench.write_markers();
+    assert_eq!(bench.ask(abort(first)), Err(TxnError::InvalidState), "it is committed");
+    bench.pass(1);
+    bench.add_as(producer, 0, V0).unwrap();
+    assert_eq!(bench.ask(abort(first)), Err(TxnError::InvalidState), "another one has begun");
+    assert_eq!((bench.txn().state, bench.txn().producer()), (TxnState::Ongoing, producer));
+
+    let second = bench.txn().started;
+    assert_eq!(bench.ask(abort(second)), Err(TxnError::Concurrent));
+    assert!(!bench.write_markers()[0].commit);
+    assert!(bench.ask(abort(second)).is_ok());
 }
 
 #[test]

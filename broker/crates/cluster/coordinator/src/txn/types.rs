@@ -153,6 +153,8 @@ pub struct InitProducer {
     pub timeout_ms: i32,
     /// The current id and epoch of the producer, if it sends them (KIP-360).
     pub expected: Option<ProducerIdentity>,
+    /// The start of the transaction that the request is to abort, if it must end no other one.
+    pub aborted_start: Option<Timestamp>,
     /// A new producer id, if the coordinator has asked for one.
     pub fresh: Option<ProducerId>,
 }

@@ -95,8 +95,12 @@ fn path(group: &str, rest: &str) -> String {
 pub(super) fn seek(options: &SeekOptions, output: &mut Output) -> Result<(), CliError> {
     let SeekOptions { name, to, by, to_group, topic: topics, dry_run, connection } = options.clone();
     let to = to.or(by.map(SeekTarget::Shift)).or(to_group.map(SeekTarget::Group));
-    let request =
-        SeekRequest { to: to.ok_or_else(|| CliError::new("give --to, --by or --to-group"))?, topics, dry_run };
+    let request = SeekRequest {
+        to: to.ok_or_else(|| CliError::new("give --to, --by or --to-group"))?,
+        topics,
+        expect: None,
+        dry_run,
+    };
     let answer: SeekAnswer = Client::new(&connection)?.post(&path(&name, "/seek"), &request)?;
     if connection.json {
         return output.json(&answer);

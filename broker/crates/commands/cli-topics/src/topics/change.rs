@@ -153,7 +153,7 @@ fn show(answer: &PlanAnswer, connection: &Connection, output: &mut Output) -> Re
 
 pub(super) fn trim(options: &TrimOptions, output: &mut Output) -> Result<(), CliError> {
     let TrimOptions { name, before, partitions, dry_run, connection } = options.clone();
-    let request = TrimRequest { before, partitions, dry_run };
+    let request = TrimRequest { before, partitions, expect: None, dry_run };
     let answer: TrimAnswer = Client::new(&connection)?.post(&path(&name, "/trim"), &request)?;
     if connection.json {
         return output.json(&answer);

@@ -4,20 +4,21 @@ use super::graph::{Edge, Graph, Part};
 use millrace_api::reports::ProducerReport;
 use millrace_api::{EdgeKind, FlowEdge, FlowPart, PartKind, PartState, UsageAnswer, is_topic_of_brokers};
 use millrace_config::kafka_keys::DEAD_LETTER_TOPIC;
-use millrace_control::stats::{GroupStats, Logs, Reports, count, owner_of_group, usage_of};
+use millrace_control::stats::{Accounts, Logs, Reports, SinkPositions, count, owner_of_group, usage_of};
 use millrace_metadata::{
     Attachment, Connector, ConnectorKind, Image, REPARTITION_PREFIX, TargetState, Topic, query_of_internal,
 };
-use millrace_metrics::{PluginUsage, RecordBalance};
+use millrace_metrics::{PluginUsage, RecordBalance, TopicTraffic};
 use millrace_plugins::connector_subject;
 use millrace_problems::{Code, Problem};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The problems with which no records pass.
-const HALTING: [Code; 6] = [
+const HALTING: [Code; 7] = [
     Code::PartitionOffline,
     Code::UnderMinIsr,
     Code::RightMissing,
+    Code::DependentStopped,
     Code::PluginHalted,
     Code::TaskFailed,
     Code::QueueStalled,
@@ -40,38 +41,64 @@ struct Builder<'a> {
     subjects: BTreeMap<String, usize>,
     /// What the plugins and connectors have done, by their topics and subjects.
     usage: &'a BTreeMap<String, Vec<PluginUsage>>,
+    /// What the tasks of each connector have read or written.
+    traffic: BTreeMap<String, Vec<TopicTraffic>>,
     time_ms: i64,
 }
 
-/// Returns the topics of the routers and the sources that have several. These count their records only for all together.
+/// Returns the topics of the routers and the mirrors that have several. These count their records only for all together.
 pub(super) fn uncounted_targets(image: &Image) -> Vec<&Topic> {
     let routers = image.topics().flat_map(|topic| &topic.attachments).filter(|it| it.outputs.len() > 1);
-    let sources = image.connectors().filter(|it| it.spec.kind == ConnectorKind::Source && it.topics.len() > 1);
-    let names = routers.flat_map(|it| &it.outputs).chain(sources.flat_map(|it| &it.topics));
+    let mirrors = image.connectors().filter(|it| it.spec.plugin.is_mirror() && it.topics.len() > 1);
+    let names = routers.flat_map(|it| &it.outputs).chain(mirrors.flat_map(|it| &it.topics));
     BTreeSet::from_iter(names).into_iter().filter_map(|name| Some(&**image.topic(name)?)).collect()
 }
 
-pub(super) fn build(image: &Image, reports: Reports, groups: &GroupStats, logs: &Logs) -> Graph {
+/// Returns how far the running sinks have read.
+pub(super) fn sink_positions(image: &Image, reports: &Reports) -> SinkPositions {
+    let mut all = SinkPositions::new();
+    for (name, topics) in reports.of_nodes.values().flat_map(|report| &report.connectors) {
+        let Some(connector) = image.connector(name) else { continue };
+        let of_sink = all.entry(connector.group()).or_default();
+        for TopicTraffic { topic, positions, .. } in topics {
+            of_sink.extend(positions.iter().map(|(partition, offset)| ((*topic, *partition), *offset)));
+        }
+    }
+    all
+}
+
+/// Returns the records that wait for a group in a topic, if all leaders have answered.
+fn backlog(accounts: &Accounts, group: &str, topic: &str) -> Option<u64> {
+    let partitions = accounts.of(group, topic);
+    let is_known = !partitions.is_empty() && accounts.is_complete(group, topic);
+    is_known.then(|| partitions.iter().map(|account| account.backlog.records).sum())
+}
+
+pub(super) fn build(image: &Image, reports: Reports, accounts: &Accounts, logs: &Logs) -> Graph {
+    let mut traffic = BTreeMap::<_, Vec<_>>::new();
     let (mut producers, mut plugins, mut problems) = (Vec::new(), Vec::new(), Vec::new());
     for report in reports.of_nodes.into_values() {
         producers.extend(report.producers);
         plugins.extend(report.plugins);
         problems.extend(report.problems);
+        for (connector, topics) in report.connectors {
+            traffic.entry(connector).or_default().extend(topics);
+        }
     }
     let mut usage = BTreeMap::<_, Vec<_>>::new();
-    let has_all_counters = reports.unanswered.is_empty() && groups.has_all;
+    let has_all_counters = reports.unanswered.is_empty() && accounts.groups.has_all;
     for total in UsageAnswer::total(image, plugins, reports.unanswered).attachments {
         usage.entry(total.topic.clone()).or_default().push(total);
     }
     let (graph, topics, subjects) = (Graph::default(), BTreeMap::new(), BTreeMap::new());
-    let mut builder = Builder { image, graph, topics, subjects, usage: &usage, time_ms: reports.time_ms };
+    let mut builder = Builder { image, graph, topics, subjects, usage: &usage, traffic, time_ms: reports.time_ms };
     let is_between_plugins = |name: &str| name.starts_with(REPARTITION_PREFIX) && query_of_internal(name).is_none();
     let shown = || image.topics().filter(move |it| !is_topic_of_brokers(&it.name) || is_between_plugins(&it.name));
     shown().for_each(|topic| builder.add_topic(topic));
     shown().for_each(|topic| builder.link_plugins(topic));
     shown().for_each(|topic| builder.add_query(topic));
-    image.connectors().for_each(|connector| builder.add_connector(connector, groups));
-    builder.add_groups(groups);
+    image.connectors().for_each(|connector| builder.add_connector(connector, accounts));
+    builder.add_groups(accounts);
     builder.add_producers(producers);
     builder.count_sole_writers(logs);
     problems.into_iter().for_each(|problem| builder.mark(problem));
@@ -244,7 +271,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    fn add_connector(&mut self, connector: &Connector, groups: &GroupStats) {
+    fn add_connector(&mut self, connector: &Connector, accounts: &Accounts) {
         let Connector { name, spec, topics, .. } = connector;
         let kind = if spec.kind == ConnectorKind::Source { PartKind::Source } else { PartKind::Sink };
         let (id, state) = (format!("connector {name}"), paused_if(connector.target != TargetState::Running));
@@ -260,27 +287,29 @@ impl<'a> Builder<'a> {
         let named =
             spec.settings.get(if kind == PartKind::Source { "topic" } else { "topics" }).filter(|_| topics.is_empty());
         let named = named.into_iter().flat_map(|list| list.split(',')).map(str::trim);
-        let committed = groups.by_name.get(&connector.group()).map_or(&[][..], |it| &it.topics);
+        let mut counts = BTreeMap::<_, u64>::new();
+        for traffic in self.traffic.get(name).into_iter().flatten() {
+            *counts.entry(traffic.topic).or_default() += traffic.records;
+        }
         for topic in BTreeSet::from_iter(topics.iter().map(String::as_str).chain(named)) {
+            let records = self.image.topic(topic).and_then(|topic| counts.get(&topic.id)).copied().unwrap_or(0);
             if kind == PartKind::Source {
-                self.link(
-                    Some(own),
-                    self.entry(topic),
-                    EdgeKind::Records,
-                    (topics.len() <= 1).then_some(balance.results),
-                );
-                continue;
-            }
-            let committed = committed.iter().find(|it| it.topic == topic);
-            let records = committed.map_or(0, |it| it.sum());
-            if let Some(edge) = self.link(self.topic(topic), Some(own), EdgeKind::Records, Some(records)) {
-                (edge.lag, edge.time_ms) = (committed.and_then(|it| it.lag), groups.time_ms);
+                // A mirror counts its records only for all topics together.
+                let records = if spec.plugin.is_mirror() {
+                    (topics.len() <= 1).then_some(balance.results)
+                } else {
+                    Some(records)
+                };
+                self.link(Some(own), self.entry(topic), EdgeKind::Records, records);
+            } else if let Some(edge) = self.link(self.topic(topic), Some(own), EdgeKind::Records, Some(records)) {
+                edge.lag = backlog(accounts, &connector.group(), topic);
             }
         }
     }
 
     /// Adds the groups of applications. Those of plugins and sinks are shown as these.
-    fn add_groups(&mut self, groups: &GroupStats) {
+    fn add_groups(&mut self, accounts: &Accounts) {
+        let groups = &accounts.groups;
         for (name, group) in &groups.by_name {
             if owner_of_group(self.image, name).is_some() {
                 continue;
@@ -295,7 +324,9 @@ impl<'a> Builder<'a> {
                 if let Some(edge) =
                     self.link(self.topic(&committed.topic), Some(own), EdgeKind::Records, Some(committed.sum()))
                 {
-                    (edge.lag, edge.time_ms) = (committed.lag, groups.time_ms);
+                    edge.lag =
+                        if kind == PartKind::Queue { committed.lag } else { backlog(accounts, name, &committed.topic) };
+                    edge.time_ms = groups.time_ms;
                 }
             }
             let dead_letters =

@@ -16,13 +16,13 @@ mod select;
 pub(crate) use graph::Graph;
 
 use super::ClusterService;
-use futures::future::join3;
+use futures::future::join;
 use graph::Part;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::reports::ReportRequest;
 use millrace_api::{Flow, FlowQuery, PartKind};
 use millrace_control::requests::existing;
-use millrace_control::stats::{ClusterStats, brokers, merged};
+use millrace_control::stats::{AccountScope, ClusterStats, brokers, merged};
 use millrace_control::{ControlError, required};
 use std::sync::Arc;
 
@@ -52,13 +52,18 @@ impl ClusterService {
         let image = self.metadata.image();
         let uncounted = build::uncounted_targets(&image);
         let reports = stats.reports(brokers(&image), ReportRequest { flow: true, ..ReportRequest::default() });
-        let (reports, groups, logs) = join3(reports, stats.groups(), stats.logs(&image, &uncounted)).await;
-        let unanswered = merged(&[&logs.unanswered, &groups.unanswered, &reports.unanswered]);
-        let mut graph = build::build(&image, reports, &groups, &logs);
+        let with_accounts = async {
+            let reports = reports.await;
+            let accounts = stats.take_accounts(AccountScope::Taken(&build::sink_positions(&image, &reports))).await;
+            (reports, accounts)
+        };
+        let ((reports, accounts), logs) = join(with_accounts, stats.logs(&image, &uncounted)).await;
+        let unanswered = merged(&[&logs.unanswered, &accounts.groups.unanswered, &reports.unanswered]);
+        let mut graph = build::build(&image, reports, &accounts, &logs);
         graph.unanswered = unanswered;
         graph.rank(previous.as_deref());
         // Parts and edges have texts, so they cost twice as much as the entries of other results.
-        let entries = 2 * (graph.parts.len() + graph.edges.len());
+        let entries = 2 * (graph.parts.len() + graph.edges.len()) + accounts.groups.entries;
         (graph, entries)
     }
 

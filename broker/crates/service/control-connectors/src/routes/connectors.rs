@@ -2,10 +2,10 @@
 
 use super::bodies::{ConnectorList, ConnectorParts, GivenSettings, Message, NewConnector, UsedTopics};
 use super::{Answer, RestError};
-use crate::{ConnectorService, Restart};
+use crate::{ConnectorService, Restart, revision};
 use millrace_access::Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read};
 use millrace_api::connect::{ConnectorInfo, ConnectorStatus, ExpandedConnector, Offsets, RunStatus, TaskInfo};
-use millrace_api::{Page, PageQuery};
+use millrace_api::{ExpectQuery, Page, PageQuery, REVISION_HEADER};
 use millrace_config::client::path_segment;
 use millrace_connect::ConnectError;
 use millrace_control::ControlError;
@@ -36,7 +36,8 @@ fn of_configs(service: &Arc<ConnectorService>) -> Vec<Route> {
             .answers(StatusCode::CREATED, described),
         Route::get(one, to_service(Connector(DescribeConfigs), service, info), "Describes a connector")
             .returns(described),
-        Route::delete(one, to_service(Connector(Delete), service, delete), "Deletes a connector"),
+        Route::delete(one, to_service(Connector(Delete), service, delete), "Deletes a connector")
+            .query::<ExpectQuery>(),
         Route::get(
             its_config,
             to_service(Connector(DescribeConfigs), service, config),
@@ -48,6 +49,7 @@ fn of_configs(service: &Arc<ConnectorService>) -> Vec<Route> {
             to_service(Each, service, put_config),
             "Replaces the config of a connector, or creates it",
         )
+        .query::<ExpectQuery>()
         .takes(Content::json::<GivenSettings>())
         .returns(described)
         .answers(StatusCode::CREATED, described),
@@ -57,6 +59,7 @@ fn of_configs(service: &Arc<ConnectorService>) -> Vec<Route> {
             to_service(Connector(AlterConfigs), service, patch_config),
             "Changes some settings",
         )
+        .query::<ExpectQuery>()
         .takes(Content::json::<GivenSettings>())
         .returns(described),
         Route::get(
@@ -120,6 +123,7 @@ fn of_records(service: &Arc<ConnectorService>) -> Vec<Route> {
             to_service(Connector(Alter), service, alter_offsets),
             "Changes the offsets of a stopped connector",
         )
+        .query::<ExpectQuery>()
         .takes(Content::json::<Offsets>())
         .returns(Content::json::<Message>()),
         Route::delete(
@@ -127,6 +131,7 @@ fn of_records(service: &Arc<ConnectorService>) -> Vec<Route> {
             to_service(Connector(Alter), service, reset_offsets),
             "Deletes the offsets of a stopped connector",
         )
+        .query::<ExpectQuery>()
         .returns(Content::json::<Message>()),
     ]
 }
@@ -168,7 +173,7 @@ async fn store(
     settings: Settings,
     initial: Option<TargetState>,
 ) -> Answer {
-    let (info, is_new) = service.put_connector(&call.caller, name, settings, initial).await?;
+    let (info, is_new) = service.put_connector(&call.caller, name, settings, initial, &call.query()?).await?;
     if !is_new {
         return Ok(json(&info));
     }
@@ -208,7 +213,8 @@ async fn info(service: Arc<ConnectorService>, call: Call) -> Answer {
 }
 
 async fn config(service: Arc<ConnectorService>, call: Call) -> Answer {
-    Ok(json(&service.connector_info(&call.caller, call.name())?.config))
+    let config = service.connector_info(&call.caller, call.name())?.config;
+    Ok(([(REVISION_HEADER, revision(&config).to_string())], json(&config)).into_response())
 }
 
 async fn status(service: Arc<ConnectorService>, call: Call) -> Answer {
@@ -217,7 +223,7 @@ async fn status(service: Arc<ConnectorService>, call: Call) -> Answer {
 }
 
 async fn delete(service: Arc<ConnectorService>, call: Call) -> Answer {
-    service.delete_connector(&call.caller, call.name()).await?;
+    service.delete_connector(&call.caller, call.name(), &call.query()?).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -298,11 +304,11 @@ async fn alter_offsets(service: Arc<ConnectorService>, call: Call) -> Answer {
     let wanted = call.json::<Offsets>().await?.offsets.filter(|offsets| !offsets.is_empty());
     let wanted = wanted
         .ok_or_else(|| RestError::invalid("Partitions / offsets need to be provided for an alter offsets request"))?;
-    service.alter_connector_offsets(&call.caller, call.name(), Some(wanted)).await?;
+    service.alter_connector_offsets(&call.caller, call.name(), Some(wanted), &call.query()?).await?;
     Ok(json(&Message { message: "The offsets for this connector have been altered successfully" }))
 }
 
 async fn reset_offsets(service: Arc<ConnectorService>, call: Call) -> Answer {
-    service.alter_connector_offsets(&call.caller, call.name(), None).await?;
+    service.alter_connector_offsets(&call.caller, call.name(), None, &call.query()?).await?;
     Ok(json(&Message { message: "The offsets for this connector have been reset successfully" }))
 }

@@ -334,12 +334,10 @@ pub(crate) fn stored(leaders: &[ReplicaReport]) -> DeletedOffsets {
     leaders.iter().map(|log| (log.partition, log.start..log.end)).into_map()
 }
 
-/// Returns how many of these offsets a reader has not finished. A consumer group reads only the partitions in which it has
-/// an offset. All other readers read the whole topic.
+/// Returns how many of these offsets a reader has not finished. In a partition without an offset, it has finished none.
 fn unread(reader: &TopicReader, deleted: &DeletedOffsets) -> u64 {
-    let default = if reader.kind == ReaderKind::Group { i64::MAX } else { 0 };
     let in_partition = |(partition, range): (&i32, &Range<i64>)| {
-        let next = usize::try_from(*partition).ok().and_then(|at| *reader.offsets.get(at)?).unwrap_or(default);
+        let next = usize::try_from(*partition).ok().and_then(|at| *reader.offsets.get(at)?).unwrap_or(0);
         count(range.end.saturating_sub(range.start.max(next)))
     };
     deleted.iter().map(in_partition).sum()

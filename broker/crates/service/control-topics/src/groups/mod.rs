@@ -10,18 +10,21 @@ use futures::future::join;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::reports::GroupReport;
 use millrace_api::{
-    Backlog, ErrorKind, GroupDetail, GroupMember, GroupOwner, GroupPosition, GroupState, GroupSummary, Page, PageQuery,
-    TopicLag,
+    Backlog, DeleteGroupQuery, ErrorKind, GroupDetail, GroupMember, GroupOwner, GroupPosition, GroupState,
+    GroupSummary, Page, PageQuery, Revision, TopicLag,
 };
 use millrace_client::{Client, ClientError, ConfigOwner, CoordinatorKind, Retry};
 use millrace_control::requests::{self, client_for, failure, partition_of, refusal};
-use millrace_control::stats::{AccountScope, Accounts, ClusterStats, REPORT_LIMIT, owner_of_group};
+use millrace_control::stats::{
+    AccountScope, Accounts, ClusterStats, REPORT_LIMIT, has_all_partitions_waiting, other_partitions, owner_of_group,
+};
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PartialPage, required};
 use millrace_group_reader as read;
 use millrace_metadata::{CONSUMER_OFFSETS, Image};
 use millrace_model::SharedSort as _;
 use millrace_share::Queues;
 use millrace_topic_io::TopicIo;
+use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,6 +118,9 @@ impl GroupService {
         let (mut all, _) =
             read::committed_offsets(&client, &group, &members).await.map_err(|error| failed(name, &error))?;
         all.retain(|it| image.topic(&it.topic).is_some());
+        if has_all_partitions_waiting(&image, &group, members.len()) {
+            add_partitions_without_offset(&image, &mut all);
+        }
         let mut page = page.select(all, |it| &it.topic);
         let located =
             page.entries.iter().filter_map(|it| Some(partition_of(&image, image.topic(&it.topic)?, it.partition)));
@@ -128,25 +134,40 @@ impl GroupService {
             let account =
                 all.binary_search_by_key(&position.partition, |it| it.partition).ok().and_then(|at| all.get(at));
             position.backlog = account.map(|it| self.guard.visible_backlog(caller, it.backlog.clone()));
+            if position.committed_offset.is_none() && position.queue.is_none() {
+                position.lag = account.filter(|account| !account.is_undecided).map(|account| account.lag);
+            }
         }
         Ok(page)
     }
 
-    /// Deletes a group with its offsets, or only checks that.
+    /// Deletes a group with its offsets, or only checks that. Returns the revision of these offsets.
     ///
     /// # Errors
     /// Fails like [`Self::group_detail`], and while the group has members or belongs to a plugin or a sink that is not stopped.
-    pub async fn delete_group(&self, caller: &Caller, name: &str, dry_run: bool) -> Result<(), ControlError> {
+    pub async fn delete_group(
+        &self,
+        caller: &Caller,
+        name: &str,
+        query: &DeleteGroupQuery,
+    ) -> Result<Revision, ControlError> {
         self.guard.authorize(caller, Operation::Delete, Resource::group(name))?;
-        let (client, found) = (client_for(&self.io, caller)?, self.find_group(caller, name).await?);
-        check_idle(&self.metadata.image(), name, &found.ok_or_else(|| unknown(name))?.1)?;
-        if !dry_run {
+        let client = client_for(&self.io, caller)?;
+        let (group, members) = self.find_group(caller, name).await?.ok_or_else(|| unknown(name))?;
+        check_idle(&self.metadata.image(), name, &members)?;
+        let (positions, _) =
+            read::committed_offsets(&client, &group, &[]).await.map_err(|error| failed(name, &error))?;
+        let revision = revision_of(&positions);
+        if query.expect.as_ref().is_some_and(|expected| *expected != revision) {
+            return Err(moved(name));
+        }
+        if !query.dry_run {
             let deleted =
                 async { client.delete_group(client.coordinator(CoordinatorKind::Group, name).await?, name).await };
             deleted.await.map_err(|error| failed(name, &error))?;
             required(&self.stats)?.expire_groups().await;
         }
-        Ok(())
+        Ok(revision)
     }
 
     /// Returns a group with its members, if it exists. They have only the partitions that the caller may see.
@@ -172,6 +193,19 @@ impl GroupService {
     fn sees(&self, caller: &Caller, topic: &str) -> bool {
         self.guard.may(caller, Operation::Describe, Resource::topic(topic))
     }
+}
+
+/// Adds the other partitions of the topics in which a group has offsets.
+fn add_partitions_without_offset(image: &Image, positions: &mut Vec<GroupPosition>) {
+    let mut missing = Vec::new();
+    for of_topic in positions.chunk_by(|one, other| one.topic == other.topic) {
+        let Some(GroupPosition { topic, .. }) = of_topic.first() else { continue };
+        for partition in other_partitions(image, topic, of_topic.iter().map(|position| position.partition).collect()) {
+            missing.push(GroupPosition { topic: topic.clone(), partition, ..GroupPosition::default() });
+        }
+    }
+    positions.append(&mut missing);
+    positions.shared_sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
 }
 
 async fn find(client: &Client, name: &str) -> Result<Option<FoundGroup>, ClientError> {
@@ -239,6 +273,17 @@ fn check_idle(image: &Image, name: &str, members: &[GroupMember]) -> Result<(), 
         _ => return Ok(()),
     };
     Err(refusal(ErrorKind::Conflict, format!("the group {name:.250} {reason}")))
+}
+
+fn revision_of(positions: &[GroupPosition]) -> Revision {
+    Revision::of(&positions.iter().map(|at| json!([at.topic, at.partition, at.committed_offset])).collect())
+}
+
+fn moved(name: &str) -> ControlError {
+    let reason = format!(
+        "the group {name:.250} has got other offsets after this change was shown, so nothing has changed; look at it again"
+    );
+    refusal(ErrorKind::Conflict, reason)
 }
 
 fn unknown(name: &str) -> ControlError {

@@ -1,6 +1,6 @@
 //! Gives a group without members other offsets, and counts the records that it then repeats or skips.
 
-use super::{GroupService, WHILE_LOADING, check_idle, failed, read, unknown};
+use super::{GroupService, WHILE_LOADING, check_idle, failed, moved, read, unknown};
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{
     ChosenPartitions, ErrorKind, GroupPosition, GroupState, SeekAnswer, SeekRequest, SeekTarget, SoughtPartition,
@@ -58,8 +58,11 @@ impl GroupService {
                 refusal(ErrorKind::Conflict, reason)
             });
         }
-        let choices = choices(&client, partitions, &request.to, (&before, model.as_ref())).await?;
+        let mut choices = choices(&client, partitions, &request.to, (&before, model.as_ref())).await?;
         check_offset(&request.to, &choices)?;
+        if let Some(shown) = &request.expect {
+            choose_shown(name, &mut choices, shown)?;
+        }
         let mut answer = self.effect(&image, &choices).await?;
         answer.warnings.extend(group.is_none().then(|| format!("there is no group {name:.250}; the seek creates it")));
         if !request.dry_run && !answer.partitions.is_empty() {
@@ -157,6 +160,21 @@ async fn choices(
         Choice { partition, offsets: start..=end, committed, wanted }
     };
     Ok(partitions.into_iter().zip(starts.into_iter().zip(ends)).map(choice).collect())
+}
+
+/// Chooses the offsets of a dry run, so that no record is skipped that has arrived since. Fails if the group has moved meanwhile.
+fn choose_shown(group: &str, choices: &mut [Choice], shown: &SeekAnswer) -> Result<(), ControlError> {
+    let shown = shown.partitions.iter().map(|sought| ((sought.topic.as_str(), sought.partition), sought)).into_map();
+    let mut has_moved = false;
+    for choice in choices {
+        let sought = shown.get(&(&*choice.partition.topic, choice.partition.index.get())).copied();
+        has_moved |= sought.is_some_and(|sought| sought.before != choice.committed.committed_offset);
+        choice.wanted = sought.map(|sought| sought.after);
+    }
+    if has_moved {
+        return Err(moved(group));
+    }
+    Ok(())
 }
 
 /// Refuses an offset that is probably a time, which rpk takes in the same place. The group would skip all its records.

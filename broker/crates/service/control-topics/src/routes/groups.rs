@@ -3,7 +3,8 @@
 use crate::GroupService;
 use millrace_access::Operation::{Delete, Describe, Read};
 use millrace_api::{
-    DeleteGroupQuery, GroupDetail, GroupPosition, GroupSummary, JobPosition, PageQuery, SeekAnswer, SeekRequest,
+    DeleteGroupQuery, GroupDetail, GroupPosition, GroupSummary, JobPosition, PageQuery, REVISION_HEADER, SeekAnswer,
+    SeekRequest,
 };
 use millrace_http::Rule::{Each, Group};
 use millrace_http::{Answer, Call, Content, IntoResponse, Route, StatusCode, json, paged, partial, to_service};
@@ -60,9 +61,9 @@ async fn detail(service: Arc<GroupService>, call: Call) -> Answer {
 }
 
 async fn delete(service: Arc<GroupService>, call: Call) -> Answer {
-    let DeleteGroupQuery { dry_run } = call.query()?;
-    service.delete_group(&call.caller, call.name(), dry_run).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    let query = call.query()?;
+    let revision = service.delete_group(&call.caller, call.name(), &query).await?;
+    Ok((StatusCode::NO_CONTENT, [(REVISION_HEADER, revision.to_string())]).into_response())
 }
 
 async fn positions(service: Arc<GroupService>, call: Call) -> Answer {

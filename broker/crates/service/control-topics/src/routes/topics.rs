@@ -4,8 +4,8 @@ use crate::TopicService;
 use futures::FutureExt;
 use millrace_access::Operation::{Alter, AlterConfigs, Delete, Describe};
 use millrace_api::{
-    AddPartitionsRequest, AlterConfigsRequest, CreateTopicRequest, CreatedTopic, DeleteTopicQuery, PageQuery,
-    PartitionInfo, PlanAnswer, PromoteAnswer, TopicDetail, TopicFilter, TopicInfo, TopicSummary, TrimAnswer,
+    AddPartitionsRequest, AlterConfigsRequest, CreateTopicRequest, CreatedTopic, DeleteTopicQuery, ExpectQuery,
+    PageQuery, PartitionInfo, PlanAnswer, PromoteAnswer, TopicDetail, TopicFilter, TopicInfo, TopicSummary, TrimAnswer,
     TrimRequest,
 };
 use millrace_http::Rule::{Each, Topic};
@@ -46,7 +46,8 @@ impl TopicService {
                 .returns(Content::json::<TopicDetail>()),
             // DELETE on the cluster is enough, too.
             Route::delete("/v1/topics/{name}", to_service(Each, self, delete), "Deletes a topic with its records")
-                .query::<DeleteTopicQuery>(),
+                .query::<DeleteTopicQuery>()
+                .query::<ExpectQuery>(),
             Route::get(
                 "/v1/topics/{name}/partitions",
                 to_service(Topic(Describe), self, partitions),
@@ -103,6 +104,7 @@ async fn detail(service: Arc<TopicService>, call: Call) -> Answer {
 
 async fn delete(service: Arc<TopicService>, call: Call) -> Answer {
     let DeleteTopicQuery { cascade } = call.query()?;
+    service.require_revision(&call.caller, call.name(), &call.query()?)?;
     service.delete_topic(&call.caller, call.name(), cascade).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

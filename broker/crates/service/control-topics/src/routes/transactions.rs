@@ -45,12 +45,15 @@ async fn describe(service: Arc<TransactionService>, call: Call) -> Answer {
 }
 
 async fn abort(service: Arc<TransactionService>, call: Call) -> Answer {
-    let AbortRequest { dry_run } = call.json().await?;
-    Ok(json(&service.abort(&call.caller, call.name(), dry_run).await?))
+    let request = call.json().await?;
+    Ok(json(&service.abort(&call.caller, call.name(), request).await?))
 }
 
 async fn abort_hanging(service: Arc<TransactionService>, call: Call) -> Answer {
-    let AbortRequest { dry_run } = call.json().await?;
+    let AbortRequest { dry_run, expect } = call.json().await?;
+    if expect.is_some() {
+        return Err(ApiError::new(ErrorKind::InvalidRequest, "a hanging transaction has no start; leave out `expect`"));
+    }
     let Ok(producer_id) = call.name().parse() else {
         return Err(ApiError::new(ErrorKind::NotFound, "there is no such producer, because a producer id is a number"));
     };

@@ -1,6 +1,7 @@
 //! Lists and describes topics with their figures. Only the brokers with replicas of a page's topics are asked for them.
 
 mod change;
+mod dependents;
 mod promote;
 mod trim;
 
@@ -93,7 +94,10 @@ impl TopicService {
             requests::configs(&self.guard, (io, &self.metadata.image()), caller, ConfigOwner::Topic, name).await?;
         let readers = groups.by_name.values().filter(|group| group.topics.iter().any(|it| it.topic == name));
         let readers = readers.filter(|it| self.guard.may(caller, Operation::Describe, Resource::group(&it.group.name)));
+        let dependents = self.dependents(caller, &image, topic);
         Ok(TopicDetail {
+            revision: dependents::revision(topic, &dependents),
+            dependents,
             summary: self.summary(caller, &image, topic, &logs, &self.largest_lags(caller, groups, &[topic])),
             info,
             configs,
@@ -185,7 +189,9 @@ impl TopicService {
         let (min_insync, sees_plugins) =
             (image.min_insync_replicas(source), self.guard.may_topic(caller, Operation::DescribeConfigs, &topic.name));
         let of_plugins = logs.has_halted_plugin(topic).then_some(ReplicaHealth::PluginHalted);
-        let worst = source.partitions.iter().map(|it| health(it, min_insync)).chain(of_plugins).max();
+        let has_stopped = image.topics_of_file(&topic.name).any(|part| !part.stops.is_empty());
+        let of_stops = has_stopped.then_some(ReplicaHealth::Stopped);
+        let worst = source.partitions.iter().map(|it| health(it, min_insync)).chain(of_plugins).chain(of_stops).max();
         let query = topic.query().map(|_| millrace_metadata::QUERY_STAGE.to_owned());
         let plugins = query.into_iter().chain(topic.attachments.iter().map(|it| it.plugin.to_string()));
         let results = image.query_owning(&topic.name);

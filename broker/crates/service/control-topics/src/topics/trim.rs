@@ -21,8 +21,18 @@ impl TopicService {
         let (io, image, client) = (required(&self.io)?, self.metadata.image(), client_for(&self.io, caller)?);
         let topic = existing(&image, name)?;
         check(topic, &io.broker_keys(&image))?;
+        let topic_id = topic.id.get().to_string();
+        if request.expect.as_ref().is_some_and(|shown| shown.topic_id != topic_id) {
+            let reason =
+                format!("{name} was deleted and created again after the trim was shown, so nothing is deleted");
+            return Err(refusal(ErrorKind::Conflict, reason));
+        }
         let chosen = chosen(&image, topic, request.partitions.as_deref())?;
-        let (mut partitions, mut exact) = (ranges(&client, &chosen, request.before).await?, true);
+        let mut partitions = ranges(&client, &chosen, request.before).await?;
+        if let Some(shown) = &request.expect {
+            keep_unshown(&mut partitions, shown);
+        }
+        let mut exact = true;
         let counter = Counter::new(io, &image);
         for it in &mut partitions {
             let counted = counter.in_partition(topic, it.partition, it.before..it.after).await;
@@ -35,7 +45,7 @@ impl TopicService {
             let subject = format!("the trim of {name} is incomplete, and some partitions may be trimmed");
             delete(&client, name, chosen, &partitions).await.map_err(|error| failure(&subject, &error))?;
         }
-        Ok(TrimAnswer { partitions, exact, applied: !request.dry_run, warnings })
+        Ok(TrimAnswer { topic_id, partitions, exact, applied: !request.dry_run, warnings })
     }
 }
 
@@ -80,6 +90,15 @@ async fn ranges(
         Ok(TrimmedPartition { partition: index.get(), before, after: wanted.max(before), records: 0 })
     };
     chosen.iter().zip(wanted).zip(starts.into_iter().zip(ends)).map(range).collect()
+}
+
+/// Spares the records that a dry run has not counted. They may have arrived since, even in new partitions.
+fn keep_unshown(partitions: &mut [TrimmedPartition], shown: &TrimAnswer) {
+    let ends = shown.partitions.iter().map(|trimmed| (trimmed.partition, trimmed.after)).into_map();
+    for trimmed in partitions {
+        let end = ends.get(&trimmed.partition).copied().unwrap_or(0);
+        trimmed.after = trimmed.after.min(end).max(trimmed.before);
+    }
 }
 
 async fn delete(

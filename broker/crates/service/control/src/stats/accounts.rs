@@ -17,7 +17,7 @@ use millrace_api::{Backlog, GroupOwner, Hold, OpenTransaction, UnansweredBroker}
 use millrace_dead_letter_format::Progress;
 use millrace_group_reader::lag_in;
 use millrace_metadata::{Image, TargetState, Topic};
-use millrace_model::{NodeId, Offset, PartitionId, SharedSort as _, join_all};
+use millrace_model::{NodeId, Offset, PartitionId, SharedSort as _, TopicId, join_all};
 use millrace_problems::Code;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,7 +44,12 @@ pub enum AccountScope<'a> {
     Group(&'a str),
     /// Those that this node coordinates.
     Coordinated,
+    /// All groups. The records that sinks have taken do not wait, even if their offsets are not saved yet.
+    Taken(&'a SinkPositions),
 }
+
+/// The offset of the next record for a running sink, by its group, the id of the topic and the partition.
+pub type SinkPositions = BTreeMap<String, BTreeMap<(TopicId, i32), i64>>;
 
 /// The account of a reader in one partition.
 #[derive(Clone, Debug)]
@@ -94,8 +99,22 @@ impl Accounts {
         let Some(report) = self.groups.by_name.get(group) else { return false };
         let committed = report.topics.iter().find(|it| it.topic == topic);
         let expected =
-            committed.map_or(0, |it| it.offsets.len()) + report.uncommitted.get(topic).map_or(0, BTreeMap::len);
+            committed.map_or(0, |it| it.positions().count()) + report.uncommitted.get(topic).map_or(0, BTreeMap::len);
         committed.is_none_or(|it| it.lag.is_some()) && self.of(group, topic).len() >= expected
+    }
+
+    /// Adds to the lag of each group that of the partitions which it reads without a committed offset, where that is known.
+    fn add_uncommitted_lag(&mut self) {
+        for (name, group) in &mut self.groups.by_name {
+            for committed in &mut group.topics {
+                let Some(uncommitted) = group.uncommitted.get(&committed.topic) else { continue };
+                let all =
+                    self.partitions.get(name).and_then(|topics| topics.get(&committed.topic)).into_iter().flatten();
+                let known = all.filter(|account| uncommitted.contains_key(&account.partition) && !account.is_undecided);
+                let further: u64 = known.map(|account| count(account.lag)).sum();
+                committed.lag = committed.lag.map(|lag| lag.saturating_add(further));
+            }
+        }
     }
 }
 
@@ -177,7 +196,7 @@ impl ClusterStats {
         Box::pin(async move {
             let image = self.metadata.image();
             let (coordinators, group) = match scope {
-                AccountScope::All => (brokers(&image), None),
+                AccountScope::All | AccountScope::Taken(_) => (brokers(&image), None),
                 AccountScope::Group(name) => (brokers(&image), Some(name.to_owned())),
                 AccountScope::Coordinated => (BTreeSet::from([self.io.cluster.node_id()]), None),
             };
@@ -185,6 +204,9 @@ impl ClusterStats {
             let request =
                 ReportRequest { groups: true, consumers: true, group, is_patient, ..ReportRequest::default() };
             let mut groups = self.take_groups(&image, coordinators, request).await;
+            if let AccountScope::Taken(taken) = scope {
+                advance_sinks(&image, &mut groups, taken);
+            }
             let positions = positions(&image, &groups);
             let (facts, silent) = self.ask_leaders(&positions, is_patient).await;
             let unanswered = merged(&[&groups.unanswered, &silent]);
@@ -210,7 +232,9 @@ impl ClusterStats {
                 accounts.shared_sort_by_key(|it| it.partition);
             }
             groups.unanswered = unanswered;
-            Accounts { groups, partitions }
+            let mut accounts = Accounts { groups, partitions };
+            accounts.add_uncommitted_lag();
+            accounts
         })
     }
 
@@ -247,13 +271,25 @@ impl ClusterStats {
     }
 }
 
+/// Moves the offsets of sinks past the records that they have taken.
+fn advance_sinks(image: &Image, groups: &mut GroupStats, taken: &SinkPositions) {
+    for (name, positions) in taken {
+        for committed in groups.by_name.get_mut(name).into_iter().flat_map(|group| &mut group.topics) {
+            let Some(topic) = image.topic(&committed.topic) else { continue };
+            for (partition, offset) in &mut committed.offsets {
+                *offset = positions.get(&(topic.id, *partition)).map_or(*offset, |next| (*next).max(*offset));
+            }
+        }
+    }
+}
+
 fn positions<'a>(image: &'a Image, groups: &'a GroupStats) -> Vec<ReaderPosition<'a>> {
     let mut all = Vec::new();
     for group in groups.by_name.values() {
         for committed in &group.topics {
-            for (index, at) in committed.offsets.iter().enumerate() {
+            for (index, at) in committed.positions().enumerate() {
                 let queue = committed.queues.get(index).copied();
-                all.extend(position(image, groups, (group, committed.topic.as_str()), *at, queue));
+                all.extend(position(image, groups, (group, committed.topic.as_str()), at, queue));
             }
         }
         for (topic, partitions) in &group.uncommitted {
@@ -353,7 +389,8 @@ impl ReaderPosition<'_> {
     fn not_redriven(&self) -> Option<u64> {
         let committed = self.group.topics.iter().find(|it| !it.metadata.is_empty() && it.topic == self.topic.name)?;
         let progress = Progress::parse(Offset::ZERO, committed.metadata.get(&self.query.partition)?);
-        Some(progress.remaining(&(Offset::new(self.end.saturating_sub(self.lag))..Offset::new(self.end))))
+        let remaining = progress.remaining(&(Offset::new(self.end.saturating_sub(self.lag))..Offset::new(self.end)));
+        (remaining < count(self.lag)).then_some(remaining)
     }
 
     /// Returns what holds the reader back, apart from transactions.
@@ -402,7 +439,6 @@ impl ReaderPosition<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_model::TopicId;
 
     fn query(partition: i32) -> BacklogQuery {
         let topic = TopicId::new(uuid::Uuid::from_u128(7));

@@ -5,7 +5,7 @@ use super::sinks::SinkTopics;
 use super::{ClusterStats, Reports, answering, brokers, count, merged};
 use futures::future::BoxFuture;
 use millrace_api::reports::{GroupReport, ReportRequest, TopicOffsetsReport};
-use millrace_api::{GroupOwner, UnansweredBroker};
+use millrace_api::{GroupOwner, GroupState, UnansweredBroker};
 use millrace_group_reader::lag_in;
 use millrace_metadata::{Image, Topic, redrive_group};
 use millrace_model::{NodeId, TopicId};
@@ -29,7 +29,7 @@ pub struct GroupStats {
     pub time_ms: i64,
     pub(super) ends: Ends,
     /// The cost of making it, for a cache.
-    pub(super) entries: usize,
+    pub entries: usize,
 }
 
 /// The offsets from the log start to the high watermark, by topic and partition.
@@ -108,7 +108,15 @@ impl ClusterStats {
             ends.entry(topic).or_default().extend(led);
         }
         for group in groups.values_mut().filter(|it| !it.group.is_share()) {
-            group.topics.iter_mut().for_each(|committed| committed.lag = lag(image, committed, &ends));
+            let is_whole = has_all_partitions_waiting(image, &group.group, group.members);
+            for committed in &mut group.topics {
+                if is_whole {
+                    let known = committed.offsets.iter().map(|(partition, _)| *partition).collect();
+                    committed.unread = other_partitions(image, &committed.topic, known);
+                    entries += committed.unread.len();
+                }
+                committed.lag = lag(image, committed, &ends);
+            }
         }
         let unanswered = merged(&[&unanswered, &leaders.unanswered]);
         GroupStats { by_name: groups, has_all, sinks, unanswered, time_ms, ends, entries }
@@ -117,9 +125,22 @@ impl ClusterStats {
 
 fn lag(image: &Image, committed: &TopicOffsetsReport, ends: &Ends) -> Option<u64> {
     let ends = ends.get(&image.source(image.topic(&committed.topic)?).id)?;
-    committed.offsets.iter().try_fold(0_u64, |sum, (partition, offset)| {
-        Some(sum.saturating_add(count(lag_in(ends.get(partition)?, *offset))))
+    committed.positions().try_fold(0_u64, |sum, (partition, offset)| {
+        Some(sum.saturating_add(count(lag_in(ends.get(&partition)?, offset))))
     })
+}
+
+/// Returns true if the records of a partition without an offset wait for a group that has offsets in the same topic. Clients
+/// commit only where they have got records. A member shows where it reads, and plugins, sinks and queues have their own starts.
+pub fn has_all_partitions_waiting(image: &Image, group: &GroupState, members: usize) -> bool {
+    let is_idle_consumer = members == 0 && !group.is_share();
+    is_idle_consumer && matches!(owner_of_group(image, &group.name), None | Some(GroupOwner::Redrive { .. }))
+}
+
+/// Returns the partitions of a topic or a view that are not among these.
+pub fn other_partitions(image: &Image, topic: &str, known: BTreeSet<i32>) -> Vec<i32> {
+    let all = image.topic(topic).into_iter().flat_map(|topic| image.source(topic).numbered());
+    all.map(|(index, _)| index.get()).filter(|index| !known.contains(index)).collect()
 }
 
 /// The groups of plugins and of redrives have a topic after their first slash.

@@ -14,9 +14,9 @@ mod sinks;
 mod transactions;
 mod unread;
 
-pub use accounts::{AccountScope, Accounts, PartitionAccount};
+pub use accounts::{AccountScope, Accounts, PartitionAccount, SinkPositions};
 pub use cache::Cache;
-pub use groups::{GroupStats, owner_of_group, step_of_group};
+pub use groups::{GroupStats, has_all_partitions_waiting, other_partitions, owner_of_group, step_of_group};
 pub use plugins::{halts, usage_of};
 pub use readers::{has_letters_of_connector, kind_of};
 pub use transactions::{HANGING, Transactions};

@@ -121,6 +121,7 @@ fn joined(coordinated: Vec<TransactionInfo>, open: Vec<OpenTransactionReport>, s
             producer_id,
             producer_epoch,
             state: state.to_owned(),
+            started_ms: None,
             age_ms: idle_ms,
             timeout_ms: None,
             client: None,

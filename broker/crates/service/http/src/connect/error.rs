@@ -80,6 +80,7 @@ impl From<ConnectError> for RestError {
         match error {
             ConnectError::Unknown(name) => Self::new(StatusCode::NOT_FOUND, format!("Connector {name} not found")),
             ConnectError::Exists(name) => Self::new(StatusCode::CONFLICT, format!("Connector {name} already exists")),
+            error @ ConnectError::Changed(_) => Self::new(StatusCode::CONFLICT, error.to_string()),
             ConnectError::Config(problems) => {
                 let line =
                     |FieldProblem { field, reason }: &_| match reason.contains(&format!("configuration \"{field}\"")) {

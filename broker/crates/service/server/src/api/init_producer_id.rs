@@ -6,13 +6,16 @@
 //! - Each node allocates ids from blocks that the cluster assigns to it, so that ids are unique. While a node gets no
 //!   block, it answers an idempotent producer with COORDINATOR_LOAD_IN_PROGRESS, unless it is the only broker.
 //! - Version 6 adds two-phase commit (KIP-939); Kafka 4.4 does not serve it.
+//! - With the field [`ABORTED_START_TAG`], the request aborts only the transaction that began at that time.
 
 use super::{RequestContext, errors, txn_wire};
 use crate::stalls::{Hindrance, Obstacle};
 use millrace_access::{Operation, Resource, ResourceType};
 use millrace_coordinator::txn::InitProducer;
+use millrace_model::Timestamp;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
+use millrace_protocol::node::ABORTED_START_TAG;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -32,10 +35,15 @@ pub(super) async fn handle(cx: RequestContext, request: InitProducerIdRequest) -
         (id, epoch) => Some(txn_wire::producer(id, epoch)),
     };
     let Some(id) = &request.transactional_id else { return idempotent(&cx).await };
+    let tagged = request.unknown_tagged_fields.get(&ABORTED_START_TAG);
+    let Ok(aborted_start) = tagged.map(|bytes| <[u8; 8]>::try_from(bytes.as_ref())).transpose() else {
+        return refused(ErrorCode::InvalidRequest);
+    };
     let ask = InitProducer {
         id: id.as_str().into(),
         timeout_ms: request.transaction_timeout_ms,
         expected: expected.filter(|_| cx.version >= 3),
+        aborted_start: aborted_start.map(|bytes| Timestamp::new(i64::from_be_bytes(bytes))),
         fresh: None,
     };
     match txn_wire::watched(&cx, cx.server.transactions.init(ask)).await {
