@@ -160,6 +160,13 @@ fn topics_are_created_changed_and_deleted() {
 
 #[needs(chromium, node)]
 #[test]
+fn dialogs_act_only_on_what_they_have_shown_and_pages_show_their_problems() {
+    let small = [("offsets.topic.num.partitions", "1"), ("transaction.state.log.num.partitions", "1")];
+    run("true-effects.js", &mut start(1, &small));
+}
+
+#[needs(chromium, node)]
+#[test]
 #[ignore = "a further case: .ci/campaign full"]
 fn groups_and_queues_are_shown_reset_and_deleted() {
     run("groups.js", &mut start(1, &[]));

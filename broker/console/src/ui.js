@@ -7,6 +7,7 @@ export { refresh, useDebounced, useGet, useQuery } from "./core/data.js";
 export * as format from "./core/format.js";
 export { classes, html, loadStyles, Store, useStore, useWidth } from "./core/html.js";
 export { indentJson, jsonMembers, parseJson, readableJson, stringifyJson } from "./core/json.js";
+export { withRevision } from "./core/revision.js";
 export { link, navigate, setParams, useParams } from "./core/router.js";
 export { rightsOn, useNode, useRights } from "./core/session.js";
 export * from "./parts/button.js";

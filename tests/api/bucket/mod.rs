@@ -2,6 +2,7 @@
 
 mod backup;
 mod connectors;
+mod console;
 mod deleted;
 mod faults;
 mod iceberg;

@@ -1,5 +1,6 @@
 // The entries of the list of problems, each with a link to the page on which it is fixed.
 
+import { useGet } from "../core/data.js";
 import { ago, sentence } from "../core/format.js";
 import { html } from "../core/html.js";
 import { link } from "../core/router.js";
@@ -11,13 +12,14 @@ import { Message, Text } from "./text.js";
 
 /** The codes with which records stop, or a part of the cluster is lost. */
 const GRAVE =
-	/^(disk-|bucket-|history-damaged|node-unreachable|no-controller|partition-offline|under-min-isr|right-missing|plugin-halted|task-failed|writes-stalled|queue-stalled)/;
+	/^(disk-|bucket-|history-damaged|node-unreachable|no-controller|partition-offline|under-min-isr|right-missing|dependent-stopped|plugin-halted|task-failed|writes-stalled|queue-stalled)/;
 
 /** Returns the text and the target of the link for a problem. @param {Problem} problem @returns {[string, string] | undefined} */
 function placeOf({ code, subject }) {
 	if (code === "transaction-open") return ["Open the transactions", link`/transactions`];
 	const [, topic, plugin] = /^topic ([\w.-]+)(, plugin )?/.exec(subject) ?? [];
-	if (topic && (plugin || /^(plugin-halted|right-missing|field-not-found)$/.test(code)))
+	if (topic && code === "redrive-pending") return ["Open the dead letters", link`/dead-letters/${topic}`];
+	if (topic && (plugin || /^(plugin-halted|right-missing|dependent-stopped|field-not-found)$/.test(code)))
 		return ["Open the plugins", link`/plugins/~topic/${topic}`];
 	if (topic) return ["Open the topic", `${link`/topics/${topic}`}?tab=partitions`];
 	const [, connector] = /^connector (.+?)(, task \d+.*|, topic [\w.-]+)?$/s.exec(subject) ?? [];
@@ -32,10 +34,11 @@ function placeOf({ code, subject }) {
 /** @param {{problem: Problem}} props */
 export function ProblemNotice({ problem }) {
 	const [place, tone] = [placeOf(problem), GRAVE.test(problem.code) ? "bad" : "warn"];
+	const isElsewhere = place && place[1].split("?")[0] !== location.pathname;
 	const seen = problem.nodes?.length ? ` on node ${problem.nodes.join(", ")}` : "";
 	// An alert would be read out again whenever a figure in its cause changes.
 	return html`
-		<${Notice} tone=${tone} silent actions=${place && html`<${Button} href=${place[1]} icon="arrow">${place[0]}<//>`}>
+		<${Notice} tone=${tone} silent actions=${isElsewhere && html`<${Button} href=${place[1]} icon="arrow">${place[0]}<//>`}>
 			<div class="row">
 				<strong><${Text} value=${problem.subject} /></strong>
 				<${Badge} tone=${tone} dot>${problem.code}<//>
@@ -45,3 +48,15 @@ export function ProblemNotice({ problem }) {
 			<p><b>Next step: </b><${Message} value=${sentence(problem.next_step)} /></p>
 		<//>`;
 }
+
+/** Polls the problems. Returns a function that gives those of a subject, such as `topic orders`, and of its parts. */
+export function useProblems(isNeeded = true) {
+	/** @type {Query<{problems: Problem[]}>} */
+	const { data } = useGet(isNeeded ? "/v1/problems" : null, { every: 5000 });
+	return (/** @type {string} */ whole) =>
+		data?.problems.filter(({ subject }) => subject === whole || subject.startsWith(`${whole}, `)) ?? [];
+}
+
+/** The first problems of a page's subject. @param {{problems: Problem[]}} props */
+export const ProblemNotices = ({ problems }) =>
+	html`${problems.slice(0, 3).map((problem) => html`<${ProblemNotice} problem=${problem} />`)}`;

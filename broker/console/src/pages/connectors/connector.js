@@ -2,6 +2,7 @@
 
 import {
 	Allowed,
+	Badge,
 	Button,
 	Card,
 	confirmChange,
@@ -21,6 +22,7 @@ import {
 	Notice,
 	navigate,
 	Page,
+	ProblemNotices,
 	path,
 	rightsOn,
 	Stats,
@@ -30,30 +32,54 @@ import {
 	Tabs,
 	useGet,
 	useLocalList,
+	useProblems,
 	useQuery,
 	useRights,
+	withQuery,
+	withRevision,
 } from "../../ui.js";
 import { useIcebergTab } from "./iceberg.js";
 import { stateOf } from "./state.js";
 
+/** @import { Problem } from "../../parts/problems.js" */
 /** @import { Config, ConnectorStatus, Offset, Run } from "./types.js" */
 
-/** A connector that runs is only as well as its worst task. @param {{status: ConnectorStatus}} props */
-export function State({ status: { connector, tasks } }) {
+/** A connector that runs is only as well as its worst task. @param {{status: ConnectorStatus, problems: Problem[]}} props */
+export function State({ status: { connector, tasks }, problems }) {
 	const worst = tasks.find((task) => task.state === "FAILED") ?? tasks.find((task) => task.state !== "RUNNING");
-	return stateOf((connector.state === "RUNNING" && worst) || connector);
+	const shown = (connector.state === "RUNNING" && worst) || connector;
+	const hasProblem = shown.state === "RUNNING" && problems.length > 0;
+	return hasProblem ? html`<${Badge} dot tone="warn">Has a problem<//>` : stateOf(shown);
 }
 
-/** @param {string} name */
-function remove(name) {
+/**
+ * Confirms the deletion of `url`, which is refused if the connector gets another config meanwhile.
+ * @param {{name: string, may: May, url: string, request: object, onDone: () => void} & Omit<Confirmation, "run">} deletion
+ */
+function confirmDeletion({ may, url, request, onDone, ...texts }) {
+	let expect = /** @type {string | null} */ (null);
 	confirmChange({
+		...texts,
+		async preview(signal) {
+			if (may("describe-configs"))
+				expect = (await withRevision("GET", path`/connectors/${texts.name}/config`, signal)).revision;
+			return send("POST", "/v1/preview", request, { signal });
+		},
+		run: () => send("DELETE", withQuery(url, { expect })).then(onDone),
+	});
+}
+
+/** @param {string} name @param {May} may */
+function remove(name, may) {
+	confirmDeletion({
 		title: "Delete the connector",
 		effect: `The tasks of ${name} end, and its config is deleted with its passwords. Its topics and its offsets remain.`,
-		preview: (signal) => send("POST", "/v1/preview", { "delete-connector": name }, { signal }),
+		request: { "delete-connector": name },
+		url: path`/connectors/${name}`,
 		name,
+		may,
 		submit: "Delete",
-		async run() {
-			await send("DELETE", path`/connectors/${name}`);
+		onDone() {
 			navigate(link`/connectors`);
 			done(`The connector ${name} is deleted.`);
 		},
@@ -82,7 +108,7 @@ function Actions({ status: { name, connector }, may }) {
 			}`
 		}
 		${may("alter-configs") && html`<${Button} icon="edit" href=${link`/connectors/${name}/edit`}>Edit<//>`}
-		${may("delete") && html`<${Button} icon="trash" onClick=${() => remove(name)}>Delete<//>`}`;
+		${may("delete") && html`<${Button} icon="trash" onClick=${() => remove(name, may)}>Delete<//>`}`;
 }
 
 /** @param {{status: ConnectorStatus, topics?: string[], used: Query<unknown>, may: May}} props */
@@ -136,15 +162,17 @@ function Settings({ name }) {
 		<//>`;
 }
 
-/** @param {string} name */
-function resetOffsets(name) {
-	confirmChange({
+/** @param {string} name @param {May} may */
+function resetOffsets(name, may) {
+	confirmDeletion({
 		title: "Delete the offsets",
 		effect: `When it is resumed, ${name} begins as if it were new.`,
-		preview: (signal) => send("POST", "/v1/preview", { offsets: { connector: name } }, { signal }),
+		request: { offsets: { connector: name } },
+		url: path`/connectors/${name}/offsets`,
 		name,
+		may,
 		submit: "Delete the offsets",
-		run: () => send("DELETE", path`/connectors/${name}/offsets`).then(() => done("The offsets are deleted.")),
+		onDone: () => done("The offsets are deleted."),
 	});
 }
 
@@ -168,7 +196,7 @@ function Offsets({ status: { name, connector }, may }) {
 	const list = useLocalList(offsets, stringifyJson);
 	const reset =
 		connector.state === "STOPPED"
-			? html`<${Button} icon="undo" onClick=${() => resetOffsets(name)}>Delete the offsets<//>`
+			? html`<${Button} icon="undo" onClick=${() => resetOffsets(name, may)}>Delete the offsets<//>`
 			: html`<span class="muted">Stop the connector to delete its offsets.</span>`;
 	const empty = html`<${Empty} icon="clock" title="No offsets yet">The connector saves its offsets after its first records.<//>`;
 	return html`<${List} label="offsets" list=${list} columns=${OFFSET_COLUMNS} empty=${empty} tools=${may("alter") && !!offsets.data?.length && reset} />`;
@@ -180,8 +208,8 @@ async function mayReadAll(topics) {
 	return rights.every((operations) => operations.includes("read"));
 }
 
-/** @param {{status: ConnectorStatus, may: May}} props */
-function Details({ status, may }) {
+/** @param {{status: ConnectorStatus, problems: Problem[], may: May}} props */
+function Details({ status, problems, may }) {
 	const { name, connector, tasks } = status;
 	/** @type {Query<Record<string, {topics: string[]}>>} */
 	const used = useGet(path`/connectors/${name}/topics`, { every: 5000 });
@@ -209,6 +237,7 @@ function Details({ status, may }) {
 				${failed === connector ? connector.trace : "Fix the cause that the list of tasks shows, and restart it. It continues at its offsets."}
 			<//>`
 		}
+		<${ProblemNotices} problems=${problems.filter(({ code }) => code !== "task-failed")} />
 		<${Tabs} tabs=${tabs} />`;
 }
 
@@ -218,11 +247,12 @@ export function ConnectorPage({ name }) {
 	/** @type {Query<ConnectorStatus>} */
 	const query = useGet(may("describe") ? path`/connectors/${name}/status` : null, { every: 2000 });
 	const status = query.data;
+	const problems = useProblems(!!status)(`connector ${name}`);
 	return html`
-		<${Page} title=${name} trail=${[["Connectors", link`/connectors`]]} badges=${status && html`<${State} status=${status} />`}
+		<${Page} title=${name} trail=${[["Connectors", link`/connectors`]]} badges=${status && html`<${State} status=${status} problems=${problems} />`}
 			actions=${status && html`<${Actions} status=${status} may=${may} />`}>
 			<${Allowed} may=${may} needs="describe">
-				<${Loaded} query=${query}>${(data) => html`<${Details} status=${data} may=${may} />`}<//>
+				<${Loaded} query=${query}>${(data) => html`<${Details} status=${data} problems=${problems} may=${may} />`}<//>
 			<//>
 		<//>`;
 }

@@ -32,9 +32,12 @@ import {
 	useGet,
 	useLayoutEffect,
 	useParams,
+	useQuery,
+	useRef,
 	useRights,
 	useState,
 	withQuery,
+	withRevision,
 } from "../../ui.js";
 
 /** @import { Config, ConnectorPlugin, Setting, Validation } from "./types.js" */
@@ -140,17 +143,17 @@ function configOf(values, entries, stored) {
 	return Object.fromEntries(all);
 }
 
-/** @param {Config} config @param {boolean} isNew */
-async function store(config, isNew) {
+/** @param {Config} config @param {boolean} isNew @param {string} [expect] */
+async function store(config, isNew, expect) {
 	const name = config.name?.trim() ?? "";
 	if (isNew) await send("POST", "/connectors", { name, config: { ...config, name } });
-	else await send("PUT", path`/connectors/${config.name ?? ""}/config`, config);
+	else await send("PUT", withQuery(path`/connectors/${config.name ?? ""}/config`, { expect }), config);
 	navigate(link`/connectors/${name}`);
 	done(isNew ? "The connector is deployed." : "The config is saved.");
 }
 
-/** @param {{settings: Setting[], stored: Config, isNew: boolean}} props */
-function ConfigForm({ settings, stored, isNew }) {
+/** @param {{settings: Setting[], stored: Config, isNew: boolean, revision?: string}} props */
+function ConfigForm({ settings, stored, isNew, revision }) {
 	const fields = settings.filter((it) => !it.name.endsWith("."));
 	const hasField = (/** @type {Entry} */ [key]) => fields.some((it) => it.name === key);
 	const [values, setValues] = useState(() => Object.fromEntries(Object.entries(stored).filter(hasField)));
@@ -160,7 +163,7 @@ function ConfigForm({ settings, stored, isNew }) {
 		() => /** @type {HTMLElement | null} */ (document.querySelector("[aria-invalid=true]"))?.focus(),
 		[errors],
 	);
-	// A refusal is out of date when a setting changes, and its message can cover the buttons.
+	// A refusal is out of date when a setting changes.
 	useLayoutEffect(clearToasts, [values, entries]);
 	async function check() {
 		const config = configOf(values, entries, stored);
@@ -189,7 +192,7 @@ function ConfigForm({ settings, stored, isNew }) {
 		<${Button} kind="quiet" href=${isNew ? link`/connectors` : link`/connectors/${stored.name ?? ""}`}>Cancel<//>
 		<${Button} icon="check" onClick=${() => check().then(() => toast("The broker accepts this config."))}>Validate<//>`;
 	return html`
-		<${Form} submit=${isNew ? "Deploy" : "Save"} actions=${actions} onSubmit=${async () => store(await check(), isNew)}>
+		<${Form} submit=${isNew ? "Deploy" : "Save"} actions=${actions} onSubmit=${async () => store(await check(), isNew, revision)}>
 			<${Card} title="Connector">${grid(of("Connector"))}<//>
 			<${Card} title="Settings of the plugin" about="A value can refer to a secret of the node, as in \${env:NAME} or \${file:/path:key}.">${grid(of("own"))}<//>
 			<${Card} title="Grants" about="A connector reaches no address, directory or variable that is not listed here.">${grid(of("Grants"))}<//>
@@ -198,13 +201,13 @@ function ConfigForm({ settings, stored, isNew }) {
 		<//>`;
 }
 
-/** @param {{stored: Config, isNew: boolean}} props */
-function PluginForm({ stored, isNew }) {
+/** @param {{stored: Config, isNew: boolean, revision?: string}} props */
+function PluginForm({ stored, isNew, revision }) {
 	/** @type {Query<Setting[]>} */
 	const query = useGet(path`/connector-plugins/${stored[CLASS] ?? ""}/config`);
 	// The mirror has a setting of its own with the name of a common one.
 	const unique = (/** @type {Setting[]} */ all) => [...new Map(all.map((it) => [it.name, it])).values()];
-	return html`<${Loaded} query=${query}>${(all) => html`<${ConfigForm} settings=${unique(all)} stored=${stored} isNew=${isNew} />`}<//>`;
+	return html`<${Loaded} query=${query}>${(all) => html`<${ConfigForm} settings=${unique(all)} stored=${stored} isNew=${isNew} revision=${revision} />`}<//>`;
 }
 
 /** @param {ConnectorPlugin[]} plugins */
@@ -236,12 +239,18 @@ export function DeployPage() {
 /** @param {{name: string}} props */
 export function EditPage({ name }) {
 	const may = useRights("connector", name);
-	const config = useGet(may("alter-configs") ? path`/connectors/${name}/config` : null);
+	const url = may("alter-configs") ? path`/connectors/${name}/config` : null;
+	// A refresh must neither replace what the user has typed, nor give it the revision of another config.
+	const loaded = useRef(new Map()).current;
+	const config = useQuery(url, async (signal) => {
+		if (!loaded.has(url)) loaded.set(url, await withRevision("GET", url ?? "", signal));
+		return loaded.get(url);
+	});
 	return html`
 		<${Page} title="Edit the config" trail=${[...TRAIL, [name, link`/connectors/${name}`]]}
 			about="Saving restarts the tasks, and makes you the owner. If a file describes this connector, change that too.">
 			<${Allowed} may=${may} needs="alter-configs">
-				<${Loaded} query=${config}>${(stored) => html`<${PluginForm} stored=${stored} />`}<//>
+				<${Loaded} query=${config}>${({ text, revision }) => html`<${PluginForm} stored=${JSON.parse(text)} revision=${revision} />`}<//>
 			<//>
 		<//>`;
 }

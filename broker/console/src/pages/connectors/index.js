@@ -11,6 +11,7 @@ import {
 	Page,
 	useGet,
 	useList,
+	useProblems,
 	withQuery,
 } from "../../ui.js";
 import { ConnectorPage, State } from "./connector.js";
@@ -20,13 +21,17 @@ import { DeployPage, EditPage } from "./form.js";
 
 await loadStyles(import.meta.resolve("./connectors.css"));
 
-/** @type {Column<Connector>[]} */
-const COLUMNS = [
+/** @param {ReturnType<typeof useProblems>} problemsOf @returns {Column<Connector>[]} */
+const columnsWith = (problemsOf) => [
 	{
 		title: "Name",
 		cell: ({ status }) => html`<${NameLink} href=${link`/connectors/${status.name}`} name=${status.name} />`,
 	},
-	{ title: "State", by: (it) => it.status.connector.state, cell: ({ status }) => html`<${State} status=${status} />` },
+	{
+		title: "State",
+		by: (it) => it.status.connector.state,
+		cell: ({ status }) => html`<${State} status=${status} problems=${problemsOf(`connector ${status.name}`)} />`,
+	},
 	{ title: "Direction", by: (it) => it.status.type, cell: ({ status }) => html`<${Badge}>${status.type}<//>` },
 	{ title: "Plugin", cell: ({ info }) => info.config["connector.class"] },
 	{
@@ -46,6 +51,7 @@ function ConnectorsPage() {
 	const list = useList("/connectors?expand=info&expand=status", { every: 3000 });
 	/** @type {Query<ConnectorPlugin[]>} */
 	const plugins = useGet("/connector-plugins");
+	const columns = columnsWith(useProblems(!!list.data?.total));
 	const deploy =
 		!!plugins.data?.length &&
 		html`<${Button} kind="primary" icon="plus" href=${link`/connectors/~new`}>Deploy a connector<//>`;
@@ -55,7 +61,7 @@ function ConnectorsPage() {
 		<//>`;
 	return html`
 		<${Page} title="Connectors" about="Sources write to topics, and sinks read from them." actions=${deploy}>
-			<${List} label="connectors" list=${list} columns=${COLUMNS} rowKey=${(it) => it.status.name} empty=${empty} />
+			<${List} label="connectors" list=${list} columns=${columns} rowKey=${(it) => it.status.name} empty=${empty} />
 		<//>`;
 }
 

@@ -55,6 +55,9 @@ function TopicsPage() {
 		<//>`;
 }
 
+/** The dead letters that no longer wait. @type {Record<string, Tone | undefined>} */
+const PASSED = { redriven: "good", discarded: "neutral" };
+
 /** @param {StoredRecord} record */
 function causeOf({ dead_letter: letter }) {
 	if (!letter) return html`<span class="muted">This is not a dead letter.</span>`;
@@ -64,7 +67,7 @@ function causeOf({ dead_letter: letter }) {
 			? html`<${Text} value=${topic} />, never stored`
 			: html`<a href=${link`/topics/${topic}/records/${partition}/${offset}`}><${Text} value="${topic} ${partition}:${offset}" /></a>`;
 	return html`
-		<div style=${{ minWidth: "min(15em, 15vw)" }}><${Text} max=${200} value=${letter.reason} /> ${letter.state === "redriven" && html`<${Badge} tone="good">redriven<//>`}</div>
+		<div style=${{ minWidth: "min(15em, 15vw)" }}><${Text} max=${200} value=${letter.reason} /> ${PASSED[letter.state] && html`<${Badge} tone=${PASSED[letter.state]}>${letter.state}<//>`}</div>
 		<div class="hint"><${Text} value=${letter.name} /> · ${origin}${!letter.whole && " · the dead letter lacks a part of the record"}</div>`;
 }
 
@@ -79,7 +82,7 @@ function useChoice(topic) {
 		const isChosen = others.length < chosen.length;
 		return html`
 			<input type="checkbox" aria-label="Choose ${placeOf(record)}" checked=${isChosen}
-				disabled=${record.dead_letter?.state === "redriven"} onChange=${() => setChosen(isChosen ? others : [...others, record])} />`;
+				disabled=${!!PASSED[record.dead_letter?.state ?? ""]} onChange=${() => setChosen(isChosen ? others : [...others, record])} />`;
 	}
 	/** @type {Chosen} */
 	const only = {};

@@ -104,7 +104,7 @@ function FlowCard() {
 			</div>
 			<${ui.Loaded} query=${flow}>${(data) => html`<${Content} flow=${data} isList=${isList} still=${still} />`}<//>
 		</div>
-		${!isList && halted.slice(0, 3).map((problem) => html`<${ui.ProblemNotice} problem=${problem} />`)}`;
+		${!isList && html`<${ui.ProblemNotices} problems=${halted} />`}`;
 }
 
 function FlowPage() {

@@ -28,6 +28,7 @@ import {
 	useRights,
 	useSamples,
 	withQuery,
+	withRevision,
 } from "../../ui.js";
 import { Configs } from "../topics/configs.js";
 import { sum, topicLink } from "../topics/shared.js";
@@ -155,17 +156,18 @@ function Details({ detail }) {
 /** @param {string} name */
 function remove(name) {
 	const url = path`/v1/groups/${name}`;
+	let expect = /** @type {string | null} */ (null);
 	confirmChange({
 		title: "Delete the group",
 		effect: `${name} is deleted with all its committed offsets. A consumer with this group id then begins as if it were new.`,
-		preview: (signal) =>
-			send("DELETE", `${url}?dry_run=true`, undefined, { signal }).then(() =>
-				send("POST", "/v1/preview", { "delete-group": name }, { signal }),
-			),
+		async preview(signal) {
+			expect = (await withRevision("DELETE", `${url}?dry_run=true`, signal)).revision;
+			return send("POST", "/v1/preview", { "delete-group": name }, { signal });
+		},
 		name,
 		submit: "Delete",
 		async run() {
-			await send("DELETE", url);
+			await send("DELETE", withQuery(url, { expect }));
 			navigate(link`/groups`);
 			done(`The group ${name} is deleted.`);
 		},

@@ -64,7 +64,7 @@ export function Reset({ group: { name, topics } }) {
 	const body = { to: at === undefined ? to : { [to]: at }, topics: topic ? [{ topic, partitions }] : [] };
 	return html`
 		<${PreviewDialog} title="Reset the offsets" wide danger submit="Reset" url=${path`/v1/groups/${name}/seek`}
-			body=${isComplete ? body : null} effect=${effect} result=${() => "The group has its new offsets."}>
+			body=${isComplete ? body : null} effect=${effect} expect=${(seek) => seek} result=${() => "The group has its new offsets."}>
 			<div class="fields">
 				<${SelectField} label="To" options=${TARGETS} ...${bind("to")} />
 				${to === "time" && html`<${TimeField} ...${bind("time")} />`}

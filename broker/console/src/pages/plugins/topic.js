@@ -169,8 +169,15 @@ function Details({ name, info, list, may }) {
 	const cost = () =>
 		html`<${Cost} plugins=${plugins} series=${plugins.map((it) => it.title ?? it.name)} samples=${samples} />`;
 	const query = info.query && html`<${TopicQuery} query=${info.query} plugins=${plugins} may=${may} />`;
+	// A query that has stopped has no steps, which could have its problem.
+	const stops = ui.useProblems(!!info.query && plugins.length === 0)(`topic ${name}`);
+	const pipeline = (!query || plugins.length > 0) && html`<${Pipeline} plugins=${plugins} may=${may} />`;
 	const tabs = [
-		{ id: "pipeline", title: "Pipeline", view: () => html`${query}<${Pipeline} plugins=${plugins} may=${may} />` },
+		{
+			id: "pipeline",
+			title: "Pipeline",
+			view: () => html`<${ui.ProblemNotices} problems=${stops} />${query}${pipeline}`,
+		},
 		plugins.length > 0 && { id: "cost", title: "Cost", view: cost },
 		mayRead && {
 			id: "refusals",

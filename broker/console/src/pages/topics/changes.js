@@ -2,11 +2,12 @@
 
 import {
 	CheckField,
-	confirmChange,
 	done,
 	FormDialog,
 	format,
 	html,
+	KeyValues,
+	Loaded,
 	link,
 	Notice,
 	navigate,
@@ -17,8 +18,13 @@ import {
 	send,
 	TextField,
 	useFields,
+	useGet,
+	useQuery,
 	useState,
+	useTypedName,
+	withQuery,
 } from "../../ui.js";
+import { withUnit } from "./configs.js";
 import {
 	EffectTable,
 	IntegerField,
@@ -31,7 +37,7 @@ import {
 	warningsOf,
 } from "./shared.js";
 
-/** @import { Config, TopicSummary, Trim } from "./types.js" */
+/** @import { Config, TopicDetail, TopicSummary, Trim } from "./types.js" */
 
 /** @param {Plan} plan */
 const planView = (plan) => html`<${PlanView} plan=${plan} />`;
@@ -73,30 +79,51 @@ export function CreateTopic({ name }) {
 		<//>`;
 }
 
-/** @param {{topic: string, config: Config}} props */
-export function EditConfig({ topic, config }) {
+/** The props of a dialog whose dry run returns a plan. */
+const OF_PLAN = { effect: planView, expect: (/** @type {Plan} */ plan) => plan.version };
+
+/** Returns the field with which a change may stop the dependents of a topic, and its value. @param {{dependents: string[]}} detail */
+function useCascade({ dependents }, label = "Stop the views, queries and plugins that this change breaks") {
+	const [cascade, setCascade] = useState(false);
+	const field = dependents.length > 0 && html`<${CheckField} label=${label} value=${cascade} onChange=${setCascade} />`;
+	return { cascade, field };
+}
+
+/** @param {{detail: TopicDetail, config: Config}} props */
+export function EditConfig({ detail, config }) {
+	const topic = detail.summary.name;
 	const [{ value, isDefault }, bind] = useFields({ value: config.value ?? "", isDefault: false });
-	const body = isDefault
-		? { delete: [config.name] }
-		: value === config.value
-			? null
-			: { set: { [config.name]: value } };
+	const { cascade, field } = useCascade(detail);
+	const change = isDefault ? { delete: [config.name] } : value !== config.value && { set: { [config.name]: value } };
+	const shown = (/** @type {string | null} */ text) => withUnit(config.name, text) || text || "none";
+	const values = [
+		["Now", shown(config.value)],
+		change && ["Afterwards", shown(isDefault ? config.default : value.trim())],
+	];
+	const isFinal = (/** @type {Plan} */ plan) => cascade || !!plan.hazards?.length;
 	return html`
-		<${PreviewDialog} title=${config.name} submit="Save" url=${path`/v1/topics/${topic}/configs`} body=${body}
-			effect=${planView} result=${() => `The config ${config.name} is saved.`}>
+		<${PreviewDialog} title=${config.name} submit="Save" url=${path`/v1/topics/${topic}/configs`} body=${change ? { ...change, cascade } : null}
+			...${OF_PLAN} name=${topic} isFinal=${isFinal} result=${() => `The config ${config.name} is saved.`}>
 			<${TextField} label="Value" mono disabled=${isDefault} hint=${config.description + (config.name.endsWith(".ms") ? " Write milliseconds, or a duration such as 7d." : "")} ...${bind("value")} />
 			${config.source === "own" && html`<${CheckField} label=${`Use the default: ${config.default ?? "none"}`} ...${bind("isDefault")} />`}
+			<${KeyValues} entries=${values} />
+			${field}
 		<//>`;
 }
 
-/** @param {{topic: TopicSummary}} props */
-export function AddPartitions({ topic: { name, partitions } }) {
+/** @param {{detail: TopicDetail}} props */
+export function AddPartitions({ detail }) {
+	const { name, partitions } = detail.summary;
 	const [text, setText] = useState(String(partitions + 1));
+	const { cascade, field } = useCascade(detail);
 	const total = integer(text);
+	const isMore = total !== null && total > partitions;
+	const error = !isMore && `write a whole number above ${partitions}, because partitions cannot be removed`;
 	return html`
 		<${PreviewDialog} title="Add partitions" submit="Add" name=${name} url=${path`/v1/topics/${name}/partitions`}
-			body=${total !== null && total > partitions ? { total } : null} effect=${planView} result=${() => `${name} has ${total} partitions.`}>
-			<${IntegerField} label="Partitions afterwards" hint="More than the ${partitions} that it has now." value=${text} onChange=${setText} />
+			body=${isMore ? { total, cascade } : null} ...${OF_PLAN} result=${() => `${name} has ${total} partitions.`}>
+			<${IntegerField} label="Partitions afterwards" hint="It has ${partitions} now." error=${error} value=${text} onChange=${setText} />
+			${field}
 		<//>`;
 }
 
@@ -133,7 +160,7 @@ export function TrimTopic({ name }) {
 	];
 	return html`
 		<${PreviewDialog} title="Delete the oldest records" submit="Trim" danger name=${name} url=${path`/v1/topics/${name}/trim`}
-			body=${point && partitions !== null ? { before: point, partitions } : null} effect=${trimView}
+			body=${point && partitions !== null ? { before: point, partitions } : null} effect=${trimView} expect=${(trim) => trim}
 			result=${(trim) => `The trim has deleted ${deleted(trim)}.`}>
 			<${Segments} label="Records" options=${options} ...${bind("before")} />
 			<div class="fields">
@@ -144,21 +171,38 @@ export function TrimTopic({ name }) {
 		<//>`;
 }
 
-/** @param {TopicSummary} topic */
-export function deleteTopic({ name, kind, bytes }) {
-	confirmChange({
-		title: `Delete the ${kind === "view" ? kind : "topic"}`,
-		effect:
+/** @param {{name: string, topic: TopicSummary}} props */
+export function DeleteTopic({ name, topic: { kind } }) {
+	const url = path`/v1/topics/${name}`;
+	/** @type {Query<TopicDetail>} */
+	const query = useGet(url);
+	const { dependents = [], revision } = query.data ?? {};
+	const { cascade, field } = useCascade({ dependents }, "Stop what depends on it");
+	const [isNamed, nameField] = useTypedName(name, revision);
+	const request = { [cascade ? "delete-topics-cascade" : "delete-topics"]: [name] };
+	const isAllowed = revision && (cascade || dependents.length === 0);
+	const plan = useQuery(isAllowed ? `${revision} ${cascade}` : null, (signal) =>
+		send("POST", "/v1/preview", request, { signal }),
+	);
+	async function remove() {
+		await send("DELETE", withQuery(url, { cascade, expect: revision }));
+		navigate(link`/topics`);
+		done(`${name} is deleted.`);
+	}
+	function effect(/** @type {TopicDetail} */ { summary }) {
+		const text =
 			kind === "view"
 				? `The view ${name} is deleted. The records of its source remain.`
-				: `${name} is deleted with all its records (${format.bytes(bytes)}), its configs, and the committed offsets of its groups.`,
-		preview: (signal) => send("POST", "/v1/preview", { "delete-topics": [name] }, { signal }),
-		name,
-		submit: "Delete",
-		async run() {
-			await send("DELETE", path`/v1/topics/${name}`);
-			navigate(link`/topics`);
-			done(`${name} is deleted.`);
-		},
-	});
+				: `${name} is deleted with all its records (${format.bytes(summary.bytes)}), its configs, and the committed offsets of its groups.`;
+		return html`
+			<p>${text}</p>
+			${dependents.length > 0 && html`<${Notice} tone="warn" title="Others depend on it">${dependents.map(format.sentence).join("\n")}<//>`}
+			${field}
+			${isAllowed && html`<${Loaded} query=${plan}>${(data) => html`<${PlanView} plan=${data} empty=${null} />`}<//>`}`;
+	}
+	return html`
+		<${FormDialog} danger title="Delete the ${kind === "view" ? kind : "topic"}" submit="Delete" disabled=${!plan.data || !isNamed} onSubmit=${remove}>
+			<${Loaded} query=${query}>${effect}<//>
+			${nameField}
+		<//>`;
 }

@@ -11,10 +11,15 @@ const SOURCES = {
 	"node-file": "Of the node file",
 };
 
-/** Shows a value, and a large time or size also in its unit. @param {string} name @param {string | null} value */
-function valueView(name, value) {
+/** Returns a time or a size with its unit, and false for any other value. @param {string} name @param {string | null} value */
+export function withUnit(name, value) {
 	const unit = /\.ms$/.test(name) ? format.duration : /\.bytes$/.test(name) && format.bytes;
-	const plain = unit && /^\d{4,15}$/.test(value ?? "") && `(${unit(Number(value))})`;
+	return unit && /^\d{1,15}$/.test(value ?? "") && unit(Number(value));
+}
+
+/** Shows a value, and a time or size also in its unit. @param {string} name @param {string | null} value */
+function valueView(name, value) {
+	const plain = withUnit(name, value) && `(${withUnit(name, value)})`;
 	return html`<div class=${plain ? "nowrap" : undefined}><${Text} mono value=${value || "–"} /> <span class="muted">${plain}</span></div>`;
 }
 

@@ -9,6 +9,7 @@ const HEALTH = {
 	healthy: ["good", "Healthy"],
 	"under-replicated": ["warn", "Under-replicated"],
 	"plugin-halted": ["bad", "Plugin halted"],
+	stopped: ["bad", "Stopped"],
 	"under-min-isr": ["bad", "Too few in sync"],
 	offline: ["bad", "Offline"],
 };

@@ -18,6 +18,7 @@ import {
 	Notice,
 	openDialog,
 	Page,
+	ProblemNotices,
 	path,
 	stringifyJson,
 	Table,
@@ -27,6 +28,7 @@ import {
 	useGet,
 	useList,
 	useLocalList,
+	useProblems,
 	useRights,
 	withQuery,
 } from "../../ui.js";
@@ -34,7 +36,7 @@ import { useIcebergTab } from "../connectors/iceberg.js";
 import { GroupList } from "../groups/list.js";
 import { queryTextOf } from "../sql/steps.js";
 import { OpenTransactions } from "../transactions/open.js";
-import { AddPartitions, deleteTopic, EditConfig, TrimTopic } from "./changes.js";
+import { AddPartitions, DeleteTopic, EditConfig, TrimTopic } from "./changes.js";
 import { Configs } from "./configs.js";
 import { Keys } from "./keys.js";
 import { Produce } from "./produce.js";
@@ -124,15 +126,17 @@ function Files({ name }) {
 }
 
 /** @param {{detail: TopicDetail, may: May}} props */
-function Actions({ detail: { summary: topic, info }, may }) {
+function Actions({ detail, may }) {
+	const { summary: topic, info } = detail;
 	const { name, kind } = topic;
-	const opens = (/** @type {object} */ dialog) => () => openDialog(html`<${dialog} name=${name} topic=${topic} />`);
+	const opens = (/** @type {object} */ dialog) => () =>
+		openDialog(html`<${dialog} name=${name} topic=${topic} detail=${detail} />`);
 	const isPlain = kind === "topic";
 	return html`
 		<${Button} icon="flow" href=${withQuery(link`/flow`, { topic: name })}>Show in the flow<//>
 		${isPlain && !info.query?.updating && may("alter") && html`<${Button} icon="plus" onClick=${opens(AddPartitions)}>Add partitions<//>`}
 		${isPlain && may("delete") && html`<${Button} icon="filter" onClick=${opens(TrimTopic)}>Trim<//>`}
-		${kind !== "internal" && may("delete") && html`<${Button} icon="trash" onClick=${() => deleteTopic(topic)}>Delete<//>`}
+		${kind !== "internal" && may("delete") && html`<${Button} icon="trash" onClick=${opens(DeleteTopic)}>Delete<//>`}
 		${isPlain && !info.query && may("write") && html`<${Button} kind="primary" icon="upload" onClick=${opens(Produce)}>Produce a record<//>`}`;
 }
 
@@ -140,9 +144,10 @@ function Actions({ detail: { summary: topic, info }, may }) {
 function Details({ detail, may }) {
 	const { summary, info, configs, groups } = detail;
 	const [{ name, partitions }, seesConfigs] = [summary, may("describe-configs")];
-	const edit = (/** @type {Config} */ config) => openDialog(html`<${EditConfig} topic=${name} config=${config} />`);
+	const edit = (/** @type {Config} */ config) => openDialog(html`<${EditConfig} detail=${detail} config=${config} />`);
 	// Only the broker knows whether the source of a view is compacted, or a topic whose configs the user may not see.
 	const policy = summary.kind === "view" ? null : configs.find((it) => it.name === "cleanup.policy")?.value;
+	const problems = useProblems()(`topic ${name}`).filter(({ code }) => code !== "transaction-open");
 	const icebergTab = useIcebergTab({ topic: name });
 	const tabs = [
 		{
@@ -182,7 +187,7 @@ function Details({ detail, may }) {
 		seesConfigs &&
 			summary.kind !== "internal" && { id: "file", title: "File", view: () => html`<${Files} name=${name} />` },
 	];
-	return html`<${Unanswered} nodes=${detail.unanswered} /><${OpenTransactions} topic=${name} /><${Tabs} tabs=${tabs} />`;
+	return html`<${Unanswered} nodes=${detail.unanswered} /><${ProblemNotices} problems=${problems} /><${OpenTransactions} topic=${name} /><${Tabs} tabs=${tabs} />`;
 }
 
 /** @param {TopicDetail} detail */

@@ -2,7 +2,7 @@ import type { ApiError } from "../../core/api.js";
 import type { Int64 } from "../../types.js";
 import type { GroupSummary } from "../groups/types.js";
 
-export type Health = "healthy" | "under-replicated" | "plugin-halted" | "under-min-isr" | "offline";
+export type Health = "healthy" | "under-replicated" | "plugin-halted" | "stopped" | "under-min-isr" | "offline";
 
 export interface TopicSummary {
 	name: string;
@@ -36,6 +36,8 @@ export interface TopicDetail {
 	};
 	configs: Config[];
 	groups: GroupSummary[];
+	dependents: string[];
+	revision: string;
 	unanswered: { id: number; reason: string }[];
 }
 
@@ -87,7 +89,7 @@ export interface Letter {
 	offset: Int64 | null;
 	timestamp: Int64;
 	whole: boolean;
-	state: "waiting" | "redriven" | "unknown";
+	state: "waiting" | "redriven" | "discarded" | "unknown";
 }
 
 export interface StoredRecord {

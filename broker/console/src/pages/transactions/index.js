@@ -42,18 +42,18 @@ function topicsOf({ partitions }) {
 }
 
 /** @param {Transaction} transaction */
-function abort({ id, producer_id }) {
+function abort({ id, producer_id, started_ms: expect }) {
 	const url = id === null ? path`/v1/producers/${String(producer_id)}/abort` : path`/v1/transactions/${id}/abort`;
 	const fenced = id === null ? "" : " Its producer is fenced, and must start again.";
 	confirmChange({
 		title: "Abort the transaction",
 		effect: `Consumers with read_committed never get its records, and continue after them.${fenced}`,
 		preview: (signal) =>
-			send("POST", url, { dry_run: true }, { signal }).then(() => ({ differences: [], applied: false })),
+			send("POST", url, { expect, dry_run: true }, { signal }).then(() => ({ differences: [], applied: false })),
 		name: id ?? String(producer_id),
 		submit: "Abort",
 		async run() {
-			await send("POST", url, {});
+			await send("POST", url, { expect });
 			done("The transaction is aborted.");
 		},
 	});

@@ -17,6 +17,7 @@ export interface Transaction {
 	producer_id: Int64;
 	producer_epoch: number;
 	state: string;
+	started_ms: number | null;
 	age_ms: number | null;
 	timeout_ms: number | null;
 	client: Client | null;
