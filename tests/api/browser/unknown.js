@@ -14,12 +14,13 @@ const chart = (tab, name) => tab.page.getByRole("img", { name }).waitFor();
 
 await apply(topic("orders") + plugin, topic("empty"));
 for (const partition of [0, 1, 2]) await api("POST", "/v1/topics/orders/produce", { partition, value: { text: "{}" } });
+// The lag counts offsets, and in each partition the generation of the plugins has taken one before the record.
 await read("billing", "orders");
 
 await run({
 	async "before its first commit, a reader has no rate"(tab) {
 		await tab.open("/");
-		await shows(figure(tab, "Lag of groups"), /^3$/);
+		await shows(figure(tab, "Lag of groups"), /^6$/);
 		const module = await tab.page.evaluateHandle(() => import("/ui/src/pages/flow/steady.js"));
 		const rates = await module.evaluate(({ advance }) => {
 			let last = { steps: [] };
@@ -29,7 +30,7 @@ await run({
 			});
 		});
 		assert.deepEqual(rates, [null, null, 0, 0]);
-		await chart(tab, /^Lag\. Groups: 3 now/);
+		await chart(tab, /^Lag\. Groups: 6 now/);
 	},
 
 	async "the overview has no lag of 0 when a partition has no leader"(tab) {
@@ -73,7 +74,7 @@ await run({
 	async "the figures return with the node"(tab) {
 		await tab.open("/");
 		await ask("start 3");
-		await shows(figure(tab, "Lag of groups"), /^3$/);
+		await shows(figure(tab, "Lag of groups"), /^6$/);
 		await shows(figure(tab, "Groups"), /^2$/);
 	},
 });
