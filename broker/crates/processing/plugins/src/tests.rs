@@ -262,7 +262,7 @@ fn refused_records_are_named_by_their_position_in_the_produced_batch() {
     assert_eq!(records.iter().map(|record| record.index).collect::<Vec<_>>(), [2, 3]);
     assert!(records[0].reason.starts_with("invalid JSON"), "{}", records[0].reason);
     assert!(records[1].reason.contains("required"), "{}", records[1].reason);
-    assert!(message.starts_with("validate-json@1.0.6 refuses 2 of 3 records; record 2: invalid JSON"), "{message}");
+    assert!(message.starts_with("validate-json@1.0.7 refuses 2 of 3 records; record 2: invalid JSON"), "{message}");
     let (_, records) = stored(run(vec![drop_first.clone(), validate(FaultPolicy::Drop)], &produced));
     assert_eq!(records, [(1, Some(r#"{"id":1}"#.to_owned()))]);
     let (_, records) = stored(run(vec![drop_first, validate(FaultPolicy::Pass)], &produced));
@@ -307,7 +307,7 @@ fn attachments_are_tried_before_they_are_accepted() {
     check(good.clone()).unwrap();
     let error = check(attachment("mask-fields", r#"{"fields":[]}"#, FaultPolicy::Reject)).unwrap_err();
     assert_eq!(error.part(), AttachmentPart::Config);
-    assert_eq!(error.to_string(), "mask-fields@1.0.6: `fields` names no field");
+    assert_eq!(error.to_string(), "mask-fields@1.0.7: `fields` names no field");
     let limits = StoredLimits { memory_bytes: 1 << 20, time_ms: 20, failures: None };
     let error = check(Attachment { limits, ..good.clone() }).unwrap_err();
     assert_eq!(error.part(), AttachmentPart::Limits, "{error}");
