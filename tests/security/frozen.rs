@@ -171,10 +171,13 @@ fn use_plugins_and_letters(site: &Site) {
     site.apply("admin", &[&format!("{ALICE}[[deny]]\noperation = 'write'\ntopic = 'shop-out'")]);
     post(site, "shop-in", &second);
     site.await_problem("right-missing", "the owner User:alice lacks WRITE on the topic \"shop-out\"");
-    // At this metadata version, nobody knows that a file has set the denial, so only a command removes it.
-    assert!(site.apply("admin", &[ALICE])["kept"].to_string().contains("deny topic shop-out"));
-    let denial = json!({"pattern": "any", "principal": "User:alice", "name": "shop-out", "permission": "deny"});
-    site.ok("admin", "POST /v1/access", &json!({"remove-acls": [denial]}));
+    let is_kept = site.apply("admin", &[ALICE])["kept"].to_string().contains("deny topic shop-out");
+    // Before metadata version 14, nobody knows that a file has set the denial, so only a command removes it.
+    assert_eq!(is_kept, site.get("admin", "/v1/versions")["metadata_version"] != MetadataVersion::NEWEST.level());
+    if is_kept {
+        let denial = json!({"pattern": "any", "principal": "User:alice", "name": "shop-out", "permission": "deny"});
+        site.ok("admin", "POST /v1/access", &json!({"remove-acls": [denial]}));
+    }
     await_values(site, "alice", "shop-out", &[eu.clone(), second.clone()]);
 
     // The sink continues after the record that it has sent.
