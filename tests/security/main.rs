@@ -47,6 +47,7 @@ mod outbound;
 mod owners;
 mod provenance;
 mod providers;
+mod pruning;
 mod queries;
 mod query_files;
 mod quotas;

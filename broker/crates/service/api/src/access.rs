@@ -45,6 +45,13 @@ pub enum AccessRequest {
     },
     /// Removes the credentials, roles, ACLs, quotas and delegation tokens of the user with this name.
     RemoveUser(String),
+    /// Removes the users that a set of files described at the last such request, and describes no longer. Their denials stay.
+    PruneUsers {
+        /// The name of the set, which the client chooses.
+        set: String,
+        /// The users that its files describe.
+        users: Vec<String>,
+    },
     /// Adds ACLs.
     AddAcls(Vec<Acl>),
     /// Removes the ACLs that match a filter.
@@ -73,6 +80,7 @@ impl AccessRequest {
             Self::SetPassword { .. } => "set-password",
             Self::ChangeRoles { .. } => "change-roles",
             Self::RemoveUser(_) => "remove-user",
+            Self::PruneUsers { .. } => "prune-users",
             Self::AddAcls(_) => "add-acls",
             Self::RemoveAcls(_) => "remove-acls",
             Self::SetQuotas { .. } => "set-quotas",

@@ -42,10 +42,11 @@ impl AccessService {
             if is_quota { Operation::AlterConfigs } else { Operation::Alter },
             Resource::CLUSTER,
         )?;
-        if let (AccessRequest::RemoveUser(name), Some(own)) = (request, caller.client())
+        if let Some(own) = caller.client()
             && own.proof == millrace_access::Proof::Password
-            && own.name() == name
+            && removes(request, own.name(), self.metadata.image().security())
         {
+            let name = own.name();
             return Err(invalid(format!(
                 "you have logged in as {name}, and would lock yourself out; remove it as another administrator"
             )));
@@ -59,7 +60,7 @@ impl AccessService {
             // The command holds only for this state of the security metadata, so no other change can come between.
             check_revision(request, expected, image.security())?;
             let mut plan = self.review(caller, &image, changes(request, &image)?)?;
-            plan.warnings.extend(warnings(request, image.security(), &plan));
+            plan.warnings.extend(warnings(request, &image, &plan));
             match self.metadata.propose(Command::All(plan.commands.clone())).await {
                 Err(ProposeError::Refused(ApplyError::Request { .. })) if attempts.next().is_some() => {}
                 proposed => break proposed.map(|()| plan)?,
@@ -94,6 +95,9 @@ fn check_revision(request: &AccessRequest, expected: &ExpectQuery, security: &Se
             let quotas = quotas_of(security).find(|quotas| quotas.entity == *entity);
             (quotas.map(|quotas| quotas.revision), Subject::Quota(entity.clone()))
         }
+        AccessRequest::PruneUsers { .. } => {
+            return Err(invalid("a set of users has no revision; leave out the parameter expect"));
+        }
         AccessRequest::AddAcls(_) | AccessRequest::RemoveAcls(_) => {
             return Err(invalid("an ACL has no revision; leave out the parameter expect"));
         }
@@ -119,7 +123,14 @@ fn changes(request: &AccessRequest, image: &Image) -> Changes {
             Ok(of_credentials(name, &credential::parse_all(credentials).map_err(invalid)?, security))
         }
         AccessRequest::ChangeRoles { name, add, remove } => Ok(vec![change_roles(user(name)?, add, remove, security)?]),
-        AccessRequest::RemoveUser(name) => remove_user(name, image),
+        AccessRequest::RemoveUser(name) => {
+            // A user of an identity provider may have nothing here but delegation tokens.
+            if security.tokens_of(&format!("User:{name}")).is_empty() {
+                known_user(name, security)?;
+            }
+            Ok(remove_user(name, image, &[Permission::Allow, Permission::Deny]))
+        }
+        AccessRequest::PruneUsers { set, users } => prune_users(set, users, image),
         AccessRequest::AddAcls(acls) => Ok(vec![add_acls(acls)?]),
         AccessRequest::RemoveAcls(filters) if filters.len() > MOST_FILTERS => {
             Err(invalid(format!("a request removes ACLs by at most {MOST_FILTERS} filters")))
@@ -182,17 +193,50 @@ fn add_acls(acls: &[Acl]) -> Result<SecurityChange, ControlError> {
     Ok(SecurityChange::CreateAcls(acls.to_vec()))
 }
 
-fn remove_user(name: &str, image: &Image) -> Changes {
-    let (security, principal) = (image.security(), format!("User:{name}"));
-    let tokens = security.tokens_of(&principal);
-    // A user of an identity provider may have nothing here but delegation tokens.
-    if tokens.is_empty() {
-        known_user(name, security)?;
+/// Returns true if a request removes the user with this name.
+fn removes(request: &AccessRequest, name: &str, security: &Security) -> bool {
+    match request {
+        AccessRequest::RemoveUser(removed) => removed == name,
+        AccessRequest::PruneUsers { set, users } => pruned(set, users, security).iter().any(|removed| removed == name),
+        _ => false,
     }
+}
+
+/// Returns the users that have left a set of files, unless another set has them.
+fn pruned(set: &str, users: &[String], security: &Security) -> Vec<String> {
+    let is_elsewhere = |name: &String| security.user_sets.iter().any(|(other, all)| other != set && all.contains(name));
+    let before = security.user_sets.get(set).into_iter().flatten();
+    before.filter(|name| !users.contains(name) && !is_elsewhere(name)).cloned().collect()
+}
+
+fn prune_users(set: &str, users: &[String], image: &Image) -> Changes {
+    check_name(set).map_err(invalid)?;
+    users.iter().try_for_each(|name| user(name).map(drop))?;
+    let security = image.security();
+    let members: BTreeSet<String> = users.iter().cloned().collect();
+    let is_stored = security.user_sets.get(set).map_or(members.is_empty(), |stored| *stored == members);
+    if is_stored || image.version() < MetadataVersion::V14 {
+        return Ok(Vec::new());
+    }
+    let mut changes = vec![SecurityChange::SetUserSet(set.to_owned(), members)];
+    for name in pruned(set, users, security) {
+        // A user with a certificate or a token can still log in, and must not gain a right by the loss of its file.
+        changes.extend(remove_user(&name, image, &[Permission::Allow]));
+    }
+    Ok(changes)
+}
+
+/// Returns the changes that remove a user, and those of its ACLs that have one of these permissions.
+fn remove_user(name: &str, image: &Image, permissions: &[Permission]) -> Vec<SecurityChange> {
+    let security = image.security();
+    let principal = format!("User:{name}");
+    let tokens = security.tokens_of(&principal);
+    let acls = security.acls_of(&principal);
+    let removed = acls.iter().filter(|acl| permissions.contains(&acl.rule.permission));
     let mut changes = of_credentials(name, &BTreeMap::new(), security);
     changes.extend((image.version() >= MetadataVersion::V12).then(|| SecurityChange::EndLogins(principal.clone())));
     changes.extend([
-        SecurityChange::DeleteAcls(security.acls_of(&principal).iter().map(AclFilter::exactly).collect()),
+        SecurityChange::DeleteAcls(removed.map(AclFilter::exactly).collect()),
         SecurityChange::RemoveTokens(tokens),
         SecurityChange::SetDescribed(Subject::User(name.to_owned()), false),
         SecurityChange::SetRoles { principal, roles: BTreeSet::new() },
@@ -202,7 +246,7 @@ fn remove_user(name: &str, image: &Image) -> Changes {
         let set = quotas.keys().map(|key| (key.clone(), None)).into_map();
         changes.push(SecurityChange::SetQuotas { entity: entity.clone(), set });
     }
-    Ok(changes)
+    changes
 }
 
 fn set_quotas(
@@ -222,7 +266,14 @@ fn set_quotas(
 }
 
 /// Returns the consequences that the differences of a command do not show.
-fn warnings(request: &AccessRequest, before: &Security, plan: &Plan) -> Vec<String> {
+fn warnings(request: &AccessRequest, image: &Image, plan: &Plan) -> Vec<String> {
+    if let AccessRequest::PruneUsers { users, .. } = request {
+        let too_old = "the cluster records the users of a set from metadata version 14 on; until you raise it, remove a \
+                       user without a file by `millrace user remove`";
+        let is_unrecorded = image.version() < MetadataVersion::V14 && !users.is_empty();
+        return Vec::from_iter(is_unrecorded.then(|| too_old.to_owned()));
+    }
+    let before = image.security();
     let changed: BTreeSet<_> = plan.differences.iter().map(|difference| &difference.topic).collect();
     let described = before.described.iter().map(Subject::to_string).filter(|subject| changed.contains(subject));
     let undone = |subject| format!("a file describes the {subject}; change it too, or the next apply may undo this");

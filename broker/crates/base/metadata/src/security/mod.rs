@@ -50,6 +50,9 @@ pub struct Security {
     /// The principals of the users that were removed last, each with the revision of its removal. Needs metadata version 12.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub removed: Arc<BTreeMap<String, u64>>,
+    /// The names of the users that each set of files described when it was last pruned. Needs metadata version 14.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub user_sets: Arc<BTreeMap<String, BTreeSet<String>>>,
     /// The number of changes of ACLs, credentials, roles and quotas. It is 0 only in a cluster that has never had any.
     pub revision: u64,
 }
@@ -109,6 +112,8 @@ pub enum SecurityChange {
     SetDescribed(Subject, bool),
     /// Replaces an entry of [`Security::copied`].
     SetCopied(String, Copied),
+    /// Replaces an entry of [`Security::user_sets`]. Needs metadata version 14.
+    SetUserSet(String, BTreeSet<String>),
     /// Fails unless [`Security::revision`] has this value, so that a plan takes effect only on what it has seen.
     ExpectRevision(u64),
 }
@@ -180,6 +185,10 @@ impl Image {
                 self.forget_file(&crate::FileSubject::Access(subject.clone()));
             }
             SecurityChange::SetCopied(source, new) => set(Arc::make_mut(copied), source, Some(&Arc::new(new.clone()))),
+            SecurityChange::SetUserSet(name, members) => {
+                self.require(MetadataVersion::V14)?;
+                set(Arc::make_mut(&mut self.security.user_sets), name, Some(members).filter(|all| !all.is_empty()));
+            }
             SecurityChange::ExpectRevision(seen) if seen == revision => {}
             SecurityChange::ExpectRevision(_) => {
                 let reason = "another request has changed users, ACLs or quotas at the same time; try again".to_owned();

@@ -14,11 +14,12 @@ use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::or_dash;
 use millrace_cli_base::output::{Output, joined, printable};
 use millrace_config::credential::{self, Credentials};
-use millrace_files::access::check_name;
 use millrace_files::access::rights::Resources;
+use millrace_files::access::{check_name, parse_access};
 use millrace_files::directory::visible;
+use millrace_files::topic::{parse_each, read_files};
 use millrace_metadata::ContentHash;
-use millrace_metadata::security::{Acl, Operation, Pattern, Permission, QuotaName, ResourceType};
+use millrace_metadata::security::{Acl, Operation, Pattern, Permission, QuotaName, ResourceType, Subject};
 use millrace_model::SystemRandom;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -63,6 +64,14 @@ Example:
     Roles(RolesOptions),
     /// Remove a user with its password, roles, ACLs, quotas and delegation tokens.
     Remove(NameOptions),
+    /// Remove the users whose access files have left a set of files.
+    #[command(after_help = "\
+The cluster remembers which users the files of the set described at the last run. Run this after each apply of these
+files. Users that the set has never had stay, and so do the denials of a removed user.
+
+Example:
+  millrace apply access/ && millrace user prune --set shop access/")]
+    Prune(PruneOptions),
     /// Take the passwords of users that have none here from a copy of Kafka's metadata log.
     Import(ImportOptions),
     /// Print the line `password = …` of an access file for the password on stdin. Needs no broker.
@@ -98,6 +107,19 @@ pub struct PasswordOptions {
 pub struct SetPasswordsOptions {
     /// The directory. Names that begin with a dot are skipped
     dir: PathBuf,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// `millrace user prune`
+#[derive(Clone, Debug, Args)]
+pub struct PruneOptions {
+    /// A name for the set of files, which is the same at each run
+    #[arg(long, value_name = "NAME")]
+    set: String,
+    /// All files of the set, or directories with them. Without any, all users of the set are removed
+    #[arg(value_name = "PATH")]
+    paths: Vec<PathBuf>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -161,6 +183,7 @@ pub fn run(command: &UserCommand, kafka_credentials: KafkaCredentials, output: &
             change(&user.connection, &AccessRequest::ChangeRoles { name, add, remove }, output)
         }
         UserCommand::Remove(user) => change(&user.connection, &AccessRequest::RemoveUser(user.name.clone()), output),
+        UserCommand::Prune(options) => prune(options, output),
         UserCommand::Import(options) => import(options, kafka_credentials, output),
         UserCommand::Hash => {
             let password = read_password(Path::new("-"))?;
@@ -279,6 +302,20 @@ fn set_passwords(
     }
     show(&all, output);
     Ok(())
+}
+
+fn prune(PruneOptions { set, paths, connection }: &PruneOptions, output: &mut Output) -> Result<(), CliError> {
+    let files = read_files(paths).map_err(millrace_config::Problems::from)?;
+    // An access file with a mistake can look like a topic file. It must not count as gone.
+    parse_each(&files)?;
+    let mut users = Vec::new();
+    for file in parse_access(&files)? {
+        match file.subject.value {
+            Subject::User(name) if name != "*" => users.push(name),
+            _ => {}
+        }
+    }
+    change(connection, &AccessRequest::PruneUsers { set: set.clone(), users }, output)
 }
 
 fn import(
