@@ -6,6 +6,7 @@ use std::process::Command;
 use std::{env, fs, io};
 
 const POSTGRES_18: &str = "MILLRACE_POSTGRES_18";
+const CAP_SETUID: u32 = 7;
 const CAP_NET_ADMIN: u32 = 12;
 const CAP_SYS_ADMIN: u32 = 21;
 
@@ -40,6 +41,7 @@ fn main() -> io::Result<()> {
             may_mount && has_capability(CAP_NET_ADMIN) && has(&["ip"]),
         ),
         ("loop_devices", "loop devices", may_mount && has(&["mkfs.ext4", "fsfreeze"]) && exists("/dev/loop-control")),
+        ("other_users", "the right to act as another user", has_capability(CAP_SETUID)),
         ("ipv6", "IPv6", TcpListener::bind("[::1]:0").is_ok()),
     ];
     let needs = needs.map(|(name, description, is_there)| (name, (!is_there).then_some(description)));

@@ -14,7 +14,8 @@ use std::{fs, io};
 /// second path below the last one, which is no link.
 const SYSTEM: [&str; 4] = ["/proc", "/sys", "/dev", "/System/Volumes"];
 
-/// The `[connectors]` table of a node file. Each list that it has limits the grants of that name. It never adds a grant.
+/// The `[connectors]` table of a node file. Each list that it has limits the grants of that name, and is all that
+/// an unknown client may give. It adds no grant to a config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectorPolicy {
     /// The memory of all tasks together, in bytes.

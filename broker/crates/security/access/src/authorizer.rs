@@ -6,6 +6,7 @@ pub use explain::{Explanation, Ground};
 
 use crate::{Audit, Caller, Event, Identity, NoAudit, Operation, Proof, ResourceType};
 use millrace_config::kafka_keys::{AuthorizerSettings, Enforcement};
+use millrace_connector_config::ConnectorPolicy;
 use millrace_metadata::Image;
 use millrace_metadata::security::{Pattern, Permission, Rule, Rules};
 use millrace_shares::Tenants;
@@ -40,13 +41,15 @@ impl<'a> Resource<'a> {
     }
 }
 
-/// Decides by the ACLs of an image. The default one permits everything.
+/// Decides by the ACLs of an image. The default one enforces no ACL.
 #[derive(derive_more::Debug)]
 #[debug("Authorizer")]
 pub struct Authorizer {
     settings: AuthorizerSettings,
     audit: Arc<dyn Audit>,
     pub(crate) tenants: Arc<Tenants>,
+    /// The grants and secrets that the node file gives to clients without a login.
+    pub(crate) listed: ConnectorPolicy,
 }
 
 impl Default for Authorizer {
@@ -58,7 +61,7 @@ impl Default for Authorizer {
 impl Authorizer {
     /// Creates the authorizer of a node.
     pub fn new(settings: AuthorizerSettings, audit: Arc<dyn Audit>) -> Self {
-        Self { settings, audit, tenants: Arc::default() }
+        Self { settings, audit, tenants: Arc::default(), listed: ConnectorPolicy::default() }
     }
 
     /// Returns true if the node has an authorizer, even one that only logs.

@@ -36,6 +36,9 @@ pub struct Identity {
 pub enum Proof {
     /// It has not, so it is anonymous.
     None,
+    /// It is anonymous, too, but the kernel has named it as root or as the user who runs the node. No other node learns that.
+    #[serde(rename(serialize = "none"), skip_deserializing)]
+    NodeUser,
     /// By a TLS client certificate.
     Certificate,
     /// By SASL PLAIN, SCRAM or HTTP Basic.
@@ -48,6 +51,13 @@ pub enum Proof {
     TokenFile,
     /// It is the owner of an attachment or a connector, and has proved its principal when it changed that.
     Owner,
+}
+
+impl Proof {
+    /// Returns true if the client has not logged in.
+    pub const fn is_anonymous(self) -> bool {
+        matches!(self, Self::None | Self::NodeUser)
+    }
 }
 
 impl Identity {
@@ -77,6 +87,11 @@ impl Caller {
     /// Returns a client that has not authenticated.
     pub fn anonymous(host: IpAddr) -> Self {
         Identity { principal: ANONYMOUS.to_owned(), groups: Vec::new(), host, proof: Proof::None }.into()
+    }
+
+    /// Returns a client that has not authenticated, and runs on this machine as root or as the user of the node.
+    pub fn node_user(host: IpAddr) -> Self {
+        Identity { principal: ANONYMOUS.to_owned(), groups: Vec::new(), host, proof: Proof::NodeUser }.into()
     }
 
     /// Returns the node that asks, or `None` for a client.

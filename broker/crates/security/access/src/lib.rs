@@ -5,6 +5,8 @@
 //!   (`access/roles.rs`).
 //! - A plugin or a connector reaches nothing that its owner cannot reach. The same list of rights is checked when it is
 //!   added and whenever the ACLs change (`access/rights.rs`, `plugins/owners.rs`, `connect/owner.rs`).
+//! - With or without ACLs, a client that has not logged in gets no file, address or secret of the machine that the node
+//!   file does not list, unless it is root or the user of the node (`access/machine.rs`).
 //! - Reading what a plugin has derived from a topic needs the right to read that topic, whatever the ACLs of the
 //!   internal topics say (`access/derived.rs`). One function computes whose records can be in a topic, a plugin, a log
 //!   or an error (`access/origins.rs`), and no command makes its result smaller (`metadata/lineage.rs`).
@@ -27,6 +29,7 @@ mod derived;
 mod for_plugins;
 mod forwarded;
 mod hidden;
+mod machine;
 mod origins;
 pub mod queues;
 pub mod quotas;

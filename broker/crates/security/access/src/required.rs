@@ -14,13 +14,19 @@ pub struct Denied {
     pub principal: String,
     /// The right, in the words of [`Right`].
     pub right: String,
+    /// How the principal can get it.
+    pub next_step: &'static str,
 }
 
 impl Denied {
     /// Returns the refusal of a right.
     pub fn new(caller: &Caller, right: impl ToString) -> Self {
         let principal = caller.client().map_or(ANONYMOUS, |identity| &identity.principal);
-        Self { principal: principal.to_owned(), right: right.to_string() }
+        Self {
+            principal: principal.to_owned(),
+            right: right.to_string(),
+            next_step: "ask an administrator for the right",
+        }
     }
 }
 
@@ -39,7 +45,17 @@ impl Authorizer {
     /// Fails with the first right that is missing.
     pub fn require(&self, image: &Image, caller: &Caller, rights: &[Right]) -> Result<(), Denied> {
         let missing = rights.iter().find(|right| !self.allows(image, caller, right.operation, right.resource()));
-        missing.map_or(Ok(()), |right| Err(Denied::new(caller, right)))
+        if let Some(right) = missing {
+            return Err(Denied::new(caller, right));
+        }
+        rights.iter().try_for_each(|right| self.require_login_for(caller, right))
+    }
+
+    /// Decides in the same way without an audit event.
+    pub fn would_allow_all(&self, image: &Image, caller: &Caller, rights: &[Right]) -> bool {
+        rights.iter().all(|right| {
+            self.would_allow(image, caller, right.operation, right.resource()) && !self.needs_login_for(caller, right)
+        })
     }
 
     /// Decides whether the caller may create a topic. As in Kafka, CREATE on the cluster covers all topics.
@@ -67,7 +83,7 @@ impl Authorizer {
     pub fn owner(&self, image: &Image, caller: &Caller) -> Option<Owner> {
         let Identity { principal, groups, host, proof } = caller.client()?;
         // While a cluster is being secured, its administrators are anonymous. Their plugins must not stop when the ACLs are enforced.
-        let has_owners = self.is_enforced() || self.is_on() && *proof != Proof::None;
+        let has_owners = self.is_enforced() || self.is_on() && !proof.is_anonymous();
         let is_stored = has_owners && image.version() >= MetadataVersion::V10 && *proof != Proof::TokenFile;
         is_stored.then(|| Owner { principal: principal.clone(), groups: groups.clone(), host: *host })
     }

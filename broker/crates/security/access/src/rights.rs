@@ -12,6 +12,9 @@ use std::path::{Component, Path, PathBuf};
 
 pub use millrace_metadata::topic_of_file;
 
+/// The purpose of the right that takes the place of that on a grant or a secret, if its path has `..`.
+const PATH_WITH_PARENT: &str = "a path with ..";
+
 /// An operation on a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Right {
@@ -40,6 +43,11 @@ impl Right {
     #[must_use]
     pub fn needed_for(self, purpose: &'static str) -> Self {
         Self { purpose: Some(purpose), ..self }
+    }
+
+    /// Returns true if it opens a file, an address or a variable of the node's machine.
+    pub(crate) fn reaches_machine(&self) -> bool {
+        matches!(self.kind, ResourceType::Grant | ResourceType::Secret) || self.purpose == Some(PATH_WITH_PARENT)
     }
 
     /// Returns its resource.
@@ -269,7 +277,7 @@ fn on_directory(operation: Operation, dir: &str) -> Right {
 /// Returns a path without `.` and repeated slashes. One with `..` could leave the prefix of an ACL, so it needs the right to make ACLs.
 fn plain(path: &str) -> Result<PathBuf, Right> {
     match Path::new(path).components().any(|part| part == Component::ParentDir) {
-        true => Err(Right::new(Operation::Alter, Resource::CLUSTER).needed_for("a path with ..")),
+        true => Err(Right::new(Operation::Alter, Resource::CLUSTER).needed_for(PATH_WITH_PARENT)),
         false => Ok(Path::new(path).components().collect()),
     }
 }

@@ -13,7 +13,7 @@ impl Authorizer {
         let Some(client) = caller.client() else { return Tenant::NODE };
         let is_unrestricted = match client.proof {
             Proof::TokenFile => true,
-            Proof::None if !self.is_enforced() => true,
+            Proof::None | Proof::NodeUser if !self.is_enforced() => true,
             _ => client.principals().any(|principal| self.is_super_user(principal)),
         };
         if is_unrestricted { Tenant::NODE } else { self.tenants.user(client.name()) }

@@ -30,7 +30,7 @@ impl ClusterService {
     pub fn relay_info(&self, caller: &Caller) -> Result<RelayInfo, ControlError> {
         self.guard.admit(caller)?;
         let proof = match caller.client().map_or(Proof::None, |client| client.proof) {
-            Proof::None | Proof::Owner => CallerProof::None,
+            Proof::None | Proof::NodeUser | Proof::Owner => CallerProof::None,
             Proof::TokenFile => CallerProof::TokenFile,
             Proof::Certificate => CallerProof::Certificate,
             Proof::Password | Proof::Bearer | Proof::DelegationToken => CallerProof::Credentials,

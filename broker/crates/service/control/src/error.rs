@@ -16,7 +16,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each other variant describes it")]
 pub enum ControlError {
-    #[error("{0}; ask an administrator for the right")]
+    #[error("{0}; {next_step}", next_step = .0.next_step)]
     Forbidden(#[from] Denied),
     #[error("the files are invalid; nothing has changed\n{0}")]
     TopicFiles(#[from] Problems),

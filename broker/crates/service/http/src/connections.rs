@@ -18,6 +18,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use millrace_access::Authorizer;
 use millrace_cluster::StartProgress;
+use millrace_login::LocalUser;
 use millrace_model::lock;
 use millrace_tls::Endpoint;
 use std::collections::BTreeMap;
@@ -262,8 +263,9 @@ async fn open(
     close_if_unread(&stream);
     // The last piece of a response must not wait for the acknowledgement of the one before.
     drop(stream.set_nodelay(true));
+    let user = LocalUser::of(&stream);
     let Some(https) = https else {
-        return serve_connection(Box::new(stream), Peer::new(from), port, stop, state).await;
+        return serve_connection(Box::new(stream), Peer::new(from).opened_by(user), port, stop, state).await;
     };
     let authorizer = port.authorizer();
     let accepted = tokio::select! {
@@ -273,7 +275,7 @@ async fn open(
         accepted = https.accept(stream, from, authorizer.as_deref()) => accepted,
     };
     match accepted {
-        Some((stream, peer)) => serve_connection(Box::new(stream), peer, port, stop, state).await,
+        Some((stream, peer)) => serve_connection(Box::new(stream), peer.opened_by(user), port, stop, state).await,
         None => state.end_wait(),
     }
 }

@@ -263,7 +263,7 @@ impl Guard {
             }
             _ if self.has_login() || admission.login == HttpLogin::Own => Ok(None),
             _ if admission.login == HttpLogin::Missing => Err(closed()),
-            _ => admission.check_local(peer, headers).map(|()| without_session(Caller::anonymous(peer.host))),
+            _ => admission.check_local(peer, headers).map(|()| without_session(admission.local_caller(peer, headers))),
         }
     }
 

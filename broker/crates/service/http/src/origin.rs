@@ -8,9 +8,11 @@ use crate::error::ApiError;
 use crate::guard::Admission;
 use crate::peer::Peer;
 use axum::http::{HeaderMap, header};
+use millrace_access::Caller;
 use millrace_api::ErrorKind;
 use millrace_config::HostPort;
 use millrace_files::is_path_prefix;
+use millrace_login::LocalUser;
 
 /// The header of the console's requests. A page of another origin cannot add it, because this port permits no such request (CORS).
 const CONSOLE: &str = "x-millrace-console";
@@ -34,6 +36,12 @@ fn host(headers: &HeaderMap) -> Option<&str> {
 fn forwarded_prefix(headers: &HeaderMap) -> Option<&str> {
     let path = headers.get("x-forwarded-prefix")?.to_str().ok()?.trim_end_matches('/');
     is_path_prefix(path).then_some(path)
+}
+
+/// Returns true if the request has a header that proxies add.
+fn is_forwarded(headers: &HeaderMap) -> bool {
+    let mut names = headers.keys().map(header::HeaderName::as_str);
+    names.any(|name| name.starts_with("x-forwarded-") || ["forwarded", "via", "x-real-ip"].contains(&name))
 }
 
 /// Splits an address into its origin and its path, which can be empty.
@@ -91,6 +99,17 @@ impl Admission {
         // A person may follow a link, for example to the metrics. A form that is posted has an origin.
         let is_page = headers.get("sec-fetch-dest").is_some_and(|destination| destination == "document");
         if is_page && !headers.contains_key(header::ORIGIN) { Ok(()) } else { self.check_origin(headers) }
+    }
+
+    /// Returns the caller of a request that [`Self::check_local`] has admitted. The user of a proxy is not that of its
+    /// clients, and a proxy that the node file names need not show in a request.
+    pub(crate) fn local_caller(&self, peer: &Peer, headers: &HeaderMap) -> Caller {
+        let may_be_proxy = !self.origins.is_empty() || is_forwarded(headers);
+        if peer.user == LocalUser::Privileged && !may_be_proxy {
+            Caller::node_user(peer.host)
+        } else {
+            Caller::anonymous(peer.host)
+        }
     }
 
     /// Returns the path that a proxy has removed from this request, as far as its headers tell. Without one, it is empty.

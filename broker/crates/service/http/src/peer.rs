@@ -2,7 +2,7 @@
 
 use millrace_access::{Authorizer, Caller, Event, Identity, Proof};
 use millrace_config::listeners::HTTP;
-use millrace_login::{Basis, Channel, Connections, Ending, Presence};
+use millrace_login::{Basis, Channel, Connections, Ending, LocalUser, Presence};
 use millrace_tls::{Endpoint, HANDSHAKE_TIME, HandshakeError, RefusalLog, ServerStream, Socket, linger};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Once, OnceLock};
@@ -23,6 +23,8 @@ pub(crate) struct Peer {
     pub(crate) certified: Option<Caller>,
     /// Audits the certificate at the first request that relies on it.
     pub(crate) login: Arc<Once>,
+    /// The user of this machine who has opened it.
+    pub(crate) user: LocalUser,
     port: u16,
     /// Its entry in the list of connections, from its first request that has a caller.
     presence: Arc<OnceLock<Presence>>,
@@ -32,7 +34,19 @@ impl Peer {
     /// Returns a client without a certificate.
     pub(crate) fn new(from: SocketAddr) -> Self {
         let (host, port) = (from.ip().to_canonical(), from.port());
-        Self { host, certified: None, login: Arc::new(Once::new()), port, presence: Arc::default() }
+        Self {
+            host,
+            certified: None,
+            login: Arc::new(Once::new()),
+            user: LocalUser::Unknown,
+            port,
+            presence: Arc::default(),
+        }
+    }
+
+    /// Adds the user who has opened the connection.
+    pub(crate) fn opened_by(self, user: LocalUser) -> Self {
+        Self { user, ..self }
     }
 
     /// Records the caller of a request.

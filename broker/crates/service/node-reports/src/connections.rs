@@ -30,7 +30,7 @@ fn describe(connection: &Connection, node: NodeId, client: &Identity) -> ClientC
         Channel::Session => ConnectionKind::Session,
     };
     let login = match client.proof {
-        Proof::None | Proof::Owner => "none",
+        Proof::None | Proof::NodeUser | Proof::Owner => "none",
         Proof::Certificate => "certificate",
         Proof::Password => "password",
         Proof::Bearer => "bearer",

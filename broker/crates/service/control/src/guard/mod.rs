@@ -1,4 +1,4 @@
-//! The one place at which every operation meets its caller. `broker/docs/security/http.md` lists the rights.
+//! The one place at which every operation meets its caller. `broker/docs/reference/rights.md` lists the rights.
 
 mod definitions;
 mod feeds;
@@ -110,7 +110,7 @@ impl Guard {
 
     /// Like [`Self::may`], for several rights.
     pub fn has(&self, caller: &Caller, rights: &[Right]) -> bool {
-        rights.iter().all(|right| self.may(caller, right.operation, right.resource()))
+        self.authorizer.would_allow_all(&self.metadata.image(), caller, rights)
     }
 
     /// Like [`Self::authorize`]. A repartition topic has the rights of the topic whose file describes it.

@@ -68,7 +68,8 @@ impl<'a> Member<'a> {
         let cluster = joining::join(dirs, options, &seams, advertised, requests).await?;
         // The nodes compare their wall clocks as they are. All else uses the guarded one.
         let (seams, guarded_clock) = clock::guard(seams, &cluster);
-        let authorizer = Arc::new(Authorizer::new(options.settings.authorizer.clone(), Arc::<AuditLog>::clone(&audit)));
+        let authorizer = Authorizer::new(options.settings.authorizer.clone(), Arc::<AuditLog>::clone(&audit));
+        let authorizer = Arc::new(authorizer.with_listed(options.connectors.clone()));
         Ok(Self { options, seams, guarded_clock, cluster, gates, metrics, audit, authorizer })
     }
 }
