@@ -37,7 +37,10 @@ fn a_lost_cluster_comes_back_with_its_groups_queues_users_acls_schemas_and_the_s
     wait_for_point(&old);
     drop(old);
 
-    let new = restore(&store, "--take-over");
+    let mut new = Node::new();
+    assert!(offline(new.dir(), &store.file(), "restore --take-over").0);
+    assert!(new.refusal(&store.file()).contains("the restored cluster has ACLs, but this node has no authorizer"));
+    new.start(&format!("{}\n[security]\nacls = 'off'\n", store.file()));
     assert_eq!(kept.map(|path| get(http(&new), path)), before);
     expect_records(&new, "orders", 0, &records(0..110));
     assert_eq!(done_json(http(&new), "group describe billing")["positions"][0]["committed_offset"], 42);

@@ -75,6 +75,7 @@ impl Image {
                 Ok(Response::Done)
             }
             Command::SetCordoned { id, cordoned } => self.change_broker(*id, |broker| broker.cordoned = *cordoned),
+            Command::ReserveTopics { id, names } => self.change_broker(*id, |broker| broker.reserved.clone_from(names)),
             Command::RegisterPlugin(plugin) => self.register_plugin(plugin),
             Command::RemovePlugin { name, version } => self.remove_plugin(name, version),
             Command::AllocateProducerIds { count } => self.allocate_producer_ids(*count),

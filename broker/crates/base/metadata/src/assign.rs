@@ -126,7 +126,7 @@ mod tests {
             node_address: None,
             lost_unsynced: false,
         };
-        Broker { registration, epoch: 1, fenced, drained: false, cordoned: false, served_at: None }
+        Broker { registration, epoch: 1, fenced, drained: false, cordoned: false, served_at: None, reserved: [].into() }
     }
 
     /// Returns the number of replicas of each broker that `select` returns.

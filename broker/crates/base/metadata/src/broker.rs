@@ -2,7 +2,7 @@
 
 use millrace_model::NodeId;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 /// The advertised address of a listener.
@@ -69,6 +69,9 @@ pub struct Broker {
     /// The epoch of its last process that was unfenced. That process had the metadata up to this index on its disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub served_at: Option<u64>,
+    /// The topics to which its files give plugins. No client creates one of them. Needs metadata version 14.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub reserved: BTreeSet<String>,
 }
 
 impl Broker {

@@ -174,6 +174,13 @@ pub enum Command {
         /// Whether it gets no new replicas.
         cordoned: bool,
     },
+    /// Replaces [`Broker::reserved`](crate::Broker::reserved). Needs metadata version 14.
+    ReserveTopics {
+        /// The broker with the files.
+        id: NodeId,
+        /// The names of the topics.
+        names: std::collections::BTreeSet<String>,
+    },
     /// Adds a plugin to the registry. The node that proposes the command has already stored the component.
     RegisterPlugin(Plugin),
     /// Removes a plugin from the registry. Fails if the plugin is attached to a topic, or if a connector runs it.

@@ -35,11 +35,19 @@ impl Image {
         let lost_records = registration.lost_unsynced || known.is_none() || has_new_disk;
         let (drained, cordoned) = known.map_or((false, false), |known| (known.drained, known.cordoned));
         let served_at = known.and_then(|known| known.served_at);
+        let reserved = known.map(|known| known.reserved.clone()).unwrap_or_default();
         if known.is_none() && self.partitions > 0 {
             self.begin_spreading();
         }
-        let broker =
-            Broker { registration: registration.clone(), epoch: self.index, fenced, drained, cordoned, served_at };
+        let broker = Broker {
+            registration: registration.clone(),
+            epoch: self.index,
+            fenced,
+            drained,
+            cordoned,
+            served_at,
+            reserved,
+        };
         Arc::make_mut(&mut self.brokers).insert(id, Arc::new(broker));
         let restart = Restart { broker: id, lost_records };
         self.update_partitions(|partition| partition.replicas.contains(&id), Some(restart));

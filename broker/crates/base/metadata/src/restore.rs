@@ -148,6 +148,7 @@ impl Image {
             drained: false,
             cordoned: false,
             served_at: None,
+            reserved: [].into(),
         };
         let mut image = Self {
             index,

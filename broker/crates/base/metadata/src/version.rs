@@ -142,6 +142,7 @@ impl Command {
             Self::Schemas(_) | Self::SetFeature { .. } | Self::SetSubscription { .. } | Self::SetCordoned { .. } => {
                 MetadataVersion::V11
             }
+            Self::ReserveTopics { .. } => MetadataVersion::V14,
             _ => MetadataVersion::V1,
         }
     }

@@ -93,6 +93,8 @@ codes! {
     DamageRepaired = "damage-repaired",
     /// The cluster has ACLs, and a node has no authorizer.
     AclsNotEnforced = "acls-not-enforced",
+    /// A file of a node gives plugins to a topic that does not exist, so no client can create the topic.
+    FileNotApplied = "file-not-applied",
     /// The keys of an identity provider cannot be loaded.
     ProviderUnavailable = "provider-unavailable",
     /// An outside schema registry does not answer.

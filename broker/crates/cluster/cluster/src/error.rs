@@ -1,5 +1,6 @@
 //! The errors of a start and of proposals.
 
+use crate::Protection;
 use millrace_metadata::{ApplyError, MetadataVersion};
 use millrace_model::NodeId;
 use std::io;
@@ -139,6 +140,24 @@ pub enum ClusterError {
 /// Why a new node can neither form nor join a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum JoinError {
+    /// The node would open a secured cluster.
+    #[error("node {node} of the cluster {}, but {}", protection.description(), protection.advice())]
+    Unprotected {
+        /// A secured node.
+        node: NodeId,
+        /// What it has and this one lacks.
+        protection: Protection,
+    },
+    /// The cluster has logins, and no means to tell a node from a stranger.
+    #[error(
+        "node {node} asks its clients for a login, and admits no new node or disk, because its cluster port asks for no proof; \
+         give all nodes the same cluster-secret-file, or a certificate and an authority, in [security]. The manual has the \
+         steps for a running cluster in security/tls.md"
+    )]
+    Unproven {
+        /// A node that admits only members.
+        node: NodeId,
+    },
     /// Two nodes have different seeds.
     #[error(
         "a new cluster needs the same seeds in the [cluster] table of every node, but here they are {}, and at {address} they are {}",

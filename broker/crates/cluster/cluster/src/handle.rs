@@ -51,6 +51,8 @@ pub(super) struct ClusterNode {
     pub(super) ignores_case: bool,
     /// The listed losses that the start has found.
     pub(super) losses: Mutex<Vec<Slot>>,
+    /// The topics that the files of this node reserve.
+    pub(super) reserved: Mutex<std::collections::BTreeSet<String>>,
     pub(super) peers: Peers,
     /// `None` on a node that is its own cluster.
     pub(super) quorum: Option<Arc<Quorum>>,
@@ -251,6 +253,10 @@ impl ClusterHandle {
     /// Returns what a request to another node needs: the clients of this node, and the address of that one.
     pub(super) fn route_to(&self, node: NodeId) -> Result<(&Arc<Quorum>, String), String> {
         self.quorum().zip(self.address_of(node)).ok_or_else(|| "it has no address for other nodes".to_owned())
+    }
+
+    pub(super) fn reserved(&self) -> &Mutex<std::collections::BTreeSet<String>> {
+        &self.inner.reserved
     }
 
     pub(super) fn quorum(&self) -> Option<&Arc<Quorum>> {

@@ -150,6 +150,8 @@ fn first_request_seeds() -> Vec<Vec<u8>> {
         former_cluster: None,
         only_controller: true,
         max_version: Some(2),
+        protection: None,
+        admits_only_members: false,
         members: [(1, member.clone())].into(),
         standing: None,
     };

@@ -88,6 +88,7 @@ pub(super) async fn find_cluster(me: &Newcomer, others: &OtherNodes) -> Result<O
             (seed.clone(), answer)
         }));
         let mut answers: Answers = answers.await.into_map();
+        others.security.check_against(answers.values().flatten())?;
         let mut decision = decide(me, &answers, is_early)?;
         if matches!(decision, Decision::Wait { .. }) {
             ask_further_voters(me, peers, &mut answers).await;
@@ -202,6 +203,12 @@ fn join(
     let statuses: Vec<&NodeStatus> = known.iter().map(|(_, status)| *status).collect();
     let joined = Decision::Start(Origin::Joined { cluster: cluster.to_owned() });
     let id = u64::try_from(me.node.get()).unwrap_or(u64::MAX);
+    let is_known = newest.members.get(&id).is_some_and(|member| member.directory == Some(me.directory));
+    if let Some(closed) = statuses.iter().find(|status| status.node != me.node && status.admits_only_members)
+        && !is_known
+    {
+        return Err(JoinError::Unproven { node: closed.node });
+    }
     let Some(member) = newest.members.get(&id) else {
         // Old metadata may lack a voter that has lost its disk. A new node needs a controller anyway.
         if newest.standing.is_some() && !has_controller_answered(me.node, &statuses) {
@@ -337,6 +344,8 @@ mod tests {
             former_cluster: None,
             only_controller: false,
             max_version: None,
+            protection: None,
+            admits_only_members: false,
             members: BTreeMap::new(),
             standing: None,
         }

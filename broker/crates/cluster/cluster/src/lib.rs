@@ -85,6 +85,7 @@
 //! (`cluster/components.rs`). All of them begin to compile when it is uploaded. A broker that was down fetches the
 //! component from another node, and until then its topics refuse batches with a retriable error.
 
+mod admission;
 mod age;
 mod components;
 mod contact;
@@ -126,6 +127,7 @@ mod quorum_status;
 mod recovery;
 mod reports;
 mod requests;
+mod reserved;
 mod returning;
 mod rollback;
 mod runtime;
@@ -150,6 +152,7 @@ mod tests;
 #[cfg(test)]
 use millrace_extent as extent;
 
+pub use admission::{NodeSecurity, Protection};
 pub use error::{ClusterError, JoinError, ProposeError};
 pub use founding::{Founder, found};
 pub use handle::ClusterHandle;
@@ -166,6 +169,7 @@ pub use quorum_status::{QuorumStatus, ReplicaStatus};
 pub use recovery::{Recovery, RecoveryError, recover};
 pub use reports::{Channel, ChannelReporter, Reporter};
 pub use requests::{NodeConnection, NodeRequests, NodeServices};
+pub use reserved::ReservedTopic;
 pub use salvage::{UnwitnessedJournal, unwitnessed_journal};
 pub use spreading::{move_changelogs, spread_replicas};
 pub use start::Cluster;

@@ -188,6 +188,12 @@ pub(super) struct NodeStatus {
     /// The version of its program.
     #[serde(default)]
     pub(super) release: Option<String>,
+    /// What it requires of its clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) protection: Option<crate::Protection>,
+    /// Whether it refuses the requests of new nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) admits_only_members: bool,
     /// The members of the Raft group, as far as the node knows them.
     #[serde(default)]
     pub(super) members: BTreeMap<u64, Member>,

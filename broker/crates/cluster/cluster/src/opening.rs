@@ -162,6 +162,8 @@ async fn joined(
         former_cluster,
         only_controller: others.only_controller,
         max_version: Some(others.max_version.level()),
+        protection: others.security.protection,
+        admits_only_members: others.security.admits_only_members,
         members: BTreeMap::new(),
         standing: None,
     };

@@ -81,6 +81,8 @@ pub struct OtherNodes {
     pub clock: Arc<dyn Clock>,
     /// Shows what the start waits for.
     pub progress: StartProgress,
+    /// Decides with which nodes it can be in a cluster.
+    pub security: crate::NodeSecurity,
 }
 
 impl OtherNodes {

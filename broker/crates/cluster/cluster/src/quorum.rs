@@ -67,6 +67,7 @@ pub(super) struct Quorum {
     pub(super) links: Arc<Links>,
     pub(super) lease: Lease,
     pub(super) progress: StartProgress,
+    pub(super) security: crate::NodeSecurity,
     pub(super) queue: mpsc::Sender<PendingProposal>,
     pub(super) random: Arc<dyn Random>,
     pub(super) clock: Arc<dyn Clock>,

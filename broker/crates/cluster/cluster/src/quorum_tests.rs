@@ -172,6 +172,7 @@ impl Machine {
             max_version: millrace_metadata::MetadataVersion::NEWEST,
             clock: Arc::clone(&self.clock),
             progress: StartProgress::default(),
+            security: crate::NodeSecurity::default(),
         };
         let options = ClusterOptions {
             broker: (!self.only_controller).then_some(broker),

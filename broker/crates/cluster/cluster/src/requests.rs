@@ -19,6 +19,7 @@ use openraft::RaftLogId;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::storage::Snapshot;
 use std::io::Cursor;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 /// Answers the requests of other nodes. It exists before this node belongs to a cluster. Cheap to clone.
@@ -35,6 +36,8 @@ struct RequestState {
     /// The snapshot that is arriving.
     snapshot: Mutex<Option<PartialSnapshot>>,
     services: NodeServices,
+    /// See [`NodeSecurity::admits_only_members`](crate::NodeSecurity::admits_only_members).
+    admits_only_members: AtomicBool,
 }
 
 /// The parts of this node that other nodes use. They start after the node has joined its cluster.
@@ -85,6 +88,11 @@ impl NodeConnection {
         self.introduction.cluster.is_some()
     }
 
+    /// Returns false if this node admits only the members of its cluster, and the other node is none.
+    pub fn is_admitted(&self) -> bool {
+        self.requests.admits(self.node())
+    }
+
     /// Returns the clusters of this node and the other one, if they differ. The connection must then be closed.
     pub fn other_cluster(&self) -> Option<(String, String)> {
         let ours = self.requests.introduction();
@@ -116,7 +124,24 @@ impl NodeRequests {
     /// Returns the requests of this node.
     pub fn new(node: NodeId, services: NodeServices) -> Self {
         let stage = Mutex::new(Stage::Starting);
-        Self { inner: Arc::new(RequestState { node, stage, snapshot: Mutex::default(), services }) }
+        let admits_only_members = AtomicBool::new(false);
+        Self {
+            inner: Arc::new(RequestState { node, stage, snapshot: Mutex::default(), services, admits_only_members }),
+        }
+    }
+
+    /// Lets nodes that are no members ask only for the status. The caller does this before it serves the port.
+    pub fn admit_only_members(&self) {
+        self.inner.admits_only_members.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true if a node may send other requests than that for the status.
+    fn admits(&self, node: NodeId) -> bool {
+        if !self.inner.admits_only_members.load(Ordering::Relaxed) {
+            return true;
+        }
+        let Stage::Member(quorum) = lock(&self.inner.stage).clone() else { return false };
+        node != self.inner.node && u64::try_from(node.get()).is_ok_and(|id| quorum.members().contains_key(&id))
     }
 
     /// Reads the first request of a connection. Returns the other node and the response.
@@ -167,6 +192,9 @@ impl NodeRequests {
             return encode::<()>(Err(RequestError::invalid(
                 "the connection was opened before the node belonged to the cluster",
             )));
+        }
+        if !self.admits(from.node) {
+            return encode::<()>(Err(RequestError::invalid(crate::JoinError::Unproven { node: self.inner.node })));
         }
         // The response to a heartbeat makes the node log why it is refused.
         if quorum.is_lost(from.node) && !matches!(request, NodeRequest::Heartbeat(_)) {
@@ -268,6 +296,8 @@ impl Quorum {
             former_cluster: None,
             only_controller: self.member.only_controller,
             max_version: self.member.max_version,
+            protection: self.security.protection,
+            admits_only_members: self.security.admits_only_members,
             members: self.all_nodes(),
             standing: Some(self.standing()),
         }

@@ -150,6 +150,8 @@ mod tests {
             only_controller: false,
             max_version: None,
             release: None,
+            protection: None,
+            admits_only_members: false,
             members: BTreeMap::new(),
             standing: Some(standing),
         }

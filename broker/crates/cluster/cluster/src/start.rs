@@ -155,6 +155,7 @@ impl Cluster {
                 scrubber,
                 ignores_case: millrace_storage::io::is_found_in_other_case(&*seams.disk, &options.dir),
                 losses: Mutex::default(),
+                reserved: Mutex::default(),
                 peers: options.others.as_ref().map_or_else(|| no_peers(options.node_id), |others| others.peers.clone()),
                 broker: OnceLock::new(),
                 age,
@@ -238,6 +239,7 @@ impl Quorum {
             links: Arc::clone(&group.links),
             lease: Lease::new(),
             progress: others.progress.clone(),
+            security: others.security.clone(),
             queue,
             random,
             clock: Arc::clone(&others.clock),
@@ -336,6 +338,9 @@ impl ClusterHandle {
             let mut images = self.watch();
             let formed = images.wait_for(|image| image.cluster_id().is_some()).await;
             formed.map_err(|_| ClusterError::Raft { reason: "it stopped before the cluster was formed".to_owned() })?;
+        }
+        if let Some(quorum) = self.quorum() {
+            quorum.check_protection().await?;
         }
         if let [voter] = self.voters()[..]
             && self.image().brokers().len() > 1

@@ -102,6 +102,8 @@ fn status(node: NodeId, others: &OtherNodes, plan: &RecoveryPlan) -> NodeStatus 
         only_controller: others.only_controller,
         max_version: Some(others.max_version.level()),
         release: Some(RELEASE.to_owned()),
+        protection: others.security.protection,
+        admits_only_members: others.security.admits_only_members,
         members: BTreeMap::new(),
         standing: Some(standing),
     }

@@ -340,6 +340,7 @@ pub fn new_topic(
 /// Returns the dead-letter topic with its settings, and creates it if that is allowed.
 async fn destination(task: &Task, settings: &DeadLetterSettings) -> Result<(Arc<Topic>, TopicSettings), Obstacle> {
     let (node, name) = (&task.queues.context().node, &settings.topic);
+    node.cluster.check_unreserved(name).map_err(passing)?;
     let image = node.cluster.image();
     let (broker, existing) = (task.queues.broker_keys(&image), image.topic(name));
     check(settings, &task.topic, existing.map(|topic| &**topic))?;

@@ -53,6 +53,7 @@ pub(crate) async fn output(io: &TopicIo, name: &str, creation: &TopicCreation) -
     if image.is_guarded(name) {
         return Err(Failure::retriable(format!("the topic {name} had plugins and was deleted; apply its topic file")));
     }
+    io.cluster.check_unreserved(name).map_err(|reserved| Failure::retriable(reserved.to_string()))?;
     if !creation.is_set && !defaults(io)?.auto_create_topics {
         let advice = "create it, or set topic.creation.default.partitions";
         return Err(Failure::retriable(format!("the topic {name} does not exist; {advice}")));

@@ -28,14 +28,15 @@ enum Syntax {
 }
 
 /// The keys of each table, except for those of `[config]`.
-const KEYS: [(&str, Syntax, &[&str]); 23] = [
+const KEYS: [(&str, Syntax, &[&str]); 24] = [
     ("", Syntax::Text, &["listen", "advertised", "http", "http-token-file", "topics", "log-format"]),
-    ("", Syntax::List, &["data-dir"]),
+    ("", Syntax::List, &["data-dir", "reserve-topics"]),
     ("", Syntax::Literal, &["node-id"]),
     ("cluster", Syntax::Text, &["listen", "advertised", "rack"]),
     ("cluster", Syntax::List, &["seeds", "roles"]),
     ("cluster", Syntax::Literal, &["max-metadata-version"]),
     ("security", Syntax::Text, &["certificate", "key", "password-file", "authority", "revocation-list", "acls"]),
+    ("security", Syntax::Text, &["cluster-secret-file"]),
     ("security", Syntax::List, &["login", "admins"]),
     ("security", Syntax::Literal, &["trusted-network", "spiffe-ids"]),
     ("security.oidc", Syntax::Text, &["issuer", "audience", "keys", "user-claim", "groups-claim"]),

@@ -30,6 +30,7 @@ pub mod query;
 pub mod queue;
 pub mod registries;
 pub mod repartition;
+pub mod reserved;
 pub mod schema_file;
 mod security;
 pub mod serde_text;

@@ -112,6 +112,8 @@ pub struct NodeOptions {
     pub further_data_dirs: Vec<PathBuf>,
     /// The directory of the topic files, with the place that names it.
     pub topics: Option<Located<PathBuf>>,
+    /// More directories with topic files. The node does not apply these, and only reserves their topics.
+    pub reserve_topics: Vec<PathBuf>,
     /// The format of the log.
     pub log_format: LogFormat,
     /// The `[cluster]` table. `None` means a single-node cluster.
@@ -394,10 +396,11 @@ impl Raw {
             data_dir: self.paths.data_dir.map_or_else(|| DEFAULT_DATA_DIR.into(), |path| path.value),
             further_data_dirs: self.paths.further_data_dirs,
             topics: self.paths.topics,
+            reserve_topics: self.paths.reserve_topics,
             log_format: self.log_format.unwrap_or_default(),
             cluster: self.cluster.and_then(|(_, table)| table),
             plugins: self.plugins,
-            connectors: self.connectors,
+            connectors: self.connectors.without(self.security.secret_files),
             console,
             bucket: self.bucket,
             read_replicas: self.read_replicas,

@@ -14,6 +14,7 @@ pub(super) struct Paths {
     pub(super) data_dir: Option<Located<PathBuf>>,
     pub(super) further_data_dirs: Vec<PathBuf>,
     pub(super) topics: Option<Located<PathBuf>>,
+    pub(super) reserve_topics: Vec<PathBuf>,
 }
 
 impl Paths {
@@ -34,7 +35,9 @@ impl Paths {
             );
         }
         let data_dir = dirs.map(|dirs| Located { value: further_data_dirs.remove(0), place: dirs.place });
-        Self { http_token_file, data_dir, further_data_dirs, topics: path("topics") }
+        let reserved = root.one_or_more_texts("reserve-topics").into_iter().flat_map(|dirs| dirs.value);
+        let reserve_topics = reserved.map(|dir| base.join(dir)).collect();
+        Self { http_token_file, data_dir, further_data_dirs, topics: path("topics"), reserve_topics }
     }
 
     /// Replaces the paths that are also given on the command line.
@@ -48,6 +51,7 @@ impl Paths {
             data_dir: choose(&command_line.data_dir, "--data-dir", self.data_dir),
             further_data_dirs: if command_line.data_dir.is_some() { Vec::new() } else { self.further_data_dirs },
             topics: choose(&command_line.topics, "--topics", self.topics),
+            reserve_topics: self.reserve_topics,
         }
     }
 

@@ -15,9 +15,10 @@ use crate::node::with_secrets;
 use itertools::Itertools as _;
 use millrace_config::kafka_keys::{COMMON_NAME, STANDARD_AUTHORIZER};
 use millrace_config::listeners::{Protocol, Protocols};
+use millrace_model::ContentHash;
 use millrace_secrets::secret_file::read_token;
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// What the table means.
 #[derive(Debug, Default)]
@@ -28,6 +29,8 @@ pub(crate) struct SecurityTable {
     pub(crate) protocols: Protocols,
     /// Everybody who can reach the node may use it.
     pub(crate) trusted_network: bool,
+    /// The files with passwords that it names.
+    pub(crate) secret_files: Vec<PathBuf>,
 }
 
 /// The ways in which clients can log in.
@@ -51,8 +54,9 @@ impl SecurityTable {
         }
         table.logins(&section, base, logins, has_tls);
         table.authorizer(&section, has_sasl || logins.certificate);
+        let has_secret = table.cluster_secret(&section, base);
         table.protocols =
-            Protocols { clients: Protocol::with(has_tls, has_sasl), cluster: Protocol::with(has_tls, false) };
+            Protocols { clients: Protocol::with(has_tls, has_sasl), cluster: Protocol::with(has_tls, has_secret) };
         table.trusted_network = section.is_on("trusted-network");
         section.finish();
         table
@@ -60,6 +64,28 @@ impl SecurityTable {
 
     fn imply(&mut self, section: &Section<'_, '_>, from: &str, key: &str, value: impl Into<String>) {
         self.keys.insert(key.to_owned(), Located { value: value.into(), place: section.place_of(from) });
+    }
+
+    /// Reads the first line of the file that a key names, and keeps that file from connectors.
+    fn secret(&mut self, section: &Section<'_, '_>, key: &'static str, base: &Path) -> Option<String> {
+        let read = |name: &str| read_token(&base.join(name)).map(|secret| (base.join(name), secret));
+        let (path, secret) = section.parsed(key, read)?.value;
+        self.secret_files.push(path);
+        Some(secret)
+    }
+
+    /// Returns true if the nodes prove a secret to each other.
+    fn cluster_secret(&mut self, section: &Section<'_, '_>, base: &Path) -> bool {
+        const KEY: &str = "cluster-secret-file";
+        let Some(secret) = self.secret(section, KEY, base) else { return false };
+        // The hash has no character that would need an escape in the line.
+        let password = ContentHash::of(secret.as_bytes());
+        let line = format!(
+            "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"node\" password=\"{password}\";"
+        );
+        self.imply(section, KEY, "listener.name.cluster.sasl.enabled.mechanisms", "SCRAM-SHA-512");
+        self.imply(section, KEY, "listener.name.cluster.scram-sha-512.sasl.jaas.config", line);
+        true
     }
 
     /// Returns true if the node has a certificate.
@@ -75,9 +101,9 @@ impl SecurityTable {
                 self.imply(section, own, key, base.join(path.value).display().to_string());
             }
         }
-        if let Some(password) = section.parsed("password-file", |path| read_token(&base.join(path))) {
-            self.imply(section, "password-file", "ssl.keystore.password", password.value.clone());
-            self.imply(section, "password-file", "ssl.truststore.password", password.value);
+        if let Some(password) = self.secret(section, "password-file", base) {
+            self.imply(section, "password-file", "ssl.keystore.password", password.clone());
+            self.imply(section, "password-file", "ssl.truststore.password", password);
         }
         if let Some(flag) = section.flag("spiffe-ids").filter(|flag| flag.value) {
             self.imply(section, "spiffe-ids", "ssl.principal.spiffe.enable", flag.value.to_string());
@@ -160,6 +186,8 @@ impl SecurityTable {
         }
         let mode = section.text("acls").map(|text| text.value);
         match mode.as_deref().unwrap_or(if has_login { "enforce" } else { "off" }) {
+            // A node of a secured cluster does without an authorizer only if its file says so.
+            "off" if mode.is_some() => self.imply(section, "acls", "authorizer.class.name", ""),
             "off" => {}
             mode @ ("enforce" | "log") => {
                 self.imply(section, "acls", "authorizer.class.name", STANDARD_AUTHORIZER);

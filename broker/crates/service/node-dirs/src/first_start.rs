@@ -11,6 +11,7 @@ use std::path::Path;
 /// without its security. Changes nothing.
 pub fn check(options: &NodeOptions, disk: &dyn Disk) -> Result<(), StartError> {
     check_restore_finished(options, disk)?;
+    crate::admission::check_seeds(options)?;
     if let Some(problem) = &options.ignored_login {
         return Err(StartError::Config(problem.to_string()));
     }

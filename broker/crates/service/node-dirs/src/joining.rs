@@ -46,6 +46,7 @@ async fn join_and_adopt(
 ) -> Result<ClusterHandle, StartError> {
     let known = dirs.iter().find_map(|(_, dir)| dir.meta()?.cluster_id.clone());
     check_further(dirs, options, seams, known.as_ref())?;
+    crate::admission::check_markers(options, &*seams.disk)?;
     let lost_unsynced = dirs.iter().any(|(_, dir)| lost_unsynced(dir));
     let dir = dirs.first_mut();
     let incarnation = incarnation(dir, options, &*seams.random)?;
@@ -100,6 +101,7 @@ async fn join_and_adopt(
         max_version: table.max_metadata_version,
         clock: Arc::clone(&seams.clock),
         progress: seams.progress.clone(),
+        security: crate::admission::of_node(options),
     };
     let marker = cluster_dir.join(ACCEPT_LOSS);
     let mut accepts_loss = seams.disk.stat(&marker).is_ok();
@@ -124,6 +126,8 @@ async fn join_and_adopt(
     };
     let cluster = Cluster::start(cluster_options, cluster_seams).await?;
     keep_meta(dir, meta(Some(cluster.cluster_id())))?;
+    crate::admission::check_restored(options, &*seams.disk, &cluster.image())?;
+    crate::admission::update_markers(options, &*seams.disk)?;
     dirs.prepare(&|dir| {
         let known = dir.meta().and_then(|meta| meta.directory_id.as_deref()).and_then(decode_uuid);
         let directory_id = Some(encode_uuid(known.unwrap_or_else(|| TopicId::new(seams.random.uuid()))));

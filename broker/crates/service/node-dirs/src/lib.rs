@@ -22,6 +22,7 @@
 //! 5. When a log is opened for the first time, segments from before Kafka 0.11 are converted to record batches
 //!    (`storage/log/legacy.rs`).
 
+pub mod admission;
 pub mod adopt;
 pub mod directories;
 pub mod disks;

@@ -12,7 +12,7 @@ use millrace_control_files::FileService;
 use millrace_files::NodeOptions;
 use millrace_files::http_port::HttpLogin;
 use millrace_http::{Admission, ConsoleFiles, HttpContext, HttpPort, StartedNode};
-use millrace_login::Sessions;
+use millrace_login::{LocalUser, Sessions};
 use millrace_model::Offload;
 use millrace_node_base::tasks::{keep_running, once};
 use millrace_node_base::{CLUSTER_DIR, Seams, StartError};
@@ -104,11 +104,13 @@ impl Running {
             let admission = admission(options)?;
             let gated = |listener, opened| {
                 let tcp = Tcp::new(listener, settings.socket_send_buffer, settings.socket_receive_buffer);
-                GatedListener { tcp, opened }
+                GatedListener { tcp, opened, refuses_other_users: false }
             };
             let nodes = options.cluster.as_ref().map(|cluster| {
                 let listener = listen("[cluster] listen", &cluster.listen, settings.listen_backlog)?;
-                Ok::<_, StartError>(gated(listener, watch::Sender::new(true).subscribe()))
+                let listener = gated(listener, watch::Sender::new(true).subscribe());
+                let refuses_other_users = millrace_node_dirs::admission::has_unintended_open_port(options);
+                Ok::<_, StartError>(GatedListener { refuses_other_users, ..listener })
             });
             let (open, opened) = watch::channel(false);
             let clients =
@@ -209,6 +211,8 @@ impl Running {
 struct GatedListener {
     tcp: Tcp,
     opened: watch::Receiver<bool>,
+    /// Set for a port for nodes that asks for no proof. A node can give grants, which other users of the machine must not.
+    refuses_other_users: bool,
 }
 
 impl Listener for GatedListener {
@@ -217,7 +221,21 @@ impl Listener for GatedListener {
     async fn accept(&mut self) -> std::io::Result<(TcpStream, SocketAddr)> {
         // The sender is dropped only with the node, and this task ends with it.
         let _ = self.opened.wait_for(|opened| *opened).await;
-        self.tcp.accept().await
+        let mut is_logged = false;
+        loop {
+            let (stream, from) = self.tcp.accept().await?;
+            let Some(LocalUser::Other(user)) = self.refuses_other_users.then(|| LocalUser::of(&stream)) else {
+                return Ok((stream, from));
+            };
+            // A refused node tries again many times a second.
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::warn!(
+                    user,
+                    "another user of this machine was refused at the cluster port; if that is a node, run all nodes as \
+                     the same user, or give them the same cluster-secret-file in [security]",
+                );
+            }
+        }
     }
 }
 

@@ -40,7 +40,7 @@ impl NodeApi {
             return Ok(response);
         }
         // A node that looks for its cluster asks only for the status, and connects again when it has joined.
-        if other.has_cluster() || connection.entrance.gate.is_none() {
+        if (other.has_cluster() || connection.entrance.gate.is_none()) && other.is_admitted() {
             connection.set_caller(Caller::Node(other.node()));
         }
         let _ = connection.other_node.set(other);
@@ -81,7 +81,7 @@ impl Service for NodeApi {
         }
         match (call.caller.node(), self.kafka.get()) {
             (None, _) if call.connection.other_node.get().is_some() => {
-                refuse("a node without the id of the cluster may only ask for the status".to_owned())
+                refuse("a node that does not belong to the cluster may only ask for the status".to_owned())
             }
             (None, _) => {
                 refuse("the first request of a node must be an introduction; clients use another port".to_owned())

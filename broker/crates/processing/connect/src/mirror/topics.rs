@@ -250,6 +250,7 @@ impl<'a> Planner<'a> {
         if task.settings.is_inbound {
             let creation =
                 TopicCreation { partitions: Some(partitions), factor: task.settings.factor, ..Default::default() };
+            task.io.cluster.check_unreserved(copy).map_err(ProposeError::from)?;
             let new = new_topic(&task.io, copy, &creation)?;
             let cluster = source.cluster_id.clone();
             let name = topic.name.to_string();

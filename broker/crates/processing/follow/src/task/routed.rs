@@ -31,6 +31,10 @@ impl Task {
         for (name, records) in unrouted {
             let mut objection = self.objection_to_output(&image, step, &name, outputs.len());
             if objection.is_none() && image.topic(&name).is_none() {
+                // The task waits for the file, because the records are not at fault.
+                let unreserved = self.io.cluster.check_unreserved(&name);
+                unreserved
+                    .map_err(|reserved| TopicError::NotCreated { topic: name.clone(), source: reserved.into() })?;
                 let create = Command::CreateTopics { topics: vec![self.like_first_output(&image, step, &name)?] };
                 match image.apply(image.index() + 1, &Command::All(vec![create.clone()])) {
                     (_, Err(collision @ ApplyError::TopicCollides { .. })) => objection = Some(collision.to_string()),

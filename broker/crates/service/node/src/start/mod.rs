@@ -11,6 +11,7 @@ mod member;
 mod ports;
 mod processing;
 mod reports;
+mod reserved;
 mod shares;
 mod upkeep;
 
@@ -64,6 +65,7 @@ fn start(
         let NodePort { requests, stop: stop_nodes } = NodePort::serve(options, &local.gates, &mut *sockets, &late);
         let member = Member::join(options, local, &mut dirs, sockets.advertised(), requests).await?;
         tasks.push(tokio::spawn(shares::follow(&member)));
+        reserved::start(&member, &mut tasks).await;
         let bucket = OpenBucket::of_node(options, &member.seams, &member.cluster, &member.metrics).await?;
 
         // The plugins come before the logs, because each partition gets its pipeline when it is opened.

@@ -82,6 +82,9 @@ pub(super) struct NodePort {
 impl NodePort {
     pub(super) fn serve(options: &NodeOptions, gates: &Gates, sockets: &mut dyn Sockets, late: &LateParts) -> Self {
         let requests = NodeRequests::new(options.node_id, late.services.clone());
+        if millrace_node_dirs::admission::of_node(options).admits_only_members {
+            requests.admit_only_members();
+        }
         let service = Arc::new(NodeApi::new(requests.clone(), late.kafka.clone()));
         let (stop, stopped) = watch::channel(false);
         sockets.serve_nodes(gates.entrance_of_nodes(), service, stopped);

@@ -84,6 +84,8 @@ fn new_topic(context: &Context, requested: &CreatableTopic) -> Result<NewTopic, 
     if let Some(internal) = internal.filter(|it| it.is_only_for_nodes()) {
         return refuse(&internal.refusal(&requested.name, "only the nodes create it"));
     }
+    let unreserved = context.cluster.check_unreserved(&requested.name);
+    unreserved.map_err(|reserved| (ErrorCode::PolicyViolation, reserved.to_string()))?;
     let mut topic = default_topic(context, &requested.name);
     topic.config = config(requested).map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
     let image = context.cluster.image();

@@ -182,6 +182,7 @@ fn create_missing<'a>(cx: &RequestContext, image: &Image, names: impl Iterator<I
     let context = &cx.server;
     let missing = names.filter(|name| image.colliding_topic(name).is_none() && check_topic_name(name).is_ok());
     let missing = missing.filter(|name| !InternalTopic::of(name).is_some_and(InternalTopic::is_only_for_nodes));
+    let missing = missing.filter(|name| context.cluster.check_unreserved(name).is_ok());
     let (guarded, missing): (Vec<&str>, Vec<&str>) = missing.partition(|name| image.is_guarded(name));
     report_guarded(context, &guarded);
     let command = |name| Command::CreateTopics { topics: vec![default_topic(context, name)] };

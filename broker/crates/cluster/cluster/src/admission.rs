@@ -1,0 +1,86 @@
+//! Keeps nodes that would open a secured cluster out of it.
+//!
+//! Nodes tell each other in their status how they protect their clients. A node compares that with its own file when it
+//! starts, so nodes that run are not disturbed while a cluster is secured one node after the other.
+
+use super::error::JoinError;
+use super::joining::ask;
+use super::messages::NodeStatus;
+use super::network::node_id;
+use super::quorum::Quorum;
+use millrace_model::join_all;
+use serde::{Deserialize, Serialize};
+
+/// What a node requires of its clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Protection {
+    /// All of them must log in, and may then do everything.
+    Login,
+    /// It enforces ACLs.
+    Acls,
+}
+
+impl Protection {
+    /// Returns what the nodes with this protection do.
+    pub const fn description(self) -> &'static str {
+        match self {
+            Self::Login => "asks for logins",
+            Self::Acls => "enforces ACLs",
+        }
+    }
+
+    /// Returns why a node that lacks this protection does not start, and what to do.
+    pub const fn advice(self) -> &'static str {
+        match self {
+            Self::Login => {
+                "this node has no login and would serve everybody; give its file the table [security] of the cluster, or \
+                 set trusted-network = true there if the node is meant to be open"
+            }
+            Self::Acls => {
+                "this node has no authorizer and would let every client do everything; give its file the table \
+                 [security] of the cluster, or set acls = \"off\" there if the node is meant to ignore ACLs"
+            }
+        }
+    }
+}
+
+/// The security of a node, as far as it decides which nodes can be in one cluster.
+#[derive(Clone, Debug, Default)]
+pub struct NodeSecurity {
+    /// What it requires of its clients.
+    pub protection: Option<Protection>,
+    /// The protections that it lacks although its file does not say so. It is in no cluster that has one of them.
+    pub omitted: Vec<Protection>,
+    /// True if its clients log in, while the port for nodes asks for no proof. No new node is admitted then.
+    pub admits_only_members: bool,
+}
+
+impl NodeSecurity {
+    /// Fails if another node has a protection that this one has omitted.
+    pub(super) fn check_against<'a>(&self, others: impl Iterator<Item = &'a NodeStatus>) -> Result<(), JoinError> {
+        for other in others {
+            if let Some(protection) = other.protection.filter(|protection| self.omitted.contains(protection)) {
+                return Err(JoinError::Unprotected { node: other.node, protection });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Quorum {
+    /// Fails if the cluster was secured while this member was down. The image must be current.
+    pub(super) async fn check_protection(&self) -> Result<(), JoinError> {
+        // The question would delay each start beside a node that does not answer, so a cluster without users is spared it.
+        if self.security.omitted.is_empty() || self.image().security().revision == 0 {
+            return Ok(());
+        }
+        let others = self.members().into_keys().filter_map(node_id).filter(|node| *node != self.me);
+        let addresses: Vec<String> = others.filter_map(|node| self.address(node)).collect();
+        let mut questions = Vec::new();
+        for address in &addresses {
+            questions.push(ask(&self.client.peers, address));
+        }
+        self.security.check_against(join_all(questions).await.iter().flatten())
+    }
+}

@@ -1,0 +1,58 @@
+//! The topics to which the files of a node give plugins. Only an apply creates them, so no record is stored without these.
+//!
+//! A node knows its own reservations at once and in every metadata version. From version 14 on, the other nodes know them too.
+
+use super::error::ProposeError;
+use super::handle::ClusterHandle;
+use millrace_metadata::{ApplyError, Command, MetadataVersion};
+use millrace_model::{NodeId, lock};
+use std::collections::BTreeSet;
+use thiserror::Error;
+
+/// A topic that must be created from its file.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error(
+    "a file of node {node} gives plugins to the topic {name}, so only that file can create it; run `millrace apply` with \
+     the file, or remove the file from the node"
+)]
+pub struct ReservedTopic {
+    name: String,
+    node: NodeId,
+}
+
+impl From<ReservedTopic> for ProposeError {
+    fn from(reserved: ReservedTopic) -> Self {
+        Self::Refused(ApplyError::Request { reason: reserved.to_string() })
+    }
+}
+
+impl ClusterHandle {
+    /// Replaces the topics that this node reserves.
+    ///
+    /// # Errors
+    /// Fails if the other nodes were not told. They are then reserved only on this node, and the caller tries again.
+    pub async fn reserve_topics(&self, names: BTreeSet<String>) -> Result<(), ProposeError> {
+        lock(self.reserved()).clone_from(&names);
+        let image = self.image();
+        let id = self.node_id();
+        let is_outdated = image.broker(id).is_some_and(|broker| broker.reserved != names);
+        if is_outdated && !self.is_alone() && image.version() >= MetadataVersion::V14 {
+            self.propose(Command::ReserveTopics { id, names }).await?;
+        }
+        Ok(())
+    }
+
+    /// Decides whether a topic may be created without its file. Whatever creates a topic for a client or a task asks this.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist, and a node has reserved it.
+    pub fn check_unreserved(&self, name: &str) -> Result<(), ReservedTopic> {
+        let image = self.image();
+        let own = lock(self.reserved()).contains(name).then(|| self.node_id());
+        let mut others = image.brokers().filter(|broker| broker.id() != self.node_id());
+        match own.or_else(|| others.find(|broker| broker.reserved.contains(name)).map(|broker| broker.id())) {
+            Some(node) if image.topic(name).is_none() => Err(ReservedTopic { name: name.to_owned(), node }),
+            _ => Ok(()),
+        }
+    }
+}
