@@ -1,5 +1,9 @@
 # broker/docs/operating/kubernetes.md says how to install and operate a cluster. Below, NAME is the name of the release,
 # followed by "-millrace" unless it contains that word.
+#
+# The chart reads nothing from Kubernetes and generates no secret, so the same values always give the same objects. Its
+# pods have no rights in Kubernetes, run under any user id as on OpenShift, and meet the security level "restricted".
+# For machines with x86-64 and with ARM64, give oci/make-image both binaries, as amd64/millrace,arm64/millrace.
 
 image:
   repository: registry.example/millrace
@@ -13,9 +17,13 @@ replicas: 3
 # This many of the first nodes elect the controller: 1, 3 or 5. A smaller cluster has as many as fit.
 voters: 3
 # The node ids of the first pods, if they are not 0, 1, 2. Further pods count on from the highest. A volume keeps its id.
+# To take over the claims of the former manifest millrace.yaml, delete its objects except for the namespace, and install
+# the chart there as millrace, with nodeIds: [1, 2, 3] and tokenSecret: token.
 nodeIds: []
 # The Secret whose key "token" gives all rights on the HTTP port. You create it. By default, it is NAME-token.
 tokenSecret: ""
+# With `login` and without `tls`, the nodes prove a secret to each other: the key "secret" of this Secret, or else the token.
+clusterSecret: ""
 
 # Kubernetes refuses to change these later.
 storage:
@@ -23,6 +31,7 @@ storage:
   className: "" # by default, that of the Kubernetes cluster
 
 # Keys and tables of the node file (broker/docs/reference/node-file.md). A change restarts one node after the other.
+# The files are in a ConfigMap, so the chart refuses a password here and in `bucket`.
 #   node:
 #     plugins: { state-budget: 256MiB }
 #     config: { log.retention.hours: 24 }
@@ -38,7 +47,8 @@ tls:
 # How clients log in: password, oidc or certificate. With an empty list, everybody may do everything.
 login: []
 
-# Users, with the keys of [user] in an access file (broker/docs/security/users.md).
+# Users, with the keys of [user] in an access file (broker/docs/security/users.md). A user that leaves this list, or
+# whose file leaves `files` or `filesFrom`, is removed.
 #   users:
 #     shop:
 #       passwordSecret: { name: shop, key: password }
@@ -52,15 +62,16 @@ users: {}
 #       name = "orders"
 #       partitions = 6
 files: {}
-# The names of your own ConfigMaps with such files.
+# The names of your own ConfigMaps with such files. A change of this list restarts one node after the other.
 filesFrom: []
 # The names of Secrets that the nodes get in /etc/millrace/secrets/SECRET, for ${file:PATH} in files and in `node`.
 secrets: []
 
 # The table [bucket] of the node file, with two more keys. Others, such as region and endpoint, are passed on.
+# For the identity of the pods, set workload-identity: true and serviceAccount.annotations in place of the credentials.
 bucket:
   url: ""
-  keySecret: "" # a Secret whose key "key" encrypts the metadata in the bucket
+  keySecret: "" # a Secret whose key "key" encrypts the metadata in the bucket: openssl rand -base64 32
   credentialsSecret: "" # a Secret with variables such as AWS_ACCESS_KEY_ID
 
 # With a command, such as [restore, --take-over], no node runs. A Job runs it with the volume and the node file of one pod.
@@ -68,7 +79,7 @@ offline:
   command: []
   pod: 0
 
-# A second listener for clients outside of Kubernetes, with one Service for each node.
+# A second listener for clients outside of Kubernetes, with one Service for each node. It needs `tls` and `login`.
 external:
   type: "" # LoadBalancer, NodePort, or ClusterIP behind a gateway of your own
   host: "" # the name to which clients connect. {index} stands for the number of the pod, as in kafka-{index}.example.com
@@ -81,35 +92,39 @@ external:
   annotations: {} # of the Services. Their values can have {index} and {host}
 
 # The label or annotation of the pod that has its rack. Kubernetes 1.35 copies this one from the machine. "" sets no rack.
+# Kubernetes 1.34 needs the feature gate PodTopologyLabelsAdmission.
 rackFrom: metadata.labels['topology.kubernetes.io/zone']
 # Whether the pods are on different machines, and spread evenly over zones: required, preferred or ignored.
 spread:
   machines: required
   zones: preferred
 
-# The longest time for which a pod delays its stop while the cluster cannot do without it.
+# The longest time for which a pod delays its stop while the cluster cannot do without it. Without a controller, it
+# waits 30 seconds.
 stopWaitSeconds: 600
 disruptionBudget:
   enabled: true
   maxUnavailable: 1
 networkPolicy:
   enabled: true # only the nodes can then connect to the port between nodes
-  clients: [] # the peers that may use the ports 9092 and 8092. By default, all may
+  clients: [] # the peers that may use the ports 9092 and 8092. By default, the pods of this namespace may
 
 monitoring:
   labels: {} # by which the Prometheus Operator selects the first two
   podMonitor:
     enabled: false
     interval: 30s
-    userSecret: "" # a Secret with the username and password of a user. By default, Prometheus gets the token
+    namespace: "" # that of Prometheus, if it is another one. The network policy admits it to the port 8092
+    userSecret: "" # a Secret with the username and password of a user. By default, Prometheus gets the token, with all rights
   alerts:
     enabled: false # a PrometheusRule. It covers all clusters, so enable it in one release
   dashboard:
     enabled: false # a ConfigMap for Grafana's sidecar
     labels: { grafana_dashboard: "1" }
 
-# The Jobs that scale the cluster, set the passwords and apply the files.
+# The Jobs that scale the cluster, set the passwords, apply the files and remove users.
 jobs:
+  allowRemoval: false # lets an apply destroy or expose data by what its files leave out. Set it for one upgrade
   schedule: "" # also sets the passwords and applies the files at these times, as in "*/10 * * * *"
   waitSeconds: 600 # the time for which scaling waits for a node that does not run
   resources:

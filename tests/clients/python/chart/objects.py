@@ -52,7 +52,7 @@ EVERYTHING: Object = {
     "networkPolicy": {"clients": [{"namespaceSelector": {"matchLabels": {"team": "shop"}}}]},
     "monitoring": {
         "labels": {"release": "prometheus"},
-        "podMonitor": {"enabled": True, "userSecret": "prometheus"},
+        "podMonitor": {"enabled": True, "userSecret": "prometheus", "namespace": "123"},
         "alerts": {"enabled": True},
         "dashboard": {"enabled": True},
     },
@@ -84,6 +84,7 @@ ACCEPTED: list[tuple[str, Object]] = [
         "by-certificate",
         {"tls": {"secret": "a"}, "login": ["certificate"], "monitoring": {"podMonitor": {"enabled": True}}},
     ),
+    ("without-tls", {"login": ["password"], "clusterSecret": "nodes", "jobs": {"allowRemoval": True}}),
     ("restore", EVERYTHING | {"offline": {"command": ["restore", "--take-over"]}}),
 ]
 REFUSED: list[tuple[Object, str]] = [
@@ -107,6 +108,9 @@ REFUSED: list[tuple[Object, str]] = [
     ({"bucket": {"url": "s3://a"}}, "bucket.keySecret"),
     ({"bucket": {"region": "a"}}, "bucket.url is missing"),
     ({"external": {"type": "NodePort", "host": "a"}}, "everybody who reaches the listener"),
+    ({"login": ["password"], "external": {"type": "NodePort", "host": "a"}}, "set both tls and login"),
+    ({"tls": {"secret": "a"}, "external": {"type": "NodePort", "host": "a"}}, "set both tls and login"),
+    ({"clusterSecret": "a"}, "only with login and without tls"),
     (TRUSTED | {"external": {"type": "LoadBalancer", "host": "a"}}, "the same address"),
     (TRUSTED | {"external": {"type": "LoadBalancer", "hosts": ["a", "b"]}}, "one for each of the 3 pods"),
     ({"podLabels": {"app.kubernetes.io/name": "a"}}, "selects its pods"),
@@ -198,6 +202,34 @@ def check_differences(plane: ControlPlane) -> None:
     assert len({compared("a", []), compared("b", []), compared("a", ["team"])}) == 3, "a change would not be applied"
 
 
+def check_safe_defaults(plane: ControlPlane) -> None:
+    def render(values: Object) -> list[Object]:
+        return plane.render("millrace", NAMESPACE, values)
+
+    def container(workload: Object) -> Object:
+        first: Object = workload["spec"]["template"]["spec"]["containers"][0]
+        return first
+
+    rules = named(render({}), "NetworkPolicy")["spec"]["ingress"]
+    assert all([list(peer) for peer in rule["from"]] == [["podSelector"]] for rule in rules), rules
+    node_file = named(render({"login": ["password"]}), "ConfigMap", "-config")["data"]["millrace-0.toml"]
+    assert tomllib.loads(node_file)["security"]["cluster-secret-file"] == "/etc/millrace/token/token"
+
+    files: Object = {"files": {"a.toml": ""}, "filesFrom": ["team"]}
+    node = container(named(render(files), "StatefulSet"))
+    [reserving] = [variable["value"] for variable in node["env"] if variable["name"] == "MILLRACE_RESERVE_TOPICS"]
+    assert reserving.split(",") == [mount["mountPath"] for mount in node["volumeMounts"] if "files" in mount["name"]]
+    paths = ["/values", "/configmaps/team"]
+    prune = ["user", "prune", "--set=helm-chart"]
+    for values, step, arguments in [
+        (files, "-apply", ["apply", *paths]),
+        (files | {"jobs": {"allowRemoval": True}}, "-apply", ["apply", "--allow-removal", *paths]),
+        (files, "-prune", [*prune, *paths]),
+        ({}, "-prune", prune),
+    ]:
+        assert container(named(render(values), "Job", step))["args"] == arguments
+
+
 def run(plane: ControlPlane) -> None:
     plane.add_namespace(NAMESPACE)
     add_foreign_kinds(plane)
@@ -213,3 +245,5 @@ def run(plane: ControlPlane) -> None:
     check_pods(plane)
     check_differences(plane)
     say("texts and numbers arrive unchanged, and only a changed node file restarts the pods")
+    check_safe_defaults(plane)
+    say("by default, only the namespace is admitted, topics wait for their files, and users go with theirs")

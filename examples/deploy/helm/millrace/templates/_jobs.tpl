@@ -26,24 +26,38 @@ mounts and envFrom. These templates return steps as JSON, or nothing if there is
 {{- end -}}
 {{- end }}
 
-{{/* Each source has its own directory, so that no file hides another one with the same name. */}}
-{{- define "millrace.applyStep" -}}
-{{- $args := list "apply" -}}
+{{/*
+Takes the root, the name of a step, and its first arguments. Adds the directories with the files. Each source has its
+own, so that no file hides another one with the same name.
+*/}}
+{{- define "millrace.stepWithFiles" -}}
+{{- $root := first . -}}
+{{- $args := last . -}}
 {{- $volumes := list -}}
 {{- $mounts := list -}}
-{{- if or .Values.files .Values.users -}}
+{{- if or $root.Values.files $root.Values.users -}}
   {{- $args = append $args "/values" -}}
-  {{- $volumes = append $volumes (dict "name" "files" "secret" (dict "secretName" (print (include "millrace.name" .) "-files"))) -}}
+  {{- $volumes = append $volumes (dict "name" "files" "secret" (dict "secretName" (print (include "millrace.name" $root) "-files"))) -}}
   {{- $mounts = append $mounts (dict "name" "files" "mountPath" "/values" "readOnly" true) -}}
 {{- end -}}
-{{- range $index, $name := .Values.filesFrom -}}
+{{- range $index, $name := $root.Values.filesFrom -}}
   {{- $args = append $args (print "/configmaps/" $name) -}}
   {{- $volumes = append $volumes (dict "name" (print "files-" $index) "configMap" (dict "name" $name)) -}}
   {{- $mounts = append $mounts (dict "name" (print "files-" $index) "mountPath" (last $args) "readOnly" true) -}}
 {{- end -}}
-{{- if $volumes -}}
-  {{- dict "name" "apply" "args" $args "volumes" $volumes "mounts" $mounts | toJson -}}
+{{- dict "name" (index . 1) "args" $args "volumes" $volumes "mounts" $mounts | toJson -}}
+{{- end }}
+
+{{- define "millrace.applyStep" -}}
+{{- if or .Values.files .Values.users .Values.filesFrom -}}
+  {{- $args := .Values.jobs.allowRemoval | default false | ternary (list "apply" "--allow-removal") (list "apply") -}}
+  {{- include "millrace.stepWithFiles" (list . "apply" $args) -}}
 {{- end -}}
+{{- end }}
+
+{{/* It also runs without files, because the last one may just have gone. */}}
+{{- define "millrace.pruneStep" -}}
+{{- include "millrace.stepWithFiles" (list . "prune" (list "user" "prune" "--set=helm-chart")) -}}
 {{- end }}
 
 {{/* Takes the root and a step. */}}
@@ -102,10 +116,10 @@ template:
       {{- include "millrace.stepContainer" (list $root (last $steps)) | nindent 6 }}
     volumes:
       {{- include "millrace.clientVolumes" (list $root ((last $steps).mayBeFirst | default false)) | nindent 6 }}
-      {{- range $steps }}
-      {{- range .volumes }}
+      {{- $volumes := list }}
+      {{- range $steps }}{{ $volumes = concat $volumes (.volumes | default list) }}{{ end }}
+      {{- range uniq $volumes }}
       - {{ toJson . }}
-      {{- end }}
       {{- end }}
 {{- end }}
 

@@ -27,6 +27,10 @@
 {{- if $login -}}
   {{- $_ = set $security "login" $login -}}
 {{- end -}}
+{{- if and $login (not $hasTls) -}}
+  {{- $secret := empty $values.clusterSecret | ternary "token/token" "cluster/secret" -}}
+  {{- $_ = set $security "cluster-secret-file" (print "/etc/millrace/" $secret) -}}
+{{- end -}}
 
 {{- $protocol := $hasTls | ternary "SSL" "PLAINTEXT" -}}
 {{- if or (has "password" $login) (has "oidc" $login) -}}
@@ -56,7 +60,7 @@
 
 {{- $tables := dict "cluster" $cluster "security" $security "config" $config -}}
 {{- range $name, $value := $values.node -}}
-  {{- if or (hasKey $top $name) (has $name (list "listen" "advertised" "topics" "bucket")) -}}
+  {{- if or (hasKey $top $name) (has $name (list "listen" "advertised" "topics" "reserve-topics" "bucket")) -}}
     {{- fail (printf "node.%s: the chart sets this from its other values; remove it" $name) -}}
   {{- else if kindIs "map" $value -}}
     {{- $table := get $tables $name | default dict -}}

@@ -80,6 +80,14 @@ volumes:
   {{- with include "millrace.tlsSecret" . }}
   - { name: tls, secret: { secretName: {{ quote . }} } }
   {{- end }}
+  {{- with .Values.clusterSecret }}
+  - { name: cluster, secret: { secretName: {{ quote . }}, items: [{ key: secret, path: secret }] } }
+  {{- end }}
+  # The nodes let no client create a topic of these files before a Job has applied them.
+  - { name: files, secret: { secretName: {{ include "millrace.name" . }}-files, optional: true } }
+  {{- range $index, $name := .Values.filesFrom }}
+  - { name: files-{{ $index }}, configMap: { name: {{ quote $name }}, optional: true } }
+  {{- end }}
   {{- with .Values.external.tlsSecret }}
   - { name: external-tls, secret: { secretName: {{ quote . }} } }
   {{- end }}
@@ -96,6 +104,7 @@ volumes:
 
 {{/* The fields of the container of such a pod. They end with the list of its variables. */}}
 {{- define "millrace.nodeContainer" -}}
+{{- $dirs := list "/etc/millrace/files" -}}
 {{ include "millrace.container" . }}
 resources: {{ .Values.resources | default dict | toJson }}
 volumeMounts:
@@ -104,6 +113,14 @@ volumeMounts:
   {{- include "millrace.clientMounts" . | nindent 2 }}
   {{- if include "millrace.tlsSecret" . }}
   - { name: tls, mountPath: /etc/millrace/tls, readOnly: true }
+  {{- end }}
+  {{- if .Values.clusterSecret }}
+  - { name: cluster, mountPath: /etc/millrace/cluster, readOnly: true }
+  {{- end }}
+  - { name: files, mountPath: {{ first $dirs }}, readOnly: true }
+  {{- range $index, $name := .Values.filesFrom }}
+  {{- $dirs = append $dirs (print "/etc/millrace/configmaps/" $name) }}
+  - { name: files-{{ $index }}, mountPath: {{ last $dirs }}, readOnly: true }
   {{- end }}
   {{- if .Values.external.tlsSecret }}
   - { name: external-tls, mountPath: /etc/millrace/external-tls, readOnly: true }
@@ -128,6 +145,7 @@ envFrom:
 {{- end }}
 env:
   - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+  - { name: MILLRACE_RESERVE_TOPICS, value: {{ join "," $dirs | quote }} }
   {{- range .Values.env }}
   - {{ toJson . }}
   {{- end }}

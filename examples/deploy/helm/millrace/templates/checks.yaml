@@ -5,6 +5,9 @@
 {{- if and (not $hasTls) (or .Values.tls.authoritySecret .Values.external.tlsSecret (has "certificate" $login)) -}}
   {{- fail "tls.authoritySecret, external.tlsSecret and the login by certificate need TLS; set tls.secret or tls.issuerRef" -}}
 {{- end -}}
+{{- if and .Values.clusterSecret (or $hasTls (not $login)) -}}
+  {{- fail "clusterSecret: the nodes use it only with login and without tls; remove it" -}}
+{{- end -}}
 {{- if and (has "certificate" $login) (gt (len $login) 1) -}}
   {{- fail "login: a listener takes either certificates, or passwords and tokens; choose one" -}}
 {{- end -}}
@@ -36,8 +39,8 @@
   {{- if not .type -}}
     {{- if or .host .hosts .tlsSecret }}{{ fail "external.type is missing; write LoadBalancer, NodePort or ClusterIP" }}{{ end -}}
   {{- else -}}
-    {{- if not (or $login (dig "security" "trusted-network" false ($.Values.node | default dict))) -}}
-      {{- fail "external: everybody who reaches the listener could do everything; set login, or node.security.trusted-network" -}}
+    {{- if not (or (and $hasTls $login) (dig "security" "trusted-network" false ($.Values.node | default dict))) -}}
+      {{- fail "external: everybody who reaches the listener could read or do everything; set both tls and login" -}}
     {{- end -}}
     {{- if eq (empty .host) (empty .hosts) -}}
       {{- fail "external: clients need the address of each node; set either external.host or external.hosts" -}}

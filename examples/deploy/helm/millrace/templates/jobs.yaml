@@ -19,12 +19,12 @@ data:
 {{ include "millrace.hook" (list . $before 1 $drain) }}
 {{ include "millrace.hook" (list . $after 1 $scale) }}
 {{- $steps := list }}
-{{- range compact (list (include "millrace.passwordsStep" .) (include "millrace.applyStep" .)) }}
+{{- range compact (list (include "millrace.passwordsStep" .) (include "millrace.applyStep" .) (include "millrace.pruneStep" .)) }}
 {{- $steps = append $steps (fromJson .) }}
 {{ include "millrace.hook" (list $ $after (add1 (len $steps)) (last $steps)) }}
 {{- end }}
 {{- if .Values.jobs.schedule }}
-{{- if not $steps }}{{ fail "jobs.schedule: there is nothing to apply; set files, filesFrom or users" }}{{ end }}
+{{- if not (include "millrace.applyStep" .) }}{{ fail "jobs.schedule: there is nothing to apply; set files, filesFrom or users" }}{{ end }}
 ---
 apiVersion: batch/v1
 kind: CronJob

@@ -63,7 +63,7 @@ spec:
 {{- end }}
 {{- if .Values.networkPolicy.enabled }}
 ---
-# Without TLS, connections between nodes are not authenticated, so nobody else may connect to their port.
+# Only the nodes connect to each other's port, and only this namespace to those of clients, unless the values name others.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -75,13 +75,19 @@ spec:
     - ports: [{ port: 9192 }]
       from: [{ podSelector: { matchLabels: {{ toJson $selector }} } }]
     - ports: [{ port: 9092 }, { port: 8092 }]
-      {{- with .Values.networkPolicy.clients }}
       from:
+        {{- with .Values.networkPolicy.clients }}
         - podSelector: { matchLabels: {{ omit $selector "app.kubernetes.io/component" | toJson }} }
         {{- range . }}
         - {{ toJson . }}
         {{- end }}
-      {{- end }}
+        {{- else }}
+        - podSelector: {}
+        {{- end }}
+    {{- with and .Values.monitoring.podMonitor.enabled .Values.monitoring.podMonitor.namespace }}
+    - ports: [{ port: 8092 }]
+      from: [{ namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: {{ quote . }} } } }]
+    {{- end }}
     {{- if $external.type }}
     - ports: [{ port: 9094 }]
     {{- end }}
