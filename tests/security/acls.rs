@@ -184,7 +184,7 @@ fn the_configs_of_a_group_name_only_topics_on_which_their_author_has_rights() {
 
 #[test]
 fn the_manual_names_each_request_that_needs_a_right() {
-    let page = std::fs::read_to_string(paths::root().join("broker/docs/security/acls.md")).unwrap();
+    let page = std::fs::read_to_string(paths::root().join("broker/docs/reference/rights.md")).unwrap();
     let cells = page.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").next());
     let named: BTreeSet<_> = cells.flat_map(|cell| cell.split(", ")).collect();
     for api in TABLE.iter().filter(|api| !api.needs.is_empty()) {

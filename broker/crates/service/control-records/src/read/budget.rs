@@ -1,5 +1,5 @@
 //! What the readers of a node may use. Each number is the size of a [`Pool`], which one tenant can have alone.
-//! `broker/docs/security/shares.md` states them for users.
+//! `broker/docs/reference/shares.md` states them for users.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
