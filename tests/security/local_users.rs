@@ -51,6 +51,7 @@ fn another_user_of_the_machine_reaches_only_what_the_node_file_lists() {
     let (_private, private) = directory();
     let (_listed, listed) = directory();
     let node = Node::with(&format!("{LISTEN}[connectors]\nwrite = ['{listed}']"));
+    assert_eq!(send(&node, "POST /v1/apply", "", &files(&["[topic]\nname = 'in'"]).to_string()).0, 200);
     let plugin = |keys: &str| {
         let table = "use = 'add-headers'\nstage = 'follow'\noutputs = ['out']";
         let topic = format!("[topic]\nname = 'in'\n[[plugin]]\n{table}\n{keys}");
