@@ -371,7 +371,13 @@ impl PartitionState {
     /// Records a flush of an open log, and shows readers the records that have waited for it.
     pub(super) fn flushed_to(&self, upto: Offset) {
         self.set_flushed(upto);
-        self.advance(&self.tail());
+        let tail = self.tail();
+        if self.is_catching_up() {
+            // Only the records from its archive are known to be committed.
+            self.commit(self.readable(tail.confirmed).max(self.high_watermark()), &tail);
+        } else {
+            self.advance(&tail);
+        }
     }
 
     /// Returns true if records are committed only after they are synced.
