@@ -259,7 +259,7 @@ fn at_every_stage_bad_components_are_refused_and_a_looping_one_is_replaced_at_on
         let apply = |component: &[u8], plugin: &str| {
             let dir = files(&at_stage(stage, plugin).each_ref().map(|(name, text)| (*name, text.as_str())));
             std::fs::write(dir.path().join("own.wasm"), component).expect("the component");
-            run(&broker, &["apply", dir.path().to_str().expect("UTF-8")], "")
+            run(&broker, &["apply", "--allow-removal", dir.path().to_str().expect("UTF-8")], "")
         };
         let patient = "path = 'own.wasm'\nname = 'own'\nlimits.time = '60s'";
         let patient = if stage == "follow" { patient.to_owned() } else { patient.replace("name = 'own'\n", "") };
