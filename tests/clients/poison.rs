@@ -120,6 +120,8 @@ fn records_that_replace_lost_ones_are_processed() {
     let copy =
         format!("[[plugin]]\npath = 'dynamic.wasm'\nstage = 'follow'\noutputs = ['copy']\nlimits.time = '5s'\n{TALLY}");
     apply(&broker, &[("in", &copy), ("copy", "")]);
+    // A power loss removes only records that were not synced.
+    done(&broker, &["topic", "alter-config", "in", "-c", "flush.messages=1000000"], "");
     let segment = broker.data_dir().join("in-0/00000000000000000000.log");
     done(&broker, &["produce", "in", "a"], "");
     let length = segment.metadata().unwrap().len();

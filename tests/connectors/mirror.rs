@@ -212,13 +212,18 @@ fn a_mirror_topic_is_read_only_until_it_is_promoted_and_its_groups_continue() {
     assert!(command(http, &["topic", "promote", "later"]).1.contains("later is not a mirror topic"));
 }
 
+/// Returns the configs of a topic whose acknowledged records a power loss can remove, as in Kafka.
+fn unsynced() -> Value {
+    json!({"flush.messages": i64::MAX.to_string()})
+}
+
 #[test]
 fn a_source_that_has_lost_or_replaced_a_topic_is_reported_and_holds_up_no_other() {
     let (mut source, target) = (millrace(), millrace());
     let (from, to, http) = (source.bootstrap(), target.bootstrap(), target.http());
     let mut client = Librdkafka::new(&from);
     for topic in ["cut", "other", "renewed"] {
-        client.create(topic, 1, json!({}));
+        client.create(topic, 1, unsynced());
         produce(&from, topic, &records(0..10, 1));
     }
     let segment = source.data_dir().join("cut-0/00000000000000000000.log");

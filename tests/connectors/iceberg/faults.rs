@@ -312,6 +312,8 @@ fn a_pause_commits_what_the_task_has_and_a_log_that_uses_offsets_again_stops_it(
         return;
     }
     let mut lake = Lake::start();
+    // A power loss removes only records that were not synced.
+    assert!(command(lake.http(), &["topic", "alter-config", "orders", "-c", "flush.messages=1000000"]).0);
     lake.deploy(&json!({"commit.interval": "1h"}));
     lake.write("orders", 0, &json!([1]));
     lake.expect_offset(1);

@@ -2,7 +2,7 @@
 
 use super::requests::{commit, delete_records, group_offset, range};
 use super::stand_in::{Behaviour, Release, StandIn};
-use super::{aliases, await_problem, await_records, config_of, fill, millrace, mirror, records, turn};
+use super::{aliases, await_problem, await_records, config_of, fill, millrace, mirror, records, turn, unsynced};
 use crate::support::{command, committed, deploy, produce, rest, status_when};
 use millrace_tests::broker::Broker;
 use millrace_tests::client::Commands as _;
@@ -52,7 +52,7 @@ fn segment(broker: &Broker, topic: &str) -> PathBuf {
     broker.data_dir().join(format!("{topic}-0/00000000000000000000.log"))
 }
 
-/// Cuts partition 0 of a topic to a length, as a loss of power does.
+/// Cuts partition 0 of an unsynced topic to a length, as a loss of power does.
 fn cut(broker: &mut Broker, topic: &str, length: u64) {
     broker.kill();
     std::fs::File::options().write(true).open(segment(broker, topic)).unwrap().set_len(length).unwrap();
@@ -113,7 +113,7 @@ fn a_topic_without_an_id_that_is_created_anew_or_loses_records_never_joins_its_c
     let topics = all[extent::pick(4, 0)..].iter().copied();
     let mut length = 0;
     for topic in topics.clone() {
-        client.create(topic, 2, json!({}));
+        client.create(topic, 2, unsynced());
         produce(&from, topic, &records(0..5, 1));
         length = segment(&source, topic).metadata().unwrap().len();
         produce(&from, topic, &records(5..10, 1));
@@ -174,7 +174,7 @@ fn a_topic_without_an_id_that_is_created_anew_or_loses_records_never_joins_its_c
 fn a_loss_is_noticed_among_records_that_were_copied_after_the_last_save() {
     let (mut source, target) = (millrace(), millrace());
     let (from, to, http) = (source.bootstrap(), target.bootstrap(), target.http());
-    Librdkafka::new(&from).create("cut", 1, json!({}));
+    Librdkafka::new(&from).create("cut", 1, unsynced());
     produce(&from, "cut", &records(0..5, 1));
     let length = segment(&source, "cut").metadata().unwrap().len();
     deploy(http, "m", mirror("source", &from, json!({})));
@@ -206,7 +206,7 @@ fn messages_of_the_formats_0_and_1_are_converted_and_a_damaged_or_lost_one_is_na
     let old = StandIn::before(&from, Behaviour { release, formats, ..Behaviour::default() });
     let mut client = Librdkafka::new(&from);
     client.create("log", 1, json!({}));
-    client.create("cut", 1, json!({}));
+    client.create("cut", 1, unsynced());
     deploy(http, "m", mirror("source", &old.address(), json!({})));
     // A single message is shorter than the header of a batch.
     let steps =
