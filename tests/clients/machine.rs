@@ -77,6 +77,7 @@ fn a_broker_without_the_calls_of_linux_serves_records_and_survives_a_kill() {
     if skipped_on_kafka("it has no such switch") || skipped_on_several_nodes("the variable is for a single node") {
         return;
     }
+    millrace_tests::leash::let_children_hear_hang_ups();
     let env = vec![("MILLRACE_PORTABLE_CALLS", "1".to_owned())];
     let mut broker = Broker::with(Options { env, ..Options::default() });
     done(&broker, &["topic", "create", "lines"], "");

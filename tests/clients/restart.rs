@@ -63,6 +63,7 @@ fn a_killed_broker_keeps_topics_records_groups_and_configs() {
 
 #[test]
 fn a_broker_shuts_down_cleanly_when_its_terminal_is_closed() {
+    millrace_tests::leash::let_children_hear_hang_ups();
     let mut broker = Broker::start();
     broker.hang_up();
     assert!(broker.data_dir().join(".kafka_cleanshutdown").exists());

@@ -18,6 +18,14 @@ pub struct Leashed {
     watchdog: Child,
 }
 
+/// Gives the children that are started from now on the default action for SIGHUP. Under `nohup` they would inherit that it is
+/// ignored, whereas a handler of this process is not inherited.
+pub fn let_children_hear_hang_ups() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().expect("a runtime");
+    let _entered = runtime.enter();
+    drop(tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup()).expect("a handler for SIGHUP"));
+}
+
 impl Leashed {
     /// Starts a command in its own process group.
     pub fn spawn(command: &mut Command) -> Self {
