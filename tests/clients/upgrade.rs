@@ -33,7 +33,7 @@ fn the_metadata_version_rises_when_all_nodes_know_it_and_older_nodes_are_refused
     cluster.spawn(3);
     cluster.wait_until_in_sync();
     says(&features(&cluster, &format!("{UPGRADE} --dry-run")), "can be upgraded to 2");
-    let described = "millrace.metadata.version SupportedMinVersion: 1 SupportedMaxVersion: 13 FinalizedVersionLevel: 1";
+    let described = "millrace.metadata.version SupportedMinVersion: 1 SupportedMaxVersion: 14 FinalizedVersionLevel: 1";
     says(&features(&cluster, "describe"), described);
     says(&features(&cluster, UPGRADE), "was upgraded to 2");
     says(

@@ -50,6 +50,19 @@ fn single() -> Node {
     node
 }
 
+/// Starts nodes that prove a shared secret to each other. `more` has further lines for the table `[cluster]`.
+fn cluster(count: usize, more: &str) -> Cluster {
+    let mut cluster = Cluster::new(count);
+    let keys = format!("{KEYS}cluster-secret-file = 'secret'\n");
+    for index in 0..count {
+        std::fs::write(cluster.nodes[index].dir().join("secret"), "a secret that only the nodes know").unwrap();
+        let file = cluster.file(index, &keys).replace("[config]", &format!("{more}[config]"));
+        cluster.nodes[index].spawn(&file);
+    }
+    cluster.nodes.iter_mut().for_each(Node::wait);
+    cluster
+}
+
 fn holder(node: &Node, token: &CreateDelegationTokenResponse) -> (SaslClient, i16) {
     let (mut client, password) = (SaslClient::connect(node.port("kafka")), BASE64_STANDARD.encode(&token.hmac));
     let login = (token.token_id.as_str(), password.as_str());
@@ -120,7 +133,7 @@ impl<'a> Held<'a> {
 
 #[test]
 fn each_way_to_remove_a_user_ends_all_that_it_has_on_all_nodes_and_a_later_user_inherits_none() {
-    let cluster = Cluster::start(3, KEYS);
+    let cluster = cluster(3, "");
     let first = &cluster.nodes[0];
     as_admin(first, "POST /v1/apply", &files(&NEWS));
     let mut admin = kafka(first, "admin");
@@ -146,13 +159,7 @@ fn each_way_to_remove_a_user_ends_all_that_it_has_on_all_nodes_and_a_later_user_
 #[test]
 fn a_user_without_stored_credentials_is_removed_also_before_metadata_version_12() {
     for version in [11, 12] {
-        let mut cluster = Cluster::new(2);
-        for index in 0..2 {
-            let file =
-                cluster.file(index, KEYS).replace("[config]", &format!("max-metadata-version = {version}\n[config]"));
-            cluster.nodes[index].spawn(&file);
-        }
-        cluster.nodes.iter_mut().for_each(Node::wait);
+        let cluster = cluster(2, &format!("max-metadata-version = {version}\n"));
         let [first, second] = [0, 1].map(|index| &cluster.nodes[index]);
         as_admin(first, "POST /v1/apply", &files(&NEWS));
         let held = Held::by("carol", second);
@@ -193,7 +200,7 @@ fn another_password_or_mechanism_ends_no_connection_and_the_end_of_a_token_only_
 
 #[test]
 fn an_administrator_lists_and_ends_connections_of_all_nodes() {
-    let mut cluster = Cluster::start(3, KEYS);
+    let mut cluster = cluster(3, "");
     let [first, second] = [0, 1].map(|index| &cluster.nodes[index]);
     as_admin(first, "POST /v1/apply", &files(&NEWS));
     let (held, mut near) = (Held::by("carol", second), kafka(first, "carol"));
