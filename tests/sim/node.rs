@@ -169,9 +169,9 @@ impl Setup {
             if self.lists_problems {
                 config.push_str("\"log.segment.delete.delay.ms\" = 1000\n");
             }
-            // The moves of an operator must end while clients write.
-            config +=
-                &format!("\"reassignment.throttled.rate\" = {}\n", if self.is_operated { 500_000 } else { 50_000 });
+            // The moves of an operator, and those that spread the pairs, must end while clients write.
+            let rate = if self.is_operated || self.has_pairs { 500_000 } else { 50_000 };
+            writeln!(config, "\"reassignment.throttled.rate\" = {rate}").unwrap();
         }
         // The nodes with odd numbers have the state of plugins in files.
         if number % 2 == 1 {

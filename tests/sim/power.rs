@@ -8,7 +8,7 @@
 
 use crate::client::Outcome;
 use crate::network::Stop;
-use crate::node::{TOPIC, View, node_at};
+use crate::node::{TOPIC, View, index_of, node_at};
 use crate::world::World;
 use millrace_model::{Offset, TopicPartition};
 use std::collections::BTreeMap;
@@ -36,9 +36,9 @@ impl World {
 
     fn cut_power_once(&mut self) -> Outcome<()> {
         self.wait_until(PHASE_MS, Self::has_all_in_sync)?;
-        let first = self.below(self.servers.len());
         let mut stopped = Vec::new();
         if self.setup.has_pairs {
+            let first = self.replica_of_producer();
             self.stop_and_wait(first, self.random.one_of(&[Stop::Process, Stop::Power]))?;
             self.wait_until(PHASE_MS, |world| world.has_left(first))?;
             stopped.push(first);
@@ -56,6 +56,12 @@ impl World {
             self.servers[node].start();
         }
         Ok(())
+    }
+
+    /// Returns a node with a replica of the partition to which the idempotent producer writes. A node that has joined late may have none.
+    fn replica_of_producer(&self) -> usize {
+        let image = self.views()[0].cluster.image();
+        index_of(self.random.one_of(&image.topic(TOPIC).unwrap().partitions[1].replicas))
     }
 
     fn stop_and_wait(&mut self, node: usize, stop: Stop) -> Outcome<()> {

@@ -73,8 +73,8 @@ pub const VARIANTS: &[Variant] = &[
         scenario: "last-replica-power-loss",
         edits: &[edit(
             "broker/crates/log/partition/src/state.rs",
-            "&& !has_other_copy()",
-            "&& if BROKEN { assignment.others.is_empty() } else { !has_other_copy() }",
+            "&& !assignment.has_lasting_copy()",
+            "&& if BROKEN { assignment.others.is_empty() } else { !assignment.has_lasting_copy() }",
         )],
     },
     variant(

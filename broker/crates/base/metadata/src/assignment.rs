@@ -32,6 +32,8 @@ pub struct Assignment {
     pub others: Vec<NodeId>,
     /// The number of all replicas without those that a reassignment adds.
     pub established: usize,
+    /// The replicas that a reassignment removes.
+    pub removing: Vec<NodeId>,
 }
 
 impl Assignment {
@@ -49,6 +51,7 @@ impl Assignment {
             isr: partition.isr.clone(),
             others: partition.replicas.iter().copied().filter(|replica| *replica != node).collect(),
             established: partition.replicas.len().saturating_sub(partition.adding.len()),
+            removing: partition.removing.clone(),
         }
     }
 
@@ -66,6 +69,11 @@ impl Assignment {
     pub fn is_in_sync_with_others(&self) -> bool {
         let others = self.isr.iter().filter(|node| self.others.contains(node)).count();
         others > 0 && others < self.isr.len()
+    }
+
+    /// Returns true if a replica on another node is in sync, and no reassignment is about to remove it.
+    pub fn has_lasting_copy(&self) -> bool {
+        self.isr.iter().any(|node| self.others.contains(node) && !self.removing.contains(node))
     }
 
     /// Returns true if a replica is not in sync.

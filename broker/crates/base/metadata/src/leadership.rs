@@ -325,6 +325,7 @@ mod tests {
             isr: isr.to_vec(),
             others: vec![TWO, THREE],
             established: 3,
+            removing: Vec::new(),
         }
     }
 

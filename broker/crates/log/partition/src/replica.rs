@@ -296,7 +296,8 @@ impl PartitionHandle {
         partition.flushed() < end && !self.is_failed() && must_flush(partition, &partition.settings(), end)
     }
 
-    /// Returns when the log is flushed as far as `flush.messages` requires it. The next fetch tells the leader that this replica has the records.
+    /// Returns when the log is flushed as far as `flush.messages` or a move requires it. The next fetch tells the leader that this replica
+    /// has the records.
     ///
     /// # Errors
     /// Fails if the disk fails or is full.

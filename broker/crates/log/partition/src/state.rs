@@ -498,10 +498,10 @@ fn readable(committed: Offset, is_synced: bool, flushed: Offset) -> Offset {
 }
 
 /// Returns true with `flush.messages=1`. Without that config, returns true while no replica on another node is in sync, because
-/// the disk is then the only place where a record survives a power loss.
+/// the disk is then the only place where a record survives a power loss. Replicas that a move removes do not count: they delete
+/// their copies as soon as the new replica is in sync.
 pub(super) fn syncs_each_record(settings: &TopicSettings, assignment: &Assignment) -> bool {
-    let has_other_copy = || assignment.isr.iter().any(|node| assignment.others.contains(node));
-    settings.flush_messages == Some(1) || settings.syncs_when_alone && !has_other_copy()
+    settings.flush_messages == Some(1) || settings.syncs_when_alone && !assignment.has_lasting_copy()
 }
 
 /// Returns the high watermark, which was `current`, if the log ends at `end`. Only a leader advances it by itself.

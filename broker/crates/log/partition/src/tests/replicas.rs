@@ -86,6 +86,7 @@ impl Cluster {
                 isr: isr.iter().copied().map(NodeId::new).collect(),
                 others: before.others.clone(),
                 established: before.established,
+                removing: before.removing.clone(),
             };
             let rules = Arc::clone(&handle.inner().rules());
             handle.inner().reconfigure(&rules, assignment);
@@ -450,6 +451,19 @@ async fn a_leader_syncs_for_as_long_as_it_is_the_only_replica_in_sync() {
     cluster.fetch(2).await;
     cluster.fetch(2).await;
     assert_eq!(offsets(), (4, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_replaces_the_only_one_has_synced_what_it_reports_to_the_leader() {
+    let cluster = Cluster::new(2, &[]).await;
+    cluster.assign(1, &[1]);
+    let follower = cluster.replica(2);
+    let moving = Assignment { removing: vec![NodeId::new(1)], ..Assignment::clone(&follower.assignment()) };
+    follower.inner().reconfigure(&Arc::clone(&follower.inner().rules()), moving);
+    append(cluster.replica(1), "a").await;
+    cluster.fetch(2).await;
+    cluster.fetch(2).await;
+    assert_eq!(follower.inner().flushed(), Offset::new(1));
 }
 
 #[tokio::test(start_paused = true)]
