@@ -61,7 +61,9 @@ pub enum MetadataVersion {
     /// written again. An attachment has the traits that its plugin has declared, and its results can name their outputs.
     /// A change of a topic can override its dependents. Several tasks of a query can read one merged topic.
     V13 = 13,
-    /// The image knows which configs and ACLs files have set.
+    /// The image knows which values files have set, which users belong to a set of files, and which topics a node's files reserve.
+    /// Shared configs follow the node files. A partition records where its log has continued after a loss, and the registry skips ids
+    /// in all contexts.
     V14 = 14,
 }
 
