@@ -28,9 +28,12 @@ pub fn add_to_file(file: &mut TopicFile, image: &Image) -> Vec<KeptValue> {
     for queue in &mut file.queues {
         let group = &queue.group.value;
         let subject = FileSubject::Queue(group.clone());
+        let changes = queue.changes();
         for (_, key) in queue::keys() {
             let Some(value) = image.group_config(group).and_then(|configs| configs.get(key)) else { continue };
-            if !image.is_from_file(&subject, key, value) && !queue.configs.contains_key(key) {
+            // A file also stores some of its defaults, and then lacks nothing.
+            let is_implied = changes.get(key).is_some_and(|own| own.as_ref() == Some(value));
+            if !is_implied && !image.is_from_file(&subject, key, value) && !queue.configs.contains_key(key) {
                 queue.configs.insert(key, Located { value: value.clone(), place: queue.group.place.clone() });
                 kept.push(KeptValue { topic: name.clone(), what: of_queue(group, key), value: value.clone() });
             }
