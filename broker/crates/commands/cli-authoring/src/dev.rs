@@ -43,6 +43,9 @@ pub struct DevPluginOptions {
     /// Show what the plugin would do to the new records of this topic
     #[arg(long, value_name = "TOPIC")]
     pub input: Option<String>,
+    /// Change the plugin even if what its file leaves out destroys or exposes data, instead of being refused
+    #[arg(long)]
+    pub allow_removal: bool,
     /// Who calls the plugin.
     #[command(flatten)]
     pub caller: CallerOptions,
@@ -163,7 +166,6 @@ impl Started {
 impl Session<'_> {
     fn deploy(&mut self, output: &mut Output) -> Result<(), CliError> {
         let options = self.options;
-        let http = &self.options.connection.http;
         if let Some(project) = ConnectorProject::open(&options.project.dir)? {
             return self.deploy_connector(&project, output);
         }
@@ -187,7 +189,7 @@ impl Session<'_> {
                 "note: a topic that exists gets only this plugin; `millrace apply` applies the rest of the files",
             );
         }
-        apply(&ApplyOptions { attach_only: Some(topic.clone()), ..ApplyOptions::new(paths, http.clone()) }, output)?;
+        apply(&ApplyOptions { attach_only: Some(topic.clone()), ..self.apply_options(paths) }, output)?;
 
         self.delete_old_builds(&topic)?;
         let live = match options.input.clone().or(input) {
@@ -201,8 +203,7 @@ impl Session<'_> {
     /// Builds and applies a connector. The records that are shown are those of its first topic.
     fn deploy_connector(&mut self, project: &ConnectorProject, output: &mut Output) -> Result<(), CliError> {
         build(&self.options.project, output)?;
-        let connection = self.options.connection.http.clone();
-        apply(&ApplyOptions::new(vec![project.path.clone()], connection), output)?;
+        apply(&self.apply_options(vec![project.path.clone()]), output)?;
         output.line(format!("its log: millrace connector logs {} -f", project.file.name.value));
 
         // The broker refuses to delete the build that the connector runs.
@@ -214,6 +215,11 @@ impl Session<'_> {
             self.show_from_now(Live { topic: topic.to_owned(), plugin: None });
         }
         Ok(())
+    }
+
+    fn apply_options(&self, paths: Vec<PathBuf>) -> ApplyOptions {
+        let connection = self.options.connection.http.clone();
+        ApplyOptions { allow_removal: self.options.allow_removal, ..ApplyOptions::new(paths, connection) }
     }
 
     fn show_from_now(&mut self, live: Live) {

@@ -155,7 +155,9 @@ impl FileService {
             plan.hazards = self.hazards(caller, &image, &plan).await;
             check_version(request.expect.as_deref(), &plan.version(&image))?;
             if !request.allow_removal {
-                refuse_omissions(&plan.hazards)?;
+                // An apply of a project's file would also remove the plugins that `plugin dev` leaves alone.
+                let command = if request.attach_only.is_some() { "plugin dev" } else { "apply" };
+                refuse_omissions(&plan.hazards, command)?;
             }
             if plan.commands.is_empty() {
                 return Ok((desired, plan));

@@ -5,35 +5,36 @@
 
 mod roll_ups;
 
+use super::hazards::configs::is_smaller;
 use super::{Desired, Origin};
 use millrace_api::{Hazard, HazardKind};
 use millrace_config::builtin::{Builtin, first_party};
 use millrace_config::units;
-use millrace_metadata::{Attachment, Follow, Image, StateRule, is_merged, topic_of_file};
+use millrace_metadata::{Attachment, Follow, Image, is_merged, topic_of_file};
 use millrace_plugin_host::zone_rules;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// Returns the warnings about the aggregates of topic files whose states no longer fit.
+/// Returns the warnings about the aggregates of topic files whose inputs do not fit them.
 pub(super) fn of_files(desired: &[Desired], before: &Image, after: &Image, builtins: &[Builtin]) -> Vec<String> {
     let files: BTreeSet<&str> = desired.iter().map(|topic| topic_of_file(&topic.file.name.value)).collect();
     let mut warnings = Vec::new();
     for file in files {
         let old = steps(before, file, builtins);
         let new = steps(after, file, builtins);
-        warnings.extend(misfits(&old, &new));
+        warnings.extend(changed_inputs(&old, &new));
         warnings.extend(new.iter().filter_map(|&step| roll_ups::misfit(step, before, after, builtins)));
     }
     warnings
 }
 
-/// Returns the warnings about the states that no longer fit after a rollback.
+/// Returns the warnings about the aggregates that have other inputs after a rollback.
 pub(super) fn of_rollback(topic: &str, before: &Image, after: &Image, builtins: &[Builtin]) -> Vec<String> {
     let file = topic_of_file(topic);
-    misfits(&steps(before, file, builtins), &steps(after, file, builtins))
+    changed_inputs(&steps(before, file, builtins), &steps(after, file, builtins))
 }
 
-/// Returns the states that the aggregates of a file lose, each with the name of its changelog.
+/// Returns the states that the aggregates of a file lose or can no longer use, each with the name of its changelog.
 pub(super) fn lost(
     file: &str,
     before: &Image,
@@ -57,6 +58,8 @@ pub(super) fn lost(
             (loss(step, successor, can_roll_back), successor.is_some_and(|new| new.is_named_unlike(step)))
         } else if since(before, step) != since(after, step) {
             (format!("{} starts over, and loses its state", step.subject()), true)
+        } else if let Some(misfit) = step.within(&new).and_then(|kept| misfit(step, kept)) {
+            (misfit.text, !misfit.is_omitted)
         } else {
             continue;
         };
@@ -111,11 +114,10 @@ fn steps<'a>(image: &'a Image, file: &str, builtins: &[Builtin]) -> Vec<FileStep
 }
 
 /// Compares the aggregates of one file that keep their states.
-fn misfits(old: &[FileStep<'_>], new: &[FileStep<'_>]) -> Vec<String> {
+fn changed_inputs(old: &[FileStep<'_>], new: &[FileStep<'_>]) -> Vec<String> {
     let mut warnings = Vec::new();
     for &step in old.iter().filter(|step| step.has_state()) {
         if let Some(kept) = step.within(new).filter(|kept| kept.has_state()) {
-            warnings.extend(misfit(step, kept));
             warnings.extend(other_inputs(step, kept));
         }
     }
@@ -179,29 +181,44 @@ fn loss(old: FileStep<'_>, successor: Option<FileStep<'_>>, can_roll_back: bool)
     }
 }
 
-/// Returns a warning if an aggregate keeps a state that it cannot use as before.
-fn misfit(old: FileStep<'_>, new: FileStep<'_>) -> Option<String> {
+/// A state that an aggregate keeps and cannot use as before.
+struct Misfit {
+    text: String,
+    /// True if the config leaves out a key on which the state depends.
+    is_omitted: bool,
+}
+
+fn misfit(old: FileStep<'_>, new: FileStep<'_>) -> Option<Misfit> {
     let subject = old.subject();
     let plugin = old.attachment.plugin.name.as_str();
     if old.is_other_plugin(new) {
         let other = &new.attachment.plugin.name;
-        return Some(format!(
+        let text = format!(
             "{subject} becomes {other}, which gets the state of {plugin} and may misread it; to start with an empty \
              state, give it another name"
-        ));
+        );
+        return Some(Misfit { text, is_omitted: false });
     }
-    let consequence = if old.windows().zip(new.windows()).is_some_and(|(old, new)| old != new) {
-        "has open windows that do not fit its new `window`, so they may close with a part of their records, and the \
-         first new windows may lack earlier records"
-            .to_owned()
-    } else {
-        let is_broken = |rule: &&StateRule| rule.settings.iter().any(|setting| !old.agrees_on(setting, new));
-        new.attachment.traits().state_rules.iter().find(is_broken)?.consequence.clone()
+    let loses = |key: &str| {
+        let pointer = format!("/{key}");
+        old.setting(&pointer).is_some_and(|old| new.setting(&pointer).is_none_or(|new| is_smaller(&old, &new)))
     };
-    Some(format!(
+    let (consequence, is_omitted) = if old.windows().zip(new.windows()).is_some_and(|(old, new)| old != new) {
+        let consequence = "has open windows that do not fit its new `window`, so they may close with a part of their \
+                           records, and the first new windows may lack earlier records";
+        (consequence.to_owned(), loses("window"))
+    } else {
+        let traits = new.attachment.traits();
+        let is_changed = |setting: &(String, Option<String>)| !old.agrees_on(setting, new);
+        let broken = traits.state_rules.iter().find(|rule| rule.settings.iter().any(is_changed))?;
+        let mut settings = traits.state_rules.iter().flat_map(|rule| &rule.settings);
+        (broken.consequence.clone(), settings.any(|setting| is_changed(setting) && loses(&setting.0)))
+    };
+    let text = format!(
         "{subject} {consequence}; to keep the results exact, give the new config to a second plugin with another name \
          and output"
-    ))
+    );
+    Some(Misfit { text, is_omitted })
 }
 
 impl<'a> FileStep<'a> {

@@ -319,3 +319,14 @@ fn a_rollback_warns_of_the_state_of_an_aggregate_that_it_removes() {
     let found = consequences(&image, &rollback_of(&image, "in").unwrap(), Origin::Command);
     assert!(found.starts_with("the plugin new of in loses its state, because it is removed"), "{found}");
 }
+
+#[test]
+fn the_start_of_a_queue_is_listed_as_kept_unless_a_file_would_store_the_same() {
+    let text = topic("in", &[]) + "[[queue]]\ngroup = 'workers'";
+    for (start, kept) in [("earliest", 0), ("latest", 1)] {
+        let set = BTreeMap::from([("share.auto.offset.reset".to_owned(), Some(start.to_owned()))]);
+        let command = Command::SetGroupConfig { group: "workers".to_owned(), set, replace: false };
+        let mut files = parse_all(&[SourceFile { file: "in".to_owned(), text: text.clone() }]).unwrap();
+        assert_eq!(kept::add_to_file(&mut files[0], &after(&cluster_with(&[""]), &command)).len(), kept, "{start}");
+    }
+}

@@ -1,6 +1,6 @@
 //! What a plugin does to the fields of values, as far as hiding depends on it.
 
-use millrace_plugin_host::description::{Action, Description, Layout, OtherFields, Part};
+use millrace_plugin_host::description::{Action, Description, Layout, OtherFields, Part, Property};
 use millrace_plugin_host::{Attachment as Attached, Kind};
 use serde::Deserialize;
 
@@ -20,6 +20,12 @@ pub struct Effects {
     pub hides: Option<Vec<Vec<String>>>,
     /// True if it keeps only fields that its config lists.
     pub allow_list: bool,
+    /// The paths that it hides in the key. An empty path is the whole key.
+    #[serde(skip)]
+    pub hides_in_key: Vec<Vec<String>>,
+    /// True if it can leave records out because of their content.
+    #[serde(skip)]
+    pub selects: bool,
 }
 
 impl Effects {
@@ -31,19 +37,29 @@ impl Effects {
     /// Returns the effects of a plugin, if they are known. A filter, a router and a function cannot change a field.
     pub(crate) fn of(attached: &Attached) -> Option<Self> {
         match (attached.kind(), attached.description()) {
-            (Kind::Filter | Kind::Router | Kind::Function, _) => Some(Self::in_place()),
+            (Kind::Filter | Kind::Router, description) => {
+                let properties = description.map_or(&[][..], |description| &description.properties);
+                let selects = properties.is_empty() || properties.contains(&Property::Selects);
+                Some(Self { selects, ..Self::in_place() })
+            }
+            (Kind::Function, _) => Some(Self::in_place()),
             (_, Some(description)) => Self::described(description),
             (_, None) => serde_json::from_str(attached.effects()?).ok(),
         }
     }
 
     fn described(description: &Description) -> Option<Self> {
-        let paths = |has_action: fn(&Action) -> bool| -> Vec<_> {
-            let fields =
-                description.fields.iter().filter(|field| field.part == Part::Value && has_action(&field.action));
+        let paths = |part: Part, has_action: fn(&Action) -> bool| -> Vec<_> {
+            let fields = description.fields.iter().filter(|field| field.part == part && has_action(&field.action));
             fields.map(|field| field.path.clone()).collect()
         };
-        let hidden = paths(Action::is_hiding);
+        let has = |property: Property| description.properties.contains(&property);
+        let mut hides_in_key = paths(Part::Key, Action::is_hiding);
+        // A plugin that keeps types changes something only to hide it.
+        if has(Property::ReplacesKeys) && has(Property::KeepsTypes) {
+            hides_in_key.push(Vec::new());
+        }
+        let hidden = paths(Part::Value, Action::is_hiding);
         let hides = !hidden.is_empty()
             || description.tagged.as_ref().is_some_and(Action::is_hiding)
             || description.other_fields == OtherFields::SomeRemoved;
@@ -51,10 +67,12 @@ impl Effects {
         let is_declared = hides || allow_list || !matches!(description.layout, Layout::Unknown);
         is_declared.then(|| Self {
             in_place: matches!(description.layout, Layout::InPlace),
-            copies: paths(|action| matches!(action, Action::Copies)),
-            copies_to_key: paths(|action| matches!(action, Action::CopiesToKey)),
+            copies: paths(Part::Value, |action| matches!(action, Action::Copies)),
+            copies_to_key: paths(Part::Value, |action| matches!(action, Action::CopiesToKey)),
             hides: hides.then_some(hidden),
             allow_list,
+            hides_in_key,
+            selects: has(Property::Selects),
         })
     }
 }

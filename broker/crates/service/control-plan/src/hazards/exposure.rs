@@ -3,6 +3,7 @@
 //! Plugins are compared along the routes of records. A mask that moves from the follow stage to the produce stage thus exposes
 //! nothing, and neither does the removal of a whole chain.
 
+use super::configs::only_loses_entries;
 use itertools::Itertools as _;
 use millrace_api::{Hazard, HazardKind};
 use millrace_connect::transform_attachment;
@@ -18,6 +19,12 @@ use std::collections::BTreeSet;
 struct Route<'a> {
     to: &'a str,
     steps: Vec<&'a Attachment>,
+}
+
+impl Route<'_> {
+    fn has_all_of(&self, other: &Route<'_>) -> bool {
+        self.to == other.to && other.steps.iter().all(|step| has(&self.steps, step))
+    }
 }
 
 /// Returns the route to the topic itself, and those to the outputs of its plugins.
@@ -47,21 +54,23 @@ fn routes<'a>(image: &'a Image, file: &str) -> Vec<Route<'a>> {
 /// Returns what the plugins of a file no longer hide.
 pub(super) async fn of_plugins(store: &dyn PluginStore, file: &str, before: &Image, after: &Image) -> Vec<Hazard> {
     let old_routes = routes(before, file);
-    let mut comparison = Comparison { store, subject: file, reported: Vec::new(), hazards: Vec::new() };
-    for new in routes(after, file) {
+    let new_routes = routes(after, file);
+    let mut comparison = Comparison::new(store, file);
+    for new in &new_routes {
         // Of several routes to one topic, the most similar one is the predecessor.
         let shared = |old: &&Route<'_>| {
             let common = old.steps.iter().filter(|step| has(&new.steps, step)).count();
             (common, std::cmp::Reverse(old.steps.len()))
         };
         if let Some(old) = old_routes.iter().filter(|old| old.to == new.to).max_by_key(shared) {
+            comparison.is_further_route = new_routes.iter().any(|route| route.has_all_of(old));
             comparison.compare(&old.steps, &new.steps, &format!("the consumers of {}", new.to)).await;
         }
     }
     comparison.hazards
 }
 
-/// Returns what the transforms of connectors no longer hide.
+/// Returns what the transforms and the settings of connectors no longer hide.
 pub(super) async fn of_connectors(store: &dyn PluginStore, before: &Image, after: &Image) -> Vec<Hazard> {
     let mut hazards = Vec::new();
     for old in before.connectors() {
@@ -69,10 +78,11 @@ pub(super) async fn of_connectors(store: &dyn PluginStore, before: &Image, after
         let old_steps = transforms(&old.spec);
         let new_steps = transforms(&new.spec);
         let subject = format!("connector {}", old.name);
-        let mut comparison = Comparison { store, subject: &subject, reported: Vec::new(), hazards: Vec::new() };
+        let mut comparison = Comparison::new(store, &subject);
         let readers = "the readers of its results";
         comparison.compare(&Vec::from_iter(&old_steps), &Vec::from_iter(&new_steps), readers).await;
         hazards.extend(comparison.hazards);
+        hazards.extend(super::selections::widened(&subject, &old.spec.settings, &new.spec.settings));
     }
     hazards
 }
@@ -100,12 +110,18 @@ fn transforms(spec: &ConnectorSpec) -> Vec<Attachment> {
 struct Comparison<'a> {
     store: &'a dyn PluginStore,
     subject: &'a str,
+    /// True if the old route remains beside the new one. Its filters then say nothing about the records of the new one.
+    is_further_route: bool,
     /// The steps that have a hazard. Several routes can have the same step.
     reported: Vec<Attachment>,
     hazards: Vec<Hazard>,
 }
 
-impl Comparison<'_> {
+impl<'a> Comparison<'a> {
+    fn new(store: &'a dyn PluginStore, subject: &'a str) -> Self {
+        Self { store, subject, is_further_route: false, reported: Vec::new(), hazards: Vec::new() }
+    }
+
     /// Adds the hazards of one route. `readers` names those at its end.
     async fn compare(&mut self, old: &[&Attachment], new: &[&Attachment], readers: &str) {
         let mut added = new.to_vec();
@@ -115,7 +131,13 @@ impl Comparison<'_> {
                 continue;
             }
             let successor = added.iter().position(|step| is_version_of(step, gone)).map(|at| added.remove(at));
-            if let Some(hazard) = self.of_step(gone, successor, new, readers).await {
+            let mut hazard = self.of_step(gone, successor, new, readers).await;
+            if hazard.is_none() && !self.is_further_route && !is_aggregate(gone) {
+                let mut later = Vec::from_iter(old.iter().copied().skip_while(|step| *step != gone));
+                later.retain(|step| has(new, step));
+                hazard = self.of_moved_fields(gone, successor, &later, readers).await;
+            }
+            if let Some(hazard) = hazard {
                 self.reported.push(gone.clone());
                 self.hazards.push(hazard);
             }
@@ -131,32 +153,77 @@ impl Comparison<'_> {
         readers: &str,
     ) -> Option<Hazard> {
         let effects = self.effects(gone).await;
-        if !may_hide(gone, effects.as_ref()) {
+        let effects = effects.as_ref();
+        let is_known = is_known_to_hide(gone, effects);
+        if !is_known && (self.is_further_route || is_aggregate(gone) || !may_hide(gone, effects)) {
             return None;
         }
         let plugin = format!("{} of {}", gone.plugin.name, self.subject);
-        let hazard = |omitted, text| Hazard {
-            topic: self.subject.to_owned(),
-            kind: HazardKind::Exposure,
-            omitted,
-            count: None,
-            text,
-        };
+        let has_allow_list = effects.is_some_and(|effects| effects.allow_list);
 
-        let mut shown = Hidden::by(gone, effects.as_ref());
+        let mut shown = Hidden::by(gone, effects);
         if !shown.is_empty() {
             for step in route {
                 shown.remove(&Hidden::by(step, self.effects(step).await.as_ref()));
             }
-            let text = format!("{readers} get {}, which {plugin} has hidden", shown.names());
-            return (!shown.is_empty()).then(|| hazard(true, text));
+            if !shown.is_empty() {
+                return Some(self.hazard(true, format!("{readers} get {}, which {plugin} has hidden", shown.names())));
+            }
+            if !has_allow_list {
+                return None;
+            }
         }
         let Some(successor) = successor else {
-            return Some(hazard(true, format!("{plugin} is removed, so {readers} get what it may have hidden")));
+            return Some(self.hazard(true, format!("{plugin} is removed, so {readers} get what it may have hidden")));
         };
-        let selects = gone.stage == Stage::Fetch || effects.is_some_and(|effects| effects.allow_list);
+        if successor.config == gone.config {
+            return None;
+        }
+
+        // A shorter list of the fields that remain shows less. Of any other config, that is not known.
+        let keeps_list = has_allow_list && self.effects(successor).await.is_some_and(|effects| effects.allow_list);
+        if !keeps_list && !is_query(gone) && only_loses_entries(&gone.config, &successor.config) {
+            let text = format!("{plugin} loses a part of its config, so {readers} may get what it has hidden");
+            return Some(self.hazard(true, text));
+        }
         let text = format!("{plugin} gets another config, so {readers} may get what it has hidden");
-        (selects && successor.config != gone.config).then(|| hazard(false, text))
+        (is_known || gone.stage == Stage::Fetch).then(|| self.hazard(false, text))
+    }
+
+    /// Returns the hazard of a step that has put fields where one of the `later` steps hides them.
+    async fn of_moved_fields(
+        &self,
+        gone: &Attachment,
+        successor: Option<&Attachment>,
+        later: &[&Attachment],
+        readers: &str,
+    ) -> Option<Hazard> {
+        let (omitted, change) = match successor {
+            None => (true, "is removed"),
+            Some(successor) if successor.config == gone.config => return None,
+            Some(successor) => (only_loses_entries(&gone.config, &successor.config), "gets another config"),
+        };
+        if gone.has(Property::KeepsValues) || self.effects(gone).await.is_some_and(|effects| effects.in_place) {
+            return None;
+        }
+        for step in later {
+            let paths = self.effects(step).await.and_then(|effects| effects.hides).unwrap_or_default();
+            if !paths.is_empty() {
+                let text = format!(
+                    "{} of {} {change}, so {} after it may no longer find {}, and {readers} get what it has hidden",
+                    gone.plugin.name,
+                    self.subject,
+                    step.plugin.name,
+                    Hidden { paths, ..Hidden::default() }.names()
+                );
+                return Some(self.hazard(omitted, text));
+            }
+        }
+        None
+    }
+
+    fn hazard(&self, omitted: bool, text: String) -> Hazard {
+        Hazard { topic: self.subject.to_owned(), kind: HazardKind::Exposure, omitted, count: None, text }
     }
 
     async fn effects(&self, step: &Attachment) -> Option<Effects> {
@@ -174,48 +241,63 @@ fn is_version_of(one: &Attachment, other: &Attachment) -> bool {
     one.plugin.name == other.plugin.name || is_file(one) && is_file(other) && one.stage == other.stage
 }
 
-/// Returns false if a step is known to hide nothing. At the follow stage, it must be known to hide something, because the
-/// records that it reads are stored anyway.
+fn is_query(step: &Attachment) -> bool {
+    millrace_secrets::is_query_step(&step.config)
+}
+
+fn is_known_to_hide(step: &Attachment, effects: Option<&Effects>) -> bool {
+    let names_fields =
+        |effects: &Effects| effects.hides.is_some() || effects.allow_list || !effects.hides_in_key.is_empty();
+    step.has(Property::KeepsTypes) && !step.has(Property::ShowsTagged) || effects.is_some_and(names_fields)
+}
+
+/// The changes of an aggregate have the hazards of its state.
+fn is_aggregate(step: &Attachment) -> bool {
+    step.follow.as_ref().is_some_and(|follow| follow.state_bytes.is_some())
+}
+
+/// Returns true if a step can leave records out, or can change them in a way that is not known.
 fn may_hide(step: &Attachment, effects: Option<&Effects>) -> bool {
-    let is_known_to_hide = step.has(Property::KeepsTypes) && !step.has(Property::ShowsTagged)
-        || effects.is_some_and(|effects| effects.hides.is_some() || effects.allow_list);
+    let selects = step.has(Property::Selects) || is_query(step) || effects.is_some_and(|effects| effects.selects);
     let may_change = !step.has(Property::KeepsValues);
-    is_known_to_hide
-        || match step.stage {
-            Stage::Follow => false,
-            Stage::Produce => step.has(Property::Selects) || may_change && effects.is_none(),
-            Stage::Fetch => step.has(Property::Selects) || may_change,
-        }
+    selects || may_change && (step.stage == Stage::Fetch || effects.is_none())
 }
 
 /// The fields that a step hides by their paths and by their tags.
+#[derive(Default)]
 struct Hidden {
     paths: Vec<Vec<String>>,
+    key_paths: Vec<Vec<String>>,
     tags: Vec<String>,
 }
 
 impl Hidden {
     fn by(step: &Attachment, effects: Option<&Effects>) -> Self {
         let paths = effects.and_then(|effects| effects.hides.clone());
+        let key_paths = effects.map(|effects| effects.hides_in_key.clone()).unwrap_or_default();
         let hides_tagged = paths.is_some() && !step.has(Property::ShowsTagged);
         let tags = if hides_tagged { step.traits().tags.clone() } else { Vec::new() };
-        Self { paths: paths.unwrap_or_default(), tags }
+        Self { paths: paths.unwrap_or_default(), key_paths, tags }
     }
 
     const fn is_empty(&self) -> bool {
-        self.paths.is_empty() && self.tags.is_empty()
+        self.paths.is_empty() && self.key_paths.is_empty() && self.tags.is_empty()
     }
 
     /// Removes the fields that another step hides.
     fn remove(&mut self, other: &Self) {
         self.paths.retain(|path| !other.paths.iter().any(|outer| path.starts_with(outer)));
+        self.key_paths.retain(|path| !other.key_paths.iter().any(|outer| path.starts_with(outer)));
         self.tags.retain(|tag| !other.tags.contains(tag));
     }
 
     fn names(&self) -> String {
         let path = |path: &Vec<String>| if path.is_empty() { "the whole value".to_owned() } else { path.join(".") };
+        let key_path = |path: &Vec<String>| {
+            if path.is_empty() { "the key".to_owned() } else { format!("{} of the key", path.join(".")) }
+        };
         let tagged = self.tags.iter().map(|tag| format!("the fields with the tag {tag}"));
-        self.paths.iter().map(path).chain(tagged).join(", ")
+        self.paths.iter().map(path).chain(self.key_paths.iter().map(key_path)).chain(tagged).join(", ")
     }
 }
 

@@ -3,9 +3,11 @@
 //!
 //! It compares the metadata before and after the commands, so the result does not depend on how they were made.
 
+pub(crate) mod configs;
 mod exposure;
 mod order;
 mod records;
+mod selections;
 
 use crate::impact::Deletions;
 use crate::{Plan, state_loss, stopped_dependents};
@@ -52,6 +54,12 @@ impl Hazards<'_> {
                 hazards.extend(records::deleted(deletions, &after).await);
                 hazards.extend(order::lost(deletions, &after).await);
             }
+            for topic in before.topics().filter(|topic| after.topic_by_id(topic.id).is_none()) {
+                if let Some((hazard, changelogs)) = states_of_deleted(topic, before) {
+                    let hazard = self.with_size_of_state(hazard, &changelogs).await;
+                    hazards.extend((hazard.count != Some(0)).then_some(hazard));
+                }
+            }
             for file in &files {
                 for (hazard, changelog) in state_loss::lost(file, before, &after, self.builtins, origin) {
                     hazards.push(self.with_size_of_state(hazard, &[changelog]).await);
@@ -87,13 +95,33 @@ fn changed_files(before: &Image, after: &Image) -> BTreeSet<String> {
     files.filter(|file| before.topic(file).is_some() && after.topic(file).is_some()).map(str::to_owned).collect()
 }
 
+/// Returns the loss of the states of a deleted topic, with the names of their changelogs. They can outlast all its records.
+fn states_of_deleted(topic: &Topic, image: &Image) -> Option<(Hazard, Vec<String>)> {
+    let name = &topic.name;
+    if topic_of_file(name) != name {
+        return None;
+    }
+    let mut changelogs = changelogs_of_query(topic, image);
+    for input in image.topics_of_file(name) {
+        let aggregates = input.followers().filter(|(_, step)| step.query.is_none() && step.state_bytes.is_some());
+        changelogs.extend(aggregates.map(|(_, step)| step.changelog(&input.name)));
+    }
+    let text = format!("{name} is deleted with the state of its query or its plugins");
+    let hazard = Hazard { topic: name.clone(), kind: HazardKind::State, omitted: false, count: None, text };
+    (!changelogs.is_empty()).then_some((hazard, changelogs))
+}
+
+fn changelogs_of_query(topic: &Topic, image: &Image) -> Vec<String> {
+    let steps = image.query_steps(topic).into_iter().filter(|(.., step)| step.state_bytes.is_some());
+    steps.map(|(input, _, step)| step.changelog(&input.name)).collect()
+}
+
 /// Returns the loss of the state of the query that defines a topic, with the names of its changelogs.
 fn state_of_query(name: &str, before: &Image, after: &Image) -> Option<(Hazard, Vec<String>)> {
     let topic = before.topic(name)?;
     let old = topic.build.as_ref()?;
     let new = after.topic(name)?.build.as_ref();
-    let steps = before.query_steps(topic).into_iter().filter(|(.., step)| step.state_bytes.is_some());
-    let changelogs: Vec<_> = steps.map(|(input, _, step)| step.changelog(&input.name)).collect();
+    let changelogs = changelogs_of_query(topic, before);
     if changelogs.is_empty() || new.is_some_and(|new| new.number == old.number) {
         return None;
     }
@@ -112,11 +140,12 @@ fn only_loses_settings(old: &Query, new: &Query) -> bool {
     old.text.trim() == new.text.trim() && (loses_key || loses_columns)
 }
 
-/// Refuses a change that destroys or exposes something because files leave something out.
+/// Refuses a change that destroys or exposes something because files leave something out. The error advises to repeat
+/// `command` with `--allow-removal`.
 ///
 /// # Errors
 /// Fails with a line for each such hazard.
-pub fn refuse_omissions(hazards: &[Hazard]) -> Result<(), ControlError> {
+pub fn refuse_omissions(hazards: &[Hazard], command: &str) -> Result<(), ControlError> {
     let lines: Vec<_> = hazards.iter().filter(|hazard| hazard.omitted).map(|hazard| hazard.text.as_str()).collect();
     if lines.is_empty() {
         return Ok(());
@@ -124,7 +153,7 @@ pub fn refuse_omissions(hazards: &[Hazard]) -> Result<(), ControlError> {
     let reason = format!(
         "nothing has changed, because the files would destroy or expose data by what they leave out:\n  {}\n\
          Write what is missing into the files; `millrace plan` shows it. If the removal is intended, use \
-         `millrace apply --allow-removal`",
+         `millrace {command} --allow-removal`",
         lines.join("\n  ")
     );
     Err(ControlError::Other { kind: ErrorKind::Conflict, reason })
@@ -133,8 +162,9 @@ pub fn refuse_omissions(hazards: &[Hazard]) -> Result<(), ControlError> {
 /// Returns a text that identifies a change of an image, with the dependents that it stops. Counts have no part in it, because
 /// producers go on.
 pub fn version(image: &Image, differences: &[Difference], hazards: &[Hazard], stops: &[String]) -> String {
-    let id = |difference: &Difference| Some(image.topic(&difference.topic)?.id.get().to_string());
-    let topics: Vec<_> = differences.iter().map(id).collect();
+    let names =
+        differences.iter().map(|difference| &difference.topic).chain(hazards.iter().map(|hazard| &hazard.topic));
+    let topics: Vec<_> = names.map(|name| Some(image.topic(name)?.id.get().to_string())).collect();
     let hazards: Vec<_> = hazards.iter().map(|hazard| json!([hazard.topic, hazard.kind, hazard.omitted])).collect();
     let shown = json!([differences, topics, hazards, stops]).to_string();
     ContentHash::of(shown.as_bytes()).to_string().chars().take(16).collect()

@@ -1,6 +1,6 @@
 //! The stored records that a change deletes. The numbers are offsets, and so upper bounds.
 
-use crate::impact::deletions::{DeletedOffsets, Deletion, deletes_history, keeps_less, size_limit, stored};
+use crate::impact::deletions::{DeletedOffsets, Deletion, deletes_history, hold, keeps_less, size_limit, stored};
 use crate::impact::{Deletions, LIMIT};
 use millrace_api::reports::ReportRequest;
 use millrace_api::{Hazard, HazardKind};
@@ -115,6 +115,8 @@ fn changes(old: &TopicSettings, new: &TopicSettings) -> Vec<String> {
         changes.push("is compacted, so it keeps only the last record of each key".to_owned());
     } else if new.compact && new.min_compaction_lag < old.min_compaction_lag {
         changes.push("is compacted earlier, because of min.compaction.lag.ms".to_owned());
+    } else if new.compact && new.delete_retention < old.delete_retention {
+        changes.push("deletes its tombstones earlier, because of delete.retention.ms".to_owned());
     }
     if deletes_history(new) && !deletes_history(old) {
         changes.push("deletes its history in the bucket".to_owned());
@@ -129,7 +131,7 @@ fn exact_period(ms: i64) -> String {
     format!("{}{unit}", ms / size)
 }
 
-/// Returns the hazard for the unfinished jobs that only the hold of their queue keeps.
+/// Returns the hazard for the unfinished jobs that only the hold of their queue keeps from the retention, now or later.
 async fn of_hold(
     deletions: &Deletions<'_>,
     topic: &Topic,
@@ -142,8 +144,15 @@ async fn of_hold(
     let mut queues = readers.for_deletion(before, topic);
     queues.retain(|reader| deletion.concerns(reader, before, after));
     let logs = deletions.stats.logs(before, &[topic]).await;
-    let mut losing = deletions.count(topic, deletion, queues, (&logs, after), until).await;
+    let mut losing = deletions.count(topic, deletion, queues.clone(), (&logs, after), until).await;
     losing.retain(|(_, jobs)| *jobs != Some(0));
+    let is_at_once = !losing.is_empty();
+    let has_retention = matches!(deletion, Deletion::Hold(settings) if deletes_records(settings));
+    if !is_at_once && has_retention {
+        queues.retain(|queue| hold(after, &queue.group, &queue.topic) == 0);
+        losing = deletions.count(topic, &Deletion::Topic, queues, (&logs, after), until).await;
+        losing.retain(|(_, jobs)| *jobs != Some(0));
+    }
     if losing.is_empty() && readers.has_all {
         return None;
     }
@@ -160,8 +169,14 @@ async fn of_hold(
     };
     let jobs = losing.iter().map(|(_, jobs)| *jobs).sum::<Option<u64>>().filter(|_| readers.has_all);
     let loss = match jobs {
-        Some(jobs) => format!("up to {jobs} unfinished jobs are deleted at once"),
+        Some(jobs) if is_at_once => format!("up to {jobs} unfinished jobs are deleted at once"),
+        Some(jobs) => format!("up to {jobs} unfinished jobs are deleted when they reach it"),
         None => "its unfinished jobs cannot be counted now, because a broker does not answer".to_owned(),
     };
-    Some(hazard(topic, omitted, jobs, format!("a queue no longer holds back the retention of {}: {loss}", topic.name)))
+    let text = format!("a queue no longer holds back the retention of {}: {loss}", topic.name);
+    Some(hazard(topic, omitted, jobs.map(|jobs| if is_at_once { jobs } else { 0 }), text))
+}
+
+fn deletes_records(settings: &TopicSettings) -> bool {
+    settings.deleted_after_ms().is_some() || size_limit(settings) < u64::MAX
 }

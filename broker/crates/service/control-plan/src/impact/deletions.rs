@@ -312,7 +312,7 @@ fn subject(reader: &TopicReader, topic: &Topic) -> String {
 }
 
 /// Returns the size up to which a group holds back the retention for a topic or a view, or 0.
-fn hold(image: &Image, group: &str, topic: &str) -> u64 {
+pub(crate) fn hold(image: &Image, group: &str, topic: &str) -> u64 {
     image.group_config(group).filter(|configs| declared_topics(configs).any(|it| it == topic)).map_or(0, held_bytes)
 }
 
@@ -326,7 +326,8 @@ pub(crate) const fn deletes_history(settings: &TopicSettings) -> bool {
 
 pub(crate) fn keeps_less(old: &TopicSettings, new: &TopicSettings) -> bool {
     let age_limit = |settings: &TopicSettings| settings.deleted_after_ms().unwrap_or(i64::MAX);
-    let compacts_more = new.compact && (!old.compact || new.min_compaction_lag < old.min_compaction_lag);
+    let is_earlier = new.min_compaction_lag < old.min_compaction_lag || new.delete_retention < old.delete_retention;
+    let compacts_more = new.compact && (!old.compact || is_earlier);
     age_limit(new) < age_limit(old) || size_limit(new) < size_limit(old) || compacts_more
 }
 
