@@ -1,6 +1,6 @@
 //! What a file leaves out stays, or is refused if that would destroy or expose data. What a change writes out is counted.
 
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::process::{Command, Stdio};
 
 use millrace_model::ContentHash;
@@ -153,6 +153,9 @@ fn a_file_that_leaves_out_what_keeps_records_is_refused_while_the_topic_has_some
     // That the file writes out another config does not ask for the loss of this one.
     is_refused(port, &[&file("table", "config.'retention.ms' = '30d'")], "for 30d instead of for ever");
 
+    apply(port, &[&file("table", "config = { 'cleanup.policy' = 'compact', 'delete.retention.ms' = '30d' }")]);
+    is_refused(port, &[&file("table", "config.'cleanup.policy' = 'compact'")], "deletes its tombstones earlier");
+
     let written = apply(port, &[&file("time", "config.'retention.ms' = '7d'")]);
     assert_eq!(column(&written["hazards"], "omitted"), json!([false]));
     ok(port, "POST /v1/apply", &with_removals(&[&file("size", "")]));
@@ -170,6 +173,9 @@ fn a_file_that_leaves_out_a_state_or_the_order_or_the_hold_of_a_queue_is_refused
     let divided = query.replace("[columns]", "[query]\npartitions = 3\n[columns]");
     assert_eq!(column(&apply(port, &[&file("counts", &divided)])["hazards"], "omitted"), json!([false]));
     is_refused(port, &[&file("counts", query)], "the query of counts starts over");
+    is_refused(port, &[&file("clicks", &DEDUPE.replace("config.by = 'value'", ""))], "does not fit its new `by`");
+    let by_key = ok(port, "POST /v1/plan", &bundle(&[&file("clicks", &DEDUPE.replace("'value'", "'key'"))]));
+    assert_eq!(column(&by_key["hazards"], "omitted"), json!([false]));
     let renamed = apply(port, &[&file("clicks", &format!("{DEDUPE}name = 'anew'"))]);
     assert_eq!(json!([renamed["hazards"][0]["kind"], renamed["hazards"][0]["omitted"]]), json!(["state", false]));
     is_refused(port, &[&file("clicks", DEDUPE)], "anew of clicks loses its state");
@@ -190,6 +196,18 @@ fn a_file_that_leaves_out_a_state_or_the_order_or_the_hold_of_a_queue_is_refused
     let more = done(port, "topic add-partitions jobs -n 1 --dry-run");
     assert!(more.contains("a new job can overtake") && more.contains("up to 4 jobs"), "{more}");
     assert_eq!(column(&apply(port, &[&queue("order = 'none'")])["hazards"], "kind"), json!(["order"]));
+}
+
+#[test]
+fn a_file_that_leaves_out_a_queue_is_refused_while_it_has_unfinished_jobs() {
+    let broker = broker(&[]);
+    let port = broker.http();
+    let queue = file("jobs", "partitions = 1\n[[queue]]\ngroup = 'workers'");
+    apply(port, &[&queue]);
+    apply(port, &[&file("jobs", "")]);
+    apply(port, &[&queue]);
+    post(port, "jobs", 0, 4);
+    is_refused(port, &[&file("jobs", "")], "up to 4 unfinished jobs are deleted when they reach it");
 }
 
 #[test]
@@ -229,6 +247,41 @@ fn a_file_that_leaves_out_what_hides_data_is_refused() {
 }
 
 #[test]
+fn a_file_that_leaves_out_a_part_of_a_config_or_a_step_that_helps_to_hide_is_refused() {
+    let broker = broker(&[]);
+    let port = broker.http();
+    crate::commands_relay::send(port, "PUT /v1/plugins/own/1.0.0", "", &guest("bench-filter"));
+    let plugin = |name: &str, keys: &str| format!("[[plugin]]\nuse = '{name}'\nstage = 'produce'\n{keys}\n");
+    let hash =
+        |keys: &str| plugin("hash-fields", &format!("config = {{ fields = ['id'], algorithm = 'sha256'{keys} }}"));
+    let rename = |fields: &str| plugin("rename-fields", &format!("config.fields = {{ {fields} }}")) + MASK;
+    let query =
+        |text: &str| format!("[[plugin]]\nstage = 'produce'\ncolumns = 'id INT, email TEXT'\nquery = '{text}'\n");
+    let copy = plugin("add-headers", "outputs = ['out']\nconfig.texts.v = '1'").replace("produce", "follow");
+    let filter = plugin("filter-fields", "config.where = 'id > 5'").replace("produce", "follow");
+    let cases = [
+        (hash(", record-key = true"), hash(""), "get the key, which hash-fields"),
+        (hash(", key-fields = ['a', 'b']"), hash(", key-fields = ['a']"), "get b of the key, which hash-fields"),
+        (rename("mail = 'email'"), MASK.to_owned(), "mask-fields after it may no longer find"),
+        (rename("mail = 'email', a = 'b'"), rename("a = 'b'"), "mask-fields after it may no longer find"),
+        (plugin("own", ""), String::new(), "is removed, so the consumers of"),
+        (query("SELECT * WHERE id > 5"), String::new(), "is removed, so the consumers of"),
+        (format!("{filter}{copy}"), copy.clone(), "is removed, so the consumers of out"),
+    ];
+    for (at, (before, after, text)) in cases.iter().enumerate() {
+        let name = format!("case{at}");
+        apply(port, &[&file(&name, before), &file("out", "")]);
+        is_refused(port, &[&file(&name, after)], text);
+    }
+
+    apply(port, &[&file("except", &query("SELECT * EXCEPT (email)"))]);
+    assert_eq!(column(&apply(port, &[&file("except", &query("SELECT *"))])["hazards"], "omitted"), json!([false]));
+    // A second chain to the same output takes nothing from the first one.
+    let second = format!("{filter}{copy}{copy}name = 'second'");
+    assert_eq!(apply(port, &[&file("case6", &second)])["hazards"], Value::Null);
+}
+
+#[test]
 fn a_change_of_configs_counts_its_records_and_is_made_only_as_it_was_shown() {
     let broker = broker(&[]);
     let port = broker.http();
@@ -257,15 +310,82 @@ fn a_change_of_configs_counts_its_records_and_is_made_only_as_it_was_shown() {
     ok(port, "POST /v1/apply", &files);
 }
 
-/// Runs a command on a terminal, and types an answer. Returns what the terminal shows.
+/// Runs a command on a terminal, and types an answer if it asks. Returns what the terminal shows.
 fn on_terminal(port: u16, command: &str, answer: &str) -> String {
+    on_slow_terminal(port, command, answer, &|| ())
+}
+
+/// Like [`on_terminal`], but does something else between the question and the answer.
+fn on_slow_terminal(port: u16, command: &str, answer: &str, meanwhile: &dyn Fn()) -> String {
     let mut python = Command::new(tools::program("python", "python3"));
     python.args(["-c", "import pty, sys; pty.spawn(sys.argv[1:])"]).arg(millrace()).args(command.split(' '));
     python.env("MILLRACE_BROKER", format!("127.0.0.1:{port}"));
     let mut terminal = Leashed::spawn(python.stdin(Stdio::piped()).stdout(Stdio::piped()));
-    terminal.child().stdin.as_mut().unwrap().write_all(answer.as_bytes()).unwrap();
-    let screen = terminal.child().stdout.take().unwrap();
-    patience::during(&"the end of the command", || std::io::read_to_string(screen).unwrap())
+    let mut screen = BufReader::new(terminal.child().stdout.take().unwrap());
+    let mut shown = String::new();
+    patience::during(
+        &"the question",
+        || while screen.read_line(&mut shown).unwrap() > 0 && !shown.contains("[y/N]") {},
+    );
+    if shown.contains("[y/N]") {
+        meanwhile();
+        terminal.child().stdin.as_mut().unwrap().write_all(answer.as_bytes()).unwrap();
+    }
+    patience::during(&"the end of the command", || screen.read_to_string(&mut shown).unwrap());
+    shown
+}
+
+#[needs(python)]
+#[test]
+fn a_terminal_deletes_only_what_it_has_shown() {
+    let broker = broker(&[]);
+    let port = broker.http();
+    let create = |name: &str| {
+        done(port, &format!("topic create {name} -p 1"));
+        post(port, name, 0, 3);
+    };
+    create("orders");
+    let shown = on_slow_terminal(port, "topic trim orders --before end", "y\n", &|| post(port, "orders", 0, 2));
+    assert!(shown.contains("deleted 3 records"), "{shown}");
+
+    let replace = || {
+        done(port, "topic delete orders");
+        create("orders");
+    };
+    let shown = on_slow_terminal(port, "topic delete orders", "y\n", &replace);
+    assert!(shown.contains("another one than was shown"), "{shown}");
+
+    // The view keeps the preview from counting the records of either topic.
+    let view = format!("kind = 'view'\nof = 'raw'\n{}", MASK.replace("produce", "fetch"));
+    apply(port, &[&file("raw", ""), &file("shown", &view)]);
+    let shown = on_terminal(port, "topic delete orders raw", "n\n");
+    assert!(shown.contains("--cascade"), "{shown}");
+    get(port, "/v1/topics/orders");
+}
+
+#[needs(python)]
+#[test]
+fn a_terminal_asks_before_a_state_a_rollback_or_the_schema_of_a_topic_is_deleted() {
+    let broker = broker(&[]);
+    let port = broker.http();
+    let declined = |command: &str, text: &str| {
+        let shown = on_terminal(port, command, "n\n");
+        assert!(shown.contains(text) && shown.contains("was not confirmed"), "{command}: {shown}");
+    };
+    done(port, "topic create typed -c millrace.value.format=registry");
+    ok(port, "POST /subjects/typed-value/versions", &json!({"schema": "\"int\""}));
+    declined("schema delete typed-value", "the values of typed are typed");
+    done(port, "schema delete typed-value");
+    declined("schema delete typed-value --permanent", "the stored values of typed");
+
+    crate::commands_relay::send(port, "PUT /v1/plugins/own/1.0.0", "", &guest("bench-upper"));
+    apply(port, &[&file("orders", "[[plugin]]\nuse = 'own'\nstage = 'produce'")]);
+    ok(port, "POST /v1/apply", &with_removals(&[&file("orders", MASK)]));
+    declined("plugin delete own@1.0.0", "orders cannot be rolled back");
+
+    apply(port, &[&file("clicks", &format!("partitions = 1\n{DEDUPE}")), &file("out", "")]);
+    post(port, "clicks", 0, 1);
+    until(|| done(port, "topic delete clicks --dry-run"), |shown| shown.contains("clicks is deleted with the state"));
 }
 
 #[needs(python)]
@@ -329,6 +449,14 @@ fn a_request_that_only_attaches_changes_nothing_else_of_the_topics_that_exist() 
     }
     assert_eq!(get(port, "/v1/topics/orders")["info"]["plugins"].as_array().unwrap().len(), 4);
     get(port, "/v1/topics/new");
+
+    // An apply of this file would also remove the mask.
+    let mut request = bundle(&[&file("orders", "[[plugin]]\npath = 'own.wasm'\nstage = 'follow'\noutputs = ['new']")]);
+    let build = guest("dynamic");
+    request["components"] =
+        json!([{"file": "0.toml", "path": "own.wasm", "hash": ContentHash::of(&build), "size": build.len()}]);
+    request["attach_only"] = json!("orders");
+    refused(port, "POST /v1/apply", &request, 409, "`millrace plugin dev --allow-removal`");
 
     let mut request = bundle(&[&file("orders", "")]);
     request["create_only"] = json!(["orders"]);

@@ -23,29 +23,28 @@ impl DryRun {
     /// if the records cannot be counted, and prints the returned impacts with [`warn_if_changed`].
     ///
     /// # Errors
-    /// A dry run fails with the error that the command would have. Otherwise it fails only if a person does not confirm the hazards.
+    /// A dry run fails with the error that the command would have, and so does a command that a person must confirm. That also
+    /// fails if the person says no, or if the change has become another one meanwhile.
     pub fn count(
         self,
         request: &PreviewRequest,
         connection: &Connection,
         output: &mut Output,
     ) -> Result<Option<Vec<Impact>>, CliError> {
-        let answer = Client::new(connection).and_then(|client| client.change("/v1/preview", request));
+        let preview = || Client::new(connection).and_then(|client| client.change("/v1/preview", request));
+        let answer = preview();
         if !self.dry_run {
-            match answer {
-                Ok(answer) => {
-                    self.confirmation.confirm(&answer.hazards, output)?;
-                    return Ok(Some(answer.impacts));
-                }
-                // The command itself reports all other errors.
-                Err(error) if error.kind == Some(ErrorKind::NotFound) && error.error.contains("path") => {
-                    output.note(
-                        "warning: this node is of an earlier release, and does not count repeated or skipped records",
-                    );
-                }
-                Err(_) => {}
+            let shown = match answer {
+                Ok(shown) => shown,
+                Err(error) => return self.go_on_without_count(error, output).map(|()| Some(Vec::new())),
+            };
+            self.confirmation.confirm(&shown.hazards, output)?;
+            let was_asked = self.confirmation.asks(output) && !shown.hazards.is_empty();
+            if was_asked && preview()?.version != shown.version {
+                let error = "nothing has changed, because the change would be another one than was shown";
+                return Err(CliError::new(error).next("run the command again"));
             }
-            return Ok(Some(Vec::new()));
+            return Ok(Some(shown.impacts));
         }
         let answer = answer?;
         if connection.json {
@@ -58,6 +57,22 @@ impl DryRun {
         let none = if answer.impacts.is_empty() { "no reader would repeat or skip a record; " } else { "" };
         output.line(format!("{none}this was a dry run, and nothing has changed"));
         Ok(None)
+    }
+
+    /// Decides whether a command acts although its preview has failed. A script gets the errors from the command itself.
+    fn go_on_without_count(self, error: CliError, output: &mut Output) -> Result<(), CliError> {
+        use ErrorKind::{NotFound, TimedOut, Unauthorized, Unavailable};
+        if error.kind == Some(NotFound) && error.error.contains("path") {
+            output.note("warning: this node is of an earlier release, and does not count repeated or skipped records");
+        } else if !self.confirmation.asks(output) {
+            return Ok(());
+        } else if matches!(error.kind, None | Some(TimedOut | Unauthorized | Unavailable)) {
+            output.warn(&format!("what this change destroys cannot be counted: {}", error.error));
+        } else {
+            // A command with several topics would still delete the others.
+            return Err(error);
+        }
+        self.confirmation.ask(output)
     }
 }
 

@@ -5,6 +5,7 @@ use crate::oci;
 use clap::Args;
 use millrace_api::{ErrorKind, PluginInfo, RefusalsAnswer};
 use millrace_cli_base::client::{Client, Connection};
+use millrace_cli_base::confirm::Confirmation;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::{Output, joined, or_dash, printable};
 use millrace_cli_base::progress::compiling;
@@ -102,6 +103,9 @@ pub struct DeletePluginOptions {
     /// The plugin's name and version
     #[arg(value_name = "NAME@VERSION")]
     pub plugin: String,
+    /// Whether a terminal asks first.
+    #[command(flatten)]
+    pub confirmation: Confirmation,
     /// How to reach the broker.
     #[command(flatten)]
     pub connection: Connection,
@@ -116,7 +120,18 @@ pub fn delete_plugin(options: &DeletePluginOptions, output: &mut Output) -> Resu
     millrace_files::topic::check_plugin_name(name).map_err(CliError::new)?;
     let client = Client::new(&options.connection)?;
     let stored = find_stored(&client, name, version);
-    client.order("DELETE", &format!("/v1/plugins/{name}/{version}"), None).map_err(|error| {
+    let mut path = format!("/v1/plugins/{name}/{version}");
+    // The broker refuses to delete a plugin that is attached.
+    if let Some(stored) =
+        stored.as_ref().filter(|stored| stored.topics.is_empty() && !stored.rollback_topics.is_empty())
+    {
+        for topic in &stored.rollback_topics {
+            output.warn(&format!("the topic {topic} cannot be rolled back until you push {plugin} again"));
+        }
+        options.confirmation.ask(output)?;
+        path = format!("{path}?expect={}", stored.revision);
+    }
+    client.order("DELETE", &path, None).map_err(|error| {
         let topics = stored.as_ref().map(|stored| stored.topics.join(", ")).unwrap_or_default();
         // Those that are part of Millrace can never be deleted.
         if topics.is_empty() || error.error.contains("part of Millrace") {
@@ -124,9 +139,6 @@ pub fn delete_plugin(options: &DeletePluginOptions, output: &mut Output) -> Resu
         }
         error.next(format!("remove its [[plugin]] from the topic file and apply it; it is attached to: {topics}"))
     })?;
-    for topic in stored.iter().flat_map(|stored| &stored.rollback_topics) {
-        output.warn(&format!("the topic {topic} cannot be rolled back until you push {plugin} again"));
-    }
     output.result(options.connection.json, &serde_json::json!({"deleted": plugin}), format!("deleted {plugin}"))
 }
 

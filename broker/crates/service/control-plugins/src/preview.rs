@@ -55,6 +55,7 @@ impl PreviewService {
         let connector = |name: String| image.connector(&name).ok_or(ControlError::UnknownConnector(name));
         let only = |command| Plan { commands: vec![command], ..Plan::default() };
         let cascade = matches!(request, PreviewRequest::DeleteTopicsCascade(_));
+        let is_rollback = matches!(request, PreviewRequest::Rollback(_));
         let mut plan = match request {
             PreviewRequest::Reset { topic: of, name, to } => {
                 let of: &Topic = topic(&of)?;
@@ -116,9 +117,10 @@ impl PreviewService {
         }
         let hazards =
             Hazards { image: &image, store: &*self.plugins.store, builtins: self.plugins.builtins, deletions };
-        // The command compares this with its own plan, which has no hazards.
-        let version = Some(plan.version(&image));
+        // A rollback compares this with its own plan, which has no hazards.
+        let of_rollback = is_rollback.then(|| plan.version(&image));
         plan.hazards = hazards.of(&plan.commands, Origin::Command).await;
+        let version = of_rollback.or_else(|| Some(plan.version(&image)));
         for conflict in plan.commands.iter().flat_map(|command| image.stopped_by(command)) {
             let subject = conflict.dependent.to_string();
             impacts.push(Impact {

@@ -6,6 +6,7 @@ use millrace_api::{
     ChosenPartitions, GroupPosition, JobPosition, PreviewRequest, SeekAnswer, SeekRequest, SeekTarget, TrimPoint,
 };
 use millrace_cli_base::client::{Client, Connection};
+use millrace_cli_base::confirm::Confirmation;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::{Output, cell, counted, printable};
 use millrace_cli_base::preview::{DryRun, warn};
@@ -139,10 +140,12 @@ pub(super) fn delete(
 ) -> Result<(), CliError> {
     let (client, names) = (Client::new(connection)?, names.into_set());
     let (mut lines, mut impacts) = (Vec::new(), Vec::new());
+    // Without its offsets, a group loses no stored record.
+    let unasked = DryRun { dry_run: false, confirmation: Confirmation { yes: true } };
     for name in &names {
         client.order("DELETE", &path(name, "?dry_run=true"), None)?;
         let request = PreviewRequest::DeleteGroup((*name).clone());
-        impacts.extend(DryRun::default().count(&request, connection, output)?.unwrap_or_default());
+        impacts.extend(unasked.count(&request, connection, output)?.unwrap_or_default());
         if *dry_run {
             let offsets =
                 counted(client.get::<Vec<GroupPosition>>(&path(name, "/positions"))?.len(), "committed offset");

@@ -2,11 +2,13 @@
 
 use super::broker::{FileOptions, Registry, body, subject_path};
 use clap::Args;
-use millrace_api::ErrorKind;
+use millrace_api::{ErrorKind, Revision};
 use millrace_cli_base::client::Connection;
+use millrace_cli_base::confirm::Confirmation;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::{Output, joined, printable};
 use millrace_registry::outside::Document;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -68,13 +70,52 @@ pub struct DeleteOptions {
     #[arg(long, conflicts_with = "permanent")]
     cascade: bool,
     #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
     connection: Connection,
 }
 
+/// The response to `GET /v1/subjects/SUBJECT`.
+#[derive(Deserialize)]
+struct SubjectStatus {
+    topics: Vec<SubjectTopic>,
+    revision: Revision,
+}
+
+#[derive(Deserialize)]
+struct SubjectTopic {
+    topic: String,
+    /// `key` or `value`.
+    part: String,
+    typed: bool,
+}
+
+/// Says what a deletion does to the topics of its subject.
+fn consequences(topics: &[SubjectTopic], options: &DeleteOptions) -> Vec<String> {
+    let of_topic = |SubjectTopic { topic, part, typed }: &SubjectTopic| {
+        if options.permanent {
+            Some(format!("the stored {part}s of {topic} that have a deleted schema cannot be read any more"))
+        } else {
+            typed.then(|| format!("the {part}s of {topic} are typed, and new ones cannot have a deleted schema"))
+        }
+    };
+    topics.iter().filter_map(of_topic).collect()
+}
+
 pub(super) fn delete(options: &DeleteOptions, output: &mut Output) -> Result<(), CliError> {
-    let DeleteOptions { subject, version, permanent, cascade, connection } = options;
-    let query = format!("permanent={permanent}&cascade={cascade}");
-    let (registry, path) = (Registry::new(connection)?, subject_path(subject));
+    let DeleteOptions { subject, version, permanent, cascade, confirmation, connection } = options;
+    let mut query = format!("permanent={permanent}&cascade={cascade}");
+    let registry = Registry::new(connection)?;
+    let path = subject_path(subject);
+    // The deletion itself reports a missing right or subject.
+    if let Ok(status) = registry.get::<SubjectStatus>(&format!("/v1{path}")) {
+        let warnings = consequences(&status.topics, options);
+        warnings.iter().for_each(|warning| output.warn(warning));
+        if !warnings.is_empty() {
+            confirmation.ask(output)?;
+            query = format!("{query}&expect={}", status.revision);
+        }
+    }
     let versions: Vec<i32> = match version {
         Some(number) => {
             vec![registry.ask("DELETE", &format!("{path}/versions/{number}?{query}"), &Value::Null)?]

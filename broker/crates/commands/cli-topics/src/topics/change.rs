@@ -151,12 +151,9 @@ fn show(answer: &PlanAnswer, connection: &Connection, output: &mut Output) -> Re
     Ok(())
 }
 
-pub(super) fn trim(options: &TrimOptions, output: &mut Output) -> Result<(), CliError> {
-    let TrimOptions { name, before, partitions, dry_run, connection } = options.clone();
-    let request = TrimRequest { before, partitions, expect: None, dry_run };
-    let answer: TrimAnswer = Client::new(&connection)?.post(&path(&name, "/trim"), &request)?;
+fn show_trim(answer: &TrimAnswer, connection: &Connection, output: &mut Output) -> Result<(), CliError> {
     if connection.json {
-        return output.json(&answer);
+        return output.json(answer);
     }
     let rows = answer
         .partitions
@@ -173,15 +170,18 @@ pub(super) fn trim(options: &TrimOptions, output: &mut Output) -> Result<(), Cli
     Ok(())
 }
 
-/// Trims a topic. A terminal first shows a dry run, and asks.
-pub(super) fn trim_if_confirmed(
-    options: &TrimOptions,
-    confirmation: Confirmation,
-    output: &mut Output,
-) -> Result<(), CliError> {
-    if !options.dry_run && confirmation.asks(output) {
-        trim(&TrimOptions { dry_run: true, ..options.clone() }, output)?;
+/// Trims a topic. A terminal first shows a dry run and asks, and then deletes only the records that it has shown.
+pub(super) fn trim(options: &TrimOptions, confirmation: Confirmation, output: &mut Output) -> Result<(), CliError> {
+    let TrimOptions { name, before, partitions, dry_run, connection } = options.clone();
+    let client = Client::new(&connection)?;
+    let route = path(&name, "/trim");
+    let mut request = TrimRequest { before, partitions, expect: None, dry_run };
+    if !dry_run && confirmation.asks(output) {
+        let shown: TrimAnswer = client.post(&route, &TrimRequest { dry_run: true, ..request.clone() })?;
+        show_trim(&shown, &connection, output)?;
         confirmation.ask(output)?;
+        request.expect = Some(shown);
     }
-    trim(options, output)
+    let answer: TrimAnswer = client.post(&route, &request)?;
+    show_trim(&answer, &connection, output)
 }

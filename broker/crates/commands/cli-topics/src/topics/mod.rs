@@ -152,7 +152,7 @@ pub fn run(command: &TopicCommand, output: &mut Output) -> Result<ExitCode, CliE
         TopicCommand::Copies { name, connection } => copies::copies(name, connection, output),
         TopicCommand::AlterConfig(options) => change::alter_config(options, output),
         TopicCommand::AddPartitions(options) => change::add_partitions(options, output),
-        TopicCommand::Trim { options, confirmation } => change::trim_if_confirmed(options, *confirmation, output),
+        TopicCommand::Trim { options, confirmation } => change::trim(options, *confirmation, output),
         TopicCommand::Delete(options) => return delete(options, output),
         TopicCommand::Promote { names, preview, connection } => promote(names, *preview, connection, output),
     }
