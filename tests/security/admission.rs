@@ -56,7 +56,7 @@ fn new_node() -> Node {
 
 /// Returns the error of a node that must end. Fails at once if it serves clients.
 #[track_caller]
-fn refusal(node: &mut Node, file: &str) -> String {
+pub fn refusal(node: &mut Node, file: &str) -> String {
     node.spawn(file);
     let log = patience::until(|| node.log(), |log| log.contains(" serving ") || log.contains("error: "));
     assert!(!log.contains(" serving "), "{log}");

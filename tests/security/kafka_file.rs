@@ -9,13 +9,14 @@ use millrace_tests::node::Node;
 use millrace_tests::{kafka, patience, ports, wire};
 use millrace_tls::Client;
 
+use crate::admission::refusal;
 use crate::key_stores::Files;
 use crate::sasl_client::{SaslClient, text};
-use crate::tls::{certificate_at, problems, settings};
+use crate::tls::{certificate_at, settings};
 use crate::users::{has, write};
 
 #[test]
-fn a_new_node_refuses_settings_whose_login_no_listener_has_and_an_existing_one_lists_them() {
+fn no_node_starts_with_settings_whose_login_no_listener_has() {
     let open = "listen = '127.0.0.1:<kafka>'\n[config]\n";
     let file = format!("{open}'sasl.enabled.mechanisms' = 'SCRAM-SHA-256'");
     let mut node = Node::new();
@@ -23,10 +24,8 @@ fn a_new_node_refuses_settings_whose_login_no_listener_has_and_an_existing_one_l
     assert!(!node.dir().join("data").exists());
 
     node.start(open);
-    assert!(!problems(&node).contains("login-ignored"));
     node.stop();
-    node.start(&file);
-    has(&problems(&node), &["login-ignored", "sasl.enabled.mechanisms", "lets clients in without a login"]);
+    has(&refusal(&mut node, &file), &["sasl.enabled.mechanisms", "lets clients in without a login"]);
 }
 
 #[test]

@@ -45,8 +45,6 @@ codes! {
     CertificateExpiring = "certificate-expiring",
     /// A node has authentication between nodes, and still does without it.
     PlaintextAllowed = "plaintext-allowed",
-    /// The settings of a node ask for a login, and a port lets clients in without one.
-    LoginIgnored = "login-ignored",
     /// Two processes claim the id, the directory or an address of one node.
     DuplicateNode = "duplicate-node",
     /// The name of a node cannot be resolved.

@@ -136,7 +136,7 @@ pub struct NodeOptions {
     pub settings: BrokerSettings,
     /// True if a first start may take over the data that Kafka has left. With Kafka's own file, that needs `--take-over`.
     pub may_take_over: bool,
-    /// A setting that asks for a login, while a port lets clients in without one.
+    /// A setting that asks for a login, while a port lets clients in without one. The node then does not start.
     pub ignored_login: Option<Problem>,
     /// The entries of Kafka's file that have no effect, or another one than in Kafka.
     pub warnings: Vec<Problem>,

@@ -7,14 +7,11 @@ use millrace_storage::data_dir::DataDir;
 use millrace_storage::io::Disk;
 use std::path::Path;
 
-/// Fails if a port would lack the login that the settings ask for, or if Kafka's data would be taken over without consent, in part, or
-/// without its security. Changes nothing.
+/// Fails if a node with logins would trust seeds that prove nothing, or if Kafka's data would be taken over without
+/// consent, in part, or without its security. Changes nothing.
 pub fn check(options: &NodeOptions, disk: &dyn Disk) -> Result<(), StartError> {
     check_restore_finished(options, disk)?;
     crate::admission::check_seeds(options)?;
-    if let Some(problem) = &options.ignored_login {
-        return Err(StartError::Config(problem.to_string()));
-    }
     crate::adopt::check_complete(options, disk)?;
     // A node of a cluster that has lost its first disk returns with the others.
     let is_own = |dir: &Path| options.cluster.is_some() && DataDir::was_used(disk, dir);

@@ -17,7 +17,7 @@ use millrace_model::Offload;
 use millrace_node_base::tasks::{keep_running, once};
 use millrace_node_base::{CLUSTER_DIR, Seams, StartError};
 use millrace_node_dirs::{Watchdog, first_start};
-use millrace_node_reports::problems::{report_exposure, report_ignored_login};
+use millrace_node_reports::problems::report_exposure;
 use millrace_node_security::gates;
 use millrace_plugin_host::allocator;
 use millrace_problems::Slot;
@@ -43,7 +43,7 @@ pub struct Running {
     tasks: Vec<JoinHandle<()>>,
     watchdog: Option<Watchdog>,
     offload: Arc<dyn Offload>,
-    _exposure: [Slot; 2],
+    _exposure: Slot,
 }
 
 impl Running {
@@ -72,6 +72,9 @@ impl Running {
         seams: Seams,
     ) -> LocalBoxFuture<'_, Result<Self, StartError>> {
         Box::pin(async move {
+            if let Some(problem) = &options.ignored_login {
+                return Err(StartError::Config(problem.to_string()));
+            }
             if !Self::has_started(options) {
                 first_start::check(options, &*seams.disk)?;
             }
@@ -145,8 +148,7 @@ impl Running {
             let watchdog = Watchdog::start(node.cluster().clone(), node.partitions().clone())
                 .inspect_err(|error| tracing::warn!(%error, "no thread can be started to notice disks that block"))
                 .ok();
-            let problems = node.cluster().problems();
-            let _exposure = [report_exposure(options, problems), report_ignored_login(options, problems)];
+            let _exposure = report_exposure(options, node.cluster().problems());
             let console = http.map(|address| console_url(options, address));
             Ok(Self { node, kafka, http, console, stop, open, tasks, watchdog, offload, _exposure })
         })

@@ -1,4 +1,4 @@
-//! Ports without authentication that other machines can reach, or whose settings ask for a login.
+//! Ports without authentication that other machines can reach.
 
 use millrace_config::HostPort;
 use millrace_config::kafka_keys::{ClientAuth, Enforcement};
@@ -17,16 +17,6 @@ pub fn report_exposure(options: &NodeOptions, problems: &Problems) -> Slot {
         let cause = format!("other machines can connect without authentication to {open}");
         tracing::warn!("{cause}; {NEXT_STEP}");
         slot.report(cause, NEXT_STEP);
-    }
-    slot
-}
-
-/// Logs and lists a setting that asks for a login in vain. The problem ends with the slot.
-pub fn report_ignored_login(options: &NodeOptions, problems: &Problems) -> Slot {
-    let slot = problems.slot(Code::LoginIgnored, format!("node {}", options.node_id));
-    if let Some(problem) = &options.ignored_login {
-        tracing::warn!(%problem, "a port lacks the login that the settings ask for");
-        slot.report(problem.to_string(), "correct the settings of the node, and restart it");
     }
     slot
 }

@@ -7,7 +7,7 @@ mod of_image;
 mod unenforced;
 mod writes;
 
-pub use exposure::{report_exposure, report_ignored_login};
+pub use exposure::report_exposure;
 pub use unenforced::watch_unenforced_acls;
 pub use writes::watch_writes;
 
