@@ -11,7 +11,7 @@ use millrace_tests::node::Node;
 use millrace_tests::{patience, ports};
 use serde_json::Value;
 
-use crate::site::{files, send};
+use crate::site::send;
 use crate::tls::block_on;
 
 const LOGIN: &str = "login = ['password']\n";
@@ -129,8 +129,6 @@ fn a_member_that_was_down_while_its_cluster_was_secured_does_not_return_open() {
     let mut first = addresses.start(1, "");
     let mut second = addresses.start(2, "");
     second.stop();
-    let user = files(&["[user]\nname = 'shop'\nconsume = 'orders'"]).to_string();
-    assert_eq!(send(&first, "POST /v1/apply", TOKEN, &user).0, 200);
     addresses.restart(&mut first, 1, LOGIN);
     let error = refusal(&mut second, &addresses.file(2, ""));
     assert!(error.contains("node 1 of the cluster enforces ACLs"), "{error}");

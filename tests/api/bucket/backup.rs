@@ -54,6 +54,19 @@ fn a_lost_cluster_comes_back_with_its_groups_queues_users_acls_schemas_and_the_s
 }
 
 #[test]
+fn a_restored_cluster_with_passwords_does_not_start_without_a_login() {
+    let store = Store::new();
+    let mut old = store.start(&["[user]\nname = 'shop'\npassword = '${env:PATH}'"]);
+    wait_for_point(&old);
+    old.stop();
+
+    let mut new = Node::new();
+    assert!(offline(new.dir(), &store.file(), "restore --take-over").0);
+    assert!(new.refusal(&store.file()).contains("the restored cluster has passwords, but this node has no login"));
+    new.start(&format!("{}\n[security]\ntrusted-network = true\n", store.file()));
+}
+
+#[test]
 fn a_query_continues_with_its_state_in_a_restored_cluster() {
     let store = Store::new();
     let old = store.start(&[PLAIN, "[topic]\nname = 'total'\nquery = 'SELECT count(*) AS n FROM orders'"]);

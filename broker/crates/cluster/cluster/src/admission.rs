@@ -8,6 +8,7 @@ use super::joining::ask;
 use super::messages::NodeStatus;
 use super::network::node_id;
 use super::quorum::Quorum;
+use millrace_metadata::{AUDIT_TOPIC, Image};
 use millrace_model::join_all;
 use serde::{Deserialize, Serialize};
 
@@ -71,8 +72,8 @@ impl NodeSecurity {
 impl Quorum {
     /// Fails if the cluster was secured while this member was down. The image must be current.
     pub(super) async fn check_protection(&self) -> Result<(), JoinError> {
-        // The question would delay each start beside a node that does not answer, so a cluster without users is spared it.
-        if self.security.omitted.is_empty() || self.image().security().revision == 0 {
+        // The question delays a start beside a node that does not answer, so a plainly open cluster is spared it.
+        if self.security.omitted.is_empty() || !may_be_secured(&self.image()) {
             return Ok(());
         }
         let others = self.members().into_keys().filter_map(node_id).filter(|node| *node != self.me);
@@ -83,4 +84,12 @@ impl Quorum {
         }
         self.security.check_against(join_all(questions).await.iter().flatten())
     }
+}
+
+/// Returns true if the metadata has a trace of security. Certificates, tokens and the passwords of node files need no
+/// stored user, but they come with another listener than `PLAINTEXT`, or with audit events.
+fn may_be_secured(image: &Image) -> bool {
+    image.security().revision > 0
+        || image.brokers().any(|broker| !broker.registration.listeners.is_empty())
+        || image.topic(AUDIT_TOPIC).is_some()
 }

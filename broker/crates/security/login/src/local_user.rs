@@ -9,6 +9,8 @@ pub enum LocalUser {
     Privileged,
     /// Another user of this machine, with its id.
     Other(u32),
+    /// The other end has closed the connection, so it no longer has a user. What it has sent can still be read.
+    Gone,
     /// The other end is on another machine or in another network namespace, or the kernel does not tell.
     Unknown,
 }
@@ -16,21 +18,19 @@ pub enum LocalUser {
 impl LocalUser {
     /// Looks up the other end of a connection that the node has accepted. The kernel answers at once.
     pub fn of(stream: &TcpStream) -> Self {
-        match owner(stream) {
-            Some(id) if id == 0 || id == rustix::process::geteuid().as_raw() => Self::Privileged,
-            Some(id) => Self::Other(id),
-            None => Self::Unknown,
-        }
+        // After a reset, the kernel has forgotten the other end.
+        let is_reset = || stream.peer_addr().is_err();
+        ask_kernel(stream).unwrap_or_else(|| if is_reset() { Self::Gone } else { Self::Unknown })
     }
 }
 
 #[cfg(not(target_os = "linux"))]
-const fn owner(_stream: &TcpStream) -> Option<u32> {
+const fn ask_kernel(_stream: &TcpStream) -> Option<LocalUser> {
     None
 }
 
 #[cfg(target_os = "linux")]
-fn owner(stream: &TcpStream) -> Option<u32> {
+fn ask_kernel(stream: &TcpStream) -> Option<LocalUser> {
     use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, recv, send, socket_with};
 
     let theirs = stream.peer_addr().ok()?;
@@ -40,12 +40,13 @@ fn owner(stream: &TcpStream) -> Option<u32> {
     send(&kernel, &messages::request(theirs, ours), SendFlags::empty()).ok()?;
     let mut response = [0_u8; 512];
     let (length, _) = recv(&kernel, &mut response[..], RecvFlags::DONTWAIT).ok()?;
-    messages::owner_in(response.get(..length)?, ours.port())
+    messages::user_in(response.get(..length)?, ours.port())
 }
 
 /// The layouts of `nlmsghdr`, `inet_diag_req_v2` and `inet_diag_msg`.
 #[cfg(target_os = "linux")]
 mod messages {
+    use super::LocalUser;
     use std::net::{IpAddr, SocketAddr};
 
     const REQUEST_BYTES: u32 = 72;
@@ -85,25 +86,32 @@ mod messages {
         bytes
     }
 
-    /// Returns the user id in a response, if that describes an open socket which is connected to `port`.
-    pub(super) fn owner_in(response: &[u8], port: u16) -> Option<u32> {
+    /// Returns the user in a response, if that describes a socket which is connected to `port`.
+    pub(super) fn user_in(response: &[u8], port: u16) -> Option<LocalUser> {
         let half = |at: usize| response.get(at..)?.first_chunk::<2>().copied();
         let word = |at: usize| response.get(at..)?.first_chunk().copied().map(u32::from_ne_bytes);
         let is_socket = u16::from_ne_bytes(half(TYPE)?) == SOCK_DIAG_BY_FAMILY;
         // Without such a connection, the kernel answers with a socket that listens on the source port, whoever has it.
         let is_connected = u16::from_be_bytes(half(DESTINATION_PORT)?) == port;
+        if !is_socket || !is_connected {
+            return None;
+        }
         // A socket that its process has closed has no inode, and can have the user id of root.
-        let is_open = word(INODE)? != 0;
-        word(UID).filter(|_| is_socket && is_connected && is_open)
+        if word(INODE)? == 0 {
+            return Some(LocalUser::Gone);
+        }
+        let id = word(UID)?;
+        let is_privileged = id == 0 || id == rustix::process::geteuid().as_raw();
+        Some(if is_privileged { LocalUser::Privileged } else { LocalUser::Other(id) })
     }
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
     use tokio::net::TcpListener;
 
-    #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn a_connection_has_its_user_until_that_closes_it() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -111,6 +119,6 @@ mod tests {
         let (accepted, _) = listener.accept().await.unwrap();
         assert_eq!(LocalUser::of(&accepted), LocalUser::Privileged);
         drop(client);
-        assert_eq!(LocalUser::of(&accepted), LocalUser::Unknown);
+        assert_eq!(LocalUser::of(&accepted), LocalUser::Gone);
     }
 }

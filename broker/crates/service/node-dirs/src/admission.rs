@@ -96,11 +96,18 @@ pub(crate) fn check_markers(options: &NodeOptions, disk: &dyn Disk) -> Result<()
     Err(StartError::Config(format!("{dir} belongs to a node that {}, but {}", lost.description(), lost.advice())))
 }
 
-/// Fails if a cluster with ACLs was restored for a node that has omitted them. The bucket has no node file.
+/// Fails if a cluster with ACLs or passwords was restored for a node that would ignore them. The bucket has no node file.
 pub(crate) fn check_restored(options: &NodeOptions, disk: &dyn Disk, image: &Image) -> Result<(), StartError> {
-    let ignores_acls = image.security().acls != Acls::default() && of_node(options).omitted.contains(&Protection::Acls);
-    if ignores_acls && disk.stat(&options.data_dir.join(RESTORE_NOTE)).is_ok() {
-        return Err(StartError::Config(format!("the restored cluster has ACLs, but {}", Protection::Acls.advice())));
+    let security = image.security();
+    for omitted in of_node(options).omitted {
+        let (what, is_stored) = match omitted {
+            Protection::Acls => ("ACLs", security.acls != Acls::default()),
+            // As beside a node that enforces ACLs, `acls = "off"` alone opens a cluster that has some.
+            Protection::Login => ("passwords", security.acls == Acls::default() && !security.users.is_empty()),
+        };
+        if is_stored && disk.stat(&options.data_dir.join(RESTORE_NOTE)).is_ok() {
+            return Err(StartError::Config(format!("the restored cluster has {what}, but {}", omitted.advice())));
+        }
     }
     Ok(())
 }

@@ -226,8 +226,11 @@ impl Listener for GatedListener {
         let mut is_logged = false;
         loop {
             let (stream, from) = self.tcp.accept().await?;
-            let Some(LocalUser::Other(user)) = self.refuses_other_users.then(|| LocalUser::of(&stream)) else {
-                return Ok((stream, from));
+            let user = match self.refuses_other_users.then(|| LocalUser::of(&stream)) {
+                Some(LocalUser::Other(user)) => user,
+                // Anybody may have sent what waits in this connection.
+                Some(LocalUser::Gone) => continue,
+                Some(LocalUser::Privileged | LocalUser::Unknown) | None => return Ok((stream, from)),
             };
             // A refused node tries again many times a second.
             if !std::mem::replace(&mut is_logged, true) {
