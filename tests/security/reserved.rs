@@ -10,8 +10,9 @@ use millrace_tests::node::Node;
 use millrace_tests::{patience, ports, wire};
 use serde_json::json;
 
-use crate::site::{files, send};
+use crate::site::{Site, files, node_file, send};
 use crate::tls::problems;
+use crate::users::has;
 
 const LISTEN: &str = "listen = '127.0.0.1:<kafka>'\n";
 const MASKED: &str =
@@ -54,10 +55,12 @@ fn a_file_that_is_new_at_a_restart_keeps_its_topic_from_clients_and_connectors_u
     write(&node, "payments.toml", MASKED);
     write(&node, "invalid.toml", "[topic]\nname = 'invalid'\n[[plugn]]\nuse = 'mask-fields'");
     write(&node, "plain.toml", "[topic]\nname = 'plain'");
+    // A comment in Latin-1.
+    fs::write(node.dir().join("files/latin.toml"), b"# caf\xe9\n[topic]\nname = 'latin'\n[[plugin]]").unwrap();
     node.start(&file);
     assert!(!is_created_for_a_producer(&node, "plain"));
-    assert_eq!(["payments", "invalid"].map(|topic| create(&node, topic, false)), [REFUSED; 2]);
-    assert!(problems(&node).contains("payments.toml gives it plugins"), "{}", problems(&node));
+    assert_eq!(["payments", "invalid", "latin"].map(|topic| create(&node, topic, false)), [REFUSED; 3]);
+    has(&problems(&node), &["payments.toml gives it plugins", "invalid.toml describes it, and has a mistake"]);
 
     let input = tempfile::tempdir().unwrap();
     let dir = input.path().canonicalize().unwrap();
@@ -66,13 +69,39 @@ fn a_file_that_is_new_at_a_restart_keeps_its_topic_from_clients_and_connectors_u
         json!({"connector.class": "file-source", "file": dir.join("lines"), "topic": "payments", "grants.read": dir});
     assert_eq!(send(&node, "PUT /connectors/in/config", "", &source.to_string()).0, 201);
     let get = |path: &str| send(&node, &format!("GET {path}"), "", "").2;
-    patience::until(|| get("/connectors/in/status"), |status| status.contains("only that file can create it"));
+    patience::until(|| get("/connectors/in/status"), |status| status.contains("must come from its file"));
 
     assert_eq!(send(&node, "POST /v1/apply", "", &files(&[MASKED]).to_string()).0, 200);
     let records = patience::until(|| get("/v1/topics/payments/records"), |records| records.contains("email"));
     assert!(!records.contains("ada@"), "{records}");
     assert_eq!(create(&node, "payments", false), ErrorCode::TopicAlreadyExists.code());
     patience::until(|| problems(&node), |list| !list.contains("payments.toml"));
+}
+
+#[test]
+fn no_other_file_creates_a_reserved_topic() {
+    let mut node = Node::new();
+    write(&node, "payments.toml", MASKED);
+    write(&node, "dead.toml", &MASKED.replace("payments", "dlq.jobs"));
+    write(&node, "typo.toml", "[topic]\nname = 'typo'\npartitons = 1");
+    node.start(&node_file("reserve-topics = 'files'", ""));
+    let site = Site(node);
+    let queue = "[topic]\nname = 'jobs'\n[[queue]]\ngroup = 'workers'\ndead-letter-topic = 'dlq.jobs'";
+    let other_plugin = MASKED.replace("email", "phone");
+    for request in [
+        files(&["[topic]\nname = 'payments'"]),
+        files(&[queue]),
+        json!({"files": files(&[&other_plugin])["files"], "attach_only": "payments"}),
+        json!({"files": files(&["[topic]\nname = 'typo'"])["files"], "create_only": ["typo"]}),
+    ] {
+        let (_, answer) = site.ask("admin", "POST /v1/apply", &request);
+        assert!(answer.to_string().contains("must come from its file"), "{request}: {answer}");
+    }
+    site.grant("alice", &["create topic payments", "write topic payments", "read topic payments"]);
+    site.lacks("alice", "POST /v1/apply", &files(&[&other_plugin]), "ALTER_CONFIGS");
+
+    // A corrected file need not have reached the node.
+    site.apply("admin", &[MASKED, "[topic]\nname = 'typo'\npartitions = 1"]);
 }
 
 #[test]

@@ -167,6 +167,17 @@ fn a_deleted_topic_comes_back_under_another_name() {
 }
 
 #[test]
+fn no_topic_is_restored_under_a_name_that_a_file_of_the_node_reserves() {
+    let store = Store::new();
+    fs::create_dir(store.path("files")).unwrap();
+    let view = "[topic]\nname = 'masked'\nkind = 'view'\nof = 'orders'";
+    fs::write(store.path("files/masked.toml"), view).unwrap();
+    let node = Node::with(&format!("reserve-topics = '{}'\n{}", store.path("files").display(), store.file()));
+    let (_, _, refusal) = crate::admin::run(http(&node), "restore --topic orders --as masked");
+    assert!(refusal.contains("masked must come from its file"), "{refusal}");
+}
+
+#[test]
 fn a_cluster_without_history_moves_to_an_empty_bucket() {
     let (first, second) = (Store::new(), Store::new());
     let mut node = first.start(&[PLAIN]);

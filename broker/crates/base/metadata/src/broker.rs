@@ -2,7 +2,7 @@
 
 use millrace_model::NodeId;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use uuid::Uuid;
 
 /// The advertised address of a listener.
@@ -48,6 +48,26 @@ pub struct BrokerEpoch {
     pub epoch: u64,
 }
 
+/// Why a topic must come from a file. The stricter reason is first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Reservation {
+    /// The file has plugins, a view or a query.
+    Plugins,
+    /// The file has a mistake, which may be just what hides its plugins.
+    InvalidFile,
+}
+
+impl Reservation {
+    /// Returns the predicate of a sentence about the file, which has named the topic before.
+    pub const fn description(self) -> &'static str {
+        match self {
+            Self::Plugins => "gives it plugins",
+            Self::InvalidFile => "describes it, and has a mistake",
+        }
+    }
+}
+
 /// A registered broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Broker {
@@ -69,9 +89,9 @@ pub struct Broker {
     /// The epoch of its last process that was unfenced. That process had the metadata up to this index on its disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub served_at: Option<u64>,
-    /// The topics to which its files give plugins. No client creates one of them. Needs metadata version 14.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub reserved: BTreeSet<String>,
+    /// The topics that its files reserve. No client creates one of them. Needs metadata version 14.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub reserved: BTreeMap<String, Reservation>,
 }
 
 impl Broker {

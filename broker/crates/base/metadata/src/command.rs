@@ -178,8 +178,8 @@ pub enum Command {
     ReserveTopics {
         /// The broker with the files.
         id: NodeId,
-        /// The names of the topics.
-        names: std::collections::BTreeSet<String>,
+        /// The reasons, by the names of the topics.
+        names: BTreeMap<String, crate::Reservation>,
     },
     /// Adds a plugin to the registry. The node that proposes the command has already stored the component.
     RegisterPlugin(Plugin),

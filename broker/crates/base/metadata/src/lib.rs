@@ -104,7 +104,7 @@ pub use attachment::{
     Attachment, FaultPolicy, Follow, Grants, HostGrants, Limits, LookupTable, Plugin, PluginReference, Stage, StartAt,
     TimeOptions,
 };
-pub use broker::{Address, Broker, BrokerEpoch, BrokerRegistration};
+pub use broker::{Address, Broker, BrokerEpoch, BrokerRegistration, Reservation};
 pub use bucket::{
     Archive, ArchiveChange, ArchiveStep, BACKUP_ENABLE, BucketAccess, BucketChange, ClusterBucket, ManifestRef,
     PartName, REMOTE_STORAGE, Recovery, Revival, Span,

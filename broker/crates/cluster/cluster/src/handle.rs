@@ -7,6 +7,7 @@ use super::network::node_id;
 use super::proposal::{Applied, PendingProposal};
 use super::quorum::{Group, Quorum};
 use super::requests::NodeRequests;
+use super::reserved::Reservations;
 use super::scrub::Scrubber;
 use super::types::Member;
 use futures::future::BoxFuture;
@@ -52,7 +53,7 @@ pub(super) struct ClusterNode {
     /// The listed losses that the start has found.
     pub(super) losses: Mutex<Vec<Slot>>,
     /// The topics that the files of this node reserve.
-    pub(super) reserved: Mutex<std::collections::BTreeSet<String>>,
+    pub(super) reserved: Mutex<Reservations>,
     pub(super) peers: Peers,
     /// `None` on a node that is its own cluster.
     pub(super) quorum: Option<Arc<Quorum>>,
@@ -255,7 +256,7 @@ impl ClusterHandle {
         self.quorum().zip(self.address_of(node)).ok_or_else(|| "it has no address for other nodes".to_owned())
     }
 
-    pub(super) fn reserved(&self) -> &Mutex<std::collections::BTreeSet<String>> {
+    pub(super) fn reserved(&self) -> &Mutex<Reservations> {
         &self.inner.reserved
     }
 

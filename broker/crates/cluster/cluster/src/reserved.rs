@@ -4,20 +4,26 @@
 
 use super::error::ProposeError;
 use super::handle::ClusterHandle;
-use millrace_metadata::{ApplyError, Command, MetadataVersion};
+use millrace_metadata::{ApplyError, Command, MetadataVersion, Reservation};
 use millrace_model::{NodeId, lock};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use thiserror::Error;
+
+/// The reasons for which a node reserves topics, by their names.
+pub(super) type Reservations = BTreeMap<String, Reservation>;
 
 /// A topic that must be created from its file.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "a file of node {node} gives plugins to the topic {name}, so only that file can create it; run `millrace apply` with \
-     the file, or remove the file from the node"
+    "the topic {name} must come from its file, because a file of node {node} {}; run `millrace apply` with that file, or \
+     remove the file from the node",
+    reason.description()
 )]
 pub struct ReservedTopic {
     name: String,
     node: NodeId,
+    /// What the file has.
+    pub reason: Reservation,
 }
 
 impl From<ReservedTopic> for ProposeError {
@@ -31,7 +37,7 @@ impl ClusterHandle {
     ///
     /// # Errors
     /// Fails if the other nodes were not told. They are then reserved only on this node, and the caller tries again.
-    pub async fn reserve_topics(&self, names: BTreeSet<String>) -> Result<(), ProposeError> {
+    pub async fn reserve_topics(&self, names: Reservations) -> Result<(), ProposeError> {
         lock(self.reserved()).clone_from(&names);
         let image = self.image();
         let id = self.node_id();
@@ -48,11 +54,15 @@ impl ClusterHandle {
     /// Fails if the topic does not exist, and a node has reserved it.
     pub fn check_unreserved(&self, name: &str) -> Result<(), ReservedTopic> {
         let image = self.image();
-        let own = lock(self.reserved()).contains(name).then(|| self.node_id());
-        let mut others = image.brokers().filter(|broker| broker.id() != self.node_id());
-        match own.or_else(|| others.find(|broker| broker.reserved.contains(name)).map(|broker| broker.id())) {
-            Some(node) if image.topic(name).is_none() => Err(ReservedTopic { name: name.to_owned(), node }),
-            _ => Ok(()),
+        if image.topic(name).is_some() {
+            return Ok(());
+        }
+        let own = lock(self.reserved()).get(name).map(|reason| (*reason, self.node_id()));
+        let others = image.brokers().filter(|broker| broker.id() != self.node_id());
+        let of_others = others.filter_map(|broker| Some((*broker.reserved.get(name)?, broker.id())));
+        match own.into_iter().chain(of_others).min() {
+            Some((reason, node)) => Err(ReservedTopic { name: name.to_owned(), node, reason }),
+            None => Ok(()),
         }
     }
 }

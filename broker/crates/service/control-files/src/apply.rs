@@ -5,7 +5,7 @@
 //! wait for each other.
 
 use super::FileService;
-use super::attach_only::{is_left_alone, without_ignored_files};
+use super::attach_only::{is_left_alone, only_creates, without_ignored_files};
 use super::schemas::SchemaPlan;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -21,9 +21,10 @@ use millrace_control_plan::planner::refused;
 use millrace_control_plan::{
     Desired, FileGuard, Hazards, Origin, Plan, check_version, refuse_omissions, settle_grants, unusable_grants,
 };
-use millrace_files::topic::{PluginUse, named_topic};
+use millrace_files::reserved::has_plugins;
+use millrace_files::topic::{PluginUse, TopicFile, named_topic};
 use millrace_metadata::{
-    ApplyError, Attachment, Command, ConnectorChange, ContentHash, FileSubject, Image, topic_of_file,
+    ApplyError, Attachment, Command, ConnectorChange, ContentHash, FileSubject, Image, Reservation, topic_of_file,
 };
 use millrace_model::{IntoOrdered as _, TopicId, lock};
 use std::collections::{BTreeMap, BTreeSet};
@@ -192,6 +193,7 @@ impl FileService {
             let implied = settle_grants(&*self.store, &mut desired, image).await;
             desired.iter_mut().try_for_each(|topic| FileGuard(&self.guard).authorize_changes(caller, image, topic))?;
             desired.iter_mut().try_for_each(|topic| FileGuard(&self.guard).name_owners(caller, image, topic))?;
+            desired.iter().try_for_each(|topic| self.check_reserved(caller, request, &topic.file))?;
             self.check_tiering(&desired, image)?;
             self.check_functions(&desired).await?;
             self.check_attachments(&desired, image).await?;
@@ -231,6 +233,19 @@ impl FileService {
             FileSubject::Queue(group) => self.guard.may(caller, Operation::AlterConfigs, Resource::group(group)),
             _ => false,
         }
+    }
+
+    /// Refuses to create a topic that the file of a node has reserved, unless this may be a version of that file.
+    fn check_reserved(&self, caller: &Caller, request: &ApplyRequest, file: &TopicFile) -> Result<(), ControlError> {
+        let name = &file.name.value;
+        let Err(reserved) = self.metadata.check_unreserved(name) else { return Ok(()) };
+        // A producer may create topics, but not choose the plugins of this one.
+        self.guard.authorize_topic(caller, Operation::AlterConfigs, name)?;
+        let drops_plugins = reserved.reason == Reservation::Plugins && !has_plugins(file);
+        if drops_plugins || only_creates(request, name) {
+            return Err(Problems::from(file.name.place.problem(reserved.to_string())).into());
+        }
+        Ok(())
     }
 
     /// Checks the configs that the files change against the rules of tiered storage.

@@ -13,10 +13,14 @@ use millrace_files::TopicFile;
 use millrace_files::topic::{PluginUse, named_topic, parse_each};
 use millrace_metadata::Image;
 
+/// Returns true if the request has the file of this topic only to create it if it is missing.
+pub(super) fn only_creates(request: &ApplyRequest, topic: &str) -> bool {
+    request.attach_only.is_some() || request.create_only.iter().any(|name| name == topic)
+}
+
 /// Returns true if the request does not describe this topic, although it may have its file.
 pub(super) fn is_left_alone(request: &ApplyRequest, image: &Image, topic: &str) -> bool {
-    let only_creates = request.attach_only.is_some() || request.create_only.iter().any(|name| name == topic);
-    only_creates && image.topic(topic).is_some()
+    only_creates(request, topic) && image.topic(topic).is_some()
 }
 
 /// Returns the request without the files of the topics that it leaves alone.

@@ -10,7 +10,7 @@ use millrace_config::kafka_keys::{
     listed_topics, validate_group,
 };
 use millrace_config::{Problem, Problems};
-use millrace_control::{ControlError, Guard};
+use millrace_control::{ClusterMetadata, ControlError, Guard};
 use millrace_control_plan::{Desired, Differences, FileGuard, Plan};
 use millrace_dead_letter_format::topic::missing_configs;
 use millrace_files::queue::Queue;
@@ -31,6 +31,7 @@ type Changes = BTreeMap<String, Option<String>>;
 /// The plan for the queues so far.
 struct Planner<'a> {
     guard: &'a Guard,
+    metadata: &'a dyn ClusterMetadata,
     random: &'a dyn Random,
     caller: &'a Caller,
     keys: BrokerKeys,
@@ -53,7 +54,16 @@ impl FileService {
         }
         let keys = self.queues.as_ref().map_or_else(BrokerKeys::default, |it| it.broker_keys(before));
         let image = plan.applied_to(before);
-        let mut planner = Planner { guard: &self.guard, random: &*self.random, caller, keys, before, image, plan };
+        let mut planner = Planner {
+            guard: &self.guard,
+            metadata: &*self.metadata,
+            random: &*self.random,
+            caller,
+            keys,
+            before,
+            image,
+            plan,
+        };
         let mut seen = BTreeMap::new();
         for Desired { file, .. } in desired {
             for queue in &file.queues {
@@ -212,6 +222,8 @@ impl Planner<'_> {
             return Ok(());
         }
         self.guard.authorizer().require_creation(self.before, self.caller, &dead_letters.topic)?;
+        let unreserved = self.metadata.check_unreserved(&dead_letters.topic);
+        unreserved.map_err(|reserved| problem(DEAD_LETTER_TOPIC, reserved.to_string()))?;
         let sources = self.sources_of(&dead_letters.topic, desired);
         let new = dead_letters::new_topic(&dead_letters.topic, &sources, &self.keys, self.random);
         let new = new.map_err(|error| problem(DEAD_LETTER_TOPIC, error.to_string()))?;

@@ -4,7 +4,7 @@ use crate::ControlError;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_api::{GenerationInfo, RefusalsAnswer};
-use millrace_cluster::{PluginError, ProposeError, VersionInfo};
+use millrace_cluster::{PluginError, ProposeError, ReservedTopic, VersionInfo};
 use millrace_metadata::{Attachment, Command, ContentHash, HostGrants, Image, Topic};
 use millrace_model::{NodeId, TopicId};
 use millrace_plugin_types::ShadowReport;
@@ -30,6 +30,11 @@ pub trait ClusterMetadata: Send + Sync + fmt::Debug {
     /// Returns the replication factors to which a rebalance raises those of internal topics.
     fn internal_factors(&self) -> Option<millrace_metadata::InternalFactors> {
         None
+    }
+
+    /// Fails if the topic does not exist, and the file of a node has reserved it.
+    fn check_unreserved(&self, _name: &str) -> Result<(), ReservedTopic> {
+        Ok(())
     }
 
     /// Returns the plugins that handled the records of a topic's partitions on this node, by range of offsets.

@@ -2,6 +2,7 @@
 
 use crate::directory::{is_toml, visible};
 use crate::topic::{TopicFile, named_topic, read_files};
+use millrace_metadata::Reservation;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ pub struct ReservingFiles {
 struct KnownFile {
     version: Version,
     /// The topic that it reserves.
-    topic: Option<String>,
+    topic: Option<(String, Reservation)>,
 }
 
 impl ReservingFiles {
@@ -45,18 +46,31 @@ impl ReservingFiles {
         self
     }
 
-    /// Returns the reserved topics, each with its file.
-    pub fn topics(&self) -> impl Iterator<Item = (&str, &Path)> {
-        self.known.iter().filter_map(|(path, file)| Some((file.topic.as_deref()?, path.as_path())))
+    /// Returns the reserved topics, each with the reason and its file.
+    pub fn topics(&self) -> impl Iterator<Item = (&str, Reservation, &Path)> {
+        self.known.iter().filter_map(|(path, file)| {
+            let (name, reason) = file.topic.as_ref()?;
+            Some((name.as_str(), *reason, path.as_path()))
+        })
     }
 }
 
 impl KnownFile {
     fn read(path: &Path, version: Version) -> Option<Self> {
-        let source = read_files(&[path]).ok()?.pop()?;
-        // The mistake of an invalid file may be just what hides its plugins.
-        let is_plain = TopicFile::parse(&source.file, &source.text)
-            .is_ok_and(|file| file.plugins.is_empty() && file.view_of.is_none() && file.query.is_none());
-        Some(Self { version, topic: named_topic(&source.text).filter(|_| !is_plain) })
+        let Some(source) = read_files(&[path]).ok().and_then(|mut files| files.pop()) else {
+            // A file in another encoding than UTF-8 still shows its topic.
+            let name = named_topic(&String::from_utf8_lossy(&std::fs::read(path).ok()?));
+            return Some(Self { version, topic: name.zip(Some(Reservation::InvalidFile)) });
+        };
+        let reason = match TopicFile::parse(&source.file, &source.text) {
+            Ok(file) => has_plugins(&file).then_some(Reservation::Plugins),
+            Err(_) => Some(Reservation::InvalidFile),
+        };
+        Some(Self { version, topic: named_topic(&source.text).zip(reason) })
     }
+}
+
+/// Returns true if a file has plugins, a view or a query, which a topic of a client would lack.
+pub fn has_plugins(file: &TopicFile) -> bool {
+    !file.plugins.is_empty() || file.view_of.is_some() || file.query.is_some()
 }

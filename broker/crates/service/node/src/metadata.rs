@@ -4,7 +4,7 @@
 
 use futures::future::BoxFuture;
 use millrace_api::GenerationInfo;
-use millrace_cluster::{ClusterHandle, ProposeError, VersionInfo};
+use millrace_cluster::{ClusterHandle, ProposeError, ReservedTopic, VersionInfo};
 use millrace_control::ClusterMetadata;
 use millrace_metadata::{Command, Image, InternalFactors, Response};
 use millrace_model::{NodeId, TopicId};
@@ -36,6 +36,10 @@ impl ClusterMetadata for AppliedMetadata {
 
     fn internal_factors(&self) -> Option<InternalFactors> {
         Some(self.factors)
+    }
+
+    fn check_unreserved(&self, name: &str) -> Result<(), ReservedTopic> {
+        self.cluster.check_unreserved(name)
     }
 
     fn generations(&self, topic: TopicId) -> Vec<GenerationInfo> {

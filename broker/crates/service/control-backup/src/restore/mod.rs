@@ -199,6 +199,10 @@ impl RestoreService {
         (former, point): &(String, Option<RestorePoint>),
         name: &str,
     ) -> Result<(StoredTopic, Definition), ControlError> {
+        // Under its own name, a topic returns with its own plugins.
+        if name != former {
+            self.metadata.check_unreserved(name).map_err(ProposeError::from)?;
+        }
         let choice = point.map(|point| match point {
             RestorePoint::Number(number) => PointChoice::Number(number),
             RestorePoint::Time(ms) => PointChoice::Time(Timestamp::new(ms)),

@@ -54,7 +54,7 @@ async fn read_again(files: ReservingFiles, offload: &(dyn Offload + 'static)) ->
 }
 
 async fn reserve(cluster: &ClusterHandle, files: &ReservingFiles) {
-    let names = files.topics().map(|(name, _)| name.to_owned()).collect();
+    let names = files.topics().map(|(name, reason, _)| (name.to_owned(), reason)).collect();
     if let Err(error) = cluster.reserve_topics(names).await {
         tracing::warn!(%error, "the other nodes do not know yet which topics the files of this node reserve");
     }
@@ -64,16 +64,14 @@ async fn reserve(cluster: &ClusterHandle, files: &ReservingFiles) {
 fn list_missing(cluster: &ClusterHandle, files: &ReservingFiles, slots: &mut BTreeMap<String, Slot>) {
     let image = cluster.image();
     let mut listed = std::mem::take(slots);
-    for (name, file) in files.topics().filter(|(name, _)| image.topic(name).is_none()) {
-        let slot = listed.remove(name).unwrap_or_else(|| {
-            let slot = cluster.problems().slot(Code::FileNotApplied, format!("topic {name}"));
-            let file = file.display();
-            slot.report(
-                format!("the topic does not exist, and no client can create it, because {file} gives it plugins"),
-                "create it with `millrace apply` and that file, or remove the file",
-            );
-            slot
-        });
+    for (name, reason, file) in files.topics().filter(|(name, ..)| image.topic(name).is_none()) {
+        let new = || cluster.problems().slot(Code::FileNotApplied, format!("topic {name}"));
+        let slot = listed.remove(name).unwrap_or_else(new);
+        let file = file.display();
+        slot.report(
+            format!("the topic does not exist, and no client can create it, because {file} {}", reason.description()),
+            "create it with `millrace apply` and that file, or remove the file",
+        );
         slots.insert(name.to_owned(), slot);
     }
 }
