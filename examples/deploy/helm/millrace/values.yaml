@@ -122,7 +122,7 @@ monitoring:
     enabled: false # a ConfigMap for Grafana's sidecar
     labels: { grafana_dashboard: "1" }
 
-# The Jobs that scale the cluster, set the passwords, apply the files and remove users.
+# The Jobs that scale the cluster, remove users, set the passwords and apply the files.
 jobs:
   allowRemoval: false # lets an apply destroy or expose data by what its files leave out. Set it for one upgrade
   schedule: "" # also sets the passwords and applies the files at these times, as in "*/10 * * * *"

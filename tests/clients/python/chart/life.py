@@ -182,6 +182,12 @@ class Life(Release):
         assert "99000000" in self.job_log("apply")
         say("renewed the certificates, and changed a password and a topic")
 
+    def remove_user(self) -> None:
+        self.upgrade(users={"shop": self.values["users"]["shop"]})
+        names = [user["name"] for user in self.millrace("user", "list")]
+        assert names == ["shop"], names
+        say("removed a user by leaving it out")
+
     def scale_down(self, *command: str) -> None:
         """Goes from five nodes to three with a command of Helm. No pod may be deleted before its node is empty."""
         leaving = [self.pod(3), self.pod(4)]
@@ -251,6 +257,7 @@ def run(plane: ControlPlane) -> None:
             say("replaced the volume of the first pod")
             pods = [life.pod(index) for index in FIRST]
             life.renew_secrets()
+            life.remove_user()
             life.scale()
             assert all(pod.restarts == 0 and pod.deadline is None for pod in pods), "a node was restarted needlessly"
         say(f"all {load.verify()} records are there once; the slowest took {load.slowest_seconds:.1f} s")

@@ -229,6 +229,11 @@ def check_safe_defaults(plane: ControlPlane) -> None:
     ]:
         assert container(named(render(values), "Job", step))["args"] == arguments
 
+    rendered = render({"login": ["password"], "users": {"a": {"passwordSecret": {"name": "a"}}}})
+    hooks = [named(rendered, "Job", step)["metadata"]["annotations"] for step in ("-prune", "-passwords", "-apply")]
+    weights = [int(hook["helm.sh/hook-weight"]) for hook in hooks]
+    assert weights == sorted(weights), "a failed apply would keep a user whose file is gone"
+
 
 def run(plane: ControlPlane) -> None:
     plane.add_namespace(NAMESPACE)

@@ -19,7 +19,8 @@ data:
 {{ include "millrace.hook" (list . $before 1 $drain) }}
 {{ include "millrace.hook" (list . $after 1 $scale) }}
 {{- $steps := list }}
-{{- range compact (list (include "millrace.passwordsStep" .) (include "millrace.applyStep" .) (include "millrace.pruneStep" .)) }}
+{{- /* The prune is first. So an apply that fails neither delays a removal, nor leaves a password that no set records. */}}
+{{- range compact (list (include "millrace.pruneStep" .) (include "millrace.passwordsStep" .) (include "millrace.applyStep" .)) }}
 {{- $steps = append $steps (fromJson .) }}
 {{ include "millrace.hook" (list $ $after (add1 (len $steps)) (last $steps)) }}
 {{- end }}

@@ -66,11 +66,11 @@ Example:
     Remove(NameOptions),
     /// Remove the users whose access files have left a set of files.
     #[command(after_help = "\
-The cluster remembers which users the files of the set described at the last run. Run this after each apply of these
+The cluster remembers which users the files of the set described at the last run. Run this before each apply of these
 files. Users that the set has never had stay, and so do the denials of a removed user.
 
 Example:
-  millrace apply access/ && millrace user prune --set shop access/")]
+  millrace user prune --set shop access/ && millrace apply access/")]
     Prune(PruneOptions),
     /// Take the passwords of users that have none here from a copy of Kafka's metadata log.
     Import(ImportOptions),
