@@ -1,4 +1,4 @@
-//! `millrace user prune` removes the users whose files have left a set, as the Helm chart does after each apply.
+//! `millrace user prune` removes the users whose files have left a set, as the Helm chart does before each apply.
 
 use std::fs;
 use std::process::Command;
@@ -47,4 +47,9 @@ fn a_user_whose_file_is_gone_loses_all_but_its_denials_and_other_users_stay() {
     assert!(!get("/v1/users").contains("SCRAM"));
     assert!(succeeds("user prune --set chart"));
     assert_eq!(has(topics), [false, true, false, true, true]);
+
+    assert!(succeeds("user remove gone"));
+    assert!(get("/v1/acls").contains("denied"), "it may have a certificate");
+    assert!(succeeds("user password gone --out again") && succeeds("user remove gone"));
+    assert!(!get("/v1/acls").contains("denied"));
 }

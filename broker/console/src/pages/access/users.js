@@ -108,7 +108,7 @@ function ChangeRoles({ user: { name, roles, revision } }) {
 function remove({ name, revision }) {
 	confirmChange({
 		title: "Remove the user",
-		effect: `This removes the password, the roles, the ACLs, the quotas and the delegation tokens of ${name}.`,
+		effect: `This removes the password, the roles, the ACLs, the quotas and the delegation tokens of ${name}. A user without a password keeps its denials.`,
 		name,
 		submit: "Remove",
 		run: () =>

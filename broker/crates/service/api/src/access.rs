@@ -43,7 +43,8 @@ pub enum AccessRequest {
         #[serde(default)]
         remove: Vec<String>,
     },
-    /// Removes the credentials, roles, ACLs, quotas and delegation tokens of the user with this name.
+    /// Removes the credentials, roles, ACLs, quotas and delegation tokens of the user with this name. One without a password
+    /// keeps its denials.
     RemoveUser(String),
     /// Removes the users that a set of files described at the last such request, and describes no longer. Their denials stay.
     PruneUsers {

@@ -128,7 +128,11 @@ fn changes(request: &AccessRequest, image: &Image) -> Changes {
             if security.tokens_of(&format!("User:{name}")).is_empty() {
                 known_user(name, security)?;
             }
-            Ok(remove_user(name, image, &[Permission::Allow, Permission::Deny]))
+            // A user without a password logs in in another way, and must not gain a right by its removal.
+            let has_password = security.users.contains_key(name);
+            let removed: &[_] =
+                if has_password { &[Permission::Allow, Permission::Deny] } else { &[Permission::Allow] };
+            Ok(remove_user(name, image, removed))
         }
         AccessRequest::PruneUsers { set, users } => prune_users(set, users, image),
         AccessRequest::AddAcls(acls) => Ok(vec![add_acls(acls)?]),
@@ -285,7 +289,11 @@ fn warnings(request: &AccessRequest, image: &Image, plan: &Plan) -> Vec<String> 
         AccessRequest::RemoveUser(name)
             if before.acls_of(&format!("User:{name}")).iter().any(|acl| acl.rule.permission == Permission::Deny) =>
         {
-            warnings.push(format!("what was denied to {name} is not any more, if it can log in without a password"));
+            warnings.push(if before.users.contains_key(name) {
+                format!("the denials of {name} are gone, which matters if it also has a certificate or a token")
+            } else {
+                format!("the denials of {name} stay, because it logs in without a password; see `millrace acl remove`")
+            });
         }
         _ => {}
     }
