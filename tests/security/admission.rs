@@ -75,6 +75,9 @@ fn brokers(node: &Node) -> usize {
 fn a_node_without_an_authorizer_joins_a_cluster_with_acls_only_if_its_file_says_so() {
     let addresses = Addresses::new();
     let first = addresses.start(1, &format!("{LOGIN}{SECRET}"));
+    let mut stranger = new_node();
+    stranger.spawn(&addresses.file(3, ""));
+    patience::until(|| stranger.log(), |log| log.contains("give this node the same table [security]"));
     let mut second = new_node();
     let error = refusal(&mut second, &addresses.file(2, SECRET));
     assert!(error.contains("node 1 of the cluster enforces ACLs, but this node has no authorizer"), "{error}");

@@ -18,8 +18,9 @@ use super::witness::Confirmed;
 use millrace_config::kafka_keys::QuorumOptions;
 use millrace_metadata::MetadataVersion;
 use millrace_model::{IntoOrdered as _, NodeId, join_all};
-use millrace_peer::Peers;
+use millrace_peer::{PeerError, Peers};
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -138,7 +139,13 @@ async fn ask_further_voters(me: &Newcomer, peers: &Peers, answers: &mut Answers)
 /// Asks a seed which node it is.
 pub(super) async fn ask(peers: &Peers, seed: &str) -> Result<NodeStatus, String> {
     let text = peers.ask_node(seed, None, (&NodeRequest::Status.encode(), &[]), LIMIT).await;
-    let text = text.map_err(|error| error.to_string())?;
+    let text = text.map_err(|error| match &error {
+        // A secured port tells a stranger nothing.
+        PeerError::Unreachable { source, .. } if source.kind() == ErrorKind::UnexpectedEof => {
+            format!("{seed} has closed the connection; if it is secured, give this node the same table [security]")
+        }
+        _ => error.to_string(),
+    })?;
     let answer = decode::<NodeStatus>(NodeId::new(-1), seed, &text);
     answer.map_err(|error| match error {
         super::network::CallError::Refused { error: RequestError::NotJoined, .. } => format!("{seed} is starting"),

@@ -22,7 +22,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 /// As the size of a frame it is too large, so a node without a password closes the connection.
 const MAGIC: [u8; 4] = *b"MRN1";
 const ITERATIONS: NonZeroU32 = NonZeroU32::MIN.saturating_add(16_383);
-const OTHER_PASSWORD: &str = "it has another username or password in sasl.jaas.config; all nodes need the same";
+const OTHER_PASSWORD: &str =
+    "it has another username or password in sasl.jaas.config, or another cluster-secret-file; all nodes need the same";
 
 /// The key that the nodes of a cluster share.
 #[derive(Debug)]
