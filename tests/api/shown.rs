@@ -3,6 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use millrace_tests::cluster::Cluster;
 use millrace_tests::librdkafka::config;
 use millrace_tests::patience::{Closing, PATIENCE, until};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
@@ -147,4 +148,25 @@ fn a_deletion_stops_only_the_dependents_that_were_shown_and_their_topics_say_so(
         || get(port, "/v1/flow"),
         |flow| flow["parts"][0]["id"] == "topic large" && flow["parts"][0]["state"] == "halted",
     );
+}
+
+#[test]
+fn a_drain_begins_only_if_its_moves_are_those_of_its_dry_run() {
+    let cluster = Cluster::start();
+    let port = cluster.http(1);
+    let create = |name: &str| {
+        let file = format!("[topic]\nname = '{name}'\nreplica-assignment = [[3, 1]]");
+        ok(port, "POST /v1/apply", &bundle(&[&file]));
+    };
+    let shown = || {
+        let plan = ok(port, "POST /v1/moves", &json!({"goal": {"drain": 3}, "dry_run": true}));
+        format!("POST /v1/moves?expect={}", plan["revision"].as_str().unwrap_or("0"))
+    };
+    let drain = json!({"goal": {"drain": 3}, "dry_run": false});
+    create("orders");
+    let earlier = shown();
+    create("parcels");
+    refused(port, &earlier, &drain, 409, "the plan of the moves has changed");
+    assert_eq!(get(port, "/v1/overview")["nodes"][2]["drained"], false);
+    assert_eq!(column(&ok(port, &shown(), &drain)["moves"], "topic"), json!(["orders", "parcels"]));
 }

@@ -268,6 +268,9 @@ fn a_member_that_has_never_committed_has_a_backlog_from_where_it_fetches() {
     await_records(&stuck, "stuck", 1);
     await_records(&reading, "reading", 0);
     until(|| get(&broker, "/v1/groups"), |it| it[0]["backlog"]["records"] == 0 && it[1]["backlog"]["records"] == 1);
+    until(|| get(&broker, "/v1/topic-summaries"), |all| all[0]["largest_lag"] == 1);
+    until(|| get(&broker, "/v1/overview"), |overview| overview["groups"]["lag"] == 1);
+    until(|| get(&broker, "/v1/flow?search=stuck"), |flow| flow["edges"][0]["lag"] == 1);
 }
 
 #[test]
@@ -281,15 +284,19 @@ fn a_transaction_that_no_coordinator_knows_is_hanging_and_is_aborted_by_its_prod
     done(&broker, &["produce", "parcels", "first"], "");
     done(&broker, &["consume", "parcels", "--group", "shipping"], "");
     // Without the verification, a Produce request of an older version opens a transaction behind the coordinator's back.
-    let mut batch = BatchBuilder::new().producer(ProducerId::new(4711), ProducerEpoch::new(0), 0).transactional();
-    batch.append(SystemClock::default().now(), None, Some("lost".as_bytes()), HeaderSource::None).unwrap();
-    let data = PartitionProduceData::default().with_records(Some(batch.build().unwrap().into_bytes()));
-    let topic = TopicProduceData::default().with_name(name("parcels")).with_partition_data(vec![data]);
-    let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(60_000).with_topic_data(vec![topic]);
-    let request = request.with_transactional_id(Some(TransactionalId("gone".into())));
-    let mut wire = Wire::connect(broker.port(), PATIENCE).unwrap();
-    wire.send_frame(&frame(&request, 9).unwrap()).unwrap();
-    assert_eq!(read::<ProduceRequest>(&mut wire, 9).unwrap().responses[0].partition_responses[0].error_code, 0);
+    let open = |sequence: i32| {
+        let producer = ProducerId::new(4711);
+        let mut batch = BatchBuilder::new().producer(producer, ProducerEpoch::new(0), sequence).transactional();
+        batch.append(SystemClock::default().now(), None, Some("lost".as_bytes()), HeaderSource::None).unwrap();
+        let data = PartitionProduceData::default().with_records(Some(batch.build().unwrap().into_bytes()));
+        let topic = TopicProduceData::default().with_name(name("parcels")).with_partition_data(vec![data]);
+        let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(60_000).with_topic_data(vec![topic]);
+        let request = request.with_transactional_id(Some(TransactionalId("gone".into())));
+        let mut wire = Wire::connect(broker.port(), PATIENCE).unwrap();
+        wire.send_frame(&frame(&request, 9).unwrap()).unwrap();
+        assert_eq!(read::<ProduceRequest>(&mut wire, 9).unwrap().responses[0].partition_responses[0].error_code, 0);
+    };
+    open(0);
     done(&broker, &["produce", "parcels", "last"], "");
 
     let is_hanging = |all: &Value| all[0]["state"] == "Hanging" && all[0]["producer_id"] == 4711;
@@ -297,11 +304,25 @@ fn a_transaction_that_no_coordinator_knows_is_hanging_and_is_aborted_by_its_prod
     await_backlog(&broker, "shipping", |it| it["holds"][0]["transaction"]["first_offset"] == 1);
     done(&broker, &["transaction", "abort", "--producer-id", "4711", "--dry-run"], "");
     assert!(is_hanging(&get(&broker, "/v1/transactions")));
+    let abort = |query: &str, dry_run: bool| {
+        let path = format!("/v1/producers/4711/abort{query}");
+        rest::call(broker.http(), "POST", &path, Some(&json!({"dry_run": dry_run}))).unwrap()
+    };
+    let shown = || {
+        let answer: Value = serde_json::from_str(&abort("", true).1).unwrap();
+        format!("?expect={}", answer["revision"].as_str().unwrap_or("0"))
+    };
+    let of_first = shown();
     done(&broker, &["transaction", "abort", "--producer-id", "4711"], "");
     until(|| get(&broker, "/v1/transactions"), |it| *it == json!([]));
     await_backlog(&broker, "shipping", |it| it["records"] == 1 && it["exact"] == true);
     let again = run(&broker, &["transaction", "abort", "--producer-id", "4711"], "").2;
     assert!(again.contains("has no open transaction"), "{again}");
+
+    open(1);
+    until(|| get(&broker, "/v1/transactions"), is_hanging);
+    assert_eq!(abort(&of_first, false).0, 409);
+    assert_eq!(abort(&shown(), false).0, 200);
 }
 
 #[test]

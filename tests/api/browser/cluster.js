@@ -65,6 +65,10 @@ await run({
 		await tab.see(/\d+ partitions? will move/, /^orders\/\d$/);
 		await tab.audit("cluster-plan");
 		assert.equal((await third()).drained, false);
+		await apply('[topic]\nname = "later"\nreplica-assignment = [[3]]');
+		tab.expectRefusal(409, /\/v1\/moves/);
+		await tab.click("Drain");
+		await tab.see("has changed since it was shown", /^later\/0$/);
 		await tab.confirm("Drain");
 		await tab.see(/\d+ of \d+ partitions? moved/);
 		await tab.page

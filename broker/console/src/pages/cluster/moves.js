@@ -30,7 +30,7 @@ function PlannedMoves({ plan: { moves, moving } }) {
 		</div>`;
 }
 
-/** Shows the moves to a goal, and hands the job on if the user agrees. @param {{title: string, submit: string, effect: string, goal: Goal, onStart: (job: Job) => void}} props */
+/** Shows the moves to a goal, and if the user agrees, begins them and hands the job on. @param {{title: string, submit: string, effect: string, goal: Goal, onStart: (job: Job) => void}} props */
 export function MoveDialog({ title, submit, effect, goal: given, onStart }) {
 	const [unpin, setUnpin] = ui.useState(false);
 	const goal = "rebalance" in given ? { rebalance: { unpin } } : given;
@@ -39,8 +39,23 @@ export function MoveDialog({ title, submit, effect, goal: given, onStart }) {
 	const plan = query.loading ? undefined : query.data;
 	const pinned = "rebalance" in given && (query.data?.pinned ?? 0);
 	const label = `Also release ${format.plural(pinned || 0, "pinned partition")}, for good`;
+	async function start() {
+		if (!plan) return;
+		try {
+			/** @type {Moves} */
+			const first = await ui.send("POST", ui.withQuery("/v1/moves", { expect: plan.revision }), {
+				goal,
+				dry_run: false,
+			});
+			onStart({ title, goal, plan, begun: first.moving + first.moves.length });
+		} catch (error) {
+			// If the plan has changed, the dialog shows the new one.
+			query.reload();
+			throw error;
+		}
+	}
 	return html`
-		<${ui.FormDialog} title=${title} submit=${submit} disabled=${!plan} onSubmit=${() => plan && onStart({ title, goal, plan })}>
+		<${ui.FormDialog} title=${title} submit=${submit} disabled=${!plan} onSubmit=${start}>
 			<p>${effect}</p>
 			${(unpin || !!pinned) && html`<${ui.CheckField} label=${label} value=${unpin} onChange=${setUnpin} />`}
 			<${ui.Loaded} query=${query}>${(data) => html`<${PlannedMoves} plan=${data} />`}<//>
@@ -48,8 +63,8 @@ export function MoveDialog({ title, submit, effect, goal: given, onStart }) {
 }
 
 /** Takes steps until the goal is reached or the component is gone. Unlike a query, it goes on in a hidden tab. @param {Job} job @param {() => void} onEnd */
-function useSteps({ title, goal, plan }, onEnd) {
-	const first = { begun: plan.moving, moved: 0, stalled: 0, error: /** @type {ui.ApiError | undefined} */ (undefined) };
+function useSteps({ title, goal, plan, begun: atFirst }, onEnd) {
+	const first = { begun: atFirst, moved: 0, stalled: 0, error: /** @type {ui.ApiError | undefined} */ (undefined) };
 	const [state, setState] = ui.useState(first);
 	ui.useEffect(() => {
 		const gone = new AbortController();

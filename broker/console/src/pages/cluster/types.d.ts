@@ -90,6 +90,8 @@ export interface Moves {
 	stalled: number;
 	pinned: number;
 	done: boolean;
+	/** That of a dry run. The first step takes it as `expect`. */
+	revision?: string;
 }
 
 /** A goal that the user has confirmed, with the plan that was shown. */
@@ -97,4 +99,6 @@ export interface Job {
 	title: string;
 	goal: Goal;
 	plan: Moves;
+	/** The number of moves under way after the first step. */
+	begun: number;
 }

@@ -23,6 +23,7 @@ import {
 	useGet,
 	useList,
 	useRights,
+	withQuery,
 } from "../../ui.js";
 import { topicLink } from "../topics/shared.js";
 
@@ -45,15 +46,21 @@ function topicsOf({ partitions }) {
 function abort({ id, producer_id, started_ms: expect }) {
 	const url = id === null ? path`/v1/producers/${String(producer_id)}/abort` : path`/v1/transactions/${id}/abort`;
 	const fenced = id === null ? "" : " Its producer is fenced, and must start again.";
+	// A hanging transaction has no start, and gets a revision instead.
+	let revision = /** @type {string | undefined} */ (undefined);
 	confirmChange({
 		title: "Abort the transaction",
 		effect: `Consumers with read_committed never get its records, and continue after them.${fenced}`,
-		preview: (signal) =>
-			send("POST", url, { expect, dry_run: true }, { signal }).then(() => ({ differences: [], applied: false })),
+		async preview(signal) {
+			/** @type {{revision?: string}} */
+			const answer = await send("POST", withQuery(url, { expect: revision }), { expect, dry_run: true }, { signal });
+			revision = answer.revision;
+			return { differences: [], applied: false };
+		},
 		name: id ?? String(producer_id),
 		submit: "Abort",
 		async run() {
-			await send("POST", url, { expect });
+			await send("POST", withQuery(url, { expect: revision }), { expect });
 			done("The transaction is aborted.");
 		},
 	});

@@ -1,5 +1,6 @@
 //! The state of the cluster, and moves of replicas.
 
+use crate::Revision;
 use millrace_cluster::VersionInfo;
 use millrace_metadata::{Goal, NO_LEADER, Topic};
 use millrace_model::NodeId;
@@ -116,6 +117,9 @@ pub struct MovesAnswer {
     pub pinned: usize,
     /// Whether the goal is reached.
     pub done: bool,
+    /// The revision of the moves of a dry run. The first request for their goal takes it as its parameter `expect`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<Revision>,
 }
 
 /// The move of a partition.

@@ -1,5 +1,6 @@
 //! Transactions of producers.
 
+use crate::Revision;
 use millrace_config::units::show_age;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -117,4 +118,7 @@ pub struct AbortAnswer {
     pub transaction: TransactionInfo,
     /// False after a dry run.
     pub applied: bool,
+    /// The revision of a hanging transaction, which has no start. Its abort takes that as its parameter `expect`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<Revision>,
 }

@@ -6,10 +6,11 @@
 use crate::groups::WHILE_LOADING;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{
-    AbortAnswer, AbortRequest, ErrorKind, OpenTransaction, PageQuery, TransactionInfo, TransactionPartition,
+    AbortAnswer, AbortRequest, ErrorKind, ExpectQuery, OpenTransaction, PageQuery, Revision, TransactionInfo,
+    TransactionPartition,
 };
 use millrace_client::{Client, ClientError, CoordinatorKind, Destination, Producer, check, text, topic_name};
-use millrace_control::requests::{client_for, failure, refusal};
+use millrace_control::requests::{client_for, failure, refusal, require_revision};
 use millrace_control::stats::{ClusterStats, HANGING, Transactions, brokers};
 use millrace_control::{
     ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PartialPage, open_transactions, required,
@@ -21,6 +22,7 @@ use millrace_protocol::messages::describe_transactions_response::TransactionStat
 use millrace_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use millrace_protocol::messages::{DescribeTransactionsRequest, ProducerId, TransactionalId, WriteTxnMarkersRequest};
 use millrace_topic_io::TopicIo;
+use serde_json::json;
 use std::sync::Arc;
 
 /// The longest id that Kafka's protocol can carry.
@@ -138,18 +140,19 @@ impl TransactionService {
             tracing::info!(?caller, transactional_id = ?id, "transaction aborted");
             required(&self.stats)?.expire_groups().await;
         }
-        Ok(AbortAnswer { transaction, applied: !dry_run })
+        Ok(AbortAnswer { transaction, applied: !dry_run, revision: None })
     }
 
     /// Aborts a transaction that is open in partitions although no coordinator knows it, by writing its markers.
     ///
     /// # Errors
-    /// Fails if the producer has no such transaction, or if a leader refuses a marker.
+    /// Fails if the producer has no such transaction or another than the expected one, or if a leader refuses a marker.
     pub async fn abort_hanging(
         &self,
         caller: &Caller,
         producer_id: i64,
         dry_run: bool,
+        expected: &ExpectQuery,
     ) -> Result<AbortAnswer, ControlError> {
         self.guard.authorize(caller, Operation::Alter, Resource::CLUSTER)?;
         // A marker would split a transaction that its coordinator still has. So the same offsets must be open before and after all
@@ -161,6 +164,8 @@ impl TransactionService {
                 format!("the producer {producer_id} is still writing; try again"),
             ));
         }
+        let revision = Revision::of(&json!([transaction.producer_epoch, transaction.partitions]));
+        require_revision(expected, &revision, &format!("the transaction of the producer {producer_id}"))?;
         if !dry_run {
             let (client, subject) = (client_for(&self.io, caller)?, format!("of the producer {producer_id}"));
             for partition in &transaction.partitions {
@@ -172,7 +177,7 @@ impl TransactionService {
             }
             required(&self.stats)?.expire_groups().await;
         }
-        Ok(AbortAnswer { transaction: self.visible(caller, transaction), applied: !dry_run })
+        Ok(AbortAnswer { transaction: self.visible(caller, transaction), applied: !dry_run, revision: Some(revision) })
     }
 
     async fn hanging(&self, producer_id: i64) -> Result<TransactionInfo, ControlError> {

@@ -3,7 +3,8 @@
 use crate::ClusterService;
 use millrace_access::Operation::{Alter, Describe};
 use millrace_api::{
-    ErrorKind, MovesAnswer, MovesRequest, Page, PageQuery, ProblemsAnswer, Scope, StatusAnswer, VersionsAnswer,
+    ErrorKind, ExpectQuery, MovesAnswer, MovesRequest, Page, PageQuery, ProblemsAnswer, Scope, StatusAnswer,
+    VersionsAnswer,
 };
 use millrace_http::Rule::{Cluster, Each};
 use millrace_http::{Answer, ApiError, Call, Content, Route, counted, json, select_by, to, to_service};
@@ -31,6 +32,7 @@ pub(super) fn routes(service: &Arc<ClusterService>) -> Vec<Route> {
         )
         .returns(Content::json::<Map<String, Value>>()),
         Route::post("/v1/moves", to_service(Cluster(Describe), service, moves), "Begins or lists moves of replicas")
+            .query::<ExpectQuery>()
             .takes(Content::json::<MovesRequest>())
             .returns(Content::json::<MovesAnswer>()),
     ]
@@ -62,8 +64,9 @@ async fn metadata(service: Arc<ClusterService>, call: Call) -> Answer {
 }
 
 async fn moves(service: Arc<ClusterService>, call: Call) -> Answer {
+    let expected = call.query()?;
     let request = call.json().await?;
-    Ok(json(&service.move_replicas(&call.caller, &request).await?))
+    Ok(json(&service.move_replicas(&call.caller, &request, &expected).await?))
 }
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]

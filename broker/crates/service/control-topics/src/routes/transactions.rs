@@ -2,7 +2,7 @@
 
 use crate::TransactionService;
 use millrace_access::Operation::{Alter, Describe, Write};
-use millrace_api::{AbortAnswer, AbortRequest, ErrorKind, OpenTransaction, PageQuery, TransactionInfo};
+use millrace_api::{AbortAnswer, AbortRequest, ErrorKind, ExpectQuery, OpenTransaction, PageQuery, TransactionInfo};
 use millrace_http::Rule::{Cluster, Each, Topic, Transaction};
 use millrace_http::{Answer, ApiError, Call, Content, Route, json, partial, to_service};
 use std::sync::Arc;
@@ -23,6 +23,7 @@ impl TransactionService {
                 .takes(Content::json::<AbortRequest>())
                 .returns(Content::json::<AbortAnswer>()),
             Route::post(by_producer, to_service(Cluster(Alter), self, abort_hanging), "Aborts a hanging transaction")
+                .query::<ExpectQuery>()
                 .takes(Content::json::<AbortRequest>())
                 .returns(Content::json::<AbortAnswer>()),
             Route::get(
@@ -50,14 +51,16 @@ async fn abort(service: Arc<TransactionService>, call: Call) -> Answer {
 }
 
 async fn abort_hanging(service: Arc<TransactionService>, call: Call) -> Answer {
+    let expected = call.query()?;
     let AbortRequest { dry_run, expect } = call.json().await?;
     if expect.is_some() {
-        return Err(ApiError::new(ErrorKind::InvalidRequest, "a hanging transaction has no start; leave out `expect`"));
+        let reason = "a hanging transaction has no start; give the `revision` of a dry run as the parameter `expect`";
+        return Err(ApiError::new(ErrorKind::InvalidRequest, reason));
     }
     let Ok(producer_id) = call.name().parse() else {
         return Err(ApiError::new(ErrorKind::NotFound, "there is no such producer, because a producer id is a number"));
     };
-    Ok(json(&service.abort_hanging(&call.caller, producer_id, dry_run).await?))
+    Ok(json(&service.abort_hanging(&call.caller, producer_id, dry_run, &expected).await?))
 }
 
 async fn of_topic(service: Arc<TransactionService>, call: Call) -> Answer {
