@@ -5,8 +5,10 @@ use std::io::Write as _;
 
 use millrace_config::kafka_keys::STANDARD_AUTHORIZER;
 use millrace_tests::cluster::Cluster;
-use millrace_tests::patience::until;
+use millrace_tests::librdkafka::config;
+use millrace_tests::patience::{Closing, PATIENCE, until};
 use millrace_tests::rest;
+use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use serde_json::{Value, json};
 
 use crate::admin::{ask, broker, bundle, column, done, get, ok, post, refused};
@@ -119,6 +121,38 @@ fn the_edges_of_sources_and_sinks_count_records_without_markers_before_they_are_
     let flow = until(take, is_whole);
     assert_eq!(counted_by_rates.round(), 3.0);
     assert_eq!(to(&flow, "copy")["lag"], 3);
+}
+
+#[test]
+fn the_edges_to_groups_and_queues_count_neither_markers_nor_aborted_records() {
+    let broker = broker(&[]);
+    let port = broker.http();
+    ok(port, "POST /v1/apply", &bundle(&["[topic]\nname = 'jobs'\npartitions = 1\n[[queue]]\ngroup = 'workers'"]));
+    let mut config = config(&broker.bootstrap());
+    config.set("transactional.id", "shop");
+    let producer: Closing<ThreadedProducer<DefaultProducerContext>> = config.create().map(Closing::new).unwrap();
+    producer.init_transactions(PATIENCE).unwrap();
+    // Each transaction has two records and a marker.
+    for commits in [true, false, true, true] {
+        producer.begin_transaction().unwrap();
+        (0..2).for_each(|_| producer.send(BaseRecord::<str, str>::to("jobs").payload("job")).unwrap());
+        producer.flush(PATIENCE).unwrap();
+        if commits { producer.commit_transaction(PATIENCE) } else { producer.abort_transaction(PATIENCE) }.unwrap();
+    }
+    until(|| get(port, "/v1/topics/jobs/partitions"), |all| all[0]["end_offset"] == 12);
+    let await_edge = |reader: &str, records: u64, lag: u64| {
+        let shown = || edge(&get(port, "/v1/flow"), "topic jobs", reader);
+        until(shown, |edge| edge["records"] == records && edge["lag"] == lag);
+    };
+
+    await_edge("share group workers", 0, 6);
+    done(port, "consume jobs --queue workers -n 6");
+    await_edge("share group workers", 6, 0);
+    for (offset, records) in [(7, 3), (12, 6), (3, 2)] {
+        done(port, &format!("group seek billing --to {offset} -t jobs"));
+        await_edge("group billing", records, 6 - records);
+    }
+    until(|| get(port, "/v1/overview"), |overview| overview["groups"]["records_out"] == 8);
 }
 
 #[test]

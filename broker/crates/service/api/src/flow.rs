@@ -121,7 +121,7 @@ pub struct FlowEdge {
     pub records_per_second: Option<f64>,
     /// A counter of their bytes. Only the edges of producers have it.
     pub bytes: Option<u64>,
-    /// The records that wait for the group or the sink at its end, or the lag of a queue or a plugin. It is null if a leader has not answered.
+    /// The records that wait for the group, the queue or the sink at its end, or the lag of a plugin. It is null if a leader has not answered.
     pub lag: Option<u64>,
     /// The time of the counters, in milliseconds since 1970.
     pub time_ms: i64,

@@ -31,8 +31,8 @@ pub struct GroupTotals {
     pub count: usize,
     /// Their lag.
     pub lag: u64,
-    /// A counter of the records that they have read: the sum of their offsets. It jumps when a group is made, moved or
-    /// deleted.
+    /// A counter of the records that they have read. It jumps when a group is made, moved or deleted, and when a queue gets a
+    /// new leader.
     pub records_out: u64,
     /// True if these figures leave out the groups of a coordinator, or the partitions of a leader.
     #[serde(default)]

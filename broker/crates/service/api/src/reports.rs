@@ -146,6 +146,9 @@ pub struct BacklogQuery {
     /// For a group without a committed offset, the client id of the member. The leader begins where that client reads next, if it knows.
     #[serde(default)]
     pub client: Option<String>,
+    /// The offset that the reader has reached since. With it, the query asks only for [`BacklogReport::passed`].
+    #[serde(default)]
+    pub until: Option<i64>,
 }
 
 /// The answer to a [`BacklogQuery`].
@@ -166,6 +169,8 @@ pub struct BacklogReport {
     pub client_start: Option<i64>,
     /// True if the waiting records have reached half of the retention, by their age or by their size.
     pub is_expiring: bool,
+    /// The records before [`BacklogQuery::until`]. Of many, that is an estimate. A node of an earlier release leaves it out.
+    pub passed: Option<u64>,
 }
 
 /// An open transaction as the leader of one of its partitions knows it.
@@ -260,11 +265,6 @@ impl TopicOffsetsReport {
     /// Returns the partitions with their offsets, and then the unread ones with the offset 0.
     pub fn positions(&self) -> impl Iterator<Item = (i32, i64)> {
         self.offsets.iter().copied().chain(self.unread.iter().map(|partition| (*partition, 0)))
-    }
-
-    /// Returns the sum of the offsets.
-    pub fn sum(&self) -> u64 {
-        self.offsets.iter().map(|(_, offset)| (*offset).max(0).unsigned_abs()).fold(0, u64::saturating_add)
     }
 }
 

@@ -101,7 +101,7 @@ pub struct TopicDetail {
     pub info: TopicInfo,
     /// All its configs by name. The list is empty without DESCRIBE_CONFIGS.
     pub configs: Vec<ConfigInfo>,
-    /// The groups with offsets in it that the caller may describe, by name. `lag` and `topics` are only about this
+    /// The groups with offsets or members in it that the caller may describe, by name. `lag` and `topics` are only about this
     /// topic.
     pub groups: Vec<crate::GroupSummary>,
     /// What a deletion with `cascade` does to each view, query and plugin that depends on it.

@@ -21,7 +21,7 @@ mod tests;
 pub use relay::RelayedResponse;
 
 use millrace_api::Overview;
-use millrace_control::stats::{Cache, ClusterStats};
+use millrace_control::stats::{Cache, ClusterStats, PassedCounter};
 use millrace_control::{ClusterMetadata, ControlOptions, Guard, NodeHandles};
 use millrace_model::NodeId;
 use millrace_shares::Pool;
@@ -38,6 +38,9 @@ pub struct ClusterService {
     stats: Option<Arc<ClusterStats>>,
     overview: Cache<Overview>,
     flow: Cache<flow::Graph>,
+    /// The two take their offsets at different times, so with one counter, groups would seem to move back.
+    passed_in_overview: PassedCounter,
+    passed_in_flow: PassedCounter,
     /// The memory that relayed responses may still take.
     unread: Pool,
 }
@@ -58,6 +61,8 @@ impl ClusterService {
             stats,
             overview: Cache::default(),
             flow: Cache::default(),
+            passed_in_overview: PassedCounter::default(),
+            passed_in_flow: PassedCounter::default(),
             unread: Pool::new("response-bytes", relay::UNREAD),
         }
     }

@@ -8,7 +8,7 @@ use millrace_api::{
     GroupOwner, GroupTotals, MoveProgress, NodeRole, NodeState, NodeSummary, Overview, UnansweredBroker,
 };
 use millrace_config::HostPort;
-use millrace_control::stats::{ClusterStats, GroupStats, Logs, Reports, brokers, merged, owner_of_group};
+use millrace_control::stats::{Accounts, ClusterStats, Logs, PassedRecords, Reports, brokers, merged, owner_of_group};
 use millrace_control::{ControlError, required};
 use millrace_metadata::{Image, Partition, Topic};
 use millrace_model::NodeId;
@@ -56,7 +56,9 @@ impl ClusterService {
         let placement = Placement::of(&image);
         let moving: Vec<_> = placement.moving.iter().take(MOST_MOVES).map(|(topic, ..)| *topic).collect();
         let reports = stats.reports(nodes.clone(), ReportRequest { node: true, ..ReportRequest::default() });
-        let (reports, groups, logs) = join3(reports, stats.groups(), stats.logs(&image, &moving)).await;
+        let (reports, accounts, logs) = join3(reports, stats.accounts(), stats.logs(&image, &moving)).await;
+        let groups = &accounts.groups;
+        let passed = stats.count_passed(&self.passed_in_overview, &accounts).await;
         let nodes: Vec<_> = nodes.into_iter().map(|id| self.node_summary(id, &image, &placement, &reports)).collect();
         let mut followed = image.topics().filter(|topic| topic.followers().next().is_some());
         let overview = Overview {
@@ -66,7 +68,7 @@ impl ClusterService {
                 .fold(0, u64::saturating_add),
             plugin_lag_partial: followed.any(|topic| UnansweredBroker::affect(&reports.unanswered, topic)),
             nodes,
-            groups: totals(&image, &groups),
+            groups: totals(&image, &accounts, &passed),
             moving: placement.moving.len(),
             moves: placement.moving.iter().take(MOST_MOVES).map(|moving| progress(*moving, &logs)).collect(),
             unanswered: merged(&[&logs.unanswered, &groups.unanswered, &reports.unanswered]),
@@ -102,15 +104,17 @@ impl ClusterService {
     }
 }
 
-fn totals(image: &Image, groups: &GroupStats) -> GroupTotals {
+fn totals(image: &Image, accounts: &Accounts, passed: &PassedRecords) -> GroupTotals {
+    let groups = &accounts.groups;
     let mut totals = GroupTotals { partial: !groups.has_all, time_ms: groups.time_ms, ..GroupTotals::default() };
-    for (name, group) in &groups.by_name {
+    for name in groups.by_name.keys() {
         if matches!(owner_of_group(image, name), None | Some(GroupOwner::Connector { .. })) {
             totals.count += 1;
-            for committed in &group.topics {
-                totals.partial |= committed.lag.is_none();
-                totals.lag = totals.lag.saturating_add(committed.lag.unwrap_or(0));
-                totals.records_out = totals.records_out.saturating_add(committed.sum());
+            for topic in accounts.topics_of(name) {
+                let lag = accounts.lag(name, topic);
+                totals.partial |= lag.is_none();
+                totals.lag = totals.lag.saturating_add(lag.unwrap_or(0));
+                totals.records_out = totals.records_out.saturating_add(passed.of(name, topic).unwrap_or(0));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Finds out on the leader of a partition which records wait after the offset of a reader.
+//! Finds out on the leader of a partition which records wait after the offset of a reader, or how many it has passed.
 //!
 //! A search reads the log until it has found records that the reader would get, and counts the rest by offsets. Markers, aborted records and the
 //! records that a view hides do not count.
@@ -24,6 +24,7 @@ use millrace_partition::{PartitionHandle, Partitions, ReadRequest, View};
 use millrace_server::clients::RecentClients;
 use millrace_view::{Reading, StoredBatch, ViewError, Views};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -73,6 +74,8 @@ struct Search {
     lacks_caller: bool,
     caller: Caller,
     client_start: Option<i64>,
+    /// The offset of the query, which can be before the start of the log.
+    asked_from: Offset,
     /// The offset before which the reader can get records now.
     readable_end: Offset,
     high_watermark: Offset,
@@ -87,7 +90,28 @@ struct Search {
 
 impl Search {
     fn is_done(&self) -> bool {
-        self.is_blocked || self.progress.end >= self.readable_end || self.progress.counted_reads >= COUNTED_READS
+        let end = self.readable_end.min(self.until());
+        self.is_blocked || self.progress.end >= end || self.progress.counted_reads >= COUNTED_READS
+    }
+
+    /// Returns the offset from which no record counts.
+    fn until(&self) -> Offset {
+        Offset::new(self.key.0.until.unwrap_or(i64::MAX))
+    }
+
+    /// Returns the records before [`Self::until`]. The offsets that it has not read are taken to have the same share of
+    /// records as the others, and deleted ones to be records.
+    fn passed(&self) -> u64 {
+        let start = Offset::new(self.key.0.offset).min(self.until());
+        let end = self.progress.end.min(self.until());
+        let length = |from: Offset, to: Offset| to.since(from).max(0).unsigned_abs();
+        let records = self.progress.records;
+        let mut unread = length(end, self.until());
+        if records > 0 {
+            let share = u128::from(unread) * u128::from(records) / u128::from(length(start, end).max(records));
+            unread = u64::try_from(share).unwrap_or(unread);
+        }
+        length(self.asked_from, start) + records + unread
     }
 
     /// Returns true if it ends at records that only the bucket has.
@@ -137,6 +161,7 @@ impl Search {
             transaction_at: is_held.then_some(self.readable_end.get()),
             client_start: self.client_start,
             is_expiring: self.is_expiring(now),
+            passed: self.key.0.until.map(|_| self.passed()),
         }
     }
 }
@@ -195,6 +220,7 @@ impl BacklogCounter {
         let (stable, high_watermark) = (source.last_stable_offset(), source.high_watermark());
         // A reader that is beyond an open transaction does not wait for it.
         let readable_end = if query.reads_committed && start <= stable { stable } else { high_watermark };
+        let asked_from = Offset::new(query.offset);
         let query = BacklogQuery { offset: start.get(), ..query.clone() };
         let key = (query, source.leader_epoch(), view.as_ref().map(|view| view.generation));
         let first = SearchProgress { end: start, records: 0, oldest: None, counted_reads: 0 };
@@ -207,6 +233,7 @@ impl BacklogCounter {
             lacks_caller,
             caller,
             client_start,
+            asked_from,
             readable_end,
             high_watermark,
             progress,
@@ -225,7 +252,10 @@ impl BacklogCounter {
         if remembered.len() >= MOST_REMEMBERED {
             remembered.clear();
         }
-        remembered.insert(search.key, search.progress);
+        // Nobody asks twice for the records that a reader has passed.
+        if search.key.0.until.is_none() {
+            remembered.insert(search.key, search.progress);
+        }
         Some(report)
     }
 
@@ -274,9 +304,13 @@ impl BacklogCounter {
         };
         let batches: Vec<Batch> = parts.into_iter().flat_map(|part| Batch::all(part).map_while(Result::ok)).collect();
         for batch in batches {
+            if batch.header().base_offset >= search.until() {
+                progress.end = progress.end.max(search.until());
+                break;
+            }
             let (is_admitted, next) = (aborted.admits(&batch), batch.header().next_offset());
             if is_admitted && !batch.header().attributes.is_control() {
-                self.add(&mut progress, batch).await;
+                self.add(&mut progress, batch, search.until()).await;
             }
             progress.end = progress.end.max(next);
         }
@@ -287,14 +321,16 @@ impl BacklogCounter {
         size
     }
 
-    /// Counts the records of a batch. Only the batch with the first record, and one that begins before the reader's offset, are opened.
-    async fn add(&self, progress: &mut SearchProgress, batch: Batch) {
-        let (header, from) = (*batch.header(), progress.end);
+    /// Counts the records of a batch. Only the batch with the first record, and those that count only in part, are opened.
+    async fn add(&self, progress: &mut SearchProgress, batch: Batch, until: Offset) {
+        let header = *batch.header();
+        let offsets = progress.end..until;
+        let is_whole = offsets.start <= header.base_offset && header.next_offset() <= until;
         let all = (u64::try_from(header.records_count).unwrap_or(0), header.max_timestamp);
         let (records, first) = match header.attributes.codec() {
-            _ if all.0 == 0 || progress.records > 0 && from <= header.base_offset => None,
-            0 => records_from(&batch, from),
-            _ => self.partitions.heavy().call(move || records_from(&batch, from)).await.flatten(),
+            _ if all.0 == 0 || progress.records > 0 && is_whole => None,
+            0 => records_in(&batch, &offsets),
+            _ => self.partitions.heavy().call(move || records_in(&batch, &offsets)).await.flatten(),
         }
         .unwrap_or(all);
         progress.oldest = progress.oldest.or((records > 0).then_some(first));
@@ -302,13 +338,13 @@ impl BacklogCounter {
     }
 }
 
-/// Returns the number of a batch's records from an offset on, and the timestamp of the first. Returns `None` if the batch is damaged.
-fn records_from(batch: &Batch, from: Offset) -> Option<(u64, Timestamp)> {
+/// Returns the number of a batch's records at these offsets, and the timestamp of the first. Returns `None` if the batch is damaged.
+fn records_in(batch: &Batch, offsets: &Range<Offset>) -> Option<(u64, Timestamp)> {
     let (header, plain) = (batch.header(), rewrite::plain_records(batch, DECOMPRESSED_LIMIT).ok()?);
     let (mut count, mut first) = (0, header.max_timestamp);
     for record in Records::new(&plain, header.records_count) {
         let record = record.ok()?;
-        if header.base_offset.plus(record.offset_delta().into()) >= from {
+        if offsets.contains(&header.base_offset.plus(record.offset_delta().into())) {
             if count == 0 && !header.attributes.is_log_append_time() {
                 first = header.base_timestamp.plus_ms(record.timestamp_delta());
             }

@@ -4,7 +4,7 @@ use super::graph::{Edge, Graph, Part};
 use millrace_api::reports::ProducerReport;
 use millrace_api::{EdgeKind, FlowEdge, FlowPart, PartKind, PartState, UsageAnswer, is_topic_of_brokers};
 use millrace_config::kafka_keys::DEAD_LETTER_TOPIC;
-use millrace_control::stats::{Accounts, Logs, Reports, SinkPositions, count, owner_of_group, usage_of};
+use millrace_control::stats::{Accounts, Logs, PassedRecords, Reports, SinkPositions, count, owner_of_group, usage_of};
 use millrace_metadata::{
     Attachment, Connector, ConnectorKind, Image, REPARTITION_PREFIX, TargetState, Topic, query_of_internal,
 };
@@ -74,7 +74,21 @@ fn backlog(accounts: &Accounts, group: &str, topic: &str) -> Option<u64> {
     is_known.then(|| partitions.iter().map(|account| account.backlog.records).sum())
 }
 
-pub(super) fn build(image: &Image, reports: Reports, accounts: &Accounts, logs: &Logs) -> Graph {
+/// Returns the lag of a queue without the offsets that are known to have no job. Unlike its backlog, that includes the jobs
+/// that are not due.
+fn unfinished_jobs(accounts: &Accounts, group: &str, topic: &str) -> Option<u64> {
+    let partitions = accounts.of(group, topic).iter();
+    let without_job: u64 = partitions.map(|account| count(account.lag).saturating_sub(account.backlog.records)).sum();
+    Some(accounts.lag(group, topic)?.saturating_sub(without_job))
+}
+
+pub(super) fn build(
+    image: &Image,
+    reports: Reports,
+    accounts: &Accounts,
+    passed: &PassedRecords,
+    logs: &Logs,
+) -> Graph {
     let mut traffic = BTreeMap::<_, Vec<_>>::new();
     let (mut producers, mut plugins, mut problems) = (Vec::new(), Vec::new(), Vec::new());
     for report in reports.of_nodes.into_values() {
@@ -98,7 +112,7 @@ pub(super) fn build(image: &Image, reports: Reports, accounts: &Accounts, logs: 
     shown().for_each(|topic| builder.link_plugins(topic));
     shown().for_each(|topic| builder.add_query(topic));
     image.connectors().for_each(|connector| builder.add_connector(connector, accounts));
-    builder.add_groups(accounts);
+    builder.add_groups(accounts, passed);
     builder.add_producers(producers);
     builder.count_sole_writers(logs);
     problems.into_iter().for_each(|problem| builder.mark(problem));
@@ -308,7 +322,7 @@ impl<'a> Builder<'a> {
     }
 
     /// Adds the groups of applications. Those of plugins and sinks are shown as these.
-    fn add_groups(&mut self, accounts: &Accounts) {
+    fn add_groups(&mut self, accounts: &Accounts, passed: &PassedRecords) {
         let groups = &accounts.groups;
         for (name, group) in &groups.by_name {
             if owner_of_group(self.image, name).is_some() {
@@ -320,12 +334,10 @@ impl<'a> Builder<'a> {
             };
             let own = self.add(part(id.clone(), kind, name), None);
             self.subjects.insert(id, own);
-            for committed in &group.topics {
-                if let Some(edge) =
-                    self.link(self.topic(&committed.topic), Some(own), EdgeKind::Records, Some(committed.sum()))
-                {
-                    edge.lag =
-                        if kind == PartKind::Queue { committed.lag } else { backlog(accounts, name, &committed.topic) };
+            let waiting = if kind == PartKind::Queue { unfinished_jobs } else { backlog };
+            for topic in accounts.topics_of(name) {
+                if let Some(edge) = self.link(self.topic(topic), Some(own), EdgeKind::Records, passed.of(name, topic)) {
+                    edge.lag = waiting(accounts, name, topic);
                     edge.time_ms = groups.time_ms;
                 }
             }

@@ -59,7 +59,8 @@ impl ClusterService {
         };
         let ((reports, accounts), logs) = join(with_accounts, stats.logs(&image, &uncounted)).await;
         let unanswered = merged(&[&logs.unanswered, &accounts.groups.unanswered, &reports.unanswered]);
-        let mut graph = build::build(&image, reports, &accounts, &logs);
+        let passed = stats.count_passed(&self.passed_in_flow, &accounts).await;
+        let mut graph = build::build(&image, reports, &accounts, &passed, &logs);
         graph.unanswered = unanswered;
         graph.rank(previous.as_deref());
         // Parts and edges have texts, so they cost twice as much as the entries of other results.

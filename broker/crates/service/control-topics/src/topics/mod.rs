@@ -13,7 +13,7 @@ use millrace_api::{
 };
 use millrace_client::{ConfigOwner, PendingOffsets};
 use millrace_control::requests::{existing, unknown_topic};
-use millrace_control::stats::{ClusterStats, GroupStats, Logs, count, merged};
+use millrace_control::stats::{Accounts, ClusterStats, Logs, count, merged};
 use millrace_control::{
     ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PartialPage, PluginStore, requests, required,
 };
@@ -69,10 +69,10 @@ impl TopicService {
                 && self.guard.may_topic(caller, Operation::Describe, &topic.name)
         };
         let page = page.select(image.topics().map(|topic| &**topic).filter(is_listed), |topic| &topic.name);
-        let (logs, groups) = join(stats.logs(&image, &page.entries), stats.groups()).await;
-        let lags = self.largest_lags(caller, &groups, &page.entries);
+        let (logs, accounts) = join(stats.logs(&image, &page.entries), stats.accounts()).await;
+        let lags = self.largest_lags(caller, &accounts, &page.entries);
         let page = page.map(|topic| self.summary(caller, &image, topic, &logs, &lags));
-        Ok((page, merged(&[&logs.unanswered, &groups.unanswered])))
+        Ok((page, merged(&[&logs.unanswered, &accounts.groups.unanswered])))
     }
 
     /// Returns a topic with its figures, its configs and the groups that read it.
@@ -92,13 +92,15 @@ impl TopicService {
         let io = required(&self.io)?;
         let configs =
             requests::configs(&self.guard, (io, &self.metadata.image()), caller, ConfigOwner::Topic, name).await?;
-        let readers = groups.by_name.values().filter(|group| group.topics.iter().any(|it| it.topic == name));
+        let readers = groups.by_name.values().filter(|group| {
+            group.uncommitted.contains_key(name) || group.topics.iter().any(|committed| committed.topic == name)
+        });
         let readers = readers.filter(|it| self.guard.may(caller, Operation::Describe, Resource::group(&it.group.name)));
         let dependents = self.dependents(caller, &image, topic);
         Ok(TopicDetail {
             revision: dependents::revision(topic, &dependents),
             dependents,
-            summary: self.summary(caller, &image, topic, &logs, &self.largest_lags(caller, groups, &[topic])),
+            summary: self.summary(caller, &image, topic, &logs, &self.largest_lags(caller, &accounts, &[topic])),
             info,
             configs,
             groups: readers
@@ -162,18 +164,18 @@ impl TopicService {
     }
 
     /// Returns the largest lag in each of these topics, among the groups that the caller may describe.
-    fn largest_lags<'a>(&self, caller: &Caller, groups: &GroupStats, topics: &[&'a Topic]) -> Lags<'a> {
+    fn largest_lags<'a>(&self, caller: &Caller, accounts: &Accounts, topics: &[&'a Topic]) -> Lags<'a> {
         let mut lags: Lags<'a> = topics.iter().map(|topic| (topic.name.as_str(), None)).into_map();
-        if !groups.has_all {
+        if !accounts.groups.has_all {
             return lags;
         }
-        for (name, group) in &groups.by_name {
-            for committed in &group.topics {
-                let topic = committed.topic.as_str();
-                if let Some(largest) = lags.get_mut(topic).filter(|it| committed.lag.is_none() || **it < committed.lag)
+        for name in accounts.groups.by_name.keys() {
+            for topic in accounts.topics_of(name).into_iter().map(String::as_str) {
+                let lag = accounts.lag(name, topic);
+                if let Some(largest) = lags.get_mut(topic).filter(|largest| lag.is_none() || **largest < lag)
                     && self.guard.may(caller, Operation::Describe, Resource::group(name))
                 {
-                    match committed.lag {
+                    match lag {
                         Some(lag) => *largest = Some(lag),
                         // The unknown lag can be the largest.
                         None => drop(lags.remove(topic)),

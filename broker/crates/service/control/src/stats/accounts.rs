@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The most queries of one request. Only the watch sends a leader several; otherwise the other readers have their lag as an upper bound.
-const MOST_QUERIES: usize = 10_000;
+pub(super) const MOST_QUERIES: usize = 10_000;
 /// The problems that stop a reader. If it has several, its account names the first.
 const STOPPING: [Code; 7] = [
     Code::RightMissing,
@@ -103,6 +103,16 @@ impl Accounts {
         committed.is_none_or(|it| it.lag.is_some()) && self.of(group, topic).len() >= expected
     }
 
+    /// Returns the lag of a group in one of [its topics](Self::topics_of), if the leaders have answered.
+    pub fn lag(&self, group: &str, topic: &str) -> Option<u64> {
+        let report = self.groups.by_name.get(group)?;
+        if let Some(committed) = report.topics.iter().find(|committed| committed.topic == topic) {
+            return committed.lag;
+        }
+        let known = self.of(group, topic).iter().filter(|account| !account.is_undecided);
+        self.is_complete(group, topic).then(|| known.map(|account| count(account.lag)).sum())
+    }
+
     /// Adds to the lag of each group that of the partitions which it reads without a committed offset, where that is known.
     fn add_uncommitted_lag(&mut self) {
         for (name, group) in &mut self.groups.by_name {
@@ -119,15 +129,15 @@ impl Accounts {
 }
 
 /// A reader in a partition.
-struct ReaderPosition<'a> {
-    group: &'a GroupReport,
-    topic: &'a Topic,
-    leader: NodeId,
-    end: i64,
+pub(super) struct ReaderPosition<'a> {
+    pub group: &'a GroupReport,
+    pub topic: &'a Topic,
+    pub leader: NodeId,
+    pub end: i64,
     lag: i64,
-    queue: Option<QueueReport>,
+    pub queue: Option<QueueReport>,
     is_plugin: bool,
-    query: BacklogQuery,
+    pub query: BacklogQuery,
 }
 
 /// What a leader has answered.
@@ -283,7 +293,7 @@ fn advance_sinks(image: &Image, groups: &mut GroupStats, taken: &SinkPositions) 
     }
 }
 
-fn positions<'a>(image: &'a Image, groups: &'a GroupStats) -> Vec<ReaderPosition<'a>> {
+pub(super) fn positions<'a>(image: &'a Image, groups: &'a GroupStats) -> Vec<ReaderPosition<'a>> {
     let mut all = Vec::new();
     for group in groups.by_name.values() {
         for committed in &group.topics {
@@ -323,6 +333,7 @@ fn position<'a>(
         reads_committed: queue.is_none_or(|it| it.reads_committed),
         consumer,
         client: None,
+        until: None,
     };
     let lag = queue.map_or_else(|| lag_in(offsets, offset), |it| it.pending);
     let leader = source.partition(PartitionId::new(partition))?.leader;
@@ -442,7 +453,7 @@ mod tests {
 
     fn query(partition: i32) -> BacklogQuery {
         let topic = TopicId::new(uuid::Uuid::from_u128(7));
-        BacklogQuery { topic, partition, offset: 0, reads_committed: true, consumer: None, client: None }
+        BacklogQuery { topic, partition, offset: 0, reads_committed: true, consumer: None, client: None, until: None }
     }
 
     #[test]

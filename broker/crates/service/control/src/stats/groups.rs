@@ -2,7 +2,7 @@
 //! read.
 
 use super::sinks::SinkTopics;
-use super::{ClusterStats, Reports, answering, brokers, count, merged};
+use super::{ClusterStats, Reports, answering, count, merged};
 use futures::future::BoxFuture;
 use millrace_api::reports::{GroupReport, ReportRequest, TopicOffsetsReport};
 use millrace_api::{GroupOwner, GroupState, UnansweredBroker};
@@ -21,7 +21,7 @@ pub struct GroupStats {
     pub by_name: BTreeMap<String, GroupReport>,
     /// False if the groups of a coordinator are missing.
     pub has_all: bool,
-    /// Empty unless the groups were taken for accounts.
+    /// The topics of the sinks.
     pub sinks: Arc<SinkTopics>,
     /// The nodes that have not answered.
     pub unanswered: Vec<UnansweredBroker>,
@@ -43,26 +43,9 @@ impl GroupStats {
 }
 
 impl ClusterStats {
-    /// Returns all groups with their lag. The result can be some seconds old.
-    pub fn groups(&self) -> BoxFuture<'_, Arc<GroupStats>> {
-        Box::pin(async move {
-            let take = |_| async move {
-                let (image, request) =
-                    (self.metadata.image(), ReportRequest { groups: true, ..ReportRequest::default() });
-                let groups = self.take_groups(&image, brokers(&image), request).await;
-                let entries = groups.entries;
-                (groups, entries)
-            };
-            self.groups.get(take).await
-        })
-    }
-
-    /// Makes the next calls of [`Self::groups`] and [`Self::accounts`] ask the nodes again.
+    /// Makes the next call of [`Self::accounts`] ask the nodes again.
     pub fn expire_groups(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            self.groups.expire().await;
-            self.accounts.expire().await;
-        })
+        Box::pin(self.accounts.expire())
     }
 
     /// Asks these coordinators for their groups, and then the leaders for the ends of the topics that those read.
@@ -73,7 +56,7 @@ impl ClusterStats {
         request: ReportRequest,
     ) -> GroupStats {
         let (only, is_for_watch) = (request.group.clone(), request.is_patient);
-        let sinks = if request.consumers { self.sink_topics(image) } else { Arc::default() };
+        let sinks = self.sink_topics(image);
         let reports = self.reports(nodes, request).await;
         let has_all = reports.has_all_groups(image);
         let Reports { mut of_nodes, unanswered, time_ms } = reports;

@@ -8,6 +8,7 @@
 mod accounts;
 mod cache;
 mod groups;
+mod passed;
 mod plugins;
 mod readers;
 mod sinks;
@@ -17,6 +18,7 @@ mod unread;
 pub use accounts::{AccountScope, Accounts, PartitionAccount, SinkPositions};
 pub use cache::Cache;
 pub use groups::{GroupStats, has_all_partitions_waiting, other_partitions, owner_of_group, step_of_group};
+pub use passed::{PassedCounter, PassedRecords};
 pub use plugins::{halts, usage_of};
 pub use readers::{has_letters_of_connector, kind_of};
 pub use transactions::{HANGING, Transactions};
@@ -46,7 +48,6 @@ pub struct ClusterStats {
     metadata: Arc<dyn ClusterMetadata>,
     io: Arc<TopicIo>,
     reporter: Arc<dyn Reporter<ReportRequest, Report>>,
-    groups: Cache<GroupStats>,
     accounts: Cache<Accounts>,
     /// With the index of the metadata from which they are.
     sinks: Mutex<Option<(u64, Arc<sinks::SinkTopics>)>>,
@@ -140,7 +141,6 @@ impl ClusterStats {
             io: Arc::clone(io),
             sinks: Mutex::default(),
             reporter: Arc::clone(reporter),
-            groups: Cache::default(),
             accounts: Cache::default(),
         }
     }
