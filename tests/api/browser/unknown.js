@@ -31,6 +31,8 @@ await run({
 		});
 		assert.deepEqual(rates, [null, null, 0, 0]);
 		await chart(tab, /^Lag\. Groups: 6 now/);
+		// A rate needs two responses, and the next step expects a chart that has had one.
+		await chart(tab, /^Records\. Written: \d/);
 	},
 
 	async "the overview has no lag of 0 when a partition has no leader"(tab) {
