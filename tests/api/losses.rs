@@ -17,7 +17,7 @@ use crate::sandbox::Sandbox;
 const HOUR: i64 = 3_600_000;
 const QUEUE: &str = "share group workers, jobs-0";
 const COMPACTED: &str = "[topic]\nname = 'jobs'\npartitions = 1\n[topic.config]\n'cleanup.policy' = 'compact'\n\
-    'segment.ms' = 1\n'min.cleanable.dirty.ratio' = '0'\n[[queue]]\ngroup = 'workers'\n";
+    'segment.ms' = 1\n'min.cleanable.dirty.ratio' = '0'\n[[queue]]\ngroup = 'workers'\nhold-retention = false\n";
 const JOBS: &str =
     "[topic]\nname = 'jobs'\npartitions = 1\nconfig.'retention.ms' = '1h'\n[[queue]]\ngroup = 'workers'\n";
 

@@ -81,6 +81,40 @@ fn a_queue_of_a_file_has_a_backoff_and_dead_letters_that_its_file_need_not_name(
 }
 
 #[test]
+fn a_job_whose_workers_keep_crashing_waits_for_its_backoff() {
+    let Some(broker) = start("") else { return };
+    produce(&broker, 0..1);
+    let mut crashed = 0;
+    for delivery in 1..=2 {
+        let mut worker = join(&broker);
+        assert_eq!(deliveries(&worker.take(1)), [(0, delivery)]);
+        crashed = now();
+        worker.crash();
+    }
+    assert_eq!(deliveries(&join(&broker).take(1)), [(0, 3)]);
+    assert!(now() >= crashed + 2_000);
+}
+
+#[test]
+fn the_default_dead_letter_topic_follows_larger_jobs_and_a_longer_retention() {
+    let Some(broker) = start("") else { return };
+    let port = broker.http();
+    produce(&broker, 0..1);
+    settle(port, "reject", &take(port, 1));
+    until(|| counts(&broker, GROUP), |counts| counts[3] == 1);
+
+    apply(&broker, &[(TOPIC, &format!("config = {{ 'max.message.bytes' = 4000000, 'retention.ms' = -1 }}\n{QUEUE}"))]);
+    // Compression must not make it small.
+    let value = String::from_iter((0..200_000_u64).map(|n| format!("{:016x}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15))));
+    assert_eq!(produce_batch(broker.port(), TOPIC, 0, batch([(value, None)])).error, 0);
+    settle(port, "reject", &take(port, 1));
+    until(|| counts(&broker, GROUP), |counts| counts[3] == 2);
+    let detail = get(port, &format!("/v1/topics/{LETTERS}"));
+    let retention = detail["configs"].as_array().unwrap().iter().find(|config| config["name"] == "retention.ms");
+    assert_eq!(retention.unwrap()["value"], "-1");
+}
+
+#[test]
 fn a_first_worker_creates_a_queue_with_the_same_defaults_and_no_file_removes_it() {
     let Some(mut broker) = start_empty() else { return };
     apply(&broker, &[(TOPIC, "")]);
@@ -196,6 +230,56 @@ fn the_default_dead_letters_of_a_view_have_only_what_the_view_shows() {
     worker.settle(&got, REJECT).unwrap();
     until(|| counts(&broker, GROUP), |counts| counts[3] == 1);
     assert_eq!(done(&broker, &["consume", LETTERS, "--values"], ""), "{\"card\":\"***\"}\n");
+}
+
+#[test]
+fn no_replica_compacts_a_job_before_it_is_done_and_all_do_afterwards() {
+    if skipped_on_kafka("it has no topic files") {
+        return;
+    }
+    let mut options = options();
+    options.config.push(("log.cleaner.backoff.ms".to_owned(), "50".to_owned()));
+    let mut cluster = Cluster::launch(&options, Layout::default());
+    cluster.wait_for_brokers(1, 3);
+    let port = cluster.http(1);
+    let succeed = |path: &str, body: Value| until(|| ask(port, "POST", path, &body), |(status, _)| *status == 200);
+    let compacted = "replica-assignment = [[1, 2, 3]]\n\
+                     config = { 'cleanup.policy' = 'compact', 'segment.ms' = 1, 'min.cleanable.dirty.ratio' = '0' }";
+    for (topic, queue) in [(TOPIC, QUEUE), ("control", "")] {
+        let file = format!("[topic]\nname = '{topic}'\n{compacted}\n{queue}");
+        succeed("/v1/apply", json!({"files": [{"file": "topic.toml", "text": file}]}));
+    }
+    let add = |topic: &str, value: &str| {
+        succeed(&format!("/v1/topics/{topic}/produce"), json!({"key": {"text": "a"}, "value": {"text": value}}));
+    };
+    let replicas_with_first = |topic: &str| {
+        let has_first = |id: &usize| {
+            let files = std::fs::read_dir(cluster.data_dir(*id).join(format!("{topic}-0"))).unwrap();
+            let paths = files.map(|file| file.unwrap().path());
+            let mut logs = paths.filter(|path| path.extension().is_some_and(|end| end == "log"));
+            logs.any(|log| String::from_utf8_lossy(&std::fs::read(log).unwrap_or_default()).contains("first job"))
+        };
+        [1, 2, 3].into_iter().filter(has_first).count()
+    };
+    let await_compaction = |topic: &str| {
+        let after_next = || {
+            add(topic, "later job");
+            replicas_with_first(topic)
+        };
+        until(after_next, |replicas| *replicas == 0);
+    };
+    add(TOPIC, "first job");
+    (0..5).for_each(|_| add(TOPIC, "later job"));
+    for _ in 0..2 {
+        add("control", "first job");
+        await_compaction("control");
+    }
+    assert_eq!(replicas_with_first(TOPIC), 3);
+
+    let jobs = take(port, 6);
+    assert_eq!(jobs[0]["value"]["text"], "first job");
+    settle(port, "accept", &jobs);
+    await_compaction(TOPIC);
 }
 
 #[test]

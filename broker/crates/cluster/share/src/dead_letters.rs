@@ -20,7 +20,7 @@ use millrace_dead_letter_format::topic::missing_configs;
 use millrace_metadata::{
     Command, ConfigOf, MetadataVersion, NewTopic, Placement, QueueChange, Relation, Topic, default_dead_letter_topic,
 };
-use millrace_model::{Batch, Offset, PartitionId, Random, TopicId, lock};
+use millrace_model::{Batch, IntoOrdered as _, Offset, PartitionId, Random, TopicId, lock};
 use millrace_problems::Code;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -30,6 +30,8 @@ use std::time::Duration;
 
 /// The config with which a topic accepts dead letters.
 const ENABLED: &str = "errors.deadletterqueue.group.enable";
+/// The config with the size of a topic's largest batch.
+const MAX_BYTES: &str = "max.message.bytes";
 
 /// The most dead letters in one batch.
 const AT_ONCE: i64 = 256;
@@ -322,9 +324,7 @@ pub fn new_topic(
     broker: &BrokerKeys,
     random: &dyn Random,
 ) -> Result<NewTopic, KeyError> {
-    let limits = sources.iter().filter_map(|it| Some(TopicSettings::of(it, broker).ok()?.max_message_bytes));
-    let bytes = (limits.max().map_or(1 << 20, i64::from) + (64 << 10)).min(i32::MAX.into());
-    let own = [(ENABLED, "true".to_owned()), ("max.message.bytes", bytes.to_string())];
+    let own = [(ENABLED, "true".to_owned()), (MAX_BYTES, largest_letter(sources, broker).to_string())];
     let mut config = missing_configs(&BTreeMap::new(), sources, broker)?;
     config.extend(own.map(|(key, value)| (key.to_owned(), value)));
     let factor = i16::try_from(sources.iter().map(|it| it.replication_factor()).max().unwrap_or(1)).unwrap_or(1);
@@ -337,6 +337,36 @@ pub fn new_topic(
     })
 }
 
+/// Returns the size of the largest batch of these topics, with room for the headers of a dead letter.
+fn largest_letter(sources: &[&Topic], broker: &BrokerKeys) -> i64 {
+    let limits = sources.iter().filter_map(|source| Some(TopicSettings::of(source, broker).ok()?.max_message_bytes));
+    (limits.max().map_or(1 << 20, i64::from) + (64 << 10)).min(i32::MAX.into())
+}
+
+/// Lets a default dead-letter topic follow a source that has got larger records or stronger configs since. Apart from the
+/// size, a config that is set stays, because somebody may have chosen it.
+async fn follow_source(task: &Task, topic: &Topic, source: &Topic, broker: &BrokerKeys) -> Result<(), Obstacle> {
+    let mut set = missing_configs(&topic.config, &[source], broker).map_err(passing)?;
+    set.retain(|key, _| !topic.config.contains_key(key));
+    let needed = largest_letter(&[source], broker);
+    if i64::from(TopicSettings::of(topic, broker).map_err(passing)?.max_message_bytes) < needed {
+        set.insert(MAX_BYTES.to_owned(), needed.to_string());
+    }
+    if set.is_empty() {
+        return Ok(());
+    }
+    let set = set.into_iter().map(|(key, value)| (key, Some(value))).into_map();
+    let command = Command::All(vec![
+        Command::ExpectConfig { of: ConfigOf::Topic(topic.id), configs: topic.config.clone() },
+        Command::SetTopicConfig { topic: topic.id, set, replace: false },
+    ]);
+    // The next dead letter tries again, and this one may not need the change.
+    if let Err(error) = task.queues.context().node.cluster.propose(command).await {
+        tracing::debug!(topic = ?topic.name, %error, "a dead-letter topic keeps its configs for now");
+    }
+    Ok(())
+}
+
 /// Returns the dead-letter topic with its settings, and creates it if that is allowed.
 async fn destination(task: &Task, settings: &DeadLetterSettings) -> Result<(Arc<Topic>, TopicSettings), Obstacle> {
     let (node, name) = (&task.queues.context().node, &settings.topic);
@@ -344,10 +374,14 @@ async fn destination(task: &Task, settings: &DeadLetterSettings) -> Result<(Arc<
     let image = node.cluster.image();
     let (broker, existing) = (task.queues.broker_keys(&image), image.topic(name));
     check(settings, &task.topic, existing.map(|topic| &**topic))?;
-    if let Some(source) =
-        image.topic_by_id(task.queue.source.id().topic).filter(|_| settings.creates_topic && existing.is_none())
-    {
-        let declared = image.group_config(&task.queue.key.group).into_iter().flat_map(declared_topics);
+    let source = image.topic_by_id(task.queue.source.id().topic);
+    let group = &*task.queue.key.group;
+    let is_default = *name == default_dead_letter_topic(group) && image.queue_owner(group).is_none();
+    if let Some((topic, source)) = existing.zip(source).filter(|_| is_default) {
+        follow_source(task, topic, source, &broker).await?;
+    }
+    if let Some(source) = source.filter(|_| settings.creates_topic && existing.is_none()) {
+        let declared = image.group_config(group).into_iter().flat_map(declared_topics);
         let declared = declared.filter_map(|name| image.topic(name)).map(|topic| image.source(topic));
         let sources = Vec::from_iter(declared.chain([&**source]));
         let topics = vec![new_topic(name, &sources, &broker, &*node.random).map_err(passing)?];

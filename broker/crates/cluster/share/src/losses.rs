@@ -78,8 +78,9 @@ impl Task {
         };
         if records > 0 {
             let cause = format!("compaction removed up to {records} records before the share group acknowledged them");
-            let next_step = "if each record is a job of its own, set cleanup.policy of the topic to delete, give each \
-                job its own key, or raise min.compaction.lag.ms above the time for which jobs wait";
+            let next_step = "if each record is a job of its own, set cleanup.policy of the topic to delete, or give each \
+                job its own key; a [[queue]] in the topic's file keeps its jobs while the disk has room, unless \
+                `hold-retention` or max.compaction.lag.ms limits that";
             self.report_loss(Code::RecordsSkipped, records, cause, next_step);
         }
     }

@@ -3,6 +3,7 @@
 use crate::deliveries::Deliveries;
 use crate::queue::{Membership, Queue};
 use crate::{QueueError, Queues};
+use millrace_coordinator::runtime::machine::Now;
 use millrace_coordinator::share_state::StateKey;
 use millrace_model::{PartitionId, TopicId, TopicPartition, lock};
 use millrace_shares::Tenant;
@@ -176,7 +177,7 @@ impl SessionGuard {
 
 impl Drop for SessionGuard {
     fn drop(&mut self) {
-        self.queues.end_session(&self.session, Deliveries::withdraw_all);
+        self.queues.end_session(&self.session, |deliveries, member, _| deliveries.withdraw_all(member));
     }
 }
 
@@ -219,13 +220,13 @@ impl Queues {
         Ok(session)
     }
 
-    /// Ends the session of a member that has gone. The records that it holds become available. Their deliveries count
+    /// Ends the session of a member that has gone. The deliveries of the records that it holds count
     /// as failed, because one of them may have made the member crash.
     pub fn close_session(&self, session: &Arc<Session>) {
         self.end_session(session, Deliveries::release_all);
     }
 
-    fn end_session(&self, session: &Arc<Session>, take_back: fn(&mut Deliveries, &str)) {
+    fn end_session(&self, session: &Arc<Session>, take_back: fn(&mut Deliveries, &str, Now)) {
         {
             let (mut sessions, key) =
                 (lock(&self.0.sessions), (Arc::clone(&session.group), Arc::clone(&session.member)));
@@ -237,7 +238,7 @@ impl Queues {
         }
         end(session);
         for queue in self.of_group(session) {
-            queue.update(|deliveries, _| take_back(deliveries, &session.member));
+            queue.update(|deliveries, now| take_back(deliveries, &session.member, now));
         }
     }
 

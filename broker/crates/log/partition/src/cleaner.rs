@@ -19,7 +19,7 @@ use super::housekeeping::PartitionTasks;
 use super::log_config::log_config;
 use super::partitions::Partitions;
 use futures::future::BoxFuture;
-use millrace_model::Offset;
+use millrace_model::{Offset, join_all};
 use millrace_storage::StorageError;
 use millrace_storage::clean::{CleanOptions, CleanStats, Cleanable, CleanerStep, KeptTombstones, Round};
 use millrace_storage::data_dir::Checkpoint;
@@ -50,6 +50,9 @@ pub struct CleanerOptions {
 pub trait OtherReplicas: Send + Sync {
     /// Returns true if all of them are known to have cleaned the records before an offset.
     fn have_cleaned<'a>(&'a self, partition: &'a PartitionHandle, upto: Offset) -> BoxFuture<'a, bool>;
+
+    /// Returns the offset before which the queues on the leader need no record, if the leader answers.
+    fn finished_by_queues<'a>(&'a self, partition: &'a PartitionHandle) -> BoxFuture<'a, Option<Offset>>;
 }
 
 /// For a node whose partitions have no other replicas.
@@ -59,6 +62,10 @@ pub struct NoOtherReplicas;
 impl OtherReplicas for NoOtherReplicas {
     fn have_cleaned<'a>(&'a self, _: &'a PartitionHandle, _: Offset) -> BoxFuture<'a, bool> {
         Box::pin(std::future::ready(true))
+    }
+
+    fn finished_by_queues<'a>(&'a self, _: &'a PartitionHandle) -> BoxFuture<'a, Option<Offset>> {
+        Box::pin(std::future::ready(None))
     }
 }
 
@@ -117,7 +124,7 @@ impl Partitions {
 
     /// Cleans the dirtiest partition. Returns false if there is none, or if the round did not finish.
     pub(super) async fn clean_one(&self, options: &CleanerOptions, others: &dyn OtherReplicas) -> bool {
-        let Some((partition, cleanable)) = self.dirtiest().await else { return false };
+        let Some((partition, cleanable)) = self.dirtiest(others).await else { return false };
         // A replica that is not in sync may have a record, but not the tombstone or the marker that follows it. One that has not
         // cleaned as far can lose them to damage. Neither could copy them again.
         let may_expire = !partition.assignment().is_under_replicated()
@@ -146,7 +153,7 @@ impl Partitions {
         }
     }
 
-    async fn dirtiest(&self) -> Option<(PartitionHandle, Cleanable)> {
+    async fn dirtiest(&self, others: &dyn OtherReplicas) -> Option<(PartitionHandle, Cleanable)> {
         let now = self.options().clock.now();
         // A log that has failed stays dirty, and would be chosen again and again.
         let is_free = |partition: &PartitionHandle| {
@@ -161,18 +168,30 @@ impl Partitions {
         if partitions.is_empty() {
             return None;
         }
+        let ends = Vec::from_iter(partitions.iter().map(|partition| unheld_end(partition, others)));
+        let ends = join_all(ends).await;
         self.options()
             .offload
             .call(move || {
-                let due = partitions.into_iter().filter_map(|partition| {
-                    let cleanable =
-                        partition.inner().cleanable(partition.inner().before_pinned(partition.inner().decided()))?;
+                let due = partitions.into_iter().zip(ends).filter_map(|(partition, end)| {
+                    let cleanable = partition.inner().cleanable(partition.inner().before_pinned(end))?;
                     Some((partition, cleanable))
                 });
                 due.max_by(|(_, a), (_, b)| a.dirty_ratio.total_cmp(&b.dirty_ratio))
             })
             .await?
     }
+}
+
+/// Returns the offset before which all transactions have ended, and no queue holds a record.
+async fn unheld_end(partition: &PartitionHandle, others: &dyn OtherReplicas) -> Offset {
+    let decided = partition.inner().decided();
+    let Some(mut held) = partition.held_from_cleaner() else { return decided };
+    // Queues run only on the leader.
+    if !partition.is_leader() && partition.first_dirty() < partition.reader().active_base() {
+        held = held.max(others.finished_by_queues(partition).await.unwrap_or(held));
+    }
+    decided.min(held)
 }
 
 impl Partition {

@@ -1,8 +1,10 @@
-//! Keeps retention from deleting the records that a queue has not finished: up to a size, or while the disk has room.
+//! Keeps retention and compaction from removing the records that a queue has not finished: up to a size, or while the disk
+//! has room.
 //!
 //! The metadata says which queues hold a topic, so every replica knows them before it applies retention. Only a running
 //! queue says how far it has come. Without one, as on a follower or after a restart, all records count as unfinished.
 //! A follower still deletes what its leader has deleted, because it takes over the leader's log start offset.
+//! Its cleaner asks the leader how far the queues have come.
 //! Local retention ignores the holds, because a queue can read the history.
 
 use super::handle::PartitionHandle;
@@ -72,6 +74,20 @@ impl PartitionHandle {
     pub fn before_held(&self, upto: Offset) -> Offset {
         self.inner().before_held(upto)
     }
+
+    /// Returns the offset from which queues keep the cleaner away, if they do. A deadline for deleted rows goes first,
+    /// because somebody has asked for it.
+    pub fn held_from_cleaner(&self) -> Option<Offset> {
+        let partition = self.inner();
+        let rules = partition.rules();
+        if rules.holds.is_empty() || self.erasure_deadline().is_some() {
+            return None;
+        }
+        // The oldest records alone may have nothing to compact, so a hold that yields gives up the whole log.
+        let has_room = partition.room_for_jobs().is_none();
+        let firm = rules.holds.iter().filter(|hold| has_room || hold.bytes < UNLIMITED_HOLD);
+        Some(firm.map(|hold| partition.first_held(hold)).fold(self.high_watermark(), Offset::min))
+    }
 }
 
 impl Partitions {
@@ -111,17 +127,18 @@ impl PartitionState {
 
     /// See [`PartitionHandle::before_held`].
     pub(super) fn before_held(&self, upto: Offset) -> Offset {
-        let first_held = |hold: &RetentionHold| {
-            let start = self.log_start().max(self.start_of_hold(hold));
-            let queues = lock(&self.queues);
-            let running = queues
-                .iter()
-                .filter_map(Weak::upgrade)
-                .filter(|queue| queue.is_of(hold) && !queue.has_ended.load(Ordering::Relaxed));
-            let finished = running.map(|queue| queue.finished.load(Ordering::Relaxed)).min().unwrap_or(0);
-            Offset::new(finished).max(start)
-        };
-        self.rules().holds.iter().map(first_held).fold(upto, Offset::min)
+        self.rules().holds.iter().map(|hold| self.first_held(hold)).fold(upto, Offset::min)
+    }
+
+    fn first_held(&self, hold: &RetentionHold) -> Offset {
+        let start = self.log_start().max(self.start_of_hold(hold));
+        let queues = lock(&self.queues);
+        let running = queues
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(|queue| queue.is_of(hold) && !queue.has_ended.load(Ordering::Relaxed));
+        let finished = running.map(|queue| queue.finished.load(Ordering::Relaxed)).min().unwrap_or(0);
+        Offset::new(finished).max(start)
     }
 }
 

@@ -103,9 +103,13 @@ impl Search<'_> {
     fn add_log(&mut self, topic: &Topic, kind: CopyKind) {
         let rules = self.rules.get(&topic.id).copied().unwrap_or_default();
         let settings = TopicSettings::of(topic, &self.keys).ok();
+        let is_held = |settings: &TopicSettings| {
+            let has_deadline = settings.compact && rules.deadline(settings).is_some();
+            settings.delete && !has_deadline && retention_holds(self.image).contains_key(&topic.id)
+        };
         let (time, reason) = match settings {
             None => (None, "its configs are not valid"),
-            Some(settings) if !settings.compact && retention_holds(self.image).contains_key(&topic.id) => (None, HELD),
+            Some(settings) if is_held(&settings) => (None, HELD),
             Some(it) if it.compact && self.unreached.contains(&topic.name) => {
                 let time = time_of_log(topic, &TopicSettings { compact: false, ..it }, TableRules::default());
                 if time.0.is_some() { time } else { (None, UNREACHED) }

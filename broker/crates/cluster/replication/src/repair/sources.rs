@@ -42,6 +42,9 @@ pub struct CopyReport {
     /// If it lacks the record: a later offset from which it may have records.
     next_at: Option<Offset>,
     log: OtherLog,
+    /// See [`PartitionHandle::held_from_cleaner`]. A node of an earlier release leaves it out.
+    #[serde(default)]
+    held_from: Option<Offset>,
 }
 
 /// The log from which batches come.
@@ -80,8 +83,9 @@ impl Reporter<CopyRequest, CopyReport> for Copies {
                 first_dirty: handle.first_dirty(),
                 is_outdated: handle.damage().outdated.iter().any(is_requested),
             };
+            let held_from = handle.held_from_cleaner();
             if request.from >= request.anchor {
-                return Ok(CopyReport { batches: String::new(), next_at: None, log });
+                return Ok(CopyReport { batches: String::new(), next_at: None, log, held_from });
             }
             let read = handle.read_local(ReadRequest::new(request.from, handle.log_end(), MAX_BYTES));
             let (batches, next_at) = match read.local_batches().await {
@@ -94,7 +98,7 @@ impl Reporter<CopyRequest, CopyReport> for Copies {
             if handle.leader_epoch() != leader_epoch {
                 return Err("the partition has got another leader".to_owned());
             }
-            Ok(CopyReport { batches: STANDARD.encode(batches), next_at, log })
+            Ok(CopyReport { batches: STANDARD.encode(batches), next_at, log, held_from })
         })
     }
 }
@@ -122,6 +126,18 @@ impl OtherReplicas for Peers {
                 }
             }
             true
+        })
+    }
+
+    fn finished_by_queues<'a>(&'a self, handle: &'a PartitionHandle) -> BoxFuture<'a, Option<Offset>> {
+        Box::pin(async move {
+            // The leader is the first source.
+            let Source::Node(node) = *Source::all(&self.0, handle).first()? else { return None };
+            let request = CopyRequest { at: handle.id(), from: Offset::ZERO, anchor: Offset::ZERO };
+            let report: CopyReport =
+                self.0.ask_on_channel(Channel::Copies, node, request, CLEANER_TIMEOUT).await.ok()?;
+            // A leader that knows no hold has already cleaned this far.
+            Some(report.held_from.unwrap_or(report.log.first_dirty))
         })
     }
 }

@@ -204,10 +204,11 @@ impl Deliveries {
         self.withdraw(member, &(Offset::ZERO..self.end), true);
     }
 
-    /// Ends the deliveries to a member that has gone. It may never have seen the records, so they have no backoff.
-    pub fn release_all(&mut self, member: &str) {
+    /// Ends the deliveries to a member that has gone. It may never have seen the records, so a first delivery has no backoff.
+    /// Later ones do, or workers that crash in an outage would use them all up at once.
+    pub fn release_all(&mut self, member: &str, now: Now) {
         for (range, count) in self.held(&(Offset::ZERO..self.end), |holder, _| holder == member) {
-            self.fail(range, count, None);
+            self.fail(range, count, (count > 1).then_some(now));
         }
     }
 

@@ -261,7 +261,9 @@ fn a_record_that_fails_again_and_again_is_at_last_delivered_alone() {
             world.now(),
         );
         sizes.push(acquired.iter().map(|it| length(&it.offsets)).sum::<i64>());
-        world.queue.release_all("a");
+        world.queue.release_all("a", world.now());
+        world.tick += 60_000;
+        world.queue.advance(world.now());
     }
     assert_eq!((sizes, world.queue.counts().dying), (vec![20, 20, 20, 10, 1], 1));
 }

@@ -16,6 +16,10 @@ impl OtherReplicas for CleanedUpto {
     fn have_cleaned<'a>(&'a self, _: &'a PartitionHandle, upto: Offset) -> BoxFuture<'a, bool> {
         Box::pin(std::future::ready(upto.get() <= self.0))
     }
+
+    fn finished_by_queues<'a>(&'a self, _: &'a PartitionHandle) -> BoxFuture<'a, Option<Offset>> {
+        Box::pin(std::future::ready(None))
+    }
 }
 
 impl Bench {
