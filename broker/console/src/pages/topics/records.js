@@ -235,12 +235,16 @@ function NoText({ text }) {
 }
 
 /** @param {{given: Given, reading: Reading, topic: string}} props */
-function Nothing({ given: { from, where, text, partition, cursor }, reading: { end, error, isStopped }, topic }) {
+function Nothing({ given: { from, where, text, partition, cursor }, reading, topic }) {
+	const { end, error, isStopped } = reading;
 	if (error || isStopped) return null;
 	if (from === "live")
 		return html`<${Empty} icon="clock" title="Waiting for records">New records appear here as they arrive.<//>`;
+	// The stream does not end while it waits for a leader, although the other partitions are read.
+	const progress = end?.progress ?? reading.progress;
+	const hasReadOthers = progress && (end || progress.scanned >= progress.total);
+	if (hasReadOthers && progress.unanswered.length > 0) return html`<${NoneKnown} label="records" />`;
 	if (!end) return html`<${Loading} />`;
-	if (end.progress.unanswered.length > 0) return html`<${NoneKnown} label="records" />`;
 	if (where)
 		return html`<${Empty} icon="search" title="No record meets the condition">Texts need quotes, and upper and lower case differ.<//>`;
 	if (text) return html`<${NoText} text=${text} />`;
