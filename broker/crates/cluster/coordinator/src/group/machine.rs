@@ -110,12 +110,15 @@ pub(super) struct Group {
     pub offsets: OffsetStore,
     /// The index of the metadata for which the assignment of a consumer group was last checked.
     pub seen: u64,
+    /// The index of the metadata in which no cut concerned the members.
+    pub cuts_checked: u64,
 }
 
 impl Group {
     /// Creates a classic group without members.
     pub fn new(now: Timestamp) -> Self {
-        Self { kind: Kind::Classic(Box::new(ClassicGroup::new(now))), offsets: OffsetStore::default(), seen: 0 }
+        let kind = Kind::Classic(Box::new(ClassicGroup::new(now)));
+        Self { kind, offsets: OffsetStore::default(), seen: 0, cuts_checked: 0 }
     }
 
     pub fn classic(&self) -> Option<&ClassicGroup> {
@@ -336,6 +339,7 @@ impl Machine for GroupMachine {
             }
             (Key::Join(group), due) => self.join_expired(&group, due, now),
             (Key::Sync(group), Due::Sync { generation }) => self.sync_expired(&group, generation, now),
+            (Key::Cut(group), _) => self.restart_after_cut(&group, now),
             (Key::Expiry, _) => self.expire_offsets(now),
             (Key::Sync(_) | Key::Revocation(..), _) => GroupStep::default(),
         })

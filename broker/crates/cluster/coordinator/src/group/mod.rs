@@ -7,6 +7,7 @@
 pub mod classic;
 pub mod consumer;
 pub mod consumer_protocol;
+mod cuts;
 mod describe;
 pub mod machine;
 mod offset_store;

@@ -2,6 +2,7 @@
 
 use super::LONGEST;
 use super::classic::{ClassicGroup, State, Token};
+use super::cuts::{log_of, offset_after_cuts};
 use super::machine::{Group, GroupMachine, GroupStep, Kind, Now, Reply};
 use super::offset_store::OffsetStore;
 use super::records::{GroupRecord, OffsetValue};
@@ -13,14 +14,14 @@ use super::types::{
     TopicOutcome, TopicPartitions,
 };
 use crate::runtime::machine::DeletedTopic;
-use millrace_metadata::{CutSince, Image, Partition};
-use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
+use millrace_metadata::{Image, Partition};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 impl GroupMachine {
     pub(super) fn commit(&mut self, token: Token, commit: OffsetCommit, now: Now) -> GroupStep {
-        if let Err(error) = self.validate_commit(&commit) {
+        if let Err(error) = self.validate_commit(&commit).and_then(|()| self.check_cuts_of_commit(&commit, now)) {
             return GroupStep::reply(token, Reply::Commit(Err(error)));
         }
         if let Some(mut change) = self.change(&commit.group, now)
@@ -306,26 +307,9 @@ impl GroupMachine {
     }
 }
 
-/// Returns the partition that has the records of a partition of a topic or a view.
-fn log_of<'a>(image: &'a Image, topic: &str, partition: i32) -> Option<&'a Partition> {
-    image.source(image.topic(topic)?).partition(PartitionId::new(partition))
-}
-
 /// Returns true for the group of a plugin at the follow stage, but not for that of a sink.
 fn is_group_of_plugin(image: &Image, group: &str) -> bool {
     image.is_group_of_follower(group) && image.sink_of_group(group).is_none()
-}
-
-/// Returns a committed offset, moved back if the log has lost records before it since the commit.
-fn offset_after_cuts(committed: &OffsetValue, log: &Partition) -> Result<Offset, GroupError> {
-    // The client's epoch shows a cut that this node had not learned of yet. A lower one proves nothing, because some clients
-    // always send the same. One that the partition has never had is from another cluster.
-    let read_at = Some(committed.leader_epoch).filter(|epoch| *epoch <= log.leader_epoch);
-    match log.cut_since(committed.cut_epoch.max(read_at.unwrap_or(LeaderEpoch::NONE))) {
-        CutSince::Never => Ok(committed.offset),
-        CutSince::At(end) => Ok(committed.offset.min(end)),
-        CutSince::Unknown => Err(GroupError::Loading),
-    }
 }
 
 /// Returns the records that delete a group.
@@ -342,7 +326,12 @@ pub(super) fn group_tombstones(id: &Arc<str>, group: &Group) -> Vec<GroupRecord>
     }
 }
 
-fn offset_record(group: &Arc<str>, topic: &Arc<str>, partition: i32, value: Option<OffsetValue>) -> GroupRecord {
+pub(super) fn offset_record(
+    group: &Arc<str>,
+    topic: &Arc<str>,
+    partition: i32,
+    value: Option<OffsetValue>,
+) -> GroupRecord {
     GroupRecord::Offset { group: Arc::clone(group), topic: Arc::clone(topic), partition, value }
 }
 

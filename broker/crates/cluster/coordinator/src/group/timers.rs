@@ -22,6 +22,8 @@ pub enum Key {
     Rejoin(Arc<str>, String),
     /// A member of the classic protocol that joined a consumer group has to sync.
     MemberSync(Arc<str>, String),
+    /// The members of a group may be beyond the records that a log has lost.
+    Cut(Arc<str>),
     /// The search for expired offsets.
     Expiry,
 }
@@ -57,6 +59,8 @@ pub enum Due {
         /// For a revocation, the epoch of the member if it has not.
         epoch: Option<i32>,
     },
+    /// The members are removed, and the offsets move back.
+    Cut,
     /// Expired offsets are removed.
     Expiry,
 }

@@ -11,7 +11,8 @@ use crate::runtime::machine::Envelope;
 impl GroupMachine {
     pub(super) fn commit_in_transaction(&mut self, token: Token, ask: TxnOffsetCommit, now: Now) -> GroupStep {
         let TxnOffsetCommit { commit, producer_id, producer_epoch, guard } = ask;
-        if let Err(error) = self.validate_transactional(&commit) {
+        if let Err(error) = self.validate_transactional(&commit).and_then(|()| self.check_cuts_of_commit(&commit, now))
+        {
             return GroupStep::reply(token, Reply::Commit(Err(error)));
         }
         let mut step = self.offset_records(token, commit, now);

@@ -44,6 +44,7 @@ impl GroupMachine {
             self.groups.insert(Arc::clone(&id), Group { offsets, ..Group::new(now.wall) });
         }
         let Some(mut change) = self.change(&id, now) else { return GroupStep::default() };
+        let was_empty = change.group.state() == State::Empty;
         if !change.accepts(&join) {
             change.remove(&join.member_id);
             change.reply(token, refuse(GroupError::GroupMaxSizeReached, ""));
@@ -60,6 +61,9 @@ impl GroupMachine {
             records.push(ClassicGroup::new(now.wall).record(&id));
             let held = std::mem::take(&mut step.replies);
             step.pending = Some(GroupAppend::new(records, held, Action::Create { group: id }));
+        } else if was_empty && step.pending.is_none() {
+            // Earlier cuts do not concern the new members.
+            step.pending = self.move_offsets_back(&id);
         }
         step
     }
@@ -107,6 +111,7 @@ impl GroupMachine {
         if beat.group.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
+        self.check_cuts(&beat.group, now)?;
         let mut change = self.change(&beat.group, now).ok_or(GroupError::UnknownMemberId)?;
         change.group.validate_member(&beat.member_id, beat.instance_id.as_deref())?;
         if beat.generation != change.group.generation {
