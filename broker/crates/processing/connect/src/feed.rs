@@ -297,9 +297,24 @@ impl Feed {
         let share = share_of(&image, self);
         let wanted: Vec<_> = share.iter().map(|(at, (topic, _))| (Arc::clone(topic), at.partition.get())).collect();
         let saved = self.io.client.group_offsets(&self.group, Some(&wanted), PendingOffsets::Fail).await?;
-        let saved = saved.into_iter().map(|it| ((Arc::clone(&it.topic), it.partition), it)).into_map();
+        let mut saved = saved.into_iter().map(|it| ((Arc::clone(&it.topic), it.partition), it)).into_map();
         (self.index, self.partitions, self.ids) = (image.index(), BTreeMap::new(), BTreeMap::new());
         for (at, (topic, inbox_of)) in share {
+            let log = image.source_partition(at);
+            let mut cut_epoch = log.map_or(LeaderEpoch::NONE, Partition::cut_epoch);
+            // The coordinator does not move an offset back if it learns of the cut later than this node, or has learned of it
+            // earlier than the task that saved the offset.
+            if let Some((log, offset)) = log.zip(saved.get_mut(&(Arc::clone(&topic), at.partition.get())))
+                && is_saved_by_sink(offset)
+                && !self.is_for_tables()
+            {
+                match log.cut_since(offset.leader_epoch) {
+                    CutSince::Never => {}
+                    CutSince::At(end) => offset.offset = offset.offset.min(end.get()),
+                    // The cut stays a new one, so the task begins again.
+                    CutSince::Unknown => cut_epoch = offset.leader_epoch,
+                }
+            }
             // A task may have saved an offset just when its topic was deleted and created anew. One that an operator
             // has set has no id.
             let is_of_topic = |it: &&GroupOffset| {
@@ -328,7 +343,7 @@ impl Feed {
                 starts: RunStarts::read(found.map_or("", |it| &it.metadata)),
                 durable: saved,
                 saved,
-                cut_epoch: image.source_partition(at).map_or(LeaderEpoch::NONE, Partition::cut_epoch),
+                cut_epoch,
                 saved_cut_epoch: found.filter(|offset| is_saved_by_task(offset)).map(|offset| offset.leader_epoch),
                 is_tentative,
                 is_at_end: false,

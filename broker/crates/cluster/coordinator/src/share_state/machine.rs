@@ -222,7 +222,9 @@ impl StateMachine {
         let image = self.images.image();
         let partition = image.source_partition(key.at);
         let decided = match operation {
-            Operation::Summary => (None, stored.map(Stored::summary).unwrap_or_default()),
+            Operation::Summary => {
+                (None, stored.map(|stored| after_cuts(stored.summary(), partition)).unwrap_or_default())
+            }
             Operation::Delete => (stored.map(|_| StateRecord::Snapshot(None)), nothing),
             Operation::Initialize { state_epoch, start } => {
                 (initialize(stored, partition, state_epoch, start, now)?, nothing)
@@ -265,20 +267,34 @@ fn read(
         None => invalid("Read operation on uninitialized share partition not allowed."),
         Some(stored) if leader_epoch < stored.head.leader_epoch => Err(StateError::FencedLeaderEpoch),
         // After this read, the state would count as one from after the cut.
-        Some(_) if partition.is_some_and(|partition| partition.unreported_cuts().next().is_some()) => {
+        Some(stored) if partition.is_some_and(|partition| may_miss_cut(stored, partition, leader_epoch)) => {
             Err(StateError::Loading)
         }
         Some(stored) => {
-            let mut state = ShareState { leader_epoch, batches: stored.batches(), ..stored.summary() };
-            let cut = partition.map(|partition| partition.cut_since(LeaderEpoch::new(stored.head.leader_epoch)));
-            if let Some(CutSince::At(end)) = cut {
-                state.forget_from(end.get());
-            }
+            let whole = ShareState { batches: stored.batches(), ..stored.summary() };
+            let mut state = ShareState { leader_epoch, ..after_cuts(whole, partition) };
             let batches = std::mem::take(&mut state.batches);
             state.progress.sequence = state.progress.sequence.max(0).saturating_add(SEQUENCES);
             Ok((Some(stored.change(state.clone())), ShareState { batches, ..state }))
         }
     }
+}
+
+/// Returns a stored state without the records that the log has lost since its leader epoch.
+fn after_cuts(mut state: ShareState, partition: Option<&Partition>) -> ShareState {
+    let cut = partition.map(|partition| partition.cut_since(LeaderEpoch::new(state.leader_epoch)));
+    if let Some(CutSince::At(end)) = cut {
+        state.forget_from(end.get());
+    }
+    state
+}
+
+/// Returns true if this node cannot tell yet where the log of a leader has continued.
+fn may_miss_cut(stored: &Stored, partition: &Partition, leader_epoch: i32) -> bool {
+    // A leader can learn of its election before this node does. Kafka accepts any epoch, so this holds only for the states of
+    // queues, which store their progress.
+    let is_behind = leader_epoch > partition.leader_epoch.get() && stored.head.progress.end > 0;
+    is_behind || partition.unreported_cuts().next().is_some()
 }
 
 fn write(stored: Option<&Stored>, change: ShareState) -> Result<StateRecord, StateError> {

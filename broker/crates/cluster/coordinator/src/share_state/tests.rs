@@ -104,6 +104,18 @@ fn a_write_that_was_delayed_cannot_change_what_a_reader_has_got() {
 }
 
 #[test]
+fn a_leader_gets_the_progress_of_a_queue_only_from_a_coordinator_that_knows_of_its_election() {
+    let mut stage = Stage::replaying(Vec::new());
+    stage.run("g", Operation::Initialize { state_epoch: 3, start: 0 }).unwrap();
+    let mut state = stage.run("g", Operation::Read { leader_epoch: 0 }).unwrap();
+    state.start = 100;
+    state.progress.end = 100;
+    stage.write("g", &mut state, Vec::new()).unwrap();
+    assert_eq!(stage.run("g", Operation::Read { leader_epoch: 1 }), Err(StateError::Loading));
+    assert_eq!(stage.run("g", Operation::Read { leader_epoch: 0 }).unwrap().start, 100);
+}
+
+#[test]
 fn the_records_after_a_pruning_have_every_state_whole() {
     let mut stage = Stage::replaying(Vec::new());
     let (mut quiet, mut busy) = (stage.begin("quiet"), stage.begin("busy"));
