@@ -230,6 +230,8 @@ struct Consumer<'a> {
     ends: BTreeMap<i32, Offset>,
     /// The next offset of each partition.
     next_offsets: BTreeMap<i32, Offset>,
+    /// The leader epoch of the last batch of each partition.
+    last_epochs: BTreeMap<i32, i32>,
     /// The committed offsets of the group.
     committed: BTreeMap<i32, Offset>,
     /// The number of records that may still be printed.
@@ -252,6 +254,7 @@ impl<'a> Consumer<'a> {
             selection: Selection::new(options)?,
             ends,
             next_offsets,
+            last_epochs: BTreeMap::new(),
             committed: BTreeMap::new(),
             left,
             refused: 0,
@@ -289,7 +292,7 @@ impl<'a> Consumer<'a> {
         if reading.is_empty() {
             return Ok(false);
         }
-        let mut records = self.kafka.fetch(&options.topic, &mut reading).await?;
+        let mut records = self.kafka.fetch_after(&options.topic, &mut reading, &mut self.last_epochs).await?;
         records.retain(|record| is_wanted(record.partition, record.offset));
         if !options.follow {
             for (partition, next_offset) in &mut reading {

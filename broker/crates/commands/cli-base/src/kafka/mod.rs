@@ -273,43 +273,49 @@ impl Kafka {
         topic: &'a str,
         next_offsets: &'a mut BTreeMap<i32, Offset>,
     ) -> Reply<'a, Vec<Record>> {
+        Box::pin(async move { self.fetch_after(topic, next_offsets, &mut BTreeMap::new()).await })
+    }
+
+    /// Like [`Self::fetch`], and keeps the leader epoch of the last batch of each partition in `last_epochs`. If a log has lost that
+    /// batch, its offset moves back to where the log has continued (KIP-320).
+    pub fn fetch_after<'a>(
+        &'a mut self,
+        topic: &'a str,
+        next_offsets: &'a mut BTreeMap<i32, Offset>,
+        last_epochs: &'a mut BTreeMap<i32, i32>,
+    ) -> Reply<'a, Vec<Record>> {
         Box::pin(async move {
+            let cursor = Cursor { next_offsets: next_offsets.clone(), last_epochs: last_epochs.clone() };
             let (records, advanced) =
-                self.client.retry(&self.retry(), || self.fetch_once(topic, next_offsets.clone())).await?;
-            *next_offsets = advanced;
+                self.client.retry(&self.retry(), || self.fetch_once(topic, cursor.clone())).await?;
+            *next_offsets = advanced.next_offsets;
+            *last_epochs = advanced.last_epochs;
             Ok(records)
         })
     }
 
     /// Fetches from all leaders at the same time. An error is returned only if there are no records.
-    async fn fetch_once(
-        &self,
-        topic: &str,
-        mut next_offsets: BTreeMap<i32, Offset>,
-    ) -> Result<(Vec<Record>, BTreeMap<i32, Offset>), ClientError> {
+    async fn fetch_once(&self, topic: &str, mut cursor: Cursor) -> Result<(Vec<Record>, Cursor), ClientError> {
         let (isolation, max_wait_ms) = (self.isolation, FETCH_WAIT_MS);
         let options = FetchOptions { isolation, max_wait_ms, max_bytes: MAX_BYTES, partition_max_bytes: MAX_BYTES };
-        let wanted = next_offsets.iter().map(|(partition, offset)| FetchPosition {
+        let wanted = cursor.next_offsets.iter().map(|(partition, offset)| FetchPosition {
             partition: named(topic, *partition),
             offset: *offset,
-            last_epoch: None,
+            last_epoch: cursor.last_epochs.get(partition).copied(),
         });
         let leaders = self.client.by_leader(wanted.collect(), |it| &it.partition).await?;
         let answers = join_all(leaders.iter().map(|(leader, led)| self.client.fetch(*leader, led, options))).await;
         let (mut found, mut failed) = (Vec::new(), None);
         for (led, answer) in leaders.values().zip(answers) {
             let taken = answer.and_then(|results| {
-                led.iter().zip(results).try_for_each(|(FetchPosition { partition, offset, .. }, result)| {
-                    let next_offset = next_offsets.entry(partition.index.get()).or_insert(*offset);
-                    match result {
-                        Err(ClientError::Throttled) => Ok(()),
-                        result => take(result?, partition.index, next_offset, &mut found),
-                    }
+                led.iter().zip(results).try_for_each(|(position, result)| match result {
+                    Err(ClientError::Throttled) => Ok(()),
+                    result => cursor.take(result?, position, &mut found),
                 })
             });
             failed = failed.or(taken.err());
         }
-        failed.filter(|_| found.is_empty()).map_or(Ok((found, next_offsets)), Err)
+        failed.filter(|_| found.is_empty()).map_or(Ok((found, cursor)), Err)
     }
 
     /// Returns the offsets that each partition of a topic has, or only the partition `chosen`.
@@ -405,20 +411,36 @@ impl Kafka {
     }
 }
 
-/// Adds the records of a partition to `found`, and advances its offset.
-fn take(
-    fetched: FetchedPartition,
-    partition: PartitionId,
-    next_offset: &mut Offset,
-    found: &mut Vec<Record>,
-) -> Result<(), ClientError> {
-    let (batches, mut aborted) = fetched.into_batches();
-    for batch in batches {
-        if aborted.admits(&batch) {
-            records::read(&batch, partition.get(), *next_offset, found)
-                .map_err(|reason| ClientError::Unreadable { partition, reason })?;
+/// Where the next fetch begins in each partition.
+#[derive(Clone)]
+struct Cursor {
+    next_offsets: BTreeMap<i32, Offset>,
+    last_epochs: BTreeMap<i32, i32>,
+}
+
+impl Cursor {
+    /// Adds the records of a response to `found`, and moves past its batches.
+    fn take(
+        &mut self,
+        fetched: FetchedPartition,
+        position: &FetchPosition,
+        found: &mut Vec<Record>,
+    ) -> Result<(), ClientError> {
+        let partition = position.partition.index;
+        let next_offset = self.next_offsets.entry(partition.get()).or_insert(position.offset);
+        if let Some(end) = fetched.diverges_at {
+            *next_offset = end.min(*next_offset);
+            self.last_epochs.remove(&partition.get());
         }
-        *next_offset = batch.header().next_offset().max(*next_offset);
+        let (batches, mut aborted) = fetched.into_batches();
+        for batch in batches {
+            if aborted.admits(&batch) {
+                records::read(&batch, partition.get(), *next_offset, found)
+                    .map_err(|reason| ClientError::Unreadable { partition, reason })?;
+            }
+            *next_offset = batch.header().next_offset().max(*next_offset);
+            self.last_epochs.insert(partition.get(), batch.header().leader_epoch.get());
+        }
+        Ok(())
     }
-    Ok(())
 }
