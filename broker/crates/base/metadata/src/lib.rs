@@ -135,7 +135,7 @@ pub use internal::{ConfigLimit, InternalTopic, NAME_IN_INBOX, inbox_name};
 pub use leadership::{FollowerFetch, Leadership, Progress};
 pub use lineage::{DEAD_LETTER_TOPIC, Relation, topic_of_file};
 pub use links::Precondition;
-pub use losses::{Loss, MOST_LOSSES};
+pub use losses::{FURTHER_LOSSES, Loss, MOST_LOSSES};
 pub use millrace_model::{ContentHash, ContentHashError};
 pub use mirror::{MirrorSource, THROTTLED};
 pub use names::{

@@ -1,7 +1,7 @@
 //! The records that readers have lost lately. The metadata keeps them, so that the list of problems has them after a
 //! restart and after a change of the leader.
 
-use crate::{Image, Response};
+use crate::{Image, MetadataVersion, Response};
 use millrace_model::{Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 /// The most losses that an image has. It takes no further ones until some have ended.
 pub const MOST_LOSSES: usize = 256;
+/// The subject of the entry that counts the losses of one code for which an image has no room. It is taken beyond the limit.
+pub const FURTHER_LOSSES: &str = "further subjects";
 /// The most characters in the cause and in the next step of a loss.
 const LONGEST_TEXT: usize = 1000;
 /// The most partitions for which a loss remembers what it has counted.
@@ -69,6 +71,7 @@ impl Image {
     }
 
     pub(crate) fn record_losses(&mut self, now: i64, losses: &[Loss]) -> Response {
+        let counts_further = self.version >= MetadataVersion::V14;
         let all = Arc::make_mut(&mut self.losses);
         all.retain(|loss| now < loss.until);
         for loss in losses {
@@ -81,7 +84,7 @@ impl Image {
                 (loss.since, loss.until) = (loss.since.min(known.since), loss.until.max(known.until));
                 loss.add_counted(&known.counted);
                 *known = loss;
-            } else if all.len() < MOST_LOSSES {
+            } else if all.len() < MOST_LOSSES || counts_further && loss.subject == FURTHER_LOSSES {
                 all.push(loss);
             }
         }
@@ -92,7 +95,7 @@ impl Image {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Command, MetadataVersion};
+    use crate::Command;
 
     fn loss(subject: usize, since: i64) -> Loss {
         Loss {

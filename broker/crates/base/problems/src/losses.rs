@@ -65,6 +65,11 @@ impl UnstoredLoss {
         (now.get().saturating_sub(millis(self.first.elapsed())), now.get().saturating_add(millis(left)))
     }
 
+    /// Returns true if nobody waits for the metadata to take it any more.
+    pub fn is_refused(&self) -> bool {
+        self.state == LossState::Unstorable
+    }
+
     const fn total(&self) -> u64 {
         self.earlier.saturating_add(self.records)
     }

@@ -1,13 +1,14 @@
 //! Puts the losses of readers into the metadata, and lists those that it has.
 //!
 //! A node proposes one command a second, or up to ten if readers wait for them. Below metadata version 12, without a
-//! controller, and while the metadata is full of losses, the node lists its own from memory.
+//! controller, and while the metadata is full of losses, the node lists its own from memory. A full metadata
+//! still counts them, so that a crash does not hide them.
 
 use millrace_cluster::ClusterHandle;
-use millrace_metadata::{Command, Image, Loss, MOST_LOSSES, MetadataVersion};
+use millrace_metadata::{Command, FURTHER_LOSSES, Image, Loss, MOST_LOSSES, MetadataVersion};
 use millrace_model::{Clock, IntoOrdered as _, Timestamp};
 use millrace_problems::{Problem, UnstoredLoss, cause_of_loss};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -15,6 +16,8 @@ use tokio::time::{sleep, timeout};
 const PAUSE: Duration = Duration::from_millis(100);
 /// The further time between them if nobody waits, because a reader can lose records all day.
 const IDLE_PAUSE: Duration = Duration::from_millis(900);
+/// The most subjects that an entry for further losses names.
+const MAX_NAMED: usize = 10;
 
 /// Returns the losses in an image as problems.
 pub(super) fn stored(image: &Image, now: Timestamp) -> Vec<Problem> {
@@ -38,23 +41,29 @@ pub(super) async fn store_all(cluster: &ClusterHandle, clock: &dyn Clock) {
         let known = keys(&image, now);
         let (mut batch, mut new): (Vec<_>, Vec<_>) = unstored.iter().partition(|loss| is_among(&known, loss));
         let room = if image.version() < MetadataVersion::V12 { 0 } else { MOST_LOSSES.saturating_sub(known.len()) };
-        new.split_off(room.min(new.len())).into_iter().for_each(|loss| problems.loss_refused(loss));
+        let mut further = new.split_off(room.min(new.len()));
+        if image.version() < MetadataVersion::V14 {
+            further.iter().for_each(|loss| problems.loss_refused(loss));
+            further.clear();
+        }
+        further.retain(|loss| !loss.is_refused());
         batch.append(&mut new);
-        if !batch.is_empty() {
-            store(cluster, &batch, now).await;
+        if !batch.is_empty() || !further.is_empty() {
+            store(cluster, &batch, &further, now).await;
         }
         sleep(PAUSE).await;
         let _ = timeout(IDLE_PAUSE, problems.loss_awaited()).await;
     }
 }
 
-async fn store(cluster: &ClusterHandle, batch: &[&UnstoredLoss], now: Timestamp) {
-    let losses = batch.iter().map(|loss| entry(loss, now)).collect();
+/// Stores the losses of `batch`, and counts the `further` ones.
+async fn store(cluster: &ClusterHandle, batch: &[&UnstoredLoss], further: &[&UnstoredLoss], now: Timestamp) {
+    let losses = batch.iter().map(|loss| entry(loss, now)).chain(summaries(further, now)).collect();
     let is_applied = cluster.propose(Command::RecordLosses { now: now.get(), losses }).await.is_ok();
     // Another node can have used up the room.
     let image = cluster.image();
     let known = keys(&image, now);
-    for loss in batch {
+    for loss in batch.iter().chain(further) {
         match (is_applied, is_among(&known, loss)) {
             (true, true) => cluster.problems().loss_stored(loss),
             (true, false) => cluster.problems().loss_refused(loss),
@@ -85,4 +94,25 @@ fn entry(loss: &UnstoredLoss, now: Timestamp) -> Loss {
         next_step: loss.next_step.clone(),
         counted: loss.counted.iter().map(|(at, end)| (Loss::key_of(*at), end.get())).into_map(),
     }
+}
+
+/// Returns one entry for each code of these losses.
+fn summaries(losses: &[&UnstoredLoss], now: Timestamp) -> Vec<Loss> {
+    let mut by_code = BTreeMap::<_, Vec<&UnstoredLoss>>::new();
+    for loss in losses {
+        by_code.entry(loss.code).or_default().push(loss);
+    }
+    let summary = |same: Vec<&UnstoredLoss>| {
+        let named = Vec::from_iter(same.iter().take(MAX_NAMED).map(|loss| loss.subject.as_str())).join(", ");
+        Some(Loss {
+            subject: FURTHER_LOSSES.to_owned(),
+            records: same.len() as u64,
+            earlier: 0,
+            cause: format!("the metadata has no room for the losses of {} subjects, such as {named}", same.len()),
+            next_step: "read their own entries, which the nodes list until they restart".to_owned(),
+            counted: BTreeMap::new(),
+            ..entry(same.last()?, now)
+        })
+    };
+    by_code.into_values().filter_map(summary).collect()
 }
