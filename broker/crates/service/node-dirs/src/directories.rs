@@ -4,8 +4,8 @@ use futures::future::BoxFuture;
 use millrace_cluster::{ClusterHandle, ProposeError};
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_files::NodeOptions;
-use millrace_metadata::{Image, NO_LEADER, Partition};
-use millrace_model::{NodeId, Offset, TopicPartition, duration_of};
+use millrace_metadata::{CutSince, Image, NO_LEADER, Partition};
+use millrace_model::{LeaderEpoch, NodeId, Offset, TopicPartition, duration_of};
 use millrace_node_base::Seams;
 use millrace_partition::Partitions;
 use millrace_replication::report_lost_records;
@@ -74,7 +74,11 @@ pub fn remove_moved(dir: &DataDir, image: &Image, options: &NodeOptions, seams: 
             continue;
         }
         let is_sound = partition.replicas.iter().all(|id| partition.isr.contains(id) || partition.adding.contains(id));
-        if is_sound && partition.leader != NO_LEADER && !dir.is_foreign() {
+        let last_epoch = dir.last_epoch(&found).ok().flatten().unwrap_or(LeaderEpoch::NONE);
+        if partition.cut_since(last_epoch) != CutSince::Never {
+            let aside = dir.set_astray(&found)?;
+            tracing::warn!(aside = %aside.display(), "the log of a former replica is renamed; it may have records that its partition has lost");
+        } else if is_sound && partition.leader != NO_LEADER && !dir.is_foreign() {
             tracing::info!(directory = %found.path.display(), "removing the log of a replica that has moved");
             dir.set_deleted(&found)?;
         } else {
