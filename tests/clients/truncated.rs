@@ -4,12 +4,18 @@ use crate::aggregates::apply;
 use crate::cluster_admin::run;
 use crate::commands::done;
 use crate::problems::{await_problem, list};
-use millrace_tests::broker::{Broker, Options, skipped_on_kafka, skipped_on_several_nodes};
+use millrace_protocol::messages::create_topics_request::CreatableTopic;
+use millrace_protocol::messages::{CreateTopicsRequest, TopicName};
+use millrace_tests::broker::{Broker, Options, millrace, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::cluster::Cluster;
+use millrace_tests::leash::Leashed;
 use millrace_tests::network::Network;
 use millrace_tests::rest;
+use millrace_tests::wire::ask;
 use serde_json::{Value, json};
 use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
 
 fn produce(broker: &Broker, topic: &str, values: &str) {
     done(broker, &["produce", topic], &values.replace(' ', "\n"));
@@ -69,6 +75,91 @@ fn groups_and_queues_get_the_records_that_take_the_offsets_of_those_lost_with_th
 }
 
 #[test]
+fn consume_with_follow_gets_the_records_that_take_the_offsets_of_lost_ones() {
+    if skipped_on_kafka("it has no topic files") || skipped_on_several_nodes("the topic has one replica") {
+        return;
+    }
+    let mut broker = Broker::start();
+    apply(&broker, &[("orders", "partitions = 1\nconfig.'flush.messages' = 1000000\n")]);
+    let segment = broker.data_dir().join("orders-0/00000000000000000000.log");
+    produce(&broker, "orders", "a");
+    let kept = fs::read(&segment).unwrap();
+    produce(&broker, "orders", "lost");
+    let mut command = Command::new(millrace());
+    command.args(["consume", "orders", "--values", "--follow", "--max", "3"]);
+    command.args(["--broker", &format!("127.0.0.1:{}", broker.http())]);
+    let mut consumer = Leashed::spawn(command.stdout(Stdio::piped()).stderr(Stdio::null()));
+    let mut lines = BufReader::new(consumer.child().stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(Vec::from_iter(lines.by_ref().take(2)), ["a", "lost"]);
+
+    broker.kill();
+    fs::write(&segment, kept).unwrap();
+    restart_after_power_loss(&mut broker);
+    produce(&broker, "orders", "x y");
+    assert_eq!(Vec::from_iter(lines), ["x"]);
+}
+
+#[test]
+fn losses_for_which_the_metadata_has_no_room_are_still_counted_after_a_crash() {
+    if skipped_on_kafka("it lists no problems") || skipped_on_several_nodes("the topics have one replica") {
+        return;
+    }
+    let config = vec![("log.flush.interval.messages".to_owned(), "1000000".to_owned())];
+    let mut broker = Broker::with(Options { config, ..Options::default() });
+    let topic = |number| {
+        let name = TopicName(format!("t{number}").into());
+        CreatableTopic::default().with_name(name).with_num_partitions(1).with_replication_factor(1)
+    };
+    let request = CreateTopicsRequest::default().with_topics((0..260).map(topic).collect()).with_timeout_ms(60_000);
+    assert!(ask(&broker.bootstrap(), &request).unwrap().topics.iter().all(|topic| topic.error_code == 0));
+    broker.kill();
+    restart_after_power_loss(&mut broker);
+    await_problem(broker.http(), "log-truncated", "further subjects");
+    broker.kill();
+    broker.restart();
+    await_problem(broker.http(), "log-truncated", "further subjects");
+}
+
+#[test]
+fn groups_and_queues_get_the_new_records_after_a_lost_majority() {
+    if skipped_on_kafka("Kafka cannot recover from a lost majority") {
+        return;
+    }
+    let config = [
+        ("auto.replica.rebalance.enable", "false"),
+        ("offsets.topic.num.partitions", "1"),
+        ("share.coordinator.state.topic.num.partitions", "1"),
+        ("share.coordinator.state.topic.min.isr", "1"),
+        ("min.insync.replicas", "1"),
+    ];
+    let config = config.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    let mut cluster = Cluster::with(&Options { config, ..Options::default() }, Network::Loopback);
+    let on = |cluster: &Cluster, line: &str| run(cluster, 1, &Vec::from_iter(line.split(' ')));
+    let file = cluster.file(1).with_file_name("t.toml");
+    fs::write(&file, "[topic]\nname = 't'\nreplica-assignment = [[2]]\n[[queue]]\ngroup = 'workers'\n").unwrap();
+    on(&cluster, &format!("apply {}", file.display()));
+    let readers = ["consume t --values --group g", "consume t --values --queue workers"];
+    on(&cluster, "produce t lost");
+    for reader in readers {
+        assert_eq!(on(&cluster, reader), "lost\n", "{reader}");
+    }
+    cluster.wait_until_in_sync();
+
+    cluster.kill(1);
+    cluster.retire(2);
+    cluster.retire(3);
+    on(&cluster, &format!("cluster recover --config {} --lost 2,3 --accept-data-loss", cluster.file(1).display()));
+    cluster.spawn(1);
+    cluster.wait_for_brokers(1, 1);
+    await_problem(cluster.http(1), "log-truncated", "topic t");
+    on(&cluster, "produce t new");
+    on(&cluster, "produce t newer");
+    for reader in readers {
+        assert_eq!(on(&cluster, reader), "new\nnewer\n", "{reader}");
+    }
+}
+
+#[test]
 fn a_group_gets_the_records_of_a_leader_that_was_not_in_sync() {
     if skipped_on_kafka("it has no topic files") {
         return;
@@ -104,6 +195,14 @@ fn a_group_gets_the_records_of_a_leader_that_was_not_in_sync() {
     on(&cluster, "produce t newer");
     assert_eq!(on(&cluster, "consume t --values --group g"), "new\nnewer\n");
     await_problem(cluster.http(3), "log-truncated", "topic t");
+
+    // The former replica has the only copy of the lost record.
+    on(&cluster, "cluster reassign t --partition 0 --replicas 2");
+    cluster.spawn(1);
+    cluster.wait_for_brokers(1, 3);
+    let mut dirs = fs::read_dir(cluster.data_dir(1)).unwrap().map(|entry| entry.unwrap().path());
+    let stray = dirs.find(|dir| dir.to_str().unwrap().ends_with("-stray")).expect("the log is kept");
+    assert!(fs::read(stray.join("00000000000000000000.log")).unwrap().windows(4).any(|bytes| bytes == b"lost"));
 }
 
 #[test]
