@@ -88,7 +88,7 @@ impl ElectionRules<'_> {
             Some(CutCause::UncleanElection)
         } else if !old.replicas.iter().all(|id| is_known(&id)) && !elected.isr.iter().any(|id| old.can_elect(*id)) {
             Some(CutCause::LostNodes)
-        } else if last_known.len() > outsiders.len() + 1 {
+        } else if last_known.len() > outsiders.len() + 1 || self.have_several_lost_power(old) {
             Some(CutCause::AllReplicas)
         } else {
             Some(CutCause::PowerLoss)
@@ -105,6 +105,14 @@ impl ElectionRules<'_> {
             next.add_cut(cause, self.version);
         }
         Some(self.settle(Partition { outsiders, ..next }))
+    }
+
+    /// Returns true if several replicas have started after a power loss. The in-sync set does not show that: the controller also
+    /// removes a follower whose leader is already dead, and so has never synced the records that both had.
+    fn have_several_lost_power(&self, partition: &Partition) -> bool {
+        let established = partition.replicas.iter().filter(|id| !partition.adding.contains(id));
+        let brokers = established.filter_map(|id| self.brokers.get(id));
+        brokers.filter(|broker| broker.registration.lost_unsynced).count() > 1
     }
 
     /// Returns the partition with another in-sync set. The partition epoch increases even if it is the same set: then earlier proposals of the

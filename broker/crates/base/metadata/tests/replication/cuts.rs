@@ -48,6 +48,26 @@ fn an_old_copy_of_the_last_complete_replica_is_not_taken_for_a_power_loss() {
 }
 
 #[test]
+fn a_power_loss_of_both_replicas_counts_as_such_although_they_are_fenced_one_after_the_other() {
+    for (has_follower_lost_power, expected) in [(true, CutCause::AllReplicas), (false, CutCause::PowerLoss)] {
+        let mut cluster = cluster(&[1, 2]);
+        cluster.fence(&[2]);
+        cluster.fence(&[1]);
+        cluster.register_after_power_loss(1);
+        cluster.run(Command::RegisterBroker(BrokerRegistration {
+            lost_unsynced: has_follower_lost_power,
+            ..registration(2)
+        }));
+        for node in [1, 2] {
+            let end = LogEnd { epoch: LeaderEpoch::new(0), offset: Offset::new(50) };
+            let ends = vec![(at(0), cluster.partition(0).leader_epoch, end)];
+            cluster.run(Command::ReportLogEnds { broker: cluster.epoch(node), ends });
+        }
+        assert_eq!(causes(cluster.partition(0)), [expected]);
+    }
+}
+
+#[test]
 fn a_position_moves_back_to_the_lowest_cut_after_its_epoch() {
     let mut cluster = cluster(&[1]);
     let epochs = [50, 90, 70].map(|offset| cut_at(&mut cluster, offset));
