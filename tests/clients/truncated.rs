@@ -100,6 +100,38 @@ fn consume_with_follow_gets_the_records_that_take_the_offsets_of_lost_ones() {
 }
 
 #[test]
+fn batches_that_are_cut_after_a_zeroed_sector_are_listed_and_their_readers_move_back() {
+    if skipped_on_kafka("its groups skip them") || skipped_on_several_nodes("the topic has one replica") {
+        return;
+    }
+    let mut broker = Broker::start();
+    apply(&broker, &[("orders", "partitions = 1\n")]);
+    // The command compresses, and the batch must span a sector.
+    let long: String = (1..400_u64).map(|number| number.pow(5).to_string()).collect();
+    for value in ["a", &long, "c"] {
+        produce(&broker, "orders", value);
+    }
+    assert!(consume(&broker, "orders --group g").ends_with('c'));
+
+    broker.kill();
+    let segment = broker.data_dir().join("orders-0/00000000000000000000.log");
+    let mut bytes = fs::read(&segment).unwrap();
+    bytes[512..1024].fill(0);
+    fs::write(&segment, bytes).unwrap();
+    // No checkpoint may cover the records.
+    for name in ["recovery-point-offset-checkpoint", "replication-offset-checkpoint"] {
+        for ending in ["", ".copy"] {
+            drop(fs::remove_file(broker.data_dir().join(format!("{name}{ending}"))));
+        }
+    }
+    restart_after_power_loss(&mut broker);
+    produce(&broker, "orders", "x y z");
+    assert_eq!(consume(&broker, "orders --group g"), "x y z");
+    let problem = await_problem(broker.http(), "log-truncated", "topic orders");
+    assert!(problem["cause"].as_str().unwrap().contains("zeros"), "{problem}");
+}
+
+#[test]
 fn losses_for_which_the_metadata_has_no_room_are_still_counted_after_a_crash() {
     if skipped_on_kafka("it lists no problems") || skipped_on_several_nodes("the topics have one replica") {
         return;

@@ -47,7 +47,7 @@ pub fn report_cuts(cluster: ClusterHandle, partitions: Partitions) -> BoxFuture<
             // This comes first, because nothing shows the loss once the report is applied.
             let mut new = Vec::from_iter(&found);
             new.retain(|cut| listed.insert((cut.report.at, cut.report.epoch)));
-            list(&cluster, &new);
+            list(&cluster, &new).await;
             for part in found.chunks(MAX_REPORTS) {
                 let reports = part.iter().map(|cut| cut.report).collect();
                 if let Err(error) = cluster.propose(Command::ReportCuts(reports)).await {
@@ -83,7 +83,7 @@ fn was_synced(replica: &PartitionHandle, cause: CutCause) -> bool {
     let settings = replica.settings();
     let syncs_each_record = settings.flush_messages == Some(1);
     match cause {
-        CutCause::PowerLoss => syncs_each_record || settings.syncs_when_alone,
+        CutCause::PowerLoss => (syncs_each_record || settings.syncs_when_alone) && !replica.has_cut_batches(),
         CutCause::AllReplicas => syncs_each_record,
         CutCause::Damage | CutCause::UncleanElection | CutCause::LostNodes => false,
     }
@@ -104,16 +104,19 @@ impl FoundCut {
     }
 }
 
-/// Adds one entry for each topic to the list of problems.
-fn list(cluster: &ClusterHandle, cuts: &[&FoundCut]) {
-    let mut topics = BTreeMap::<&str, (CutCause, BTreeMap<_, Offset>)>::new();
-    for (cut, offset) in cuts.iter().filter_map(|cut| Some((cut, cut.lost_from(cluster.has_outdated_disk())?))) {
-        let (cause, offsets) = topics.entry(cut.replica.topic()).or_insert_with(|| (cut.cause, BTreeMap::new()));
-        *cause = cut.cause.max(*cause);
+/// Adds one entry for each topic to the list of problems, and waits until the metadata has them.
+async fn list(cluster: &ClusterHandle, cuts: &[&FoundCut]) {
+    let mut topics = BTreeMap::<&str, (&FoundCut, BTreeMap<_, Offset>)>::new();
+    for &cut in cuts {
+        let Some(offset) = cut.lost_from(cluster.has_outdated_disk()) else { continue };
+        let (worst, offsets) = topics.entry(cut.replica.topic()).or_insert_with(|| (cut, BTreeMap::new()));
+        if cut.cause > worst.cause {
+            *worst = cut;
+        }
         offsets.entry(cut.replica.index()).or_insert(offset);
     }
-    for (topic, (cause, offsets)) in topics {
-        let (reason, remedy) = explain(cause);
+    for (topic, (worst, offsets)) in &topics {
+        let (reason, remedy) = explain(worst);
         let named =
             offsets.iter().take(MAX_NAMED).map(|(index, offset)| format!("{topic}-{index} from offset {offset} on"));
         let named = Vec::from_iter(named).join(", ");
@@ -127,11 +130,19 @@ fn list(cluster: &ClusterHandle, cuts: &[&FoundCut]) {
         let next_step = format!("produce the lost records again. To prevent this, {remedy}");
         cluster.problems().report_loss((Code::LogTruncated, format!("topic {topic}")), count as u64, cause, next_step);
     }
+    for topic in topics.into_keys() {
+        cluster.problems().await_loss(Code::LogTruncated, &format!("topic {topic}")).await;
+    }
 }
 
 /// Returns what has happened, and what prevents it.
-const fn explain(cause: CutCause) -> (&'static str, &'static str) {
-    match cause {
+fn explain(cut: &FoundCut) -> (&'static str, &'static str) {
+    match cut.cause {
+        CutCause::PowerLoss if cut.replica.has_cut_batches() => (
+            "after a power loss, the only replica in sync had zeros before its last batches. Either these were not synced \
+             yet, or the disk has lost synced bytes",
+            "add replicas",
+        ),
         CutCause::PowerLoss => (
             "the only replica in sync has lost its power, and did not sync each record",
             "remove flush.messages and log.flush.interval.messages",

@@ -26,6 +26,7 @@ pub(super) struct RepairFlags {
     /// No copy of the missing records exists, so appends need not wait for them.
     has_resumed: AtomicBool,
     has_lost_end: AtomicBool,
+    has_cut_batches: bool,
 }
 
 impl RepairFlags {
@@ -34,6 +35,7 @@ impl RepairFlags {
             gives_way: AtomicBool::new(false),
             has_resumed: AtomicBool::new(false),
             has_lost_end: AtomicBool::new(log.has_lost_end()),
+            has_cut_batches: log.recovered().has_cut_batches,
         }
     }
 
@@ -128,12 +130,17 @@ impl PartitionHandle {
         self.inner().repair.has_lost_end.load(Ordering::Acquire)
     }
 
-    /// Records that the cluster knows of it. Blocks.
+    /// Records that the cluster knows of the lost end. Blocks.
     pub fn forget_lost_end(&self) {
         self.inner().repair.has_lost_end.store(false, Ordering::Release);
         if let Ok(Err(error)) = self.inner().lock().log().map(Log::forget_lost_end) {
             tracing::warn!(partition = %self.inner().name, %error, "the next start reports the lost records again");
         }
+    }
+
+    /// Returns true if the recovery after a power loss has removed intact batches, because unwritten bytes preceded them.
+    pub fn has_cut_batches(&self) -> bool {
+        self.inner().repair.has_cut_batches
     }
 
     /// Returns the end of the log without a last hole whose records may not have been committed.

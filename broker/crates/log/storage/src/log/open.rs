@@ -79,6 +79,8 @@ impl OpenContext {
 pub struct Recovered {
     /// The number of bytes that were removed: incomplete batches and everything after them.
     pub cut_bytes: u64,
+    /// Whether intact batches were among them. They followed bytes that a power loss can have left unwritten, but damage looks the same.
+    pub has_cut_batches: bool,
     /// The number of segments that were read completely.
     pub checked_segments: usize,
     /// The number of log bytes that were scanned to restore the state of producers.
@@ -404,6 +406,7 @@ impl Log {
             if scanned.has_control && replay_from.is_none() && self.can_replay_from(segment.base) {
                 replay_from = Some(segment.base);
             }
+            self.recovered.has_cut_batches |= has_inner_damage(&segment, Some(&scanned), &self.config)?;
             self.cut_rest(&segment, &scanned)?;
             if !matches!(scanned.rest, Rest::Nothing) {
                 // Valid batches can follow the damaged one. Another power loss must not put them between new ones.
@@ -445,6 +448,7 @@ impl Log {
                 let has_later = at < segments.len();
                 for later in segments.drain(at..).rev() {
                     self.recovered.cut_bytes += later.size();
+                    self.recovered.has_cut_batches |= later.size() > 0;
                     let path = later.path(Kind::Log);
                     tracing::warn!(path = %path.display(), "a segment does not continue the one before it and is removed");
                     for kind in Kind::ALL.into_iter().chain([Kind::Unreadable]) {
