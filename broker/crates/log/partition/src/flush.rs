@@ -63,7 +63,13 @@ impl Flusher {
             return Ok(());
         }
         self.began.store(partition.options.clock.now().get(), Ordering::Relaxed);
-        let (task, synced) = partition.lock().log().map(|log| (log.flush_task(), log.recovery_point()))?;
+        let is_frequent = partition.syncs_each_record();
+        let (task, synced) = partition.lock().log().map(|log| {
+            if is_frequent {
+                log.allocate_ahead();
+            }
+            (log.flush_task(), log.recovery_point())
+        })?;
         let Some(task) = task else {
             // This is less than `upto` if the log was truncated while the flush waited.
             partition.flushed_to(synced);

@@ -330,6 +330,31 @@ fn a_preallocated_segment_is_truncated_to_its_size_when_it_is_closed() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn space_beyond_the_end_is_at_most_a_quarter_of_a_segment_and_is_freed_when_that_is_closed() {
+    use std::os::unix::fs::MetadataExt as _;
+    const SLACK: u64 = 16 << 10;
+    let bench = Bench::new();
+    let unused = || {
+        let file = std::fs::metadata(bench.dir().join(&bench.names(".log")[0])).unwrap();
+        (file.blocks() * 512).saturating_sub(file.len())
+    };
+    let mut log = bench.open(LogConfig::default(), OpenContext::default());
+    let mut largest = 0;
+    for _ in 0..40 {
+        log.append(&[batch(50, 1000).build()], EPOCH).unwrap();
+        log.allocate_ahead();
+        assert_eq!(lengths(&bench), [log.reader().size()]);
+        assert!(unused() <= log.reader().size() / 4 + SLACK);
+        largest = largest.max(unused());
+    }
+    assert!(largest > 300 << 10, "{largest}");
+    assert!(unused() > SLACK);
+    log.close().unwrap();
+    assert!(unused() <= SLACK);
+}
+
+#[test]
 fn after_a_crash_only_the_preallocated_zeros_are_truncated() {
     for context in [OpenContext { same_boot: true, ..OpenContext::default() }, OpenContext::default()] {
         let bench = Bench::new();

@@ -178,6 +178,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Extends the file with zeros to `len` bytes, and allocates their space if the file system supports it.
     fn allocate(&self, len: u64) -> io::Result<()>;
+    /// Allocates the space for later writes to this range, and keeps the length of the file. It is only a hint, so it cannot fail.
+    fn allocate_beyond_end(&self, _range: Range<u64>) {}
     /// Syncs everything that was written to the file.
     fn sync_data(&self) -> io::Result<()>;
     /// Starts to write these bytes to the disk, so that a later sync has less to do. That sync reports any failure.

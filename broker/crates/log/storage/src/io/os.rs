@@ -304,6 +304,14 @@ impl DiskFile for OsFile {
         }
     }
 
+    #[cfg(target_os = "linux")]
+    fn allocate_beyond_end(&self, range: std::ops::Range<u64>) {
+        if uses_linux_calls() {
+            let len = range.end.saturating_sub(range.start);
+            _ = may_block(|| rustix::fs::fallocate(self.file(), FallocateFlags::KEEP_SIZE, range.start, len));
+        }
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         may_block(|| self.file().sync_data())
     }

@@ -298,6 +298,10 @@ impl DiskFile for ReservingFile {
         self.file.allocate(len)
     }
 
+    fn allocate_beyond_end(&self, range: Range<u64>) {
+        self.file.allocate_beyond_end(range);
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
     }

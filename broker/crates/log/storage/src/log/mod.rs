@@ -11,6 +11,7 @@
 //! - Only the active segment's log file can have zeros after the last batch (`preallocate`). It is truncated before the next segment's file
 //!   is created, so a process crash leaves at most one such file, the last one.
 
+mod ahead;
 mod cut;
 mod damage;
 mod failed_sync;
@@ -102,6 +103,8 @@ struct Active {
     has_file: bool,
     /// Whether the log file may be longer than its content.
     is_preallocated: bool,
+    /// The position up to which [`Log::allocate_ahead`] has asked for space.
+    allocated_end: u64,
     /// Whether the index files and the summary may be unsynced.
     index_unsynced: bool,
     /// The summary in the file.
@@ -127,6 +130,7 @@ impl Active {
             segment,
             has_file: false,
             is_preallocated: false,
+            allocated_end: 0,
             index_unsynced: false,
             stored: None,
             size: 0,
@@ -580,15 +584,20 @@ impl Log {
 
     /// Removes the preallocated bytes of the active segment that were not used. Returns true if there were any.
     fn give_back(&mut self) -> Result<bool, StorageError> {
-        if !self.active.is_preallocated {
+        let is_ahead = self.active.allocated_end > self.active.size;
+        if !self.active.is_preallocated && !is_ahead {
             return Ok(false);
         }
         let path = self.active.segment.path(Kind::Log);
         let file = self.active_file()?;
-        if file.len().map_err(StorageError::io("stat", &path))? <= self.active.size {
+        let len = file.len().map_err(StorageError::io("stat", &path))?;
+        let has_unused = len > self.active.size || is_ahead && len == self.active.size;
+        if !has_unused {
             return Ok(false);
         }
+        // This also frees the space beyond the end of the file.
         file.set_len(self.active.size).map_err(StorageError::io("cut", path))?;
+        self.active.allocated_end = 0;
         Ok(true)
     }
 
