@@ -69,7 +69,7 @@ impl World {
         self.start_client("client0", 0, |client| produce_and_check(paced(client)));
         self.start_client("client1", 1, |client| transact_and_check(paced(client)));
         self.start_client("client2", 2, |client| clean_and_check(paced(client)));
-        self.start_client("client3", 3, |client| commit_and_check(paced(client), Committed::default()));
+        self.start_client("client3", 3, |client| commit_and_check(paced(client), Committed::default(), false));
         self.start_client("client4", 4, audit_again_and_again);
     }
 

@@ -3,6 +3,9 @@
 //!
 //! A commit whose response was lost can still take effect while its member is in the group. Therefore the member leaves
 //! the group and joins it with another member id.
+//!
+//! The offsets are counters that have no records. After a power loss, the broker moves offsets beyond the end of a log back, so the
+//! member then commits only offsets that it could have read. It checks that these stay, and keeps its counters in their metadata.
 
 use crate::client::{Client, Outcome, Role};
 use crate::node::TOPIC;
@@ -49,6 +52,8 @@ impl Committed {
 struct Member {
     client: Client,
     committed: Committed,
+    /// True if no committed offset is beyond the high watermark.
+    stays_within_log: bool,
     /// The number of times that the member has joined the group.
     joined: u32,
     epoch: i32,
@@ -57,8 +62,10 @@ struct Member {
     partitions: BTreeMap<i32, i64>,
 }
 
-pub async fn commit_and_check(client: Client, committed: Committed) -> Outcome<()> {
-    let mut member = Member { client, committed, joined: 1, epoch: 0, topic: Uuid::nil(), partitions: BTreeMap::new() };
+pub async fn commit_and_check(client: Client, committed: Committed, stays_within_log: bool) -> Outcome<()> {
+    let partitions = BTreeMap::new();
+    let mut member =
+        Member { client, committed, stays_within_log, joined: 1, epoch: 0, topic: Uuid::nil(), partitions };
     let mut commits = 0;
     while member.client.goes_on(commits, COMMITS) {
         member.client.idle().await;
@@ -158,7 +165,14 @@ impl Member {
             self.refused("OffsetFetch", if group.error_code == 0 { code } else { group.error_code });
             return Ok(None);
         }
-        let stored = found.map_or(0, |found| found.committed_offset.max(0));
+        let mut stored = found.map_or(0, |found| found.committed_offset.max(0));
+        if let Some((counter, offset)) = found.and_then(|found| found.metadata.as_ref()?.split_once(' ')) {
+            if offset.parse() != Ok(stored) {
+                let name = &self.client.name;
+                return Err(format!("{name}: offset {offset} of partition {partition} has moved to {stored}"));
+            }
+            stored = counter.parse().unwrap();
+        }
         let Progress { attempted, .. } = self.committed.of(partition);
         if !(acknowledged..=attempted).contains(&stored) {
             return Err(format!(
@@ -177,10 +191,17 @@ impl Member {
         // Until the response arrives, the next owner can commit more.
         let before: Vec<_> = next.keys().map(|partition| self.committed.of(*partition).acknowledged).collect();
         let mut asked = Vec::new();
-        for (partition, offset) in &next {
-            self.committed.change(*partition, |it| it.attempted = it.attempted.max(*offset));
-            let partition = OffsetCommitRequestPartition::default().with_partition_index(*partition);
-            asked.push(partition.with_committed_offset(*offset));
+        for (&partition, &counter) in &next {
+            let commit = OffsetCommitRequestPartition::default().with_partition_index(partition);
+            asked.push(if self.stays_within_log {
+                // A partition without a leader must not keep the member from committing.
+                let offset = self.client.latest_offset(partition).await.unwrap_or(0);
+                let metadata = StrBytes::from_string(format!("{counter} {offset}"));
+                commit.with_committed_offset(offset).with_committed_metadata(Some(metadata))
+            } else {
+                commit.with_committed_offset(counter)
+            });
+            self.committed.change(partition, |progress| progress.attempted = progress.attempted.max(counter));
         }
         let request = OffsetCommitRequest::default()
             .with_group_id(group())

@@ -307,7 +307,10 @@ impl World {
                     Machine::start(Operator { client, nodes }.redeploy_and_redrive())
                 }
                 Work::Transact => Machine::start(transact_and_check(client)),
-                Work::CommitOffsets => Machine::start(commit_and_check(client, committed.clone())),
+                Work::CommitOffsets => {
+                    let loses_power = self.scenario.work == Work::LosePower;
+                    Machine::start(commit_and_check(client, committed.clone(), loses_power))
+                }
                 Work::Administrate => {
                     let is_live = self.scenario.checks_liveness();
                     // The operator waits until no partition moves. Each move restarts the plugins, which may take seconds on a slow disk.
