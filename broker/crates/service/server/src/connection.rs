@@ -301,6 +301,7 @@ impl<S: Stream> Connection<S> {
         }
         self.read_ahead = 0;
         if !self.output.is_empty()
+            && !self.info.gathering.holds(self.started.front().map(|request| request.at), cx)
             && let Poll::Ready(sent) = self.output.poll_send(&mut self.stream, cx)?
         {
             self.service.sent(sent);

@@ -63,6 +63,7 @@ mod encrypted;
 mod entrance;
 pub mod faults;
 mod fetch_session;
+mod gathering;
 mod handshakes;
 mod input;
 mod limits;

@@ -50,6 +50,8 @@ pub struct ConnectionInfo {
     pub(super) next_request: Notify,
     /// Holds up the requests of a client that has exceeded a quota.
     pub(super) mute: super::mute::Mute,
+    /// Lets the responses to pipelined Produce requests wait for each other.
+    pub(super) gathering: super::gathering::Gathering,
     /// Reads from the disk for a follower's fetches, which do not wait for that.
     pub(super) prefetcher: Arc<Prefetcher>,
     /// The offsets at which the client was last sent to a follower.
@@ -80,6 +82,7 @@ impl ConnectionInfo {
             software: OnceLock::new(),
             next_request: Notify::new(),
             mute: super::mute::Mute::default(),
+            gathering: super::gathering::Gathering::default(),
             prefetcher: Arc::default(),
             redirects: Mutex::default(),
             fetch_noted: Mutex::default(),

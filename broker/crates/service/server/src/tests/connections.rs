@@ -1,8 +1,8 @@
 //! Tests of a single connection: the order of responses, concurrent requests, silent clients and clients that send too
 //! much.
 //!
-//! The client id of a request tells the test service what to do: `now`, `later` (when the test releases it), `silent`,
-//! `close`, `big`, `block` (its thread, until the next request has started), or the size of the response.
+//! The client id of a request tells the test service what to do: `now`, `later` (when the test releases it), `disk` (the
+//! same for a large write that is synced), `silent`, `close`, `big`, `block` (its thread, until the next request has started), or the size of the response.
 
 use super::node::PATIENCE;
 use crate::net::{Listener, Stream, Tcp};
@@ -74,7 +74,8 @@ impl Service for Obedient {
         self.started.lock().unwrap().push(correlation);
         let out = std::mem::take(&mut call.out);
         match call.header.client_id() {
-            Some("later") => {
+            Some(what @ ("later" | "disk")) => {
+                call.connection.gathering.set_wanted(what == "disk");
                 let (release, released) = oneshot::channel();
                 self.waiting.lock().unwrap().insert(correlation, release);
                 Answer::Later(Box::pin(async move {
@@ -179,6 +180,30 @@ async fn answers_come_in_the_order_of_the_requests_whoever_is_ready_first() {
     bench.settle().await;
     bench.service.release(1);
     assert_eq!(bench.answers(3).await, [1, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_answer_that_waited_for_the_disk_waits_briefly_for_earlier_requests_and_not_for_later_ones() {
+    use tokio::time::{Instant, advance};
+    let mut bench = Bench::new(Options::default()).await;
+    bench.send(&[1, 2].map(|id| request(PRODUCE, id, "disk", 0))).await;
+    bench.settle().await;
+    bench.service.release(1);
+    bench.settle().await;
+    assert!(futures::FutureExt::now_or_never(bench.client.read_u8()).is_none());
+
+    advance(Duration::from_millis(1)).await;
+    bench.send(&[3, 4].map(|id| request(PRODUCE, id, "disk", 0))).await;
+    bench.settle().await;
+    let released = Instant::now();
+    bench.service.release(2);
+    assert_eq!(bench.answers(2).await, [1, 2]);
+    assert_eq!(released.elapsed(), Duration::ZERO);
+
+    // The disk of the last request does not answer.
+    bench.service.release(3);
+    assert_eq!(bench.answers(1).await, [3]);
+    assert_eq!(released.elapsed(), Duration::from_millis(4));
 }
 
 #[tokio::test(start_paused = true)]

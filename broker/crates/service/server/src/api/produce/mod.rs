@@ -28,6 +28,7 @@ mod response;
 mod verification;
 
 use super::{Context, errors};
+use crate::gathering;
 use crate::service::{Answer, Call, Outcome};
 use crate::stalls::Writes;
 use bytes::BytesMut;
@@ -60,6 +61,8 @@ struct Production {
     acks: i16,
     /// The longest time to wait for other replicas.
     timeout: Duration,
+    /// The size of the request in bytes.
+    size: usize,
     topics: Vec<TopicBatches>,
 }
 
@@ -141,7 +144,10 @@ impl Production {
             BatchState::Uncommitted(_, handle) => self.acks == ALL || self.acks != 0 && handle.is_sole_replica(),
             _ => false,
         };
-        if self.any(must_wait) { Answer::Later(Box::pin(self.finish())) } else { Answer::Now(response::encode(self)) }
+        let waits = self.any(must_wait);
+        let is_large = self.size >= gathering::MIN_REQUEST_BYTES;
+        self.connection.gathering.set_wanted(waits && is_large && !self.any(BatchState::may_wait_for_more_than_disk));
+        if waits { Answer::Later(Box::pin(self.finish())) } else { Answer::Now(response::encode(self)) }
     }
 
     /// Awaits the outcomes, then answers.
@@ -156,6 +162,13 @@ impl Production {
 impl BatchState {
     fn refused(error: ErrorCode) -> Self {
         Self::Done(Err(Failure::new(error, None)))
+    }
+
+    /// Returns true if other replicas or plugins have to handle the batch. They work best with a steady flow of requests.
+    fn may_wait_for_more_than_disk(&self) -> bool {
+        let (Self::Appending(_, handle) | Self::Uncommitted(_, handle)) = self else { return false };
+        let has_plugins = handle.generations().last().is_some_and(|generation| !generation.plugins.is_empty());
+        has_plugins || !handle.is_sole_replica()
     }
 
     /// Appends the batch if it is ready.

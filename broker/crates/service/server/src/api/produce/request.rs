@@ -47,6 +47,7 @@ struct RequestFacts {
 pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Option<TransactionalId>), Answer> {
     let Call { header, body, out, caller, connection } = call;
     let version = header.version;
+    let size = body.len();
     let request: ProduceRequest =
         decode(body, version).map_err(|error| refuse(format!("Produce version {version}: {error}")))?;
     let has_transactional_id = request.transactional_id.is_some();
@@ -90,6 +91,7 @@ pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Op
         connection,
         caller: caller.with_roles(&context.cluster.image()).as_producer().cloned(),
         out,
+        size,
         version,
         correlation: header.correlation_id,
         acks: request.acks,
