@@ -28,7 +28,7 @@ fn replay_runs_the_component_and_the_config_that_have_handled_a_stored_record() 
     // The next build has the same name, and does something else.
     let next = files(&[("in", DYNAMIC)]);
     std::fs::write(next.path().join("dynamic.wasm"), guest("bench-upper")).unwrap();
-    done(&broker, &["apply", next.path().to_str().unwrap()], "");
+    done(&broker, &["apply", "--allow-removal", next.path().to_str().unwrap()], "");
     done(&broker, &["produce", "in", "append y"], "");
 
     // The log has a control record before the first record of each generation.
