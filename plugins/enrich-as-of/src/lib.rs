@@ -1,12 +1,8 @@
 //! The plugin `enrich-as-of`: adds the value that a key had at the time of a record. `README.md` is its reference.
-//!
-//! It is not an option of `enrich`, because nodes of earlier releases refuse a component that imports `table-history`.
-
-#[path = "../../enrich/src/row.rs"]
-mod row;
 
 use millrace::describe::Help;
 use millrace::{Change, Record};
+use toolkit::enrichment;
 
 fn help() -> Help {
     let example = concat!(
@@ -16,14 +12,14 @@ fn help() -> Help {
     );
     Help::new(
         "Adds the value that a key had at the time of the record.",
-        include_str!("../config.schema.json"),
+        include_str!("../../enrich/config.schema.json"),
         example,
     )
 }
 
-#[millrace::transform(describe = row::describe(config), help = help())]
-fn enrich(record: &Record, config: &row::Config) -> Change {
-    row::add(record, config, |key| millrace::look_up_at(key, record.timestamp()))
+#[millrace::transform(describe = enrichment::describe(config), help = help())]
+fn enrich(record: &Record, config: &enrichment::Config) -> Change {
+    enrichment::add(record, config, &|key| millrace::look_up_at(key, record.timestamp()))
 }
 
 #[cfg(test)]

@@ -1,18 +1,17 @@
 //! The plugin `enrich`: adds the value that a key has in a compacted topic to a record. `README.md` is its reference.
 
-mod row;
-
 use millrace::describe::Help;
 use millrace::{Change, Record};
+use toolkit::enrichment;
 
 fn help() -> Help {
     let example = concat!(r#"table = { topic = "users" }"#, "\n", r#"config = { field = "FIELD", into = "user" }"#);
     Help::new("Adds a value from a compacted topic.", include_str!("../config.schema.json"), example)
 }
 
-#[millrace::transform(describe = row::describe(config), help = help())]
-fn enrich(record: &Record, config: &row::Config) -> Change {
-    row::add(record, config, |key| Ok(millrace::look_up(key)))
+#[millrace::transform(describe = enrichment::describe(config), help = help())]
+fn enrich(record: &Record, config: &enrichment::Config) -> Change {
+    enrichment::add(record, config, &|key| Ok(millrace::look_up(key)))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 
 mod config;
 mod decisive;
+pub mod enrichment;
 pub mod joins;
 mod json;
 mod lookalikes;

@@ -1,9 +1,15 @@
-//! The config and the work of `enrich` and `enrich-as-of`, which differ only in their look-up.
+//! The implementation of `enrich` and `enrich-as-of`. Each of them supplies only its look-up.
+//!
+//! They are two components, because the broker decides by the imports of a component whether its table must have a `history`.
 
+use crate::{Fallbacks, Json, Kind, Path, Scanner, Table, ValueError, add_fields, find_available, object_key};
 use millrace::describe::{Action, Description, Field, Property};
 use millrace::{Change, Record};
-use toolkit::{Fallbacks, Json, Kind, Path, Scanner, Table, ValueError, add_fields, object_key};
 
+/// Returns the row of a key if the table has one, or the reason for which the record is rejected.
+pub type LookUp<'a> = dyn Fn(&[u8]) -> Result<Option<Vec<u8>>, String> + 'a;
+
+/// The config of both plugins.
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
 pub struct Config {
@@ -51,18 +57,18 @@ pub fn describe(config: &Config) -> Description {
 }
 
 /// Adds the row that `look_up` finds to a record.
-pub fn add(record: &Record, config: &Config, look_up: impl Fn(&[u8]) -> Result<Option<Vec<u8>>, String>) -> Change {
+pub fn add(record: &Record, config: &Config, look_up: &LookUp<'_>) -> Change {
     config.fallbacks.with_object(record, &|scanner| {
         let object = scanner.value()?;
         let found = match &config.field {
             Some(path) => {
-                let key = toolkit::find_available(path, object, record)?.filter(|key| key.kind != Kind::Null);
+                let key = find_available(path, object, record)?.filter(|key| key.kind != Kind::Null);
                 key.map(|key| match &config.key_field {
                     Some(name) => look_up(object_key(name, key).as_slice()),
                     None => look_up(key.content().as_bytes()),
                 })
             }
-            None => record.key().map(&look_up),
+            None => record.key().map(look_up),
         };
         let found = found.transpose().map_err(ValueError::Rejected)?.flatten();
         let Some(found) = found else { return Ok(config.missing.clone()) };
