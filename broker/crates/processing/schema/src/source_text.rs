@@ -6,7 +6,7 @@ use json_scan::{Scanner, ValueError};
 /// Reads the one value of a text with `read`. An object may have a name twice.
 pub(crate) fn read_whole<T>(
     text: &[u8],
-    read: fn(&mut Scanner<'_>) -> Result<T, SchemaError>,
+    read: impl FnOnce(&mut Scanner<'_>) -> Result<T, SchemaError>,
 ) -> Result<T, SchemaError> {
     let mut scanner = Scanner::new(text)?;
     let value = read(&mut scanner).map_err(|error| at_line(text, scanner.offset(), &error.0))?;

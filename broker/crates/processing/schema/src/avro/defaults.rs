@@ -2,7 +2,7 @@
 
 use super::binary::{write_length, write_long, write_prefixed};
 use super::model::{Field, Model, Record, Shape};
-use super::tree::Tree;
+use crate::json_tree::Tree;
 use crate::{SchemaError, TypeId, limits};
 use millrace_model::IntoOrdered as _;
 
@@ -70,28 +70,28 @@ impl Writer<'_> {
     }
 
     fn value(&mut self, id: TypeId, value: &Tree, depth: usize) -> Option<()> {
-        self.steps += VALUE + value.text().map_or(0, str::len) + value.members().len();
-        self.steps += if let Tree::Integer(digits) = value { digits.len() } else { 0 };
+        self.steps += VALUE + value.as_str().map_or(0, str::len) + value.members().len();
+        self.steps += if let Tree::Number(digits) = value { digits.len() } else { 0 };
         if self.steps > STEPS || depth > limits::DEPTH {
             return None;
         }
         match (&self.model[id].shape, value) {
             (Shape::Null, Tree::Null) => {}
-            (Shape::Boolean, Tree::Boolean(value)) => self.out.push(u8::from(*value)),
-            (Shape::Int, _) => write_long(value.integer::<i32>()?.into(), &mut self.out),
-            (Shape::Long, _) => write_long(value.integer()?, &mut self.out),
-            (Shape::Float, _) => self.out.extend((value.number()? as f32).to_le_bytes()),
-            (Shape::Double, _) => self.out.extend(value.number()?.to_le_bytes()),
-            (Shape::Bytes | Shape::Fixed(_) | Shape::Enum(_), Tree::Text(_)) if self.accepts_any_text => {}
-            (Shape::String, Tree::Text(text)) => self.prefixed(text.as_bytes()),
-            (Shape::Bytes, Tree::Text(text)) => self.prefixed(&latin1(text)?),
-            (Shape::Fixed(size), Tree::Text(text)) => self.out.extend(latin1(text).filter(|it| it.len() == *size)?),
-            (Shape::Enum(it), Tree::Text(text)) => write_length(*it.positions.get(text.as_bytes())?, &mut self.out),
+            (Shape::Boolean, Tree::Bool(value)) => self.out.push(u8::from(*value)),
+            (Shape::Int, _) => write_long(value.as_integer::<i32>()?.into(), &mut self.out),
+            (Shape::Long, _) => write_long(value.as_integer()?, &mut self.out),
+            (Shape::Float, _) => self.out.extend((value.as_double()? as f32).to_le_bytes()),
+            (Shape::Double, _) => self.out.extend(value.as_double()?.to_le_bytes()),
+            (Shape::Bytes | Shape::Fixed(_) | Shape::Enum(_), Tree::String(_)) if self.accepts_any_text => {}
+            (Shape::String, Tree::String(text)) => self.prefixed(text.as_bytes()),
+            (Shape::Bytes, Tree::String(text)) => self.prefixed(&latin1(text)?),
+            (Shape::Fixed(size), Tree::String(text)) => self.out.extend(latin1(text).filter(|it| it.len() == *size)?),
+            (Shape::Enum(it), Tree::String(text)) => write_length(*it.positions.get(text.as_bytes())?, &mut self.out),
             (Shape::Array(items), Tree::Array(all)) => self.block(*items, all.iter().map(|it| (None, it)), depth)?,
-            (Shape::Map(values), Tree::Object(all)) => {
-                self.block(*values, all.iter().map(|(key, value)| (Some(key), value)), depth)?;
+            (Shape::Map(values), Tree::Object(_)) => {
+                self.block(*values, value.members().iter().map(|(key, value)| (Some(key), value)), depth)?;
             }
-            (Shape::Record(record), Tree::Object(members)) => self.record(record, members, depth)?,
+            (Shape::Record(record), Tree::Object(_)) => self.record(record, value.members(), depth)?,
             (Shape::Union(union), _) => {
                 let start = self.out.len();
                 return union.branches.iter().enumerate().find_map(|(position, branch)| {

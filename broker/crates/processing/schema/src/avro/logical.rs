@@ -1,7 +1,7 @@
 //! Logical types. One that is unknown or invalid is ignored, as the specification demands.
 
 use super::model::Shape;
-use super::tree::{Tree, member};
+use crate::json_tree::{Tree, member};
 use crate::{TimeUnit, Type};
 
 /// Java ignores the logical type of a type that also has one of these.
@@ -9,7 +9,7 @@ const JAVA_CLASSES: [&str; 4] = ["avro.java.string", "java-class", "java-key-cla
 
 /// Returns the logical type that properties give a shape.
 pub(super) fn of(shape: &Shape, properties: &[(String, Tree)]) -> Option<Type> {
-    let text = |name| member(properties, name).and_then(Tree::text);
+    let text = |name| member(properties, name).and_then(Tree::as_str);
     let name = text("logicalType").filter(|_| JAVA_CLASSES.iter().all(|class| text(class).is_none()))?;
     Some(match (name, shape) {
         ("decimal", Shape::Bytes) => decimal(properties, f64::INFINITY)?,
@@ -34,7 +34,7 @@ pub(super) fn of(shape: &Shape, properties: &[(String, Tree)]) -> Option<Type> {
 }
 
 fn decimal(properties: &[(String, Tree)], most_digits: f64) -> Option<Type> {
-    let natural = |tree: &Tree| u32::try_from(tree.integer::<i32>()?).ok();
+    let natural = |tree: &Tree| u32::try_from(tree.as_integer::<i32>()?).ok();
     let precision = natural(member(properties, "precision")?)?;
     let scale = member(properties, "scale").map_or(Some(0), natural)?;
     let is_valid = precision >= scale.max(1) && f64::from(precision) <= most_digits;

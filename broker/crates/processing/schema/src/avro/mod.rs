@@ -1,7 +1,7 @@
 //! Apache Avro. `broker/docs/schemas/avro.md` describes it for users.
 //!
 //! ```text
-//! text ─tree─▶ JSON ─parse─▶ Model ─▶ print, compatibility, decode, encode
+//! text ─▶ Tree ─parse─▶ Model ─▶ print, compatibility, decode, encode
 //! ```
 //!
 //! A registry must accept, compare and return schemas as Confluent's does, so these modules follow Java's Avro 1.12. The crate `apache-avro` cannot
@@ -23,7 +23,7 @@ mod resolve;
 mod tagged;
 #[cfg(test)]
 mod tests;
-mod tree;
+mod text;
 
 pub(crate) use absent::AddedField;
 pub use binary::{Blocks, Input, write_length, write_long, write_prefixed};
@@ -34,7 +34,8 @@ pub use model::{Enum, Field, Model, Node, Record, Shape, Union};
 use crate::schema::{Codec, Parsed};
 use crate::tagged::present::NewNames;
 use crate::{
-    Earlier, FieldEnd, Format, Incompatibility, Reference, Schema, SchemaError, TypeId, Types, ValueError, limits,
+    Earlier, FieldEnd, Format, Incompatibility, Reference, Schema, SchemaError, TypeId, Types, ValueError, json_tree,
+    limits,
 };
 use print::Form;
 use std::collections::BTreeSet;
@@ -51,7 +52,7 @@ impl AvroSchema {
         let mut model = parse::parse(text, references)?;
         // The stored text is parsed again later. It can be deeper and longer, because it defines each type where that is first used.
         let (length, limit) =
-            (print::print(&model, Form::Canonical).ok_or_else(tree::too_deep)?.len(), limits::SCHEMA_BYTES);
+            (print::print(&model, Form::Canonical).ok_or_else(json_tree::too_deep)?.len(), limits::SCHEMA_BYTES);
         if length > limit {
             return Err(SchemaError(format!(
                 "the schema has {length} bytes as it is stored, and the limit is {limit}"

@@ -1,6 +1,6 @@
 //! A parsed schema: a list of types that name each other by position. It has what reading and writing values needs at hand.
 
-use super::tree::{Members, Tree, member};
+use crate::json_tree::{Members, Tree, member};
 use crate::{Type, TypeId, Types};
 use json_scan::Kind;
 use std::collections::{BTreeMap, BTreeSet};
@@ -277,8 +277,8 @@ impl Field {
             properties.push(&node.properties);
         }
         let lists = properties.into_iter().chain([&self.properties]).filter_map(|it| member(it, "confluent:tags"));
-        let tags = lists.flat_map(|list| list.elements().unwrap_or(std::slice::from_ref(list)));
-        let tags = tags.map(|tag| tag.text().map_or_else(|| tag.to_string(), str::to_owned)).collect();
+        let tags = lists.flat_map(|list| list.as_array().unwrap_or(std::slice::from_ref(list)));
+        let tags = tags.map(|tag| tag.as_str().map_or_else(|| tag.to_string(), str::to_owned)).collect();
         crate::Field { name: self.name.clone(), of: self.of, is_required: self.fallback.is_none(), tags }
     }
 }

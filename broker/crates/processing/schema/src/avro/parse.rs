@@ -4,7 +4,7 @@
 
 use super::logical;
 use super::model::{Enum, Field, Model, Name, Node, PRIMITIVES, Positions, Record, Shape, Title, Union};
-use super::tree::{self, Members, Tree};
+use crate::json_tree::{self, Members, Tree};
 use crate::{Reference, SchemaError, TypeId, limits};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +41,7 @@ struct Parser {
 
 impl Parser {
     fn text(&mut self, text: &str) -> Result<TypeId, SchemaError> {
-        let root = self.any(&Tree::parse(text)?, None)?;
+        let root = self.any(&super::text::parse(text)?, None)?;
         match self.undefined.first().map(|id| self.model[*id].name()) {
             Some(name) => {
                 Err(invalid!("the type {} is not defined; define it, or add a reference to it", escaped(name)))
@@ -57,9 +57,9 @@ impl Parser {
 
     fn any(&mut self, tree: &Tree, namespace: Option<&str>) -> Result<TypeId, SchemaError> {
         let keyword = match tree {
-            Tree::Text(name) => return self.find(name, namespace),
+            Tree::String(name) => return self.find(name, namespace),
             Tree::Array(branches) => return self.union(branches, namespace),
-            Tree::Object(_) => required(tree, "type", "a string", Tree::text)?,
+            Tree::Object(_) => required(tree, "type", "a string", Tree::as_str)?,
             _ => return Err(invalid!("expected a name, an object or an array as a type")),
         };
         let shape = match keyword {
@@ -106,13 +106,13 @@ impl Parser {
     }
 
     fn named(&mut self, tree: &Tree, keyword: &str, namespace: Option<&str>) -> Result<TypeId, SchemaError> {
-        let namespace = tree.get("namespace").and_then(Tree::text).or(namespace);
-        let name = self.name(required(tree, "name", "a string", Tree::text)?, namespace)?;
+        let namespace = tree.get("namespace").and_then(Tree::as_str).or(namespace);
+        let name = self.name(required(tree, "name", "a string", Tree::as_str)?, namespace)?;
         check_name(name.simple())?;
         if primitive(&name.0).is_some() {
             return Err(invalid!("a {keyword} cannot have the name of the primitive type {}", name.0));
         }
-        let size = |size: &Tree| usize::try_from(size.integer::<i32>()?).ok();
+        let size = |size: &Tree| usize::try_from(size.as_integer::<i32>()?).ok();
         let shape = match keyword {
             "enum" => symbols(tree),
             "fixed" => required(tree, "size", "an int that is not negative", size).map(Shape::Fixed),
@@ -134,8 +134,8 @@ impl Parser {
 
     fn record(&mut self, tree: &Tree, namespace: Option<&str>, is_error: bool) -> Result<Shape, SchemaError> {
         let mut fields = Vec::new();
-        for tree in required(tree, "fields", "an array", Tree::elements)? {
-            let name = required(tree, "name", "a string in each field", Tree::text)?;
+        for tree in required(tree, "fields", "an array", Tree::as_array)? {
+            let name = required(tree, "name", "a string in each field", Tree::as_str)?;
             let field = self.field(tree, name, fields.is_empty(), namespace);
             fields.push(field.map_err(|error| invalid!("field {:.100}: {error}", escaped(name)))?);
         }
@@ -145,7 +145,7 @@ impl Parser {
 
     fn field(&mut self, tree: &Tree, name: &str, is_first: bool, space: Option<&str>) -> Result<Field, SchemaError> {
         let of = self.any(required(tree, "type", "a type", Some)?, space)?;
-        let order = tree.get("order").map(|order| order.text().unwrap_or_default().to_ascii_lowercase());
+        let order = tree.get("order").map(|order| order.as_str().unwrap_or_default().to_ascii_lowercase());
         let order = match order.as_deref() {
             None | Some("ascending") => None,
             Some("descending") => Some("descending"),
@@ -153,8 +153,8 @@ impl Parser {
             Some(_) => return Err(invalid!("\"order\" must be ascending, descending or ignore")),
         };
         let default = match (tree.get("default"), &self.model[of].shape) {
-            (Some(Tree::Text(text)), Shape::Float | Shape::Double) => {
-                Some(Tree::Float(java_double(text).ok_or_else(|| invalid!("the default is not a number"))?))
+            (Some(Tree::String(text)), Shape::Float | Shape::Double) => {
+                Some(Tree::Double(java_double(text).ok_or_else(|| invalid!("the default is not a number"))?))
             }
             (default, _) => default.cloned(),
         };
@@ -175,7 +175,7 @@ impl Parser {
     }
 
     fn union(&mut self, trees: &[Tree], namespace: Option<&str>) -> Result<TypeId, SchemaError> {
-        if trees.iter().any(|tree| tree.elements().is_some()) {
+        if trees.iter().any(|tree| tree.as_array().is_some()) {
             return Err(invalid!("a union cannot have a union as a branch"));
         }
         let branches = trees.iter().map(|tree| self.any(tree, namespace)).collect::<Result<Vec<_>, _>>()?;
@@ -200,7 +200,7 @@ fn node(shape: Shape, title: Option<Title>, tree: &Tree) -> Node {
 fn symbols(tree: &Tree) -> Result<Shape, SchemaError> {
     let symbols = required(tree, "symbols", "an array of strings", texts)?;
     let positions = positions(symbols.iter(), "symbol")?;
-    let default = tree.get("default").and_then(Tree::text).map(str::to_owned);
+    let default = tree.get("default").and_then(Tree::as_str).map(str::to_owned);
     if default.as_ref().is_some_and(|default| !symbols.contains(default)) {
         return Err(invalid!("the default is not one of the symbols"));
     }
@@ -261,7 +261,7 @@ fn required<'a, T>(
 }
 
 fn texts(tree: &Tree) -> Option<Vec<String>> {
-    tree.elements()?.iter().map(|element| element.text().map(str::to_owned)).collect()
+    tree.as_array()?.iter().map(|element| element.as_str().map(str::to_owned)).collect()
 }
 
 fn aliases(tree: &Tree) -> Result<Vec<String>, SchemaError> {
@@ -276,7 +276,7 @@ fn distinct<T: Ord + Clone>(mut all: Vec<T>) -> Vec<T> {
 }
 
 fn doc(tree: &Tree) -> Option<String> {
-    tree.get("doc").and_then(Tree::text).map(str::to_owned)
+    tree.get("doc").and_then(Tree::as_str).map(str::to_owned)
 }
 
 fn properties(tree: &Tree, reserved: &[&str]) -> Members {
@@ -295,7 +295,7 @@ fn java_double(text: &str) -> Option<f64> {
 
 /// Returns true if a second definition repeats the first one. Docs and aliases do not count.
 fn is_same(model: &Model, first: &Node, second: &Node) -> bool {
-    let text = |members: &Members| Tree::Object(tree::sorted(members)).to_string();
+    let text = |members: &Members| Tree::object(json_tree::sorted(members)).to_string();
     let same_properties = |one: &Members, other: &Members| one.len() == other.len() && text(one) == text(other);
     let same_type = |one: &TypeId, other: &TypeId| {
         let (first, second) = (&model[*one], &model[*other]);

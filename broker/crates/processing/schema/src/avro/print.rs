@@ -4,8 +4,7 @@
 
 use super::defaults::Comparison;
 use super::model::{Field, Model, Name, Node, Shape, Title};
-use super::tree::{self, Members, Tree};
-use crate::jackson::java_order;
+use crate::json_tree::{self, Members, Tree, java_order};
 use crate::{Type, TypeId, limits};
 use millrace_model::SharedSort as _;
 use std::collections::BTreeSet;
@@ -70,7 +69,7 @@ impl Printer<'_> {
             _ => (None, None),
         };
         let attributes = [("type", Some(node.shape.keyword().into())), ("items", items), ("values", values)];
-        Some(Tree::Object(members(attributes, self.properties(&node.properties, node.logical.as_deref()))))
+        Some(Tree::object(members(attributes, self.properties(&node.properties, node.logical.as_deref()))))
     }
 
     fn named(&mut self, node: &Node, title: &Title, outer: Option<&str>, depth: usize) -> Option<Tree> {
@@ -82,7 +81,7 @@ impl Printer<'_> {
                 (("fields", Some(Tree::Array(fields.collect::<Option<_>>()?))), None)
             }
             Shape::Enum(it) => (("symbols", Some(list(it.symbols.iter().map(String::as_str)))), it.default.as_deref()),
-            Shape::Fixed(size) => (("size", Some(Tree::Integer(size.to_string()))), None),
+            Shape::Fixed(size) => (("size", Some(Tree::Number(size.to_string()))), None),
             _ => (("", None), None),
         };
         let attributes = [
@@ -101,7 +100,7 @@ impl Printer<'_> {
         if !aliases.is_empty() {
             members.push(("aliases".to_owned(), list(aliases.iter().map(|(_, alias)| relative(alias, namespace)))));
         }
-        Some(Tree::Object(members))
+        Some(Tree::object(members))
     }
 
     fn field(&mut self, field: &Field, namespace: Option<&str>, depth: usize) -> Option<Tree> {
@@ -123,7 +122,7 @@ impl Printer<'_> {
             ("order", field.order.map(Tree::from)),
             ("aliases", (!aliases.is_empty()).then(|| list(aliases))),
         ];
-        Some(Tree::Object(members(attributes, self.properties(&field.properties, None))))
+        Some(Tree::object(members(attributes, self.properties(&field.properties, None))))
     }
 
     fn properties(&self, properties: &Members, logical: Option<&Type>) -> Members {
@@ -136,7 +135,7 @@ impl Printer<'_> {
             Some(Type::Decimal { scale: Some(_), .. }) => &["logicalType", "precision", "scale"],
             Some(_) => &["logicalType"],
         };
-        let mut sorted = tree::sorted(properties);
+        let mut sorted = json_tree::sorted(properties);
         sorted.shared_sort_by_key(|(name, _)| !leading.contains(&name.as_str()));
         sorted
     }
@@ -145,24 +144,24 @@ impl Printer<'_> {
     fn typed(&self, default: Tree, id: TypeId) -> Tree {
         match (&self.model[id].shape, default) {
             (Shape::Union(union), default) if let Some(first) = union.branches.first() => self.typed(default, *first),
-            (Shape::Double, default) if let Some(number) = default.number().filter(|it| it.is_finite()) => {
-                Tree::Float(number)
+            (Shape::Double, default) if let Some(number) = default.as_double().filter(|it| it.is_finite()) => {
+                Tree::Double(number)
             }
-            (Shape::Float, default) if let Some(number) = default.number().filter(|it| (*it as f32).is_finite()) => {
-                Tree::Float((number as f32).to_string().parse().unwrap_or(number))
+            (Shape::Float, default) if let Some(number) = default.as_double().filter(|it| (*it as f32).is_finite()) => {
+                Tree::Double((number as f32).to_string().parse().unwrap_or(number))
             }
             (Shape::Array(items), Tree::Array(all)) => {
                 Tree::Array(all.into_iter().map(|element| self.typed(element, *items)).collect())
             }
-            (Shape::Map(values), Tree::Object(all)) => {
-                Tree::Object(all.into_iter().map(|(key, value)| (key, self.typed(value, *values))).collect())
-            }
-            (Shape::Record(record), Tree::Object(all)) => {
+            (Shape::Map(values), Tree::Object(object)) => Tree::object(
+                object.into_members().into_iter().map(|(key, value)| (key, self.typed(value, *values))).collect(),
+            ),
+            (Shape::Record(record), Tree::Object(object)) => {
                 let member = |(name, value): (String, Tree)| match record.positions.get(name.as_bytes()) {
                     Some(at) if let Some(field) = record.fields.get(*at) => (name, self.typed(value, field.of)),
                     _ => (name, value),
                 };
-                Tree::Object(all.into_iter().map(member).collect())
+                Tree::object(object.into_members().into_iter().map(member).collect())
             }
             (_, default) => default,
         }

@@ -1,8 +1,8 @@
 //! Lets boon check a value against the keywords of one subschema, and words its errors without the value.
 
 use super::graph::{Counts, Draft, Kind, Node};
-use super::tree::Tree;
 use crate::ValueError;
+use crate::json_tree::Tree;
 use boon::{Compiler, ErrorKind, SchemaIndex, Schemas, SchemeUrlLoader};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@
 use super::assertions::{Assertion, Assertions};
 use super::pattern::Pattern;
 use super::sources::ResourceId;
-use super::tree::Tree;
+use crate::json_tree::Tree;
 use serde_json::Number;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -9,8 +9,8 @@ use super::graph::{ObjectRules, StringRules};
 use super::pattern::Patterns;
 use super::site::{Site, TAGS};
 use super::sources::{self, ResourceId, Sources};
-use super::tree::Tree;
 use crate::SchemaError;
+use crate::json_tree::Tree;
 use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -63,7 +63,7 @@ fn choices(values: &[Tree]) -> Choices {
         Tree::Null => Kind::Null,
         Tree::Bool(_) => Kind::Boolean,
         Tree::Number(text) if text.parse::<i64>().is_ok() => Kind::Integer,
-        Tree::Number(_) => Kind::Number,
+        Tree::Number(_) | Tree::Double(_) => Kind::Number,
         Tree::String(_) => Kind::String,
         Tree::Array(_) => Kind::Array,
         Tree::Object(_) => Kind::Object,
@@ -117,13 +117,12 @@ impl<'a> Loader<'_, 'a> {
 
     fn map(&mut self, site: &Site<'a>, keyword: &str) -> Result<Vec<(String, NodeId)>> {
         let mut map = Vec::new();
-        for member in site.typed(keyword, "an object", Tree::members)?.into_iter().flatten() {
-            let (name, tree) = (&*member.name, &member.value);
+        for (name, tree) in site.typed(keyword, "an object", Tree::as_object)?.unwrap_or_default() {
             // Generators put an id among the properties.
             let is_id = name == site.draft.id_keyword() && tree.as_str().is_some();
             let is_list = keyword == "dependencies" && tree.as_array().is_some();
             if !is_id && !is_list {
-                map.push((name.to_owned(), self.child(site, tree, format_args!("{keyword}/{name}"))?));
+                map.push((name.clone(), self.child(site, tree, format_args!("{keyword}/{name}"))?));
             }
         }
         Ok(map)
@@ -237,7 +236,7 @@ impl<'a> Loader<'_, 'a> {
 
     fn object(&mut self, site: &Site<'a>) -> Result<Option<Box<ObjectRules>>> {
         // In the modern drafts, Confluent's registry takes an empty `properties` for none.
-        let is_empty = |tree: &Tree| site.draft.is_modern() && matches!(tree, Tree::Object(all) if all.is_empty());
+        let is_empty = |tree: &Tree| site.draft.is_modern() && tree.as_object().is_some_and(<[_]>::is_empty);
         if site.get("properties").is_none_or(is_empty)
             && !site.has_any("patternProperties additionalProperties unevaluatedProperties propertyNames")
             && !site.has_any("required minProperties maxProperties dependencies dependentRequired dependentSchemas")
@@ -260,11 +259,11 @@ impl<'a> Loader<'_, 'a> {
         for (text, id) in self.map(site, "patternProperties")? {
             rules.patterns.push((self.patterns.compile(&text).map_err(|reason| site.error(&reason))?, id));
         }
-        for member in site.typed(lists, "an object", Tree::members)?.into_iter().flatten() {
-            match names(&member.value) {
+        for (name, value) in site.typed(lists, "an object", Tree::as_object)?.unwrap_or_default() {
+            match names(value) {
                 Some(names) if names.is_empty() => {}
-                Some(names) => drop(rules.dependent_names.insert(member.name.to_string(), names)),
-                None if lists == schemas && member.value.as_array().is_none() => {}
+                Some(names) => drop(rules.dependent_names.insert(name.clone(), names)),
+                None if lists == schemas && value.as_array().is_none() => {}
                 None => return Err(site.error(&format!("{lists} must have arrays of names"))),
             }
         }

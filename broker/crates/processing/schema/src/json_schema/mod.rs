@@ -21,7 +21,7 @@ mod sources;
 mod tagged;
 #[cfg(test)]
 mod tests;
-mod tree;
+mod text;
 mod types;
 mod walk;
 mod zeros;
@@ -33,7 +33,6 @@ use json_scan::types::Field;
 use sources::Sources;
 use std::collections::BTreeMap;
 pub(crate) use tagged::Tagged;
-use tree::{Order, Tree};
 
 /// A valid JSON Schema.
 pub(crate) struct JsonSchema {
@@ -46,15 +45,15 @@ pub(crate) struct JsonSchema {
 
 impl JsonSchema {
     pub fn parse(text: &str, references: &[Reference<'_>]) -> Result<Self, SchemaError> {
-        let root = Tree::parse(text)?;
-        let others = references.iter().map(|Reference { name, text }| match Tree::parse(text) {
+        let root = text::parse(text)?;
+        let others = references.iter().map(|Reference { name, text }| match text::parse(text) {
             Ok(tree) => Ok((*name, tree)),
             Err(reason) => Err(SchemaError(format!("the reference {name:.200} cannot be read: {reason}"))),
         });
         let others = others.collect::<Result<Vec<_>, _>>()?;
         let graph = load::graph(&Sources::new(&root, &others)?)?;
         let (types, formats) = types::of(&graph)?;
-        Ok(Self { canonical: root.text(Order::Written), normalized: root.text(Order::Sorted), graph, types, formats })
+        Ok(Self { canonical: root.to_string(), normalized: root.sorted().to_string(), graph, types, formats })
     }
 
     pub fn describe(&self, path: &[String], texts: &[String], named: &[Field]) -> Vec<Field> {

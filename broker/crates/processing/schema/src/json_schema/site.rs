@@ -2,8 +2,8 @@
 
 use super::graph::{Counts, Draft, Kind, Notes, NumberRules};
 use super::sources::ResourceId;
-use super::tree::Tree;
 use crate::SchemaError;
+use crate::json_tree::Tree;
 use std::collections::BTreeSet;
 
 pub(super) const TAGS: &str = "confluent:tags";

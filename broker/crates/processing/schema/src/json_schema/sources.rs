@@ -1,8 +1,8 @@
 //! Finds the target of a `$ref` in a schema and its references. A URL is only a name here.
 
 use super::graph::Draft;
-use super::tree::Tree;
 use crate::SchemaError;
+use crate::json_tree::Tree;
 use std::collections::BTreeMap;
 
 /// The URL of a schema that has no `$id`.
@@ -116,12 +116,12 @@ impl<'a> Sources<'a> {
         if let Some(resource) = self.resources.get_mut(id.0) {
             resource.add_anchors(tree, fragment);
         }
-        let Tree::Object(members) = tree else { return Ok(()) };
-        members.iter().try_for_each(|member| match &member.value {
-            Tree::Object(map) if MAPS.contains(&&*member.name) => {
-                map.iter().try_for_each(|it| self.scan(&it.value, id))
+        // The first of several equal ids or anchors counts. Which one that is must not change when the schema is normalized.
+        tree.members_by_name().try_for_each(|(name, value)| match value {
+            Tree::Object(_) if MAPS.contains(&name.as_str()) => {
+                value.members_by_name().try_for_each(|(_, subschema)| self.scan(subschema, id))
             }
-            value if HOLDERS.contains(&&*member.name) => self.scan(value, id),
+            _ if HOLDERS.contains(&name.as_str()) => self.scan(value, id),
             _ => Ok(()),
         })
     }

@@ -97,7 +97,7 @@ fn a_schema_beyond_a_limit_is_refused_with_the_limit() {
     let many = |count: usize, each: fn(usize) -> Value| json!({"anyOf": Value::from_iter((0..count).map(each))});
     let wide = |next: Value| json!({"properties": {"a": next}, "allOf": [next]});
     for (text, expected) in [
-        ("{\"not\":".repeat(100_000), "limit of 100 levels"),
+        ("{\"not\":".repeat(100_000), "deeper than 100 objects and arrays"),
         (json!({"$ref": "#"}).to_string(), "in a circle"),
         (chain(3, |next| next, json!({"$ref": "#/definitions/d1"})).to_string(), "in a circle"),
         (chain(5000, |next| next, json!({})).to_string(), "limit of 100 others"),
