@@ -182,11 +182,8 @@ fn a_node_continues_with_the_data_directory_of_the_second_release() {
     done(&broker, &["plugin", "resume", "calls"], "");
     until(|| read(&broker.bootstrap(), "limited").len(), |passed| *passed == 300);
 
-    let take = || crate::commands::run(&broker, &["consume", "clicks", "--queue", "workers"], "");
-    let (code, _, err) = take();
-    assert!(code == 1 && err.contains("metadata version 11"), "{err}");
+    done(&broker, &["consume", "clicks", "--queue", "workers"], "");
     raise_the_metadata_version(&broker.bootstrap());
-    assert_eq!(take().0, 0);
 
     // The window stays open when the plugin is upgraded, and the letter goes back to its router.
     apply(&broker, &[("clicks", COUNT), ("orders", &router("us"))]);

@@ -4,8 +4,8 @@ use millrace_tests::broker::{Options, skipped_on_kafka};
 use millrace_tests::cluster::Cluster;
 use millrace_tests::tools;
 
-const OLD: &str = "max-metadata-version = 1";
-const UPGRADE: &str = "upgrade --feature millrace.metadata.version=2";
+const OLD: &str = "max-metadata-version = 13";
+const UPGRADE: &str = "upgrade --feature millrace.metadata.version=14";
 
 /// Runs `kafka-features`. Returns its output with single spaces.
 fn features(cluster: &Cluster, arguments: &str) -> String {
@@ -26,19 +26,20 @@ fn the_metadata_version_rises_when_all_nodes_know_it_and_older_nodes_are_refused
         return;
     }
     let mut cluster = Cluster::with_lines(&Options::default(), ["", "", OLD]);
-    says(&features(&cluster, UPGRADE), "node 3 accepts metadata versions up to 1");
+    says(&features(&cluster, UPGRADE), "node 3 accepts metadata versions up to 13");
     cluster.stop(3);
     says(&features(&cluster, UPGRADE), "node 3 does not say which metadata versions it knows");
     cluster.edit(3, OLD, "");
     cluster.spawn(3);
     cluster.wait_until_in_sync();
-    says(&features(&cluster, &format!("{UPGRADE} --dry-run")), "can be upgraded to 2");
-    let described = "millrace.metadata.version SupportedMinVersion: 1 SupportedMaxVersion: 14 FinalizedVersionLevel: 1";
+    says(&features(&cluster, &format!("{UPGRADE} --dry-run")), "can be upgraded to 14");
+    let described =
+        "millrace.metadata.version SupportedMinVersion: 13 SupportedMaxVersion: 14 FinalizedVersionLevel: 13";
     says(&features(&cluster, "describe"), described);
-    says(&features(&cluster, UPGRADE), "was upgraded to 2");
+    says(&features(&cluster, UPGRADE), "was upgraded to 14");
     says(
-        &features(&cluster, "downgrade --feature millrace.metadata.version=1"),
-        "version 2, which cannot be downgraded",
+        &features(&cluster, "downgrade --feature millrace.metadata.version=13"),
+        "version 14, which cannot be downgraded",
     );
 
     cluster.stop(3);
@@ -46,7 +47,7 @@ fn the_metadata_version_rises_when_all_nodes_know_it_and_older_nodes_are_refused
         cluster.edit(node, "[cluster]", &format!("[cluster]\n{OLD}"));
         says(
             &cluster.refused_start(node),
-            "the cluster has metadata version 2, and this node accepts versions up to 1",
+            "the cluster has metadata version 14, and this node accepts versions up to 13",
         );
         cluster.edit(node, OLD, "");
     }

@@ -290,19 +290,3 @@ fn a_sink_gets_the_rows_of_its_owner() {
     let written = patience::until(|| fs::read_to_string(&path).unwrap_or_default(), |text| text.contains("ANONYMOUS"));
     assert!(!written.contains("alice"), "{written}");
 }
-
-#[test]
-fn a_cluster_that_may_have_older_nodes_takes_only_configs_that_do_not_use_the_caller() {
-    let address = format!("127.0.0.1:{}", ports::free());
-    let cluster = format!("[cluster]\nlisten = '{address}'\nseeds = ['{address}']\nmax-metadata-version = 9");
-    let node = Node::with(&format!("node-id = 1\nlisten = '127.0.0.1:<kafka>'\n{cluster}"));
-    let apply = |condition: &str| {
-        let file = format!(
-            "[topic]\nname = 'a'\n[[plugin]]\nuse = 'filter-fields'\nstage = 'produce'\nconfig.where = '{condition}'"
-        );
-        ask(&node, "POST /v1/apply", &files(&[&file]))
-    };
-    let (status, body) = apply("a == $caller.name");
-    assert!(status >= 400 && body.contains("needs metadata version 10"), "{status} {body}");
-    assert_eq!(apply("a == 1").0, 200);
-}

@@ -51,12 +51,12 @@ fn single() -> Node {
 }
 
 /// Starts nodes that prove a shared secret to each other. `more` has further lines for the table `[cluster]`.
-fn cluster(count: usize, more: &str) -> Cluster {
+fn cluster(count: usize) -> Cluster {
     let mut cluster = Cluster::new(count);
     let keys = format!("{KEYS}cluster-secret-file = 'secret'\n");
     for index in 0..count {
         std::fs::write(cluster.nodes[index].dir().join("secret"), "a secret that only the nodes know").unwrap();
-        let file = cluster.file(index, &keys).replace("[config]", &format!("{more}[config]"));
+        let file = cluster.file(index, &keys);
         cluster.nodes[index].spawn(&file);
     }
     cluster.nodes.iter_mut().for_each(Node::wait);
@@ -133,7 +133,7 @@ impl<'a> Held<'a> {
 
 #[test]
 fn each_way_to_remove_a_user_ends_all_that_it_has_on_all_nodes_and_a_later_user_inherits_none() {
-    let cluster = cluster(3, "");
+    let cluster = cluster(3);
     let first = &cluster.nodes[0];
     as_admin(first, "POST /v1/apply", &files(&NEWS));
     let mut admin = kafka(first, "admin");
@@ -157,25 +157,23 @@ fn each_way_to_remove_a_user_ends_all_that_it_has_on_all_nodes_and_a_later_user_
 }
 
 #[test]
-fn a_user_without_stored_credentials_is_removed_also_before_metadata_version_12() {
-    for version in [11, 12] {
-        let cluster = cluster(2, &format!("max-metadata-version = {version}\n"));
-        let [first, second] = [0, 1].map(|index| &cluster.nodes[index]);
-        as_admin(first, "POST /v1/apply", &files(&NEWS));
-        let held = Held::by("carol", second);
-        let token = held.token.clone();
-        as_admin(first, "POST /v1/access", &json!({"remove-user": "carol"}));
-        held.assert_ended(if version == 12 { "its user was removed" } else { "an administrator has ended it" });
-        assert_eq!(holder(second, &token).1, FAILED);
+fn a_user_without_stored_credentials_is_removed() {
+    let cluster = cluster(2);
+    let [first, second] = [0, 1].map(|index| &cluster.nodes[index]);
+    as_admin(first, "POST /v1/apply", &files(&NEWS));
+    let held = Held::by("carol", second);
+    let token = held.token.clone();
+    as_admin(first, "POST /v1/access", &json!({"remove-user": "carol"}));
+    held.assert_ended("its user was removed");
+    assert_eq!(holder(second, &token).1, FAILED);
 
-        kafka(first, "admin").set_password("dora", "secret");
-        await_user(second, "dora");
-        let held = Held::by("dora", second);
-        let token = held.token.token_id.to_string();
-        patience::until(|| as_admin(first, "GET /v1/metadata", &Value::Null).to_string(), |it| it.contains(&token));
-        kafka(first, "admin").ask(&deletion("dora", &ScramMechanism::ALL));
-        held.assert_removed();
-    }
+    kafka(first, "admin").set_password("dora", "secret");
+    await_user(second, "dora");
+    let held = Held::by("dora", second);
+    let token = held.token.token_id.to_string();
+    patience::until(|| as_admin(first, "GET /v1/metadata", &Value::Null).to_string(), |it| it.contains(&token));
+    kafka(first, "admin").ask(&deletion("dora", &ScramMechanism::ALL));
+    held.assert_removed();
 }
 
 #[test]
@@ -200,7 +198,7 @@ fn another_password_or_mechanism_ends_no_connection_and_the_end_of_a_token_only_
 
 #[test]
 fn an_administrator_lists_and_ends_connections_of_all_nodes() {
-    let mut cluster = cluster(3, "");
+    let mut cluster = cluster(3);
     let [first, second] = [0, 1].map(|index| &cluster.nodes[index]);
     as_admin(first, "POST /v1/apply", &files(&NEWS));
     let (held, mut near) = (Held::by("carol", second), kafka(first, "carol"));

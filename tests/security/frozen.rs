@@ -207,8 +207,7 @@ fn use_everything(site: &Site) {
 #[test]
 fn a_node_continues_with_the_data_directory_of_the_third_release() {
     let site = continue_with_archive();
-    assert_eq!(site.get("admin", "/v1/versions")["metadata_version"], 11);
-    queue::check_that_a_hold_needs_an_upgrade(&site);
+    assert_eq!(site.get("admin", "/v1/versions")["metadata_version"], MetadataVersion::OLDEST.level());
     use_everything(&site);
 }
 

@@ -14,7 +14,7 @@ use millrace_tests::queue::{ACCEPT, Got, REJECT, RELEASE, Worker};
 use serde_json::json;
 
 use super::{await_values, redrive, values};
-use crate::site::{Site, files};
+use crate::site::Site;
 
 const FILE: &str = "[topic]\nname = 'jobs'\n[[queue]]\ngroup = 'workers'\ndead-letter-topic = 'dlq.jobs'";
 
@@ -49,13 +49,6 @@ pub fn fill(site: &Site) {
     await_values(site, "admin", "dlq.jobs", &[json!(0)]);
     [0, now() + 60_000, now() + 365 * 86_400_000].into_iter().for_each(|due| add_job(site, due));
     until(|| site.get("admin", "/v1/groups/workers/positions"), |it| it[0]["queue"]["dead"] == 1);
-}
-
-/// Nodes of the release that has written the archive would ignore a hold.
-pub fn check_that_a_hold_needs_an_upgrade(site: &Site) {
-    let file = format!("{FILE}\nhold-retention = '1GiB'");
-    let (status, answer) = site.ask("admin", "POST /v1/apply", &files(&[&file]));
-    assert!(status >= 400 && answer.to_string().contains("needs metadata version 12"), "{status} {answer}");
 }
 
 pub fn continue_with(site: &Site) {

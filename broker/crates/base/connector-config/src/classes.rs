@@ -1,7 +1,6 @@
 //! The Java classes of Kafka Connect and Debezium, and the plugins that stand for them.
 
 use super::CLASS;
-use super::fields::is_of_step;
 use millrace_config::builtin::{
     BUILTIN_SUFFIX, JAVA_CONNECTORS, JAVA_TRANSFORMS, OPTIONAL_CLASSES, OPTIONAL_TRANSFORMS, SIMILAR_PLUGINS,
 };
@@ -48,15 +47,6 @@ pub(super) fn is_java_transform(class: &str) -> bool {
 /// Returns true for Debezium's transform that turns the rows of an outbox table into events.
 pub(super) fn is_outbox_router(class: &str) -> bool {
     matches!(class.trim(), "io.debezium.transforms.outbox.EventRouter" | "EventRouter")
-}
-
-/// Returns the key of a Java class that the brokers of earlier releases would run wrongly, if the config has one.
-pub fn key_of_java_class(settings: &Settings) -> Option<&String> {
-    let is_java = |key: &str, class: &str| match key {
-        CLASS => is_database_class(class),
-        _ => is_of_step(key) && key.ends_with(".type") && (is_java_transform(class) || is_native(class)),
-    };
-    settings.iter().find(|(key, class)| is_java(key, class)).map(|(key, _)| key)
 }
 
 /// Returns true if the broker itself runs the transform or the predicate.

@@ -21,7 +21,7 @@ mod typed;
 mod withheld;
 
 pub use access::{ConnectorPolicy, Resolved, absolute_path};
-pub use classes::{find_plugin, find_plugin_of_config, is_database_class, is_free_class, key_of_java_class};
+pub use classes::{find_plugin, find_plugin_of_config, is_database_class, is_free_class};
 pub use converters::{Converter, SCHEMA_PLUGIN};
 pub use creation::{TopicCreation, is_of_creation_group};
 pub use fields::{

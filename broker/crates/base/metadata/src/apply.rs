@@ -1,10 +1,9 @@
 //! Applies commands to an image.
 
 use crate::command::{DeletedTopic, ProducerIds};
+use crate::migration::Rule;
 use crate::replicas::{MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION};
-use crate::{
-    ApplyError, Attachment, Command, ConfigOf, Image, MetadataVersion, Plugin, PluginReference, Response, Topic,
-};
+use crate::{ApplyError, Attachment, Command, ConfigOf, Image, Plugin, PluginReference, Response, Topic};
 use millrace_model::{IntoOrdered as _, ProducerId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +29,7 @@ impl Image {
     }
 
     pub(crate) fn change(&mut self, command: &Command, depth: usize) -> Result<Response, ApplyError> {
-        self.require(command.version())?;
+        self.version.check_command(command)?;
         match command {
             Command::FormCluster { cluster_id } => self.form(cluster_id),
             Command::Upgrade(version) => self.upgrade(*version),
@@ -159,8 +158,8 @@ impl Image {
     }
 
     fn delete_topics(&mut self, topics: &[TopicId]) -> Response {
-        let mut used = if self.version < MetadataVersion::V9 { self.viewed(topics) } else { self.in_use(topics) };
-        if self.version >= MetadataVersion::V12 {
+        let mut used = if self.version.has(Rule::UsedTopics) { self.in_use(topics) } else { self.viewed(topics) };
+        if self.version.has(Rule::TopicChecks) {
             used.extend(self.internal_topics_in_use(topics));
         }
         // This comes first, because a view may be deleted after its source.
@@ -199,10 +198,10 @@ impl Image {
         }
         let mut topic = Topic::clone(before);
         set_keys(&mut topic.config, set, replace)?;
-        if self.version >= MetadataVersion::V9 {
+        if self.version.has(Rule::UsedTopics) {
             self.check_stays_table(before, &topic)?;
         }
-        if self.version >= MetadataVersion::V12 {
+        if self.version.has(Rule::TopicChecks) {
             self.check_tiering(&topic.name, &topic.config)?;
         }
         self.update_partitions_of(&mut topic);
@@ -257,7 +256,7 @@ impl Image {
         // The same plugins in the same order keep their generation, so that pipelines are not replaced.
         if topic.attachments != attachments {
             let (links, inputs, mut topic) = (self.links_of_topic(topic), topic.fed_by(), Topic::clone(topic));
-            if self.version >= MetadataVersion::V2 {
+            if self.version.has(Rule::PluginControls) {
                 topic.previous_attachments = std::mem::take(&mut topic.attachments);
             }
             topic.set_attachments(&attachments, self.index);
@@ -281,11 +280,7 @@ impl Image {
     }
 
     pub(crate) fn check_attachments(&self, attachments: &[Attachment]) -> Result<(), ApplyError> {
-        if let Some((needed, options)) =
-            attachments.iter().map(Attachment::version).find(|(needed, _)| *needed > self.version)
-        {
-            return Err(ApplyError::request(format!("{options} need metadata version {needed}")));
-        }
+        attachments.iter().try_for_each(|attachment| self.version.check_attachment(attachment))?;
         attachments.iter().try_for_each(|attachment| self.check_registered(&attachment.plugin))
     }
 
@@ -307,7 +302,7 @@ impl Image {
             return Ok(Response::Plugin(plugin.hash));
         }
         for class in &plugin.java_classes {
-            self.require(MetadataVersion::V13)?;
+            self.version.require(Rule::Declarations)?;
             if let Some(other) = self.plugins().find(|it| it.name != plugin.name && it.java_classes.contains(class)) {
                 let reason = format!("{} already stands for {class}; delete that plugin first", other.reference());
                 return Err(ApplyError::Request { reason });

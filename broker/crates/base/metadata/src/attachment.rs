@@ -3,7 +3,7 @@
 
 use crate::names::CHANGELOGS;
 use crate::security::Owner;
-use crate::{Declared, Feed, Image, Input, MetadataVersion, Predecessor, QueryMark, RoutedOutputs, is_merged};
+use crate::{Declared, Feed, Image, Input, Predecessor, QueryMark, RoutedOutputs};
 use millrace_model::ContentHash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -216,43 +216,6 @@ impl Attachment {
             host_grants: None,
             owner: None,
             declared: Declared::default(),
-        }
-    }
-
-    /// Returns the first metadata version that has its options, and the names of those. Older nodes would ignore them.
-    pub(crate) fn version(&self) -> (MetadataVersion, &'static str) {
-        let has = |option: fn(&Follow) -> bool| self.follow.as_ref().is_some_and(option);
-        if self.routed().is_some() {
-            (MetadataVersion::V13, "routed outputs")
-        } else if !self.declared.is_none() {
-            (MetadataVersion::V13, "the descriptions of plugins")
-        } else if self.passes_on()
-            || has(|it| !it.inputs.is_empty() || it.continues.is_some())
-            || self.outputs.iter().any(|it| is_merged(it))
-        {
-            (MetadataVersion::V12, "inputs, partitions, and plugins without outputs")
-        } else if self.table.is_some() || self.lookup_table().is_some_and(|it| it.history_ms.is_some()) {
-            (MetadataVersion::V12, "table.history, and tables at the stages produce and fetch")
-        } else if self.owner.is_some() {
-            (MetadataVersion::V10, "owners")
-        } else if has(|it| it.retracts) {
-            (MetadataVersion::V9, "tombstones from retract")
-        } else if has(|it| !it.time.is_default()) {
-            (MetadataVersion::V9, "late, idle-timeout and upstream-idle")
-        } else if self.dead_letter_topic.is_some() {
-            (MetadataVersion::V7, "dead letters at the produce stage")
-        } else if self.host_grants.is_some() {
-            (MetadataVersion::V7, "the grants clock and random")
-        } else if self.follow.is_some() && self.grants != Grants::default() {
-            (MetadataVersion::V6, "network, dirs and env")
-        } else if self.limits.failures.is_some() || has(|it| it.rate.is_some() || it.standby) {
-            (MetadataVersion::V4, "rate, standby and limits.failures")
-        } else if has(|it| it.state_bytes.is_some() || it.table.is_some() || it.deletes_processed)
-            || has(|it| matches!(it.from, StartAt::Offset(_) | StartAt::Time(_)))
-        {
-            (MetadataVersion::V2, "state, table, keep, and a start at an offset or a time")
-        } else {
-            (MetadataVersion::V1, "")
         }
     }
 

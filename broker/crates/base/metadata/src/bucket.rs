@@ -12,8 +12,9 @@ mod recovery;
 
 pub use recovery::{Recovery, Revival};
 
+use crate::migration::Rule;
 use crate::tiering::{disables_backup, is_set};
-use crate::{ApplyError, Image, MetadataVersion, NewPartitions, Response, Topic};
+use crate::{ApplyError, Image, NewPartitions, Response, Topic};
 use millrace_model::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
@@ -107,7 +108,6 @@ pub struct Archive {
     /// Otherwise the archive is only a backup.
     pub has_history: bool,
     /// Set while the leader may lack records that only the packs of a restore point have. It serves nothing until it has them.
-    /// From metadata version 13 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
 }
@@ -172,8 +172,7 @@ pub enum BucketChange {
         /// The new number of its partitions.
         total: i32,
     },
-    /// Partitions whose replicas are all lost get new ones, which begin with the records in the bucket. Needs metadata
-    /// version 13.
+    /// Partitions whose replicas are all lost get new ones, which begin with the records in the bucket.
     Revive(Vec<Revival>),
 }
 
@@ -233,9 +232,9 @@ pub enum ArchiveStep {
         /// The leader epoch of the original. The batches keep their epochs, so the partition gets a larger one.
         source_epoch: LeaderEpoch,
     },
-    /// The leader has taken what the packs have, so [`Archive::recovery`] ends. Needs metadata version 13.
+    /// The leader has taken what the packs have, so [`Archive::recovery`] ends.
     Recovered,
-    /// It loses its parts, and the log keeps its records. The topic must be left out of the backup. Needs metadata version 13.
+    /// It loses its parts, and the log keeps its records. The topic must be left out of the backup.
     Discard,
 }
 
@@ -418,7 +417,7 @@ impl Image {
                 return refused(format!("{REMOTE_STORAGE} or the owner of the bucket has changed"));
             }
             ArchiveStep::Recovered => {
-                self.require(MetadataVersion::V13)?;
+                self.version.require(Rule::Returns)?;
                 Archive { recovery: None, ..old }
             }
             ArchiveStep::Discard if self.is_backed_up(change.at) => return refused("the topic is in the backup"),

@@ -3,19 +3,19 @@
 
 use crate::names::CHANGELOGS;
 use crate::spread::Placed;
-use crate::{Command, ElectionKind, Image, MetadataVersion, Move, NO_LEADER, Topic};
+use crate::{Command, ElectionKind, Image, Move, NO_LEADER, Topic};
 use millrace_model::SharedSort as _;
+use std::sync::Arc;
 
 /// The most partitions of changelogs that are copied to other brokers at the same time.
 const MOST_COPIES: usize = 50;
 
 impl Image {
-    /// Returns the topic of the plugin, if `topic` is a changelog that moves with it. Nodes from before version 7 would move it back.
+    /// Returns the topic of the plugin, if `topic` is a changelog that moves with it.
     pub(crate) fn source_of_changelog(&self, topic: &Topic) -> Option<&Topic> {
         let (source, _) = topic.name.strip_prefix(CHANGELOGS)?.rsplit_once('.')?;
         // A topic with fewer partitions has only the name of the one whose plugin wrote the changelog.
-        let source = self.topic(source).filter(|source| source.partitions.len() >= topic.partitions.len())?;
-        (self.version >= MetadataVersion::V7).then_some(source)
+        self.topic(source).map(Arc::as_ref).filter(|source| source.partitions.len() >= topic.partitions.len())
     }
 
     /// Returns the commands that bring changelogs closer to their topics. Each of them changes this image.

@@ -25,9 +25,9 @@ pub enum Command {
     },
     /// Raises the metadata version. The proposer has checked that all nodes know it.
     Upgrade(MetadataVersion),
-    /// Changes ACLs, credentials, quotas or delegation tokens. Needs metadata version 10.
+    /// Changes ACLs, credentials, quotas or delegation tokens.
     Security(SecurityChange),
-    /// Changes the schema registry. Needs metadata version 11.
+    /// Changes the schema registry.
     Schemas(SchemaChange),
     /// Creates topics. Each topic succeeds or fails independently of the others.
     CreateTopics {
@@ -61,7 +61,7 @@ pub enum Command {
         /// The topic's attachments of all stages, in the order in which they run.
         attachments: Vec<Attachment>,
     },
-    /// Appends topics to the outputs of an attachment whose results may name them. Needs metadata version 13.
+    /// Appends topics to the outputs of an attachment whose results may name them.
     AddOutputs {
         /// The topic of the attachment.
         topic: TopicId,
@@ -70,7 +70,7 @@ pub enum Command {
         /// The topics.
         outputs: Vec<String>,
     },
-    /// Pauses, resumes or resets an attachment at the follow stage. Needs metadata version 2.
+    /// Pauses, resumes or resets an attachment at the follow stage.
     ControlFollower {
         /// The topic.
         topic: TopicId,
@@ -79,21 +79,21 @@ pub enum Command {
         /// What happens to it.
         action: crate::FollowAction,
     },
-    /// Changes the query that defines a topic. Needs metadata version 12.
+    /// Changes the query that defines a topic.
     Query {
         /// The topic.
         topic: TopicId,
         /// What happens to its query.
         change: crate::QueryChange,
     },
-    /// Changes a connector. Needs metadata version 6.
+    /// Changes a connector.
     Connector {
         /// Its name.
         name: String,
         /// What happens to it.
         change: ConnectorChange,
     },
-    /// Makes a topic a mirror topic, in the same [`Command::All`] that creates it, or promotes it. Needs metadata version 8.
+    /// Makes a topic a mirror topic, in the same [`Command::All`] that creates it, or promotes it.
     SetMirror {
         /// The topic.
         topic: TopicId,
@@ -135,39 +135,39 @@ pub enum Command {
         /// The digest of each value, by its key.
         digests: BTreeMap<String, String>,
     },
-    /// Changes what the metadata has of a share group beside its configs. Needs metadata version 12.
+    /// Changes what the metadata has of a share group beside its configs.
     Queue {
         /// The group.
         group: String,
         /// What happens to it.
         change: crate::QueueChange,
     },
-    /// Adds losses to those with the same code and subject, and forgets those that have ended. Needs metadata version 12.
+    /// Adds losses to those with the same code and subject, and forgets those that have ended.
     RecordLosses {
         /// The time in milliseconds since 1970.
         now: i64,
         /// The losses. New ones for which the image has no room are left out.
         losses: Vec<crate::Loss>,
     },
-    /// Changes the bucket or the archives in it. Needs metadata version 12.
+    /// Changes the bucket or the archives in it.
     Bucket(crate::BucketChange),
-    /// Takes a step of a restore. Needs metadata version 12.
+    /// Takes a step of a restore.
     Restore(crate::RestoreChange),
-    /// Replaces the configs of a subscription to the metrics of clients. Without configs it is removed. Needs metadata version 11.
+    /// Replaces the configs of a subscription to the metrics of clients. Without configs it is removed.
     SetSubscription {
         /// Its name.
         name: String,
         /// All of its configs.
         configs: BTreeMap<String, String>,
     },
-    /// Sets the level of a feature. Needs metadata version 11.
+    /// Sets the level of a feature.
     SetFeature {
         /// The feature.
         feature: crate::Feature,
         /// Its level.
         level: i16,
     },
-    /// Sets whether all data directories of a broker are cordoned. Needs metadata version 11.
+    /// Sets whether all data directories of a broker are cordoned.
     SetCordoned {
         /// Its node id.
         id: NodeId,
@@ -208,7 +208,7 @@ pub enum Command {
         /// Its node id.
         id: NodeId,
     },
-    /// Reserves the id of a node for its data directory, so that the node can be removed from the Raft group. Needs metadata version 6.
+    /// Reserves the id of a node for its data directory, so that the node can be removed from the Raft group.
     RetireNode {
         /// Its node id.
         id: NodeId,
@@ -237,14 +237,14 @@ pub enum Command {
         /// The new in-sync sets.
         partitions: Vec<AlterPartition>,
     },
-    /// Records that a broker has found logs missing or too short at its start. Needs metadata version 3.
+    /// Records that a broker has found logs missing or too short at its start.
     ReportLostRecords {
         /// The broker, which is still fenced.
         broker: BrokerEpoch,
         /// The partitions.
         partitions: Vec<TopicPartition>,
     },
-    /// Records that logs of a broker cannot be used, or can be used again. Needs metadata version 4.
+    /// Records that logs of a broker cannot be used, or can be used again.
     SetReplicasOffline {
         /// The broker with the logs.
         broker: BrokerEpoch,
@@ -253,14 +253,14 @@ pub enum Command {
         /// False if the logs can be used again.
         offline: bool,
     },
-    /// Takes replicas on a full disk offline, except for those without which no record could be committed. Needs metadata version 9.
+    /// Takes replicas on a full disk offline, except for those without which no record could be committed.
     YieldReplicas {
         /// The broker with the disk.
         broker: BrokerEpoch,
         /// The partitions.
         partitions: Vec<TopicPartition>,
     },
-    /// Reports the logs that [`Partition::awaits_log_end`] asks for. The last report of a partition elects its leader. Needs metadata version 3.
+    /// Reports the logs that [`Partition::awaits_log_end`] asks for. The last report of a partition elects its leader.
     ReportLogEnds {
         /// The broker with the logs.
         broker: BrokerEpoch,
@@ -284,26 +284,26 @@ pub enum Command {
         configs: BTreeMap<String, String>,
     },
     /// Moves the replicas of partitions to other brokers. Each partition succeeds or fails independently of the others. A move ends when the new
-    /// replicas are in sync. From metadata version 2 on, the partitions are pinned.
+    /// replicas are in sync. The partitions are pinned.
     ReassignPartitions {
         /// The partitions and their new replicas.
         partitions: Vec<Reassignment>,
     },
-    /// Moves replicas as planned, without pinning their partitions. A move whose plan is out of date is skipped. Needs metadata version 2.
+    /// Moves replicas as planned, without pinning their partitions. A move whose plan is out of date is skipped.
     MoveReplicas {
         /// The moves.
         moves: Vec<Move>,
     },
-    /// Lets all partitions move for the sake of balance. Needs metadata version 2.
+    /// Lets all partitions move for the sake of balance.
     UnpinPartitions,
-    /// Sets whether a broker is drained. Needs metadata version 2.
+    /// Sets whether a broker is drained.
     SetDrained {
         /// Its node id.
         id: NodeId,
         /// Whether it gets no new replicas.
         drained: bool,
     },
-    /// Records that the controller has spread the replicas, unless another broker has joined or left meanwhile. Needs metadata version 2.
+    /// Records that the controller has spread the replicas, unless another broker has joined or left meanwhile.
     EndSpreading {
         /// The index of the last change of the brokers that the controller has seen.
         since: u64,
@@ -329,9 +329,9 @@ pub enum Command {
         /// All configs of the resource.
         configs: BTreeMap<String, String>,
     },
-    /// Changes nothing. Fails unless the condition holds. Needs metadata version 9.
+    /// Changes nothing. Fails unless the condition holds.
     Expect(crate::Precondition),
-    /// Stops the dependents that a command would break, and applies it. Responds as that command does. Needs metadata version 13.
+    /// Stops the dependents that a command would break, and applies it. Responds as that command does.
     Override {
         /// The dependents that may be stopped. Any other still makes the command fail.
         overrides: crate::Overrides,

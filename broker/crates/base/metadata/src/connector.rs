@@ -7,9 +7,10 @@
 //! - A run is on a broker that is not fenced, or on none.
 //! - A run that was replaced is in [`Connector::ending`] until its broker reports its end or is fenced. Its successor waits for that.
 
+use crate::migration::Rule;
 use crate::security::Owner;
 use crate::sorted::Order;
-use crate::{ApplyError, BrokerEpoch, CONNECTOR_OFFSETS, Image, MetadataVersion, PluginReference, Response, Topic};
+use crate::{ApplyError, BrokerEpoch, CONNECTOR_OFFSETS, Image, PluginReference, Response, Topic};
 use millrace_model::NodeId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -180,7 +181,7 @@ pub enum ConnectorChange {
     UseTopics(BTreeSet<String>),
     /// A broker reports that a run which was replaced has ended.
     Ended(RunId),
-    /// The task of a source reports that it has stored all that there was to read. Needs metadata version 12.
+    /// The task of a source reports that it has stored all that there was to read.
     CaughtUp(RunId),
 }
 
@@ -343,7 +344,7 @@ impl Image {
     /// Refuses changes of the topic with the offsets of sources after which a source would not find its own. Any client can ask for them.
     pub(crate) fn check_connector_offsets(&self, before: &Self) -> Result<(), ApplyError> {
         let reason = match (before.topic(CONNECTOR_OFFSETS), self.topic(CONNECTOR_OFFSETS)) {
-            (old, new) if self.version < MetadataVersion::V6 || old == new => return Ok(()),
+            (old, new) if !self.version.has(Rule::ConnectorOffsets) || old == new => return Ok(()),
             (_, None) if self.connectors().any(|it| it.spec.kind == ConnectorKind::Source) => {
                 "cannot be deleted while there are sources"
             }
@@ -357,23 +358,8 @@ impl Image {
     }
 
     pub(crate) fn change_connector(&mut self, name: &str, change: &ConnectorChange) -> Result<Response, ApplyError> {
-        if self.version < MetadataVersion::V6 {
-            return Err(ApplyError::request("connectors need metadata version 6"));
-        }
-        if matches!(change, ConnectorChange::CaughtUp(_)) {
-            self.require(MetadataVersion::V12)?;
-        }
         if let ConnectorChange::Create(spec, _) | ConnectorChange::Put(spec) = change {
             spec.plugins().try_for_each(|plugin| self.check_registered(plugin))?;
-            if spec.owner.is_some() {
-                self.require(MetadataVersion::V10)?;
-            }
-            if spec.plugin.is_mirror() {
-                self.check_mirror_version()?;
-            }
-            if spec.plugin.is_iceberg() {
-                self.require(MetadataVersion::V12)?;
-            }
         }
         let new = |spec: &ConnectorSpec, target| Connector {
             name: name.to_owned(),

@@ -1,6 +1,6 @@
 //! What operators change about attachments at the follow stage. Topic files do not describe it, so applying them does not undo it.
 
-use crate::{ApplyError, Image, MetadataVersion, Response, StartAt, Topic};
+use crate::{ApplyError, Image, Response, StartAt, Topic};
 use millrace_model::TopicId;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub enum FollowAction {
     /// It begins anew at this record, without state. It remains paused if it is.
     Reset(StartAt),
     /// It continues with the offset and the state that it had before it was removed. They are stored under this index,
-    /// which is that of the command that had added or reset it. Needs metadata version 9.
+    /// which is that of the command that had added or reset it.
     Continue(u64),
 }
 
@@ -68,10 +68,7 @@ impl Image {
                 FollowAction::Reset(start) => {
                     (control.reset, *since) = (Some((start, topic.partitions.len())), self.index);
                 }
-                FollowAction::Continue(earlier) => {
-                    self.require(MetadataVersion::V9)?;
-                    *since = earlier.min(*since);
-                }
+                FollowAction::Continue(earlier) => *since = earlier.min(*since),
             }
         }
         self.put_topic(Arc::new(topic));

@@ -1,9 +1,10 @@
 //! Creates topics and partitions.
 
 use crate::command::{CreatedTopic, NewPartitions, NewTopic, Placement};
+use crate::migration::Rule;
 use crate::{
-    ApplyError, Image, MAX_PARTITIONS_PER_COMMAND, MetadataVersion, NO_LEADER, Partition, Response, Topic,
-    apply::check_keys, assign_replicas, check_topic_name, is_internal_topic,
+    ApplyError, Image, MAX_PARTITIONS_PER_COMMAND, NO_LEADER, Partition, Response, Topic, apply::check_keys,
+    assign_replicas, check_topic_name, is_internal_topic,
 };
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +54,7 @@ impl Image {
             return Err(ApplyError::TopicIdTaken { id: wanted.id });
         }
         check_keys(wanted.config.keys())?;
-        if self.version >= MetadataVersion::V12 {
+        if self.version.has(Rule::TopicChecks) {
             self.check_tiering(name, &wanted.config)?;
             if matches!(wanted.placement, Placement::Spread { .. } | Placement::Assigned(_))
                 && self.is_changelog_of_ended_build(name)
@@ -92,7 +93,7 @@ impl Image {
 
     /// Pins the partitions of a topic from this one on.
     fn pin_from(&self, topic: &mut Topic, first: usize) {
-        if self.version >= MetadataVersion::V2 {
+        if self.version.has(Rule::Spreading) {
             topic.pinned.extend((0..).map(PartitionId::new).take(topic.partitions.len()).skip(first));
         }
     }
@@ -246,7 +247,7 @@ impl Image {
             return Err(ApplyError::PartitionsNotMore { name: topic.name.clone(), existing, asked: wanted.total });
         }
         let factor = match topic.partitions.first() {
-            Some(first) if self.version == MetadataVersion::V1 => first.replicas.len(),
+            Some(first) if !self.version.has(Rule::Spreading) => first.replicas.len(),
             _ => topic.replication_factor(),
         };
         let added = match &wanted.assignment {
@@ -267,7 +268,7 @@ impl Image {
             }
         };
         let mut controls = topic.controls.clone();
-        if self.version >= MetadataVersion::V2 {
+        if self.version.has(Rule::PluginControls) {
             // Clients can write to a new partition before a plugin begins there, so `from` applies only to the present ones.
             for (_, follow) in topic.followers().filter(|(_, follow)| follow.from != crate::StartAt::Beginning) {
                 controls.entry(follow.name.clone()).or_default().reset.get_or_insert((follow.from, existing));

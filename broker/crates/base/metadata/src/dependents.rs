@@ -9,9 +9,7 @@
 //! - It stays stopped until its query or its plugins are set again, even if the other topic is repaired or created again.
 //! - A stopped dependent prevents no further change of a user's topic.
 
-use crate::{
-    ApplyError, Attachment, Command, Image, InternalTopic, Loss, MetadataVersion, Response, Stage, Topic, topic_of_file,
-};
+use crate::{ApplyError, Attachment, Command, Image, InternalTopic, Loss, Response, Stage, Topic, topic_of_file};
 use millrace_model::{IntoOrdered as _, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,12 +162,8 @@ impl Command {
 impl Overrides {
     /// Returns the command that makes a change with these overrides. That is the change itself if they make no difference.
     pub fn wrap(self, image: &Image, command: Command) -> Command {
-        let is_needed = match image.version() >= MetadataVersion::V13 {
-            // A dependent can be added until the command is applied.
-            true => self.cascade || !image.covered(&self, &command).is_empty(),
-            // The proposal then fails with the need for an upgrade.
-            false => self.cascade && !image.conflicts(&command).is_empty(),
-        };
+        // A dependent can be added until the command is applied.
+        let is_needed = self.cascade || !image.covered(&self, &command).is_empty();
         if is_needed { Command::Override { overrides: self, command: Box::new(command) } } else { command }
     }
 }

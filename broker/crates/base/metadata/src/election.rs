@@ -19,6 +19,7 @@
 //!   returns becomes the leader.
 //! - The in-sync set is empty only if the brokers of all its replicas were unregistered or lost records. See `unclean_recovery` for the latter.
 
+use crate::migration::Rule;
 use crate::{Broker, CutCause, LogEnd, MetadataVersion, NO_LEADER, Partition};
 use millrace_model::{LeaderEpoch, NodeId};
 use std::collections::BTreeMap;
@@ -56,14 +57,14 @@ impl ElectionRules<'_> {
         let restarted = restart.map(|restart| restart.broker);
         let lost = restart.filter(|restart| restart.lost_records).map(|restart| restart.broker);
         let is_known = |id: &&NodeId| self.brokers.contains_key(*id);
-        let compares_logs = self.version >= MetadataVersion::V3;
+        let compares_logs = self.version.has(Rule::LogComparison);
         let mut last_known = old.last_known_elr.clone();
         last_known.retain(|id, _| is_known(&id));
         if let Some(id) = lost.filter(|id| compares_logs && (old.can_elect(*id) || last_known.contains_key(id))) {
             last_known.insert(id, None);
         }
         // The last replica remains although it lost records, because no other can have more.
-        let others = old.replicas.iter().filter(|_| self.version >= MetadataVersion::V9);
+        let others = old.replicas.iter().filter(|_| self.version.has(Rule::Outsiders));
         let candidates = old.isr.iter().chain(&old.elr).chain(last_known.keys()).chain(others);
         let is_last = !candidates.filter(is_known).any(|id| Some(*id) != lost);
         let is_complete = |id: &&NodeId| is_known(id) && (is_last || Some(**id) != lost);
@@ -74,7 +75,7 @@ impl ElectionRules<'_> {
             // The last complete replica was unregistered, or has returned after that. Any replica may have the most.
             let has_left = !last_known.is_empty() && !old.isr.iter().chain(&old.elr).all(|id| is_known(&id));
             let has_returned = last_known.is_empty() && old.replicas.iter().all(|id| is_known(&id));
-            if has_left || has_returned && self.version >= MetadataVersion::V5 {
+            if has_left || has_returned && self.version.has(Rule::FormerReplicas) {
                 last_known.extend(old.replicas.iter().filter(is_known).map(|id| (*id, None)));
             }
             outsiders = self.add_outsiders(old, &mut last_known);

@@ -1,6 +1,6 @@
 //! Kafka's features that an administrator can switch off (KIP-584).
 
-use crate::{Image, MetadataVersion};
+use crate::Image;
 use serde::{Deserialize, Serialize};
 
 /// A feature with a level. At level 0 its requests are refused.
@@ -35,11 +35,8 @@ impl Feature {
 }
 
 impl Image {
-    /// Returns the level of a feature: the highest, unless another was set. Nodes that do not know metadata version 11 have neither.
+    /// Returns the level of a feature: the highest, unless another was set.
     pub fn level(&self, feature: Feature) -> i16 {
-        match self.version < MetadataVersion::V11 {
-            true => 0,
-            false => self.features.get(&feature).copied().unwrap_or(feature.highest()),
-        }
+        self.features.get(&feature).copied().unwrap_or(feature.highest())
     }
 }

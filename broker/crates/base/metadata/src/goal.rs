@@ -4,7 +4,7 @@
 //! can work at the same time, and either can be interrupted.
 
 use crate::spread::{Layout, Placed, replaced};
-use crate::{ApplyError, Command, ElectionKind, Image, InternalFactors, MetadataVersion, Move, Reassignment};
+use crate::{ApplyError, Command, ElectionKind, Image, InternalFactors, Move, Reassignment};
 use millrace_model::{IntoOrdered as _, NodeId, PartitionId, SharedSort as _, TopicId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -214,7 +214,6 @@ impl Image {
     fn preparation(&self, goal: &Goal) -> Option<Command> {
         let set = |id, drained| (self.broker(id)?.drained != drained).then_some(Command::SetDrained { id, drained });
         match goal {
-            _ if self.version < MetadataVersion::V2 => None,
             Goal::Drain(id) => set(*id, true),
             Goal::Undrain(id) => set(*id, false),
             Goal::Rebalance { unpin: true } if self.placed().any(|one| one.is_pinned()) => {
@@ -296,7 +295,7 @@ impl Image {
     }
 
     fn move_command(&self, goal: &Goal, moves: Vec<Move>) -> Command {
-        if self.version >= MetadataVersion::V2 && !matches!(goal, Goal::Replicas(..)) {
+        if !matches!(goal, Goal::Replicas(..)) {
             return Command::MoveReplicas { moves };
         }
         let reassign = |it: Move| Reassignment { at: it.at, replicas: Some(it.after), keeps_factor: false };

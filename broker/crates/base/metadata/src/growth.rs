@@ -7,7 +7,7 @@ use crate::names::{
 };
 use crate::replicas::MIN_INSYNC_REPLICAS;
 use crate::spread::{Layout, Placed};
-use crate::{Command, Image, MetadataVersion, Move, Topic, query_of_internal, topic_of_file};
+use crate::{Command, Image, Move, Topic, query_of_internal, topic_of_file};
 use millrace_model::IntoOrdered as _;
 
 /// The replicas of the internal topics that have no config for it.
@@ -93,7 +93,7 @@ impl Image {
             .topics()
             .filter_map(|it| Some((&**it, self.topic(query_of_internal(&it.name)?)?.replication_factor())));
         let short: Vec<_> = outputs.chain(of_queries).filter(is_short).collect();
-        if short.is_empty() || self.version < MetadataVersion::V2 {
+        if short.is_empty() {
             return None;
         }
         let mut layout = Layout::new(self, MOST_COPIES);

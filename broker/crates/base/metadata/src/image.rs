@@ -100,7 +100,6 @@ impl Image {
     }
 
     /// Returns the nodes that have left the Raft group, each with the id of its data directory.
-    /// Before metadata version 13, no other directory may use their ids.
     pub fn retired(&self) -> &BTreeMap<NodeId, Uuid> {
         &self.retired
     }

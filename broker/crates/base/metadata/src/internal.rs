@@ -222,7 +222,7 @@ pub fn inbox_name(topic: &str, group: &str) -> String {
 
 impl Image {
     /// Returns the internal topics among these that are in use, each with the reason. [`Self::in_use`] has those that belong to one
-    /// plugin for as long as it is attached. The state machine applies this from metadata version 12 on.
+    /// plugin for as long as it is attached.
     pub fn internal_topics_in_use(&self, deleted: &[TopicId]) -> BTreeMap<TopicId, ApplyError> {
         let topics = deleted.iter().filter_map(|id| self.topic_by_id(*id));
         let internal = Vec::from_iter(topics.filter_map(|topic| Some((topic, InternalTopic::of(&topic.name)?))));

@@ -18,7 +18,8 @@
 //!   with defaults and by new variants, with a new [`MetadataVersion`]. `fixtures/` holds data that must stay readable.
 //! - A node applies no command that it does not know. The cluster gets a new metadata version only if all nodes know
 //!   it, and a node that does not know the cluster's version refuses to start (`metadata/version.rs`,
-//!   `cluster/versions.rs`).
+//!   `cluster/versions.rs`). Entries from before the oldest version are replayed by the rules of their time
+//!   (`metadata/migration.rs`).
 //! - A record is acknowledged with `acks=all` only when every in-sync replica has it. Only such a replica is elected,
 //!   unless `unclean.leader.election.enable` allows another (`metadata/leadership.rs`, `metadata/election.rs`).
 //!   `tests/model` checks this in all states of a small cluster.
@@ -75,6 +76,7 @@ mod leadership;
 mod lineage;
 mod links;
 mod losses;
+mod migration;
 mod mirror;
 mod names;
 mod native;
@@ -149,9 +151,7 @@ pub use query::{
     QUERY_STAGE, Query, QueryBuild, QueryChange, QueryInput, QueryMark, QueryOutput, QueryStep, QueryTask, QueryTime,
     StepInput, is_query_table, is_time_log, may_write_results, query_of_internal, query_of_step,
 };
-pub use queues::{
-    DEFAULT_DEAD_LETTER_PREFIX, HOLD_RETENTION, QUEUE_CONFIGS_OF_V12, QueueChange, default_dead_letter_topic,
-};
+pub use queues::{DEFAULT_DEAD_LETTER_PREFIX, HOLD_RETENTION, QueueChange, default_dead_letter_topic};
 pub use recover::RecoveryCost;
 pub use restore::{DeletionStep, RestoreChange, RestoredCluster};
 pub use routed::{OUTPUT_HEADER, RoutedOutputs};
@@ -160,7 +160,7 @@ pub use tiering::{DELETE_ON_DISABLE, NO_BUCKET, ONLY_DELETE_POLICY};
 pub use topic::{NO_LEADER, Partition, Topic};
 pub use traits::{DELETE_SCOPE, Declared, Property, StateRule, Traits, WindowShape, Windows};
 pub use unclean_recovery::LogEnd;
-pub use version::MetadataVersion;
+pub use version::{MetadataVersion, UnknownVersion};
 
 /// The largest number of partitions that one command can create, as in Kafka's controller.
 pub const MAX_PARTITIONS_PER_COMMAND: usize = 10_000;

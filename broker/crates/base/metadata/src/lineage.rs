@@ -1,14 +1,15 @@
 //! Which topics plugins, connectors and share groups read and write, and which they did before.
 //!
 //! Records outlive the config that has copied them: in a state, in a repartition topic, in log lines and as dead letters. So when a
-//! command ends a [`Link`], the image keeps it, from metadata version 12 on.
+//! command ends a [`Link`], the image keeps it.
 //!
 //! Invariants:
 //! - No command removes a link from [`Image::linked`] in a cluster of that version.
 //! - Links have names and no ids, as ACLs and the keys of log lines do. They outlast the deletion of a topic or a connector.
 
+use crate::migration::Rule;
 use crate::names::compare_loosely;
-use crate::{Attachment, Connector, Image, MetadataVersion, Order, Query, REPARTITION_PREFIX, Stage, Topic};
+use crate::{Attachment, Connector, Image, Order, Query, REPARTITION_PREFIX, Stage, Topic};
 use millrace_model::IntoOrdered as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -196,7 +197,7 @@ impl Image {
 
     /// Keeps the links that a command has ended.
     pub(crate) fn keep_links(&mut self, before: BTreeSet<Link>, after: &BTreeSet<Link>) {
-        if self.version >= MetadataVersion::V12 {
+        if self.version.has(Rule::History) {
             for link in before.into_iter().filter(|link| !link.1.is_empty() && !after.contains(link)) {
                 self.lineage.insert(Arc::new(link));
             }

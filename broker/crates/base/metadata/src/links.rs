@@ -242,7 +242,7 @@ impl Image {
     }
 
     /// Returns those of these topics that cannot be deleted, because a topic that remains has them as its source or has a plugin that uses them.
-    /// The state machine applies this from metadata version 9 on.
+    ///
     pub fn in_use(&self, deleted: &[TopicId]) -> BTreeMap<TopicId, ApplyError> {
         let deleted = deleted.iter().into_set();
         let mut remaining: Vec<_> = self.topics().filter(|topic| !deleted.contains(&topic.id)).collect();
@@ -299,7 +299,7 @@ impl Image {
         all
     }
 
-    /// Refuses configs with which a table would lose keys or versions. The state machine applies this from metadata version 9 on.
+    /// Refuses configs with which a table would lose keys or versions.
     pub(crate) fn check_stays_table(&self, before: &Topic, after: &Topic) -> Result<(), ApplyError> {
         let Some(BrokenTable { user, attachment, key, why }) = self.broken_tables(before, after).into_iter().next()
         else {

@@ -126,8 +126,7 @@ mod tests {
 
     #[test]
     fn a_full_image_takes_new_losses_only_when_others_have_ended() {
-        assert_eq!(record(&Image::default(), 0, 0..1).losses(0).count(), 0, "it needs version 12");
-        let empty = Image::default().apply(1, &Command::Upgrade(MetadataVersion::V12)).0;
+        let empty = Image::default().apply(1, &Command::Upgrade(MetadataVersion::OLDEST)).0;
         let full = record(&record(&empty, 0, 0..MOST_LOSSES + 5), 50, 0..1);
         assert_eq!(full.losses(99).count(), MOST_LOSSES);
         assert!(full.losses(0).all(|it| it.cause.chars().count() == LONGEST_TEXT));

@@ -2,7 +2,7 @@
 //!
 //! Only the connector `mirror` appends to such a topic, because any other batch would take the offsets of a record that is still to come.
 
-use crate::{ApplyError, Attachment, Image, MetadataVersion, Response, Run, Stage, Topic};
+use crate::{ApplyError, Attachment, Image, Response, Run, Stage, Topic};
 use millrace_model::TopicId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -66,15 +66,7 @@ impl Topic {
 }
 
 impl Image {
-    pub(crate) fn check_mirror_version(&self) -> Result<(), ApplyError> {
-        match self.version < MetadataVersion::V8 {
-            true => Err(ApplyError::request("a mirror needs metadata version 8")),
-            false => Ok(()),
-        }
-    }
-
     pub(crate) fn set_mirror(&mut self, id: TopicId, source: &MirrorSource) -> Result<Response, ApplyError> {
-        self.check_mirror_version()?;
         let topic = self.existing_topic(id)?;
         self.check_not_a_view(topic)?;
         topic.check_not_a_replica("it cannot be promoted; use a mirror to move a topic")?;

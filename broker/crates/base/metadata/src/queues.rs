@@ -1,7 +1,7 @@
 //! What the metadata has of a share group beside its configs: on whose behalf it writes dead letters, and of which topics.
 
 use crate::security::Owner;
-use crate::{Command, ContentHash, DEAD_LETTER_TOPIC, Image, Relation, Response};
+use crate::{ContentHash, DEAD_LETTER_TOPIC, Image, Relation, Response};
 use millrace_model::IntoOrdered as _;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,22 +37,6 @@ pub enum QueueChange {
     SetOwner(Option<Owner>),
     /// A queue reports its topic before it writes the first dead letter of it.
     GiveUp(String),
-}
-
-/// The group configs that nodes before metadata version 12 would ignore.
-pub const QUEUE_CONFIGS_OF_V12: [&str; 3] = [HOLD_RETENTION, "share.delivery.order", "share.record.expiry.ms"];
-
-impl Command {
-    /// Returns one of [`QUEUE_CONFIGS_OF_V12`] that it sets.
-    pub(crate) fn queue_config_of_v12(&self) -> Option<&'static str> {
-        match self {
-            Self::SetGroupConfig { set, .. } => {
-                QUEUE_CONFIGS_OF_V12.into_iter().find(|name| set.get(*name).is_some_and(Option::is_some))
-            }
-            Self::All(commands) => commands.iter().find_map(Self::queue_config_of_v12),
-            _ => None,
-        }
-    }
 }
 
 impl Image {
@@ -109,7 +93,6 @@ impl Image {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::MetadataVersion;
 
     #[test]
     fn each_group_has_a_valid_default_dead_letter_topic_of_its_own() {
@@ -119,17 +102,5 @@ mod tests {
         let names = groups.map(default_dead_letter_topic);
         assert!(names.iter().all(|name| crate::names::check_topic_name(name).is_ok()), "{names:?}");
         assert_eq!(names.iter().map(|name| name.replace('_', ".")).into_set().len(), groups.len());
-    }
-
-    #[test]
-    fn the_newer_configs_of_a_queue_need_metadata_version_12() {
-        let [old, new] =
-            [MetadataVersion::V11, MetadataVersion::V12].map(|it| Image::default().apply(1, &Command::Upgrade(it)).0);
-        for name in [HOLD_RETENTION, "share.delivery.order", "share.record.expiry.ms"] {
-            let set = BTreeMap::from([(name.to_owned(), Some("1".to_owned()))]);
-            let command = Command::All(vec![Command::SetGroupConfig { group: "g".to_owned(), set, replace: false }]);
-            assert!(old.too_early_for(&command).is_some_and(|reason| reason.contains(name)), "{name}");
-            assert_eq!(new.too_early_for(&command), None);
-        }
     }
 }

@@ -16,8 +16,9 @@
 //!   counts it.
 
 use crate::election::ElectionRules;
+use crate::migration::Rule;
 use crate::replicas::Drafts;
-use crate::{ApplyError, Image, MetadataVersion, Move, Partition, Reassignment, Response, Topic};
+use crate::{ApplyError, Image, Move, Partition, Reassignment, Response, Topic};
 use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId};
 use std::sync::Arc;
 
@@ -97,14 +98,14 @@ impl ElectionRules<'_> {
     /// Returns false if a replica with all committed records is removed, and too few such replicas remain.
     fn keeps_enough_copies(&self, old: &Partition, next: &Partition) -> bool {
         let copies = |partition: &Partition| partition.isr.len() + partition.elr.len();
-        self.version < MetadataVersion::V3
+        !self.version.has(Rule::LogComparison)
             || self.unclean
             || copies(next) >= copies(old).min(next.min_insync(self.min_insync))
     }
 
     /// Returns a partition whose replicas were changed, with its leader and its epoch.
     fn changed(&self, old: &Partition, mut next: Partition) -> Partition {
-        if self.version >= MetadataVersion::V5 && next.is_reassigned() && !old.is_reassigned() {
+        if self.version.has(Rule::FormerReplicas) && next.is_reassigned() && !old.is_reassigned() {
             next.former.clone_from(&old.replicas);
         }
         let next = self.settle(self.led(next));
@@ -126,7 +127,7 @@ impl Image {
         let results = wanted.iter().map(|wanted| {
             let moved = self.reassigned(&drafts, wanted)?;
             drafts.replace(self, wanted.at, moved);
-            if self.version >= MetadataVersion::V2 {
+            if self.version.has(Rule::Spreading) {
                 drafts.pin(wanted.at);
             }
             Ok(())

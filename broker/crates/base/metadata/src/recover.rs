@@ -3,8 +3,9 @@
 //! The lost voters may have committed changes that no other node has. Clients and logs can know epochs and producer ids from those changes, so the
 //! recovered metadata continues far above the last known ones.
 
+use crate::migration::Rule;
 use crate::schemas::Schemas;
-use crate::{CutCause, Image, MetadataVersion, Partition, Topic};
+use crate::{CutCause, Image, Partition, Topic};
 use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId};
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -53,7 +54,7 @@ impl Image {
                     cost.complete += 1;
                 } else if let Some(stale) = before.best_survivor(&brokers) {
                     let survivors: Vec<_> = partition.replicas.iter().filter(|id| brokers.contains(id)).collect();
-                    if survivors.len() > 1 && self.version >= MetadataVersion::V3 {
+                    if survivors.len() > 1 && self.version.has(Rule::LogComparison) {
                         partition.last_known_elr = survivors.into_iter().map(|id| (*id, None)).into_map();
                         (partition.isr, partition.elr) = Default::default();
                     } else {

@@ -1,7 +1,8 @@
 //! Registers, fences and unregisters brokers.
 
 use crate::election::Restart;
-use crate::{ApplyError, Broker, BrokerEpoch, BrokerRegistration, Image, MetadataVersion, Response};
+use crate::migration::Rule;
+use crate::{ApplyError, Broker, BrokerEpoch, BrokerRegistration, Image, Response};
 use millrace_model::{IntoOrdered as _, NodeId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ impl Image {
         let known = self.broker(id);
         let has_new_disk = known.is_some_and(|known| known.registration.incarnation != registration.incarnation);
         // Only a node with other nodes starts fenced. It has made sure that no other process has its id.
-        if has_new_disk && !(fenced && self.version >= MetadataVersion::V13) {
+        if has_new_disk && !(fenced && self.version.has(Rule::Returns)) {
             return Err(ApplyError::DuplicateBroker { id });
         }
         if let Some(reason) = self.conflict_at_start(registration).filter(|_| fenced) {
@@ -57,7 +58,7 @@ impl Image {
     /// Returns why a broker of a cluster with several nodes cannot register: it has something of another broker that must differ.
     fn conflict_at_start(&self, registration: &BrokerRegistration) -> Option<String> {
         let (id, address) = (registration.id, registration.node_address.as_ref()?);
-        if self.version < MetadataVersion::V9 {
+        if !self.version.has(Rule::DistinctBrokers) {
             return None;
         }
         let known = self.broker(id);
@@ -80,7 +81,7 @@ impl Image {
     /// Returns a description if another broker that is not fenced has one of these addresses. The broker can then neither register nor be unfenced.
     pub fn address_conflict(&self, registration: &BrokerRegistration) -> Option<String> {
         let BrokerRegistration { id, host, port, node_address, .. } = registration;
-        let address = node_address.as_ref().filter(|_| self.version >= MetadataVersion::V9)?;
+        let address = node_address.as_ref().filter(|_| self.version.has(Rule::DistinctBrokers))?;
         self.brokers().filter(|other| other.id() != *id && !other.fenced).find_map(|other| {
             let both = format!("the nodes {} and {id} both tell", other.id());
             if other.host().eq_ignore_ascii_case(host) && other.port() == *port {
@@ -105,7 +106,7 @@ impl Image {
     }
 
     fn begin_spreading(&mut self) {
-        self.spreading_since = (self.version >= MetadataVersion::V2).then_some(self.index);
+        self.spreading_since = self.version.has(Rule::Spreading).then_some(self.index);
     }
 
     pub(crate) fn change_broker(
@@ -158,7 +159,7 @@ impl Image {
         if let Some(broker) = Arc::make_mut(&mut self.brokers).get_mut(&id) {
             let broker = Arc::make_mut(broker);
             broker.fenced = fenced;
-            if !fenced && self.version >= MetadataVersion::V3 {
+            if !fenced && self.version.has(Rule::LogComparison) {
                 broker.served_at = Some(broker.epoch);
             }
         }
@@ -168,6 +169,7 @@ impl Image {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::MetadataVersion;
     use crate::{Command, NewTopic, Placement};
     use millrace_model::TopicId;
     use uuid::Uuid;
@@ -207,7 +209,7 @@ mod tests {
     fn a_broker_with_a_new_disk_registers_from_version_13_on_and_cannot_be_elected() {
         let start = |version, directory| cluster(version).apply(9, &Command::StartBroker(registration(2, directory)));
         let can_elect = |image: Image| image.topic("t").unwrap().partitions[0].can_elect(NodeId::new(2));
-        assert!(matches!(start(MetadataVersion::V12, 99).1, Err(ApplyError::DuplicateBroker { .. })));
+        assert!(matches!(start(12.try_into().unwrap(), 99).1, Err(ApplyError::DuplicateBroker { .. })));
         assert!(matches!(start(MetadataVersion::V13, 1).1, Err(ApplyError::Registration { .. })), "a copy of node 1");
         assert!(can_elect(start(MetadataVersion::V13, 2).0));
         let (image, response) = start(MetadataVersion::V13, 99);

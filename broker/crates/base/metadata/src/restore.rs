@@ -94,7 +94,7 @@ pub enum RestoreChange {
     ForgetFactor(TopicId),
     /// The restored cluster has its voters. From now on, only an administrator changes them.
     EndFounding,
-    /// Lets topics get a last restore point before they are deleted. Needs metadata version 13.
+    /// Lets topics get a last restore point before they are deleted.
     Deletion(DeletionStep),
 }
 

@@ -5,12 +5,9 @@
 //! `group-configs`, `next-producer-id`, `deleted` (the ids of the last deleted topics, oldest first), `directories`
 //! (data directories whose topics were adopted) and `guarded` (the names of deleted topics that had plugins).
 //! `broker-configs`, `group-configs`, `deleted`, `directories` and `guarded` are omitted if they are empty.
-//! Version 2 adds `spreading-since`, which is present while the controller has to spread the replicas.
-//! Version 6 adds `connectors` and `retired`, which are omitted if they are empty.
-//! Version 10 adds `security`, which is omitted if it is empty.
-//! Version 11 adds `subscriptions`, `features` and `schemas`, which are omitted if they are empty.
-//! Version 12 adds `queue-owners`, `lineage`, `losses`, `bucket`, `archives` and `restores`, which are omitted if they are empty.
-//! Version 14 adds `node-configs`, which is omitted if it is empty.
+//! So are `connectors`, `retired`, `security`, `subscriptions`, `features`, `schemas`, `queue-owners`, `lineage`,
+//! `losses`, `bucket`, `archives`, `restores` and `node-configs`. `spreading-since` is present while the controller has
+//! to spread the replicas.
 //!
 //! Fields that are added later have defaults, so that older snapshots stay readable. A snapshot with an unknown metadata version is
 //! rejected, because it may contain metadata that would be lost.

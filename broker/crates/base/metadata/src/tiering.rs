@@ -7,9 +7,9 @@
 //! - A topic that is left out of the backup is neither tiered nor internal.
 //! - History is deleted only at the request `remote.log.delete.on.disable`.
 
+use crate::migration::Rule;
 use crate::{
-    ApplyError, BACKUP_ENABLE, BucketAccess, DELETE_SCOPE, Image, InternalTopic, MetadataVersion, REMOTE_STORAGE,
-    Settings, Topic,
+    ApplyError, BACKUP_ENABLE, BucketAccess, DELETE_SCOPE, Image, InternalTopic, REMOTE_STORAGE, Settings, Topic,
 };
 
 /// Kafka's message for a topic that would be both tiered and compacted.
@@ -40,9 +40,8 @@ impl Image {
     /// # Errors
     /// Fails with [`ApplyError::Tiering`], with Kafka's message if Kafka has the rule.
     pub fn check_tiering(&self, name: &str, configs: &Settings) -> Result<(), ApplyError> {
-        // A node of an earlier release would use none of the topic's configs.
         let too_new = [BACKUP_ENABLE, DELETE_SCOPE].into_iter().find(|key| configs.contains_key(*key));
-        let too_new = too_new.filter(|_| self.version < MetadataVersion::V13);
+        let too_new = too_new.filter(|_| !self.version.has(Rule::Declarations));
         let obstacle = too_new.map(|key| format!("{key} needs metadata version 13"));
         let obstacle = obstacle
             .or_else(|| self.obstacle_to_backup(name, configs))
@@ -113,6 +112,7 @@ impl Image {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::MetadataVersion;
     use crate::{
         AUDIT_TOPIC, ArchiveChange, ArchiveStep, BrokerRegistration, BucketChange, ClusterBucket, Command, NewTopic,
         Placement,
@@ -140,7 +140,7 @@ mod tests {
                 lost_unsynced: false,
             };
             assert_eq!(cluster.said(Command::RegisterBroker(broker)), "");
-            assert_eq!(cluster.said(Command::Upgrade(MetadataVersion::V12)), "");
+            assert_eq!(cluster.said(Command::Upgrade(MetadataVersion::OLDEST)), "");
             assert_eq!(cluster.create("t", &[]), "");
             cluster
         }
@@ -199,8 +199,6 @@ mod tests {
     fn only_a_topic_that_is_neither_tiered_nor_internal_is_left_out_of_the_backup() {
         let mut cluster = Cluster::with_bucket();
         let left_out = (BACKUP_ENABLE, "false");
-        assert!(cluster.set(&[left_out]).ends_with("needs metadata version 13"));
-        assert_eq!(cluster.said(Command::Upgrade(MetadataVersion::V13)), "");
         assert!(cluster.set(&[left_out, TIERED]).starts_with("t cannot be left out"));
         assert!(cluster.create(AUDIT_TOPIC, &[left_out]).ends_with("cannot be left out of the backup"));
         assert_eq!(cluster.set(&[left_out]), "");

@@ -24,7 +24,7 @@ pub struct Partition {
     /// where these logs end.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub last_known_elr: BTreeMap<NodeId, Option<LogEnd>>,
-    /// Those of `last_known_elr` that could not lead before, and are listed only because all others may have lost records. From metadata version 9 on.
+    /// Those of `last_known_elr` that could not lead before, and are listed only because all others may have lost records.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outsiders: Vec<NodeId>,
     /// The replicas whose logs cannot be opened or written. They count like replicas on a fenced broker.
@@ -38,7 +38,7 @@ pub struct Partition {
     /// The replicas that a reassignment removes when the others are in sync. They are also in `replicas`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removing: Vec<NodeId>,
-    /// The replicas before the move that is under way, from metadata version 5 on.
+    /// The replicas before the move that is under way.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former: Vec<NodeId>,
     /// The last times that its log may have lost records, the oldest first. From metadata version 14 on.
@@ -100,10 +100,10 @@ pub struct Topic {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attachments: Vec<Attachment>,
     /// The attachments that the state machine derives: those that copy it for aggregates which have it among their
-    /// `inputs`, and the steps of the queries that read it. From metadata version 12 on.
+    /// `inputs`, and the steps of the queries that read it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub feeds: Vec<Attachment>,
-    /// The query that defines it. From metadata version 12 on.
+    /// The query that defines it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub build: Option<QueryBuild>,
     /// The generation of its pipeline: the index of the command that set the attachments or the query.
@@ -119,7 +119,7 @@ pub struct Topic {
     /// Its attachments before their last change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub previous_attachments: Vec<Attachment>,
-    /// Its query and its plugins that a change of another topic has stopped. From metadata version 13 on.
+    /// Its query and its plugins that a change of another topic has stopped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stops: Vec<Stop>,
     /// Whether it is an internal topic.

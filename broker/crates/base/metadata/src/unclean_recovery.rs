@@ -9,8 +9,9 @@
 //! The election waits for all of them. An unclean election, or unregistering a broker, ends the wait.
 
 use crate::election::{ElectionRules, Restart};
+use crate::migration::Rule;
 use crate::replicas::Drafts;
-use crate::{ApplyError, BrokerEpoch, CutCause, Image, MetadataVersion, Partition, Response};
+use crate::{ApplyError, BrokerEpoch, CutCause, Image, Partition, Response};
 use millrace_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -54,7 +55,7 @@ impl Partition {
 impl ElectionRules<'_> {
     /// Adds the other replicas to those whose logs are compared. Returns the outsiders among them.
     pub fn add_outsiders(&self, old: &Partition, ends: &mut BTreeMap<NodeId, Option<LogEnd>>) -> Vec<NodeId> {
-        if self.version < MetadataVersion::V9 || ends.is_empty() {
+        if !self.version.has(Rule::Outsiders) || ends.is_empty() {
             return Vec::new();
         }
         let is_insider = |id: &NodeId| ends.contains_key(id) && !old.outsiders.contains(id);
@@ -75,7 +76,7 @@ impl ElectionRules<'_> {
     pub fn most_complete_so_far(&self, partition: &Partition) -> Option<NodeId> {
         let live = partition.replicas.iter().rev().copied().filter(|id| self.is_live(partition, *id));
         let reported = live.filter_map(|id| Some((id, (*partition.last_known_elr.get(&id)?)?)));
-        reported.max_by_key(|(_, end)| *end).map(|(id, _)| id).filter(|_| self.version >= MetadataVersion::V9)
+        reported.max_by_key(|(_, end)| *end).map(|(id, _)| id).filter(|_| self.version.has(Rule::Outsiders))
     }
 
     /// Returns the replica with the most complete log, if all ends are known. Among equals, it is the first one that runs.

@@ -51,7 +51,7 @@ impl Cluster {
             attachments: Vec::new(),
         };
         let mut cluster = Self(Image::default());
-        cluster.run(&Command::Upgrade(MetadataVersion::V12)).unwrap();
+        cluster.run(&Command::Upgrade(MetadataVersion::OLDEST)).unwrap();
         cluster.run(&Command::RegisterBroker(broker)).unwrap();
         cluster.run(&Command::CreateTopics { topics: vec![topic] }).unwrap();
         cluster.run(&Command::Bucket(bucket(1, BucketAccess::Owner))).unwrap();

@@ -416,7 +416,7 @@ fn overriding(overrides: Overrides, topics: &[u128]) -> Command {
 #[test]
 fn an_overridden_join_copies_no_later_topic_until_its_plugins_are_set_again() {
     let delete = overriding(Overrides { cascade: true, ..Overrides::default() }, &[3]);
-    assert!(with_a_join().too_early_for(&delete).is_some() && with_a_join().apply(5, &delete).1.is_err());
+    assert!(with_a_join().apply(5, &delete).1.is_err());
     let mut image = with_a_join().apply(5, &Command::Upgrade(MetadataVersion::V13)).0;
     let assigned =
         Placement::Found { broker: image.brokers().next().unwrap().id(), leader_epochs: vec![LeaderEpoch::new(0)] };
@@ -460,7 +460,7 @@ fn links_outlast_their_topics_and_connectors_only_from_version_12_on() {
     let relations = [Relation::TableOf("orders".into()), Relation::UsedByConnector("out".into())];
     let linked = |commands: &[Command]| relations.each_ref().map(|it| Vec::from_iter(image(commands).linked(it)));
     assert_eq!(linked(&commands), [["customers"], ["orders"]]);
-    commands[1] = Command::Upgrade(MetadataVersion::V11);
+    commands[1] = Command::Upgrade(11.try_into().unwrap());
     assert_eq!(linked(&commands[..4])[0], ["customers"]);
     assert!(linked(&commands).iter().all(Vec::is_empty));
 }

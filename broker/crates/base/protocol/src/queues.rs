@@ -41,7 +41,7 @@ structs! {
         released_offset, with_released_offset: i64 = 0, since(0);
         // No record from this offset on is among `deferred`, or -1. Later ones have batches of their own.
         #10200 deferred_until, with_deferred_until: i64 = -1, since(0);
-        // The number of lost records that the metadata did not have at this write. It needs metadata version 12.
+        // The number of lost records that the metadata did not have at this write.
         #10300 unstored_loss, with_unstored_loss: i64 = 0, since(0);
     }
     // The records of a share-partition, by what happens to them.
@@ -73,9 +73,9 @@ structs! {
         topic_id, with_topic_id: Uuid = <_>::default(), since(0);
         partition, with_partition: i32 = 0, since(0);
         reopen, with_reopen: Vec<i64> = <_>::default(), since(0);
-        // With an offset, the leader only cancels the record there. It needs metadata version 12.
+        // With an offset, the leader only cancels the record there.
         #10200 cancel, with_cancel: i64 = -1, since(0);
-        // If true, the leader only ends a queue whose state was replaced. It needs metadata version 12.
+        // If true, the leader only ends a queue whose state was replaced.
         #10201 is_check, with_is_check: bool = false, since(0);
         // True if the count must not keep an idle queue running. A node of an earlier release ignores it.
         #10300 is_passive, with_is_passive: bool = false, since(0);

@@ -48,7 +48,7 @@ use ledger::Ledger;
 use messages::{ANSWER_TIME, Answer, Request, Response};
 use millrace_bucket::{BucketError, Head};
 use millrace_cluster::{ChannelReporter, Reporter};
-use millrace_metadata::{BucketAccess, MetadataVersion};
+use millrace_metadata::BucketAccess;
 use millrace_model::{ContentHash, IntoOrdered as _, NodeId, lock};
 use participant::Recording;
 use std::collections::BTreeSet;
@@ -239,10 +239,6 @@ impl Points {
 
     async fn attempt_with(&self, attempts: &mut Attempts) -> Result<(), Obstacle> {
         let (context, image) = (&self.context, self.context.cluster.image());
-        if image.version() < MetadataVersion::V12 {
-            let command = "kafka-features.sh upgrade --feature millrace.metadata.version=12";
-            return Err(format!("a bucket needs metadata version 12; raise it with `{command}`").into());
-        }
         if owner::is_source_of_copy(&context.bucket, &image) {
             return Ok(());
         }

@@ -29,9 +29,7 @@ use millrace_bucket::{Bucket, Seal, TopicPoint};
 use millrace_cluster::ClusterHandle;
 use millrace_config::bucket::ReadReplicaOptions;
 use millrace_metadata::schemas::Schemas;
-use millrace_metadata::{
-    BucketChange, Command, MetadataVersion, MirrorSource, NewTopic, Overrides, Placement, Settings, Topic,
-};
+use millrace_metadata::{BucketChange, Command, MirrorSource, NewTopic, Overrides, Placement, Settings, Topic};
 use millrace_metrics::{ConnectorFamilies, MirrorLag};
 use millrace_model::{Clock, IntoOrdered as _, Offload, Offset, PartitionId, Random, TopicId, join_all};
 use millrace_partition::{PartitionHandle, Partitions};
@@ -321,9 +319,6 @@ impl ReadReplicas {
     ) -> Result<(), Stoppage> {
         if !self.is_controller() {
             return Ok(());
-        }
-        if self.cluster.image().version() < MetadataVersion::V12 {
-            return Err("read replicas need metadata version 12; upgrade all nodes".into());
         }
         let (id, partitions) = (TopicId::random(&*self.random), partition_count(stored));
         let placement = Placement::Spread { partitions, factor: self.factor, seed: self.random.u64() };

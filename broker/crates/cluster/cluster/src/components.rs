@@ -9,7 +9,7 @@ use super::network::{CallError, ask_over};
 use super::node_plugins::PART;
 use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, try_join_all};
-use millrace_metadata::{Attachment, Broker, ContentHash, MetadataVersion, Topic};
+use millrace_metadata::{Attachment, Broker, ContentHash, Topic};
 use millrace_metrics::PluginUsage;
 use millrace_model::{IntoOrdered as _, NodeId, TopicId, join_all};
 use millrace_plugin_types::{MAX_COMPONENT, RefusalInfo, ShadowReport};
@@ -100,17 +100,12 @@ impl ClusterHandle {
         Box::pin(async move { self.ask_all(&PluginRequest::Keep { hash }).await })
     }
 
-    /// Returns when every other running broker has started a plugin once. Before metadata version 6, they may not know the request.
+    /// Returns when every other running broker has started a plugin once.
     ///
     /// # Errors
     /// Fails if one of them cannot, for example because it does not allow the grants.
     pub fn check_attachment(&self, topic: String, attachment: Attachment) -> BoxFuture<'_, Result<(), PluginError>> {
-        Box::pin(async move {
-            if self.image().version() < MetadataVersion::V6 {
-                return Ok(());
-            }
-            self.ask_all(&PluginRequest::Check { topic, attachment: Box::new(attachment) }).await
-        })
+        Box::pin(async move { self.ask_all(&PluginRequest::Check { topic, attachment: Box::new(attachment) }).await })
     }
 
     async fn ask_all(&self, request: &PluginRequest) -> Result<(), PluginError> {

@@ -89,6 +89,18 @@ pub enum ClusterError {
         /// The newest version that this node accepts.
         max: MetadataVersion,
     },
+    /// The cluster has a metadata version at which this node does not serve, and another node does not let it rise.
+    #[error(
+        "node {node} accepts metadata versions only up to {max}, and this release needs {oldest}. If its node file has \
+         max-metadata-version, remove that; otherwise stop all nodes, and then start each with this release",
+        oldest = MetadataVersion::OLDEST
+    )]
+    OldNode {
+        /// The other node.
+        node: NodeId,
+        /// The newest version that it accepts.
+        max: i16,
+    },
     /// The directory belongs to another node.
     #[error("{} belongs to node {found}, but this is node {asked}", path.display())]
     OtherNode {
@@ -203,8 +215,8 @@ pub enum JoinError {
     },
     /// Another data directory has the node id, and the cluster cannot take the node back.
     #[error(
-        "the cluster {cluster} has had node {node} with another data directory, and has given it up in a recovery or has a \
-         metadata version before 13: restore that directory, or start this node with a node-id that was never used in the cluster"
+        "the cluster {cluster} has had node {node} with another data directory, and has given it up in a recovery: \
+         restore that directory, or start this node with a node-id that was never used in the cluster"
     )]
     OtherDirectory {
         /// The cluster.

@@ -127,9 +127,6 @@ impl ClusterHandle {
             if bytes > FULL && command.adds() {
                 return Err(ProposeError::MetadataFull { bytes, limit: FULL });
             }
-            if let Some(reason) = self.image().too_early_for(&command) {
-                return Err(ProposeError::Refused(millrace_metadata::ApplyError::Request { reason }));
-            }
             if self.inner.ignores_case {
                 crate::topic_case::check(&self.image(), &command).map_err(ProposeError::Refused)?;
             }

@@ -308,9 +308,7 @@ impl Quorum {
         let image = self.image();
         let directory = known.map_or_else(|| image.retired().get(&from).copied(), |known| known.directory);
         // A member or a retired node with a new disk gets a journal only after it has asked the voters (`returning`).
-        // After a restart, this node does not know the version until its image is applied again.
-        let has_version = image.version() >= MetadataVersion::V13 || image.cluster_id().is_none();
-        let may_have_new_disk = has_version && known.is_none_or(|known| *known != Member::lost());
+        let may_have_new_disk = known.is_none_or(|known| *known != Member::lost());
         if directory.is_some() && directory != heartbeat.member.directory && !may_have_new_disk {
             return HeartbeatResponse::OtherDirectory;
         }

@@ -16,7 +16,6 @@ use super::returning::recall;
 use super::types::Member;
 use super::witness::Confirmed;
 use millrace_config::kafka_keys::QuorumOptions;
-use millrace_metadata::MetadataVersion;
 use millrace_model::{IntoOrdered as _, NodeId, join_all};
 use millrace_peer::{PeerError, Peers};
 use std::collections::BTreeMap;
@@ -233,11 +232,11 @@ fn join(
     }
     let cluster = cluster.to_owned();
     // A retired node returns like a member, because a node with old metadata may still count it as a voter.
-    let takes_retired = |it: &Standing| *member != Member::lost() && it.version >= MetadataVersion::V13.level();
+    let takes_retired = *member != Member::lost();
     match &newest.standing {
         None if !has_new_disk => Err(JoinError::LostJournal { cluster, node: me.node }),
-        Some(standing) if !has_new_disk || standing.addresses.contains_key(&me.node) || takes_retired(standing) => {
-            come_back(newcomer, cluster, &statuses, has_new_disk, is_early)
+        Some(standing) if !has_new_disk || standing.addresses.contains_key(&me.node) || takes_retired => {
+            come_back(newcomer, cluster, &statuses, is_early)
         }
         _ => Err(JoinError::OtherDirectory { cluster, node: me.node }),
     }
@@ -262,13 +261,7 @@ fn complete_standing(status: &NodeStatus) -> Option<&Standing> {
 }
 
 /// Decides whether a member that has lost its journal can return.
-fn come_back(
-    me: &Newcomer,
-    cluster: String,
-    statuses: &[&NodeStatus],
-    has_new_disk: bool,
-    is_early: bool,
-) -> Result<Decision, JoinError> {
+fn come_back(me: &Newcomer, cluster: String, statuses: &[&NodeStatus], is_early: bool) -> Result<Decision, JoinError> {
     let id = me.status.node;
     let members = statuses.iter().filter_map(|status| Some((status.node, status.standing.as_ref()?)));
     let members: Vec<(NodeId, &Standing)> = members.collect();
@@ -279,14 +272,6 @@ fn come_back(
             return Ok(Decision::Wait { reason: format!("node {id} still runs at {address}") });
         }
         return Err(JoinError::SameNodeId { id, first: address, second: me.address.clone() });
-    }
-    let version = members.iter().filter(|(_, it)| it.has_controller).map(|(_, it)| it.version).max();
-    if has_new_disk && version.is_some_and(|level| level < MetadataVersion::V13.level()) {
-        let reason = format!(
-            "the cluster knows node {id} with another data directory, and takes it back only from metadata version 13 \
-             on; raise the version, or start this node with a node-id that was never used"
-        );
-        return Ok(Decision::Wait { reason });
     }
     Ok(match recall(id, statuses, is_early) {
         Ok(confirmed) => Decision::Start(Origin::Returned { cluster, confirmed }),

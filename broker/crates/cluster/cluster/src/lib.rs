@@ -112,6 +112,7 @@ mod log_store;
 mod machine;
 mod marks;
 mod messages;
+mod migration;
 mod network;
 mod node_plugins;
 mod opening;

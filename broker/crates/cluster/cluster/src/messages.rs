@@ -44,7 +44,7 @@ pub(super) enum NodeRequest {
     Problems,
     /// Asks for figures of the node. Only the [`Reporter`](crate::Reporter) knows the request and the response
     Report(serde_json::Value),
-    /// A step of a restore point, which is carried like a report. Needs metadata version 12
+    /// A step of a restore point, which is carried like a report.
     RestorePoint(serde_json::Value),
     /// Asks for records that a damaged replica lacks. It is carried like a report
     Copy(serde_json::Value),
@@ -79,7 +79,7 @@ pub(super) enum PluginRequest {
     Part { hash: ContentHash, offset: u64 },
     /// Asks the node to fetch, store and compile a component. `()`
     Keep { hash: ContentHash },
-    /// Asks the node to start and configure a plugin once. `()`. Needs metadata version 6
+    /// Asks the node to start and configure a plugin once. `()`
     Check { topic: String, attachment: Box<Attachment> },
     /// Waits until the node has applied the metadata up to this index, has opened its partitions of the topics, and runs their plugins. A list of
     /// the topics whose plugins do not start, each with its [`PluginError`]
@@ -162,7 +162,7 @@ pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
 /// Returns the newest version that a node accepts. The releases that know only the first one do not state it.
 pub(super) fn max_level(stated: Option<i16>) -> i16 {
-    stated.unwrap_or(MetadataVersion::V1.level())
+    stated.unwrap_or(MetadataVersion::default().level())
 }
 
 /// What a node knows of its cluster.

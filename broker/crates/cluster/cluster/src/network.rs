@@ -31,7 +31,7 @@ const LARGEST_APPEND: usize = 4 << 20;
 const SNAPSHOT_PART: usize = 1 << 20;
 /// The least time after which Raft tries an unreachable node again.
 const BACKOFF: Duration = Duration::from_millis(100);
-/// The same for a node that is not registered and has not answered for this long. Before metadata version 6, removed nodes remain members.
+/// The same for a node that is not registered and has not answered for this long.
 const REMOVED_BACKOFF: Duration = Duration::from_secs(10);
 
 type Failure<E = RaftError<u64>> = RPCError<u64, Member, E>;

@@ -27,6 +27,7 @@ use uuid::Uuid;
 
 mod clocks;
 mod damage;
+mod migration;
 mod reach;
 mod slow;
 mod voters;

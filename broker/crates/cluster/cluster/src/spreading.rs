@@ -120,7 +120,7 @@ mod tests {
             config: BTreeMap::new(),
             attachments: Vec::new(),
         }];
-        let empty = after(&after(&Image::default(), [Command::Upgrade(MetadataVersion::V12)]), brokers());
+        let empty = after(&after(&Image::default(), [Command::Upgrade(MetadataVersion::OLDEST)]), brokers());
         let original = after(&empty, [Command::CreateTopics { topics }]);
         let restored = original.restored(RestoredCluster {
             cluster_id: "restored".to_owned(),

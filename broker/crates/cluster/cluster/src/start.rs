@@ -320,12 +320,16 @@ impl ClusterHandle {
         }
     }
 
-    /// Registers this broker and checks the cluster id.
+    /// Migrates the metadata, registers this broker and checks the cluster id.
     async fn settle(&self, options: ClusterOptions, is_founder: bool) -> Result<(), ClusterError> {
         if let Some(others) = &options.others {
             others.progress.set("the cluster must have a controller, for which a majority of its voters must run");
             self.await_admission().await;
+            let mut images = self.watch();
+            let formed = images.wait_for(|image| image.cluster_id().is_some()).await;
+            formed.map_err(|_| ClusterError::Raft { reason: "it stopped before the cluster was formed".to_owned() })?;
         }
+        self.migrate().await?;
         if let Some(broker) = options.broker {
             let id = broker.id;
             let registered = self.image().broker(id).filter(|_| is_founder).map(|broker| broker.broker_epoch());
@@ -333,11 +337,6 @@ impl ClusterHandle {
                 Some(epoch) => epoch,
                 None => self.register(broker, options.others.is_some()).await?,
             });
-        }
-        if options.others.is_some() {
-            let mut images = self.watch();
-            let formed = images.wait_for(|image| image.cluster_id().is_some()).await;
-            formed.map_err(|_| ClusterError::Raft { reason: "it stopped before the cluster was formed".to_owned() })?;
         }
         if let Some(quorum) = self.quorum() {
             quorum.check_protection().await?;

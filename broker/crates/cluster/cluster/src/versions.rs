@@ -104,9 +104,7 @@ impl Quorum {
     pub(super) fn form_cluster(&self) -> Command {
         let form = Command::FormCluster { cluster_id: self.cluster.clone() };
         let common = self.members().values().map(|member| max_level(member.max_version)).min();
-        match common.and_then(|level| MetadataVersion::try_from(level).ok()) {
-            None | Some(MetadataVersion::V1) => form,
-            Some(version) => Command::All(vec![form, Command::Upgrade(version)]),
-        }
+        let version = common.and_then(|level| MetadataVersion::try_from(level).ok()).unwrap_or_default();
+        Command::All(vec![form, Command::Upgrade(version.max(MetadataVersion::OLDEST))])
     }
 }

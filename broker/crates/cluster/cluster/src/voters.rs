@@ -15,7 +15,7 @@ use super::quorum::Quorum;
 use super::types::Member;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use millrace_metadata::{Command, MetadataVersion};
+use millrace_metadata::Command;
 use millrace_model::{IntoOrdered as _, NodeId};
 use openraft::ChangeMembers;
 use serde::{Deserialize, Serialize};
@@ -247,9 +247,7 @@ impl Quorum {
     /// Records the data directory of a member that has returned with another disk.
     pub(super) fn update_directory(self: &Arc<Self>, node: NodeId, directory: Option<Uuid>) {
         let is_replaced = |known: &Member| known.directory.zip(directory).is_some_and(|(old, new)| old != new);
-        if let Some((id, known)) = self.member_of(node).filter(|(_, known)| is_replaced(known))
-            && self.image().version() >= MetadataVersion::V13
-        {
+        if let Some((id, known)) = self.member_of(node).filter(|(_, known)| is_replaced(known)) {
             self.update_member(node, (id, Member { directory, ..known }));
         }
     }
@@ -304,7 +302,7 @@ impl Quorum {
     /// Returns the Raft id, the node id and the directory of the next node to be retired. Nodes that a recovery has given up remain.
     fn removed_node(&self) -> Option<(u64, NodeId, Uuid)> {
         let (image, stored) = (self.image(), Arc::clone(&self.metrics.borrow().membership_config));
-        let mut learners = stored.membership().learner_ids().filter(|_| image.version() >= MetadataVersion::V6);
+        let mut learners = stored.membership().learner_ids();
         learners.find_map(|id| {
             let node = node_id(id).filter(|node| image.broker(*node).is_none())?;
             let directory = stored.membership().get_node(&id)?.directory.filter(|it| !it.is_nil())?;

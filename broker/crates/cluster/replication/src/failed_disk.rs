@@ -2,14 +2,14 @@
 //!
 //! Otherwise their leaders would refuse producers, and their followers would delay every commit for `replica.lag.time.max.ms`. These replicas are
 //! offline until they can be written again; a log whose sync has failed stays so until a restart. The whole broker is fenced if its metadata cannot
-//! be written, and before metadata version 4.
+//! be written.
 //!
 //! A replica on a full disk is offline only while the others can commit records without it. If they cannot, producers would gain nothing, and
 //! consumers need it. So all partitions can be read when all disks are full.
 
 use super::selection::Selection;
 use millrace_cluster::ClusterHandle;
-use millrace_metadata::{Command, Image, MetadataVersion};
+use millrace_metadata::{Command, Image};
 use millrace_model::{IntoOrdered as _, NodeId, TopicPartition};
 use millrace_partition::{PartitionHandle, Partitions};
 use millrace_storage::data_dir::Condition;
@@ -33,13 +33,12 @@ pub(super) async fn watch(cluster: ClusterHandle, partitions: Partitions) {
         let unusable = partitions.unusable(&directories);
         let mut spare = spare(&partitions.on_full_disks(), &image, node);
         let damaged = partitions.giving_way();
-        let can_report = has_metadata && image.version() >= MetadataVersion::V4;
         let holds_up_others = !spare.is_empty() || unusable.iter().any(|(_, it)| it.is_in_sync_with_others());
-        let must_be_fenced = cluster.is_stuck() || holds_up_others && !can_report;
+        let must_be_fenced = cluster.is_stuck() || holds_up_others && !has_metadata;
         if must_be_fenced || has_metadata {
             cluster.set_can_lead(!must_be_fenced);
         }
-        if can_report {
+        if has_metadata {
             let unusable = unusable.into_iter().map(|(at, _)| at).collect();
             let known = offline.of(&image, |partition| partition.offline.contains(&node));
             // A damaged replica that is offline stays so during its repair.
@@ -62,11 +61,7 @@ async fn report(cluster: &ClusterHandle, known: &Replicas, unusable: &Replicas, 
     let broker = cluster.broker_epoch();
     let set = |offline| move |partitions| Command::SetReplicasOffline { broker, partitions, offline };
     // Two nodes can each count on the other at the same moment, so the controller has to check again.
-    let can_yield = cluster.image().version() >= MetadataVersion::V9;
-    let give_way = |partitions| match can_yield {
-        true => Command::YieldReplicas { broker, partitions },
-        false => set(true)(partitions),
-    };
+    let give_way = |partitions| Command::YieldReplicas { broker, partitions };
     let count = propose(cluster, unusable - known, set(true)).await;
     if count > 0 {
         tracing::error!(count, "replicas are offline, because their logs are damaged, or cannot be opened or written");

@@ -2,7 +2,7 @@
 
 use super::selection::Selection;
 use millrace_cluster::{ClusterHandle, ProposeError};
-use millrace_metadata::{BrokerRegistration, Command, LogEnd, MetadataVersion};
+use millrace_metadata::{Command, LogEnd, MetadataVersion};
 use millrace_model::{LeaderEpoch, TopicPartition};
 use millrace_partition::{PartitionHandle, Partitions};
 use std::time::Duration;
@@ -21,12 +21,11 @@ pub async fn report_lost_records(
     has_lost: impl Fn(&str, TopicPartition) -> bool,
 ) -> Result<(), ProposeError> {
     let (image, mut broker, mut lost) = (cluster.image(), cluster.broker_epoch(), Vec::new());
-    let is_by_partition = image.version() >= MetadataVersion::V3;
     for topic in image.topics() {
         for (index, partition) in topic.numbered() {
             let is_candidate = partition.can_elect(broker.id) || partition.last_known_elr.contains_key(&broker.id);
             // The leader may have proposed to add any other replica to the in-sync set. The report makes that proposal fail (KIP-903).
-            let counts = is_candidate || is_by_partition && partition.replicas.contains(&broker.id);
+            let counts = is_candidate || partition.replicas.contains(&broker.id);
             // The report of an only replica lets it take records from the bucket, and moves its readers back.
             let has_effect = image.can_recover_from_bucket() || image.version() >= MetadataVersion::V14;
             if counts && (partition.replicas.len() > 1 || has_effect) && has_lost(&topic.name, topic.at(index)) {
@@ -37,21 +36,15 @@ pub async fn report_lost_records(
             }
         }
     }
-    if is_by_partition {
-        for part in lost.chunks(MOST) {
-            let report =
-                |broker| cluster.propose_at_start(Command::ReportLostRecords { broker, partitions: part.to_vec() });
-            // A registration that was repeated can take effect a second time, and give this process another epoch.
-            while let Err(error) = report(broker).await {
-                if std::mem::replace(&mut broker, cluster.broker_epoch()) == broker {
-                    return Err(error);
-                }
+    for part in lost.chunks(MOST) {
+        let report =
+            |broker| cluster.propose_at_start(Command::ReportLostRecords { broker, partitions: part.to_vec() });
+        // A registration that was repeated can take effect a second time, and give this process another epoch.
+        while let Err(error) = report(broker).await {
+            if std::mem::replace(&mut broker, cluster.broker_epoch()) == broker {
+                return Err(error);
             }
         }
-    } else if let Some(known) = image.broker(broker.id).filter(|_| !lost.is_empty()) {
-        // These versions can only be told that all replicas of the broker are affected.
-        let registration = BrokerRegistration { lost_unsynced: true, ..known.registration.clone() };
-        cluster.propose_at_start(Command::StartBroker(registration)).await?;
     }
     Ok(())
 }

@@ -249,8 +249,8 @@ async fn store_default_topic(task: &Task, settings: &DeadLetterSettings) -> Resu
 async fn report_topic(task: &Task) -> Result<(), Obstacle> {
     let (cluster, group) = (&task.queues.context().node.cluster, task.queue.key.group.to_string());
     let image = cluster.image();
-    let is_known = || image.linked(&Relation::GivenUpByQueue(group.clone())).contains(&task.topic);
-    if image.version() < MetadataVersion::V12 || is_known() {
+    let is_known = image.linked(&Relation::GivenUpByQueue(group.clone())).contains(&task.topic);
+    if is_known {
         return Ok(());
     }
     let change = QueueChange::GiveUp(task.topic.clone());

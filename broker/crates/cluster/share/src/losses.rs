@@ -6,7 +6,6 @@
 
 use crate::task::Task;
 use futures::future::BoxFuture;
-use millrace_metadata::MetadataVersion;
 use millrace_model::lock;
 use millrace_problems::Code;
 use std::sync::atomic::Ordering;
@@ -41,9 +40,6 @@ impl Task {
     /// Returns the number of lost records that the stored state must count, because the metadata does not have them.
     pub fn unstored_loss(&self) -> i64 {
         let cluster = &self.queues.context().node.cluster;
-        if cluster.image().version() < MetadataVersion::V12 {
-            return 0;
-        }
         let records = cluster.problems().unstored_records(Code::RecordsSkipped, self.subject());
         i64::try_from(records).unwrap_or(i64::MAX)
     }

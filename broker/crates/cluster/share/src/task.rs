@@ -6,7 +6,7 @@ use crate::resting::RestingQueue;
 use crate::{QueueError, Queues, dead_letters, expiry, keys, scan};
 use millrace_config::kafka_keys::{QUEUE_START, QueueSettings, QueueStart};
 use millrace_coordinator::share_state::{FROM_BEGINNING, Operation, ShareState, StateError};
-use millrace_metadata::{Command, Image, MetadataVersion};
+use millrace_metadata::{Command, Image};
 use millrace_model::{Offset, lock, millis};
 use millrace_partition::{OffsetQuery, Waiter};
 use millrace_problems::{Code, Slot};
@@ -159,10 +159,6 @@ impl Task {
         }
         lock(&queue.state).state_epoch = stored.state_epoch;
         queue.update_state(|state, _| (state.deliveries, state.obstacle) = (Some(deliveries), None));
-        if context.node.cluster.image().version() < MetadataVersion::V12 {
-            // The metadata cannot have the report of the former leader.
-            self.report_given_up(stored.progress.dead);
-        }
         self.report_inherited(stored.progress.unstored_loss);
         queue.progress.set_finished(Offset::new(stored.start).min(log_end));
         self.trim();

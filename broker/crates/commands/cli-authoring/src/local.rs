@@ -10,7 +10,7 @@ use millrace_cli_base::runtime::wait_for;
 use millrace_config::Problems;
 use millrace_config::builtin::Builtin;
 use millrace_files::component::read_component;
-use millrace_metadata::{HostGrants, MetadataVersion, PluginReference};
+use millrace_metadata::{HostGrants, PluginReference};
 use millrace_metrics::Metrics;
 use millrace_model::{ContentHash, SystemClock, SystemRandom};
 use millrace_plugin_host::{Compiler, KeyedStore, LoadError, OsThreads, Plugin, Runtime, RuntimeOptions};
@@ -108,8 +108,7 @@ pub(crate) fn attach_with(
         compile(&plugins, "the plugin", &bytes)?.map_err(|error| refused(format!("{}: {error}", path.display())))?;
     let name = project.plugin.component.value.name();
     let reference = PluginReference { name, version: "0.0.0".to_owned(), hash: plugin.hash() };
-    let attachment =
-        millrace_control_plan::attachment(&project.topic, &project.plugin, reference, MetadataVersion::NEWEST);
+    let attachment = millrace_control_plan::attachment(&project.topic, &project.plugin, reference);
     let step = LocalStep { attachment, is_internal: false, table: table_of(project)? };
     let started = LocalPipeline::start(&plugins, &project.topic, &[step], schemas, &project.caller)?;
     Ok(started.map_err(|(_, error)| refused(error.cause.to_string()))?.alone())

@@ -295,7 +295,8 @@ fn plugin_store(client: &Client) -> Result<Vec<Plugin>, CliError> {
 
 /// Returns the metadata of a cluster that has only a plugin store.
 pub(crate) fn image_with(store: Vec<Plugin>) -> Image {
-    let commands = store.into_iter().map(Command::RegisterPlugin).chain([Command::Upgrade(MetadataVersion::NEWEST)]);
+    let commands =
+        [Command::Upgrade(MetadataVersion::NEWEST)].into_iter().chain(store.into_iter().map(Command::RegisterPlugin));
     Image::default().apply(1, &Command::All(commands.collect())).0
 }
 

@@ -57,7 +57,7 @@ pub struct Point {
     pub streams: Vec<Stream>,
     /// The components of the plugins that are not built in, with their keys.
     pub plugins: Vec<(ContentHash, String)>,
-    /// The partitions that have an older state than the others. From metadata version 13 on.
+    /// The partitions that have an older state than the others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stale: Vec<StalePartition>,
     /// What the head has about it. Earlier releases neither write nor read this.

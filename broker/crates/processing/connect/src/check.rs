@@ -14,9 +14,9 @@ use millrace_config::units::show_bytes;
 use millrace_connector_config::{
     CLASS, ConnectorSettings, Resolved, SCHEMA_PLUGIN, Translation, check_connector_name, common_fields, find_plugin,
     find_plugin_of_config, has_password_in_url, is_database_class, is_of_creation_group, is_registry_secret,
-    key_of_java_class, may_have_password, take_misplaced_secrets, unlisted_transforms,
+    may_have_password, take_misplaced_secrets, unlisted_transforms,
 };
-use millrace_metadata::{ConnectorKind, ConnectorSpec, Image, MetadataVersion, PluginReference, Settings};
+use millrace_metadata::{ConnectorKind, ConnectorSpec, Image, PluginReference, Settings};
 use millrace_plugin_host::{Interfaces, Kind};
 use millrace_plugin_types::{Field, FieldProblem, FieldType};
 use millrace_plugins::{ConnectorDescription, connector_subject};
@@ -110,7 +110,7 @@ impl Connectors {
             let plugin = plugin_of(image, &stored, &config.settings).map_err(ConnectError::Request)?;
             let class = classes::of(&plugin);
             let described = self.plugins.describe_connector(&plugin, &mut config).await;
-            let ConnectorDescription { needs, ignored, depends_on_description } =
+            let ConnectorDescription { needs, ignored } =
                 described.map_err(|failure| ConnectError::Request(format!("{plugin}: {failure}")))?;
             let is_resolved = config.problems.iter().all(|it| it.field.starts_with("grants."));
             let usable = is_resolved.then_some((&stored, &config.settings));
@@ -175,25 +175,6 @@ impl Connectors {
             secrets.extend(stored.keys().filter(is_password).filter_map(|key| settings.get(key)).cloned());
             let unknown = stored.keys().filter(|key| !is_known(key) && settings.contains_key(*key)).cloned().collect();
             let passwords = stored.keys().filter(is_password).cloned().collect();
-            let too_early = key_of_java_class(&stored).filter(|_| image.version() < MetadataVersion::V10);
-            refused.extend(
-                too_early.map(|key| problem(key, "this class needs metadata version 10; upgrade the cluster first")),
-            );
-            if common.routed_topics.is_some() && image.version() < MetadataVersion::V13 {
-                let reason = "transforms that choose topics need metadata version 13; upgrade the cluster first";
-                refused.push(problem("transforms", reason));
-            }
-            if depends_on_description && image.version() < MetadataVersion::V13 {
-                let reason = "a connector that translates keys or reads JSON needs metadata version 13; upgrade the cluster first";
-                refused.push(problem(CLASS, reason));
-            }
-            let typed = ["key.converter", "value.converter"].into_iter().zip(&common.typed.parts);
-            let too_early =
-                typed.filter(|(_, part)| part.converter().is_some() && image.version() < MetadataVersion::V11);
-            refused.extend(
-                too_early
-                    .map(|(key, _)| problem(key, "a registry needs metadata version 11; upgrade the cluster first")),
-            );
             problems.retain(|problem| misplaced.iter().all(|it| it.field != problem.field));
             problems.extend(misplaced);
             problems.iter_mut().for_each(|problem| problem.reason = without(&secrets, &problem.reason));

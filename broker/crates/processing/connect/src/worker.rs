@@ -12,7 +12,7 @@ use millrace_access::Denied;
 use millrace_client::Producer;
 use millrace_cluster::ProposeError;
 use millrace_connector_config::{ConnectorSettings, Resolved};
-use millrace_metadata::{Command, Connector, ConnectorChange, Image, MetadataVersion, RunId, RunState, THROTTLED};
+use millrace_metadata::{Command, Connector, ConnectorChange, Image, RunId, RunState, THROTTLED};
 use millrace_metrics::{ConnectorMetrics, Metrics};
 use millrace_model::LogLimiter;
 use millrace_plugin_host::connector::Failure;
@@ -253,7 +253,7 @@ impl Worker {
 
     /// Reports once that the source has caught up. The task does not wait for the controller.
     pub fn caught_up(&mut self) {
-        if self.has_caught_up || self.io.cluster.image().version() < MetadataVersion::V12 {
+        if self.has_caught_up {
             return;
         }
         self.has_caught_up = true;

@@ -1,6 +1,6 @@
 //! The versions of a plugin at the follow stage that have processed the records of a partition.
 //!
-//! From metadata version 8 on, they are in the metadata of the committed offset, after the index of the command that
+//! They are in the metadata of the committed offset, after the index of the command that
 //! added or reset the attachment. So they are committed with the outputs, and a new leader has them. Each entry has the
 //! first offset of a version:
 //!

@@ -3,9 +3,7 @@
 use crate::progress::Progress;
 use crate::{FollowError, VersionHistory};
 use millrace_client::{GroupOffset, PendingOffsets};
-use millrace_metadata::{
-    Follow, Image, MetadataVersion, QueryBuild, REPARTITION_PREFIX, Stage, Topic, is_merged, query_of_internal,
-};
+use millrace_metadata::{Follow, Image, QueryBuild, REPARTITION_PREFIX, Stage, Topic, is_merged, query_of_internal};
 use millrace_model::TopicId;
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeSet;
@@ -119,8 +117,7 @@ pub(crate) struct Lineage {
 impl Lineage {
     /// Returns the place of an attachment to a topic.
     pub fn of(image: &Image, topic: TopicId, follow: &Follow) -> Self {
-        // Nodes that do not know this version cannot read offset metadata that has more than one word.
-        let Some(topic) = image.topic_by_id(topic).filter(|_| image.version() >= MetadataVersion::V8) else {
+        let Some(topic) = image.topic_by_id(topic) else {
             return Self::default();
         };
         let longest = aggregates_after(image, topic, follow).into_iter().map(|(_, it)| upstream_idle(it)).max();

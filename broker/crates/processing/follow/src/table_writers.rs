@@ -24,7 +24,7 @@ use crate::upstream::{HELD, standstill};
 use crate::{FollowError, VersionHistory};
 use millrace_client::{OffsetSpec, PendingOffsets};
 use millrace_connector_config::{ConnectorSettings, Topics};
-use millrace_metadata::{Connector, ConnectorKind, Follow, Image, MetadataVersion, RunState, Topic};
+use millrace_metadata::{Connector, ConnectorKind, Follow, Image, RunState, Topic};
 use millrace_model::{IntoOrdered as _, Offset, PartitionId, TopicId, lock};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
@@ -186,8 +186,7 @@ fn add_rounds(
 /// Returns true if a source has written to a topic, or if it has not caught up and its config lets it write there.
 fn is_filled_by(image: &Image, topic: &str, connector: &Connector) -> bool {
     let spec = &connector.spec;
-    // Sources do not report that they have caught up in a cluster of an earlier version.
-    if image.version() < MetadataVersion::V12 || spec.kind != ConnectorKind::Source || spec.plugin.is_mirror() {
+    if spec.kind != ConnectorKind::Source || spec.plugin.is_mirror() {
         return false;
     }
     if connector.topics.contains(topic) {

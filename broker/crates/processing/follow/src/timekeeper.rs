@@ -524,16 +524,12 @@ impl Timekeeper {
         };
         let cause =
             format!("records of partition {partition} arrived after their windows had closed ({total} so far); {fate}");
-        let keys = match (self.lineage.since, self.lineage.is_mixed) {
-            _ if self.query.is_some() => {
-                "`grace` under [query] in the topic file. If they come after a pause, raise `upstream-idle` and `idle-timeout` there"
-            }
-            (0, _) => {
-                "the grace period of the windows. If other plugins write to this topic, raise the \
-                 cluster's metadata version instead, so that windows wait for those plugins"
-            }
-            (_, true) => "the grace period of the windows, or this plugin's `upstream-idle` in the topic file",
-            (_, false) => "the grace period of the windows",
+        let keys = if self.query.is_some() {
+            "`grace` under [query] in the topic file. If they come after a pause, raise `upstream-idle` and `idle-timeout` there"
+        } else if self.lineage.is_mixed {
+            "the grace period of the windows, or this plugin's `upstream-idle` in the topic file"
+        } else {
+            "the grace period of the windows"
         };
         let next_step = format!(
             "`millrace plugin refusals {topic}` shows how late the records \

@@ -6,7 +6,7 @@ use super::{Plugins, connector_subject};
 use futures::future::BoxFuture;
 use millrace_config::builtin::first_party;
 use millrace_config::component::numbers;
-use millrace_connector_config::{ConnectorTraits, DEFAULT_LIMITS, Resolved, Translation, for_plugin};
+use millrace_connector_config::{DEFAULT_LIMITS, Resolved, Translation, for_plugin};
 use millrace_metadata::{ContentHash, PluginReference, connector_reads_json};
 use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Description, Failure, Need};
 use millrace_plugin_types::{ConnectorLimits, FieldProblem, FieldType, Grants};
@@ -28,8 +28,6 @@ pub struct ConnectorDescription {
     pub needs: Option<Vec<Need>>,
     /// The keys that this version ignores, and that the newest one would honour or refuse.
     pub ignored: BTreeSet<String>,
-    /// Whether the broker of an earlier release, which does not ask the connector, would run it differently.
-    pub depends_on_description: bool,
 }
 
 /// Lets an instance translate a config, and adds its traits. Its plugin must describe itself.
@@ -120,23 +118,15 @@ impl Plugins {
 
             let is_older = numbers(&plugin.version).is_some_and(|version| version[..] < FIRST_TRANSLATED[..]);
             if compiled.describes_itself() || !is_older {
-                // Earlier releases knew the first-party connectors by their names.
-                let known = ConnectorTraits { reads_json: connector_reads_json(&plugin.name), ..Default::default() };
-                let depends_on_description =
-                    builtin.is_none() && (translated.settings != config.settings || translated.traits != known);
                 *config = translated;
-                return Ok(ConnectorDescription { needs, ignored: BTreeSet::new(), depends_on_description });
+                return Ok(ConnectorDescription { needs, ignored: BTreeSet::new() });
             }
             // This version has ignored foreign keys. To honour them now would send the rows of a running connector elsewhere.
             config.traits = translated.traits;
             let Translation { refused, origins } = translated.translation;
             let keys = origins.into_values().chain(refused.into_iter().map(|refusal| refusal.field));
             let is_ignored = |key: &String| config.settings.contains_key(key) && !translated.settings.contains_key(key);
-            Ok(ConnectorDescription {
-                needs,
-                ignored: keys.filter(is_ignored).collect(),
-                depends_on_description: false,
-            })
+            Ok(ConnectorDescription { needs, ignored: keys.filter(is_ignored).collect() })
         })
     }
 }

@@ -76,8 +76,8 @@ use millrace_config::builtin::{Builtin, first_party};
 use millrace_config::kafka_keys::TopicSchemas;
 use millrace_connector_config::ConnectorPolicy;
 use millrace_metadata::{
-    Attachment, Command, ContentHash, FaultPolicy, Grants, HostGrants, Image, MetadataVersion, Plugin as Registration,
-    Stage, Topic, is_merged,
+    Attachment, Command, ContentHash, FaultPolicy, Grants, HostGrants, Image, Plugin as Registration, Stage, Topic,
+    is_merged,
 };
 use millrace_metrics::{Metrics, PluginUsage};
 use millrace_model::{Clock, IntoOrdered as _, TopicId, lock};
@@ -269,21 +269,7 @@ impl Plugins {
         let attachment = attachment.clone();
         async move {
             check_support(&attachment)?;
-            let uses_caller = inner.attach(topic, &attachment).await?.uses_caller();
-            let has_files = inner.components.plugin(attachment.plugin.hash).await.is_ok_and(|it| it.has_files());
-            // The cluster may have nodes that could not start it, also if those are down at the moment.
-            let needs = [
-                (uses_caller, "it uses the caller", MetadataVersion::V10, 10),
-                (has_files, "it has bundled files", MetadataVersion::V13, 13),
-            ];
-            for (_, feature, version, number) in needs.into_iter().filter(|(applies, ..)| *applies) {
-                if inner.options.cluster.as_ref().is_some_and(|cluster| cluster.image().version() < version) {
-                    let reason = format!(
-                        "{feature}, which needs metadata version {number}; raise it when all nodes are upgraded"
-                    );
-                    return Err(AttachmentError::new(&attachment.plugin, AttachmentFault::Unsupported(reason)));
-                }
-            }
+            inner.attach(topic, &attachment).await?;
             Ok(())
         }
         .boxed()

@@ -1,7 +1,7 @@
 //! The operations that change the registry.
 
 use crate::handle::Lane;
-use crate::prepare::{CONTRACT_BYTES, check_size, check_subject, check_version};
+use crate::prepare::{CONTRACT_BYTES, check_size, check_subject};
 use crate::reader::has_defaults;
 use crate::relatives::relatives;
 use crate::{Prepared, Reader, Registration, Registry, RegistryError, contract, prepare};
@@ -126,7 +126,6 @@ impl Registry {
     fn authorize(&self, caller: &Caller, operation: Operation, scope: &str) -> Result<String, RegistryError> {
         let (image, scope) = (self.0.cluster.image(), qualify(".", scope));
         self.rights(&image, caller).require(operation, &scope)?;
-        check_version(&image)?;
         check_subject(&scope, true).map(|()| scope)
     }
 

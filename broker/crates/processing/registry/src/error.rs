@@ -49,7 +49,7 @@ pub enum RegistryError {
     /// The schema does not agree with an earlier version.
     #[error("{0}")]
     Incompatible(Box<Conflict>),
-    /// The mode or the metadata version does not allow it, or this registry does not have the function.
+    /// The mode does not allow it, or this registry does not have the function.
     #[error("{0}")]
     NotPermitted(String),
     /// It may succeed later. The message says if it may have taken effect.

@@ -7,7 +7,7 @@
 
 use crate::handle::Lane;
 use crate::parser::{parse, texts};
-use crate::prepare::{CONTRACT_BYTES, check_size, check_subject, check_version};
+use crate::prepare::{CONTRACT_BYTES, check_size, check_subject};
 use crate::{
     ImportAnswer, ImportNote, ImportRequest, ImportStep, ImportedVersion, Registry, RegistryError, contract, format_of,
 };
@@ -17,7 +17,7 @@ use millrace_cluster::ProposeError;
 use millrace_metadata::schemas::{
     DEFAULT_CONTEXT, Definition, Mode, NewVersion, SchemaChange, StoredSchema, SubjectConfig, qualify, split,
 };
-use millrace_metadata::{Command, Image, MetadataVersion};
+use millrace_metadata::{Command, Image};
 use millrace_schema::limits;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,7 +58,6 @@ impl Registry {
         Box::pin(async move {
             let right = Right::new(Operation::Alter, Resource::CLUSTER).needed_for("importing schemas");
             self.0.authorizer.require(&self.0.cluster.image(), caller, &[right])?;
-            check_version(&self.0.cluster.image())?;
             let (mut answer, mut missed) = (ImportAnswer::default(), BTreeSet::new());
             for steps in batches(request.steps, BATCH_BYTES) {
                 let batch = self.import_batch(caller, steps.into(), request.dry_run, missed).await?;
@@ -260,11 +259,7 @@ impl Batch {
         if is_live && !self.missed.contains(&(subject.to_owned(), version)) {
             let subject = subject.to_owned();
             // The original may have been deleted in spite of references.
-            let change = match self.image.version() >= MetadataVersion::V13 {
-                true => SchemaChange::Withdraw { subject, version: Some(version) },
-                false => SchemaChange::Delete { subject, version: Some(version), permanent: false },
-            };
-            self.apply(vec![change])?;
+            self.apply(vec![SchemaChange::Withdraw { subject, version: Some(version) }])?;
             self.answer.deleted += 1;
         }
         Ok(())

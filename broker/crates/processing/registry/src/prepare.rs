@@ -5,11 +5,11 @@ use crate::contract::{self, VERSION, property};
 use crate::parser::{parse, texts};
 use crate::resolved::resolved;
 use crate::{Parser, RegistryError, format_of, type_of};
+use millrace_metadata::Image;
 use millrace_metadata::schemas::{
     Definition, GLOBAL_SCOPE, Mode, NewVersion, RuleSet, SchemaMetadata, SchemaReference, SchemaRefusal, SchemaType,
     Schemas, SubjectConfig, Version, qualify, split,
 };
-use millrace_metadata::{Image, MetadataVersion};
 use millrace_model::SharedSort as _;
 use millrace_schema::{Format, Schema, limits};
 use std::sync::Arc;
@@ -62,7 +62,6 @@ pub enum Prepared {
 /// Fails with [`RegistryError::Incompatible`], which has the reasons, or if the request is invalid or the mode forbids it.
 pub fn prepare(image: &Image, parser: &Parser, request: &Registration, time: i64) -> Result<Prepared, RegistryError> {
     let (schemas, subject) = (image.schemas(), &qualify(".", &request.subject));
-    check_version(image)?;
     check_subject(subject, false)?;
     let (config, is_import) = (schemas.config(subject), schemas.mode(subject) == Mode::Import);
     let live: Vec<_> = schemas.versions(subject).filter(|version| !version.is_deleted).collect();
@@ -88,14 +87,6 @@ pub fn prepare(image: &Image, parser: &Parser, request: &Registration, time: i64
     request.check_mode(schemas, subject)?;
     request.check_new(schemas, subject)?;
     candidate.check_storable(schemas, subject)?;
-    if candidate.schema.has_recent_syntax() && image.version() < MetadataVersion::V12 {
-        return Err(RegistryError::NotPermitted(format!(
-            "nodes of an earlier release cannot read this Protobuf syntax, such as editions. It needs metadata version 12, and the \
-             cluster has {}; when all nodes run this release, raise it with `kafka-features.sh upgrade --feature \
-             millrace.metadata.version=12`",
-            image.version()
-        )));
-    }
     if !is_import
         && !request.force
         && let Some(conflict) = candidate.conflict((schemas, parser), subject, &live)?
@@ -113,18 +104,6 @@ const fn has_additions(config: &SubjectConfig) -> bool {
         || config.override_metadata.is_some()
         || config.default_rule_set.is_some()
         || config.override_rule_set.is_some()
-}
-
-/// Refuses a cluster in which a node may not know the commands of the registry.
-pub(crate) fn check_version(image: &Image) -> Result<(), RegistryError> {
-    if image.version() >= MetadataVersion::V11 {
-        return Ok(());
-    }
-    Err(RegistryError::NotPermitted(format!(
-        "the schema registry needs metadata version 11, and the cluster has {}; when all nodes run this release, raise \
-         it with `kafka-features.sh upgrade --feature millrace.metadata.version=11`",
-        image.version()
-    )))
 }
 
 /// Checks the name of a subject. A scope can also be a context.

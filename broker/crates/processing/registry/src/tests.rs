@@ -40,7 +40,10 @@ fn properties(pairs: &[(&str, &str)]) -> Option<SchemaMetadata> {
 
 impl Site {
     fn new() -> Self {
-        Self { image: Image::default().apply(1, &Command::Upgrade(MetadataVersion::V11)).0, parser: Parser::default() }
+        Self {
+            image: Image::default().apply(1, &Command::Upgrade(MetadataVersion::OLDEST)).0,
+            parser: Parser::default(),
+        }
     }
 
     /// Applies a command, and checks that a snapshot has all of the result.
@@ -266,13 +269,6 @@ fn the_same_schema_can_be_several_numbered_versions() {
 }
 
 #[test]
-fn a_cluster_with_nodes_of_an_earlier_release_gets_no_command() {
-    let image = Image::default().apply(1, &Command::Upgrade(MetadataVersion::V10)).0;
-    let refusal = prepare(&image, &Parser::default(), &record("s", &[]), 0).unwrap_err().to_string();
-    assert!(refusal.contains("needs metadata version 11, and the cluster has 10"), "{refusal}");
-}
-
-#[test]
 fn a_guid_is_the_md5_hash_of_text_references_and_metadata() {
     let references = vec![SchemaReference { name: "n".into(), subject: "s".into(), version: 2 }];
     let (text, metadata) = (r#""string""#.to_owned(), properties(&[("k", "v")]));
@@ -321,10 +317,8 @@ fn the_cache_drops_the_oldest_schemas_and_is_not_misled_by_an_id_that_is_importe
 }
 
 #[test]
-fn an_edition_waits_until_all_nodes_can_read_it() {
+fn an_edition_is_registered() {
     let (mut site, request) = (Site::new(), Registration::new("s", Format::Protobuf, "edition = '2023'; message A {}"));
-    assert!(site.register(&request).unwrap_err().to_string().contains("It needs metadata version 12"));
-    site.apply(&Command::Upgrade(MetadataVersion::V12)).unwrap();
     assert_eq!(site.register(&request).unwrap(), (1, 1));
 }
 

@@ -192,11 +192,6 @@ impl Schema {
         if let Parsed::Protobuf(schema) = &self.0 { Some(schema.normalized_like_confluent()) } else { None }
     }
 
-    /// Returns true if the first release with a registry cannot parse its stored text, such as that of a Protobuf edition.
-    pub fn has_recent_syntax(&self) -> bool {
-        matches!(&self.0, Parsed::Protobuf(schema) if schema.has_recent_syntax())
-    }
-
     /// Returns a Protobuf schema as a `FileDescriptorProto` in Base64, for a request with `format=serialized`.
     pub fn serialized(&self) -> Option<String> {
         if let Parsed::Protobuf(schema) = &self.0 { Some(schema.serialized()) } else { None }

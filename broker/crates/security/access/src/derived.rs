@@ -101,7 +101,7 @@ mod tests {
         };
         let create = Command::Security(SecurityChange::CreateAcls(acls.iter().map(acl).collect()));
         let (image, applied) =
-            Image::default().apply(1, &Command::All(vec![Command::Upgrade(MetadataVersion::V10), create]));
+            Image::default().apply(1, &Command::All(vec![Command::Upgrade(MetadataVersion::OLDEST), create]));
         applied.unwrap();
         let settings =
             AuthorizerSettings { enforcement: Enforcement::On, allow_without_acls: is_open, ..Default::default() };

@@ -5,7 +5,7 @@
 
 use crate::{Authorizer, Caller, Denied, Operation, Right};
 use millrace_config::kafka_keys::{COPIES_RECORD, DEAD_LETTER_TOPIC, UNLIMITED_HOLD, declared_topics, held_bytes};
-use millrace_metadata::{Command, Image, MetadataVersion, QueueChange, Settings, default_dead_letter_topic};
+use millrace_metadata::{Command, Image, QueueChange, Settings, default_dead_letter_topic};
 
 /// Returns the dead-letter topic in the configs of a group, and whether its dead letters have the records.
 pub fn dead_letter_settings(configs: &Settings) -> Option<(&str, bool)> {
@@ -61,8 +61,7 @@ impl Authorizer {
         needed.retain(|right| before.is_none() || right.operation == Operation::Read);
         self.require(image, caller, &needed)?;
         let owner = self.owner(image, caller);
-        let is_taken_over =
-            before.is_none() && image.version() >= MetadataVersion::V12 && owner.as_ref() != image.queue_owner(group);
+        let is_taken_over = before.is_none() && owner.as_ref() != image.queue_owner(group);
         Ok(is_taken_over.then(|| Command::Queue { group: group.to_owned(), change: QueueChange::SetOwner(owner) }))
     }
 }

@@ -1,8 +1,8 @@
 //! Decisions that name the missing right, for those who can be told more than an error code, and for owners.
 
 use crate::{ANONYMOUS, Authorizer, Caller, Identity, Operation, Proof, Resource, ResourceType, Right};
+use millrace_metadata::Image;
 use millrace_metadata::security::{Owner, Pattern, Rules, Security};
-use millrace_metadata::{Image, MetadataVersion};
 use millrace_model::lock;
 use std::sync::Mutex;
 
@@ -84,7 +84,7 @@ impl Authorizer {
         let Identity { principal, groups, host, proof } = caller.client()?;
         // While a cluster is being secured, its administrators are anonymous. Their plugins must not stop when the ACLs are enforced.
         let has_owners = self.is_enforced() || self.is_on() && !proof.is_anonymous();
-        let is_stored = has_owners && image.version() >= MetadataVersion::V10 && *proof != Proof::TokenFile;
+        let is_stored = has_owners && *proof != Proof::TokenFile;
         is_stored.then(|| Owner { principal: principal.clone(), groups: groups.clone(), host: *host })
     }
 }

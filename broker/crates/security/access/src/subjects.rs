@@ -70,19 +70,21 @@ mod tests {
 
     type Given = (&'static str, Permission, Operation, Resource<'static>);
 
-    fn applied(version: MetadataVersion, acls: &[Given]) -> Option<Image> {
+    fn applied(acls: &[Given]) -> Image {
         let acl = |&(user, permission, operation, Resource { kind, name }): &Given| {
             let rule = Rule { principal: format!("User:{user}"), host: "*".to_owned(), operation, permission };
             Acl { resource: kind, pattern: Pattern::Literal, name: name.to_owned(), rule }
         };
         let create = Command::Security(SecurityChange::CreateAcls(acls.iter().map(acl).collect()));
-        let (image, outcome) = Image::default().apply(1, &Command::All(vec![Command::Upgrade(version), create]));
-        outcome.ok().map(|_| image)
+        let (image, outcome) =
+            Image::default().apply(1, &Command::All(vec![Command::Upgrade(MetadataVersion::NEWEST), create]));
+        outcome.unwrap();
+        image
     }
 
     /// Returns the subjects on which Bob may do the operation.
     fn permitted(acls: &[Given], allow_without_acls: bool, operation: Operation) -> Vec<&'static str> {
-        let image = applied(MetadataVersion::V11, acls).unwrap();
+        let image = applied(acls);
         let settings = AuthorizerSettings { enforcement: Enforcement::On, allow_without_acls, ..Default::default() };
         let authorizer = Authorizer::new(settings, Arc::new(NoAudit));
         let bob = Identity::user("bob", [127, 0, 0, 1].into(), Proof::Password).into();
@@ -107,6 +109,5 @@ mod tests {
         assert_eq!(permitted(&[], true, Operation::Write), SUBJECTS);
         assert_eq!(permitted(&of_alice(Resource::topic("orders")), true, Operation::Read), SUBJECTS[2..]);
         assert_eq!(permitted(&of_alice(Resource::subject("orders-key")), true, Operation::Read), SUBJECTS[1..]);
-        assert!(applied(MetadataVersion::V10, &of_alice(Resource::subject("orders-key"))).is_none());
     }
 }

@@ -81,10 +81,7 @@ impl Account {
     fn compare(&mut self, security: &Security, channel: Channel, now: i64) -> Result<(), Ending> {
         let Some(identity) = self.caller.client() else { return Ok(()) };
         let credentials = credentials_of(&self.caller, security);
-        // Before metadata version 12, only the missing credentials show a removal.
-        if security.was_removed_since(&identity.principal, self.revision)
-            || self.credentials.is_some() && credentials.is_none()
-        {
+        if security.was_removed_since(&identity.principal, self.revision) {
             return Err(Ending::UserRemoved);
         } else if channel == Channel::Session && credentials != self.credentials {
             return Err(Ending::PasswordChanged);
@@ -296,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_removal_ends_the_logins_whose_checks_began_before_it_and_no_later_ones() {
-        let image = Image::default().apply(1, &Command::Upgrade(MetadataVersion::V12)).0;
+        let image = Image::default().apply(1, &Command::Upgrade(MetadataVersion::OLDEST)).0;
         let (publish, images) = watch::channel(Arc::new(image.clone()));
         let all = Arc::new(Connections::new(images, Arc::new(SystemClock::default())));
         let log_in = |user: &str, basis: Basis| {

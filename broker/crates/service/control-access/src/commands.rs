@@ -2,7 +2,7 @@
 
 use super::describe::{quotas_of, users_of};
 use super::files::of_credentials;
-use super::{AccessService, audited, check_version, refusal};
+use super::{AccessService, audited, refusal};
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{AccessRequest, ErrorKind, ExpectQuery};
 use millrace_cluster::ProposeError;
@@ -56,7 +56,6 @@ impl AccessService {
         let mut attempts = 1..ATTEMPTS;
         let mut plan = loop {
             let image = self.metadata.image();
-            check_version(&image).map_err(|reason| refusal(ErrorKind::Conflict, reason))?;
             // The command holds only for this state of the security metadata, so no other change can come between.
             check_revision(request, expected, image.security())?;
             let mut plan = self.review(caller, &image, changes(request, &image)?)?;
@@ -69,11 +68,6 @@ impl AccessService {
         plan.differences.iter().for_each(|it| drop(self.guard.changed(caller, request.name(), &audited(it))));
         tracing::info!(?caller, change = request.name(), differences = plan.differences.len(), "access changed");
         self.spread_access(&plan).await;
-        if let AccessRequest::RemoveUser(name) = request
-            && !plan.commands.iter().any(|it| matches!(it, Command::Security(SecurityChange::EndLogins(_))))
-        {
-            plan.warnings.extend(self.end_connections_of(name).await);
-        }
         Ok(plan)
     }
 }
@@ -238,7 +232,7 @@ fn remove_user(name: &str, image: &Image, permissions: &[Permission]) -> Vec<Sec
     let acls = security.acls_of(&principal);
     let removed = acls.iter().filter(|acl| permissions.contains(&acl.rule.permission));
     let mut changes = of_credentials(name, &BTreeMap::new(), security);
-    changes.extend((image.version() >= MetadataVersion::V12).then(|| SecurityChange::EndLogins(principal.clone())));
+    changes.push(SecurityChange::EndLogins(principal.clone()));
     changes.extend([
         SecurityChange::DeleteAcls(removed.map(AclFilter::exactly).collect()),
         SecurityChange::RemoveTokens(tokens),

@@ -44,16 +44,6 @@ impl AccessService {
         Ok(self.ask_nodes(stats, filter, true).await)
     }
 
-    /// Ends those of a user whose removal the metadata cannot record yet. Returns a warning for each node that may still have some.
-    pub(super) async fn end_connections_of(&self, user: &str) -> Vec<String> {
-        let Some(stats) = &self.stats else { return Vec::new() };
-        let filter = ConnectionFilter { user: Some(user.to_owned()), ..ConnectionFilter::default() };
-        let warning = |UnansweredBroker { id, reason }| {
-            format!("node {id} may still have connections of {user}: {reason}; see `millrace connection list`")
-        };
-        self.ask_nodes(stats, filter, true).await.unanswered.into_iter().map(warning).collect()
-    }
-
     async fn ask_nodes(
         &self,
         stats: &ClusterStats,

@@ -2,7 +2,7 @@
 //! All others stay, and so does a password. Nothing changes for a subject without a file.
 
 use super::differences::bare;
-use super::{AccessService, check_version, needed_right};
+use super::{AccessService, needed_right};
 use futures::future::BoxFuture;
 use millrace_access::{Caller, Operation, Resource, rights, scram};
 use millrace_api::KeptValue;
@@ -39,8 +39,9 @@ impl AccessService {
                 let is_admin = |it: &Subject| matches!(it, Subject::User(name) if self.guard.authorizer().is_super_user(&format!("User:{name}")));
                 plan.unnamed_access = unnamed.filter(|it| !is_admin(it)).map(Subject::to_string).collect();
             }
-            let Some(first) = files.first() else { return Ok(()) };
-            check_version(image).map_err(|reason| Problems::from(first.subject.place.problem(reason)))?;
+            if files.is_empty() {
+                return Ok(());
+            }
             let mut acls = BTreeMap::<String, BTreeSet<Acl>>::new();
             for acl in security.acls.all() {
                 acls.entry(acl.rule.principal.clone()).or_default().insert(acl);
@@ -190,5 +191,5 @@ fn of_file(
 pub(super) fn of_credentials(user: &str, wanted: &Credentials, security: &Security) -> Vec<SecurityChange> {
     let differs = |it: &ScramMechanism| security.users.get(user).and_then(|own| own.get(it)) != wanted.get(it);
     let changed = ScramMechanism::ALL.into_iter().filter(differs);
-    security.credential_changes(user, changed.map(|mechanism| (mechanism, wanted.get(&mechanism).cloned())).into_map())
+    Security::credential_changes(user, changed.map(|mechanism| (mechanism, wanted.get(&mechanism).cloned())).into_map())
 }

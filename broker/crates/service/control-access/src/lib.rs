@@ -28,7 +28,7 @@ use millrace_control::stats::ClusterStats;
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PluginStore};
 use millrace_control_plan::Plan;
 use millrace_metadata::security::{Security, SecurityChange, Subject};
-use millrace_metadata::{Command, Image, MetadataVersion};
+use millrace_metadata::{Command, Image};
 use millrace_model::{IntoOrdered as _, NodeId, Random};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeSet;
@@ -118,17 +118,6 @@ const fn needed_right(change: &SecurityChange) -> Operation {
         }
         _ => Operation::Alter,
     }
-}
-
-fn check_version(image: &Image) -> Result<(), String> {
-    if image.version() >= MetadataVersion::V10 {
-        return Ok(());
-    }
-    let version = image.version();
-    Err(format!(
-        "users, ACLs and quotas need metadata version 10, and the cluster has {version}; when all nodes run this \
-         release, raise it with `kafka-features.sh upgrade --feature millrace.metadata.version=10`"
-    ))
 }
 
 fn refusal(kind: ErrorKind, reason: impl ToString) -> ControlError {

@@ -5,7 +5,7 @@ use millrace_access::Caller;
 use millrace_api::ApplyRequest;
 use millrace_control_plan::{FileGuard, resolved};
 use millrace_files::TopicFile;
-use millrace_metadata::{Attachment, Declared, Image, MetadataVersion};
+use millrace_metadata::{Attachment, Declared, Image};
 use millrace_plugins::traits_of;
 
 impl FileService {
@@ -17,10 +17,6 @@ impl FileService {
         image: &Image,
         file: &mut TopicFile,
     ) {
-        // An older node would plan the same file with other internal topics.
-        if image.version() < MetadataVersion::V13 {
-            return;
-        }
         let name = &file.name.value;
         let present: Vec<_> = image.topics_of_file(name).flat_map(|topic| topic.attachments.iter().cloned()).collect();
         let mut earlier = Vec::new();

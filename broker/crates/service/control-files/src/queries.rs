@@ -16,7 +16,7 @@ use millrace_control_query_plan::{Planned, Surroundings, Target, TopicColumns, a
 use millrace_files::TopicFile;
 use millrace_files::query::{Definition, SqlText};
 use millrace_files::topic::with_internal_topics;
-use millrace_metadata::{FileSubject, Image, MetadataVersion, VIEW_KEYS, topic_of_file};
+use millrace_metadata::{FileSubject, Image, VIEW_KEYS, topic_of_file};
 use millrace_plugin_host::Interfaces;
 use millrace_sql::NamedTopic;
 use std::collections::{BTreeMap, BTreeSet};
@@ -135,12 +135,7 @@ impl FileService {
 }
 
 impl Waiting {
-    fn new(file: TopicFile, version: MetadataVersion) -> Result<Self, Problem> {
-        if let Some(text) = texts(&file).next().filter(|_| version < MetadataVersion::V12) {
-            return Err(text.place.problem(format!(
-                "a query needs metadata version 12, and the cluster has {version}; upgrade it first"
-            )));
-        }
+    fn new(file: TopicFile) -> Result<Self, Problem> {
         let text = file.query.as_ref().map(|it| &it.query.text);
         let named =
             text.map(|text| millrace_sql::topics(&text.value).map_err(|error| located(text, error))).transpose()?;
@@ -193,10 +188,9 @@ impl QueryPlanner<'_> {
         let mut waiting = Vec::new();
         let mut failed = Vec::new();
         let mut problems = Vec::new();
-        let version = self.schemas.image.version();
         for file in Vec::from_iter(self.files.iter().filter(|file| texts(file).next().is_some()).cloned()) {
             let copy = file.clone();
-            match collect(self.service.compute(move || Waiting::new(copy, version)).await, &mut problems)? {
+            match collect(self.service.compute(move || Waiting::new(copy)).await, &mut problems)? {
                 Some(parsed) => waiting.push(parsed),
                 None => failed.push(file),
             }
@@ -309,14 +303,7 @@ impl QueryPlanner<'_> {
         }
         let other_topics = if sources.len() < named.len() { self.visible_topics(own) } else { Vec::new() };
         let present = self.schemas.image.topic(own).and_then(|it| Some(Arc::clone(&it.build.as_ref()?.query)));
-        let is_upgrading = self.schemas.image.version() < MetadataVersion::V13;
-        Ok(Surroundings {
-            typed: self.target(own, &configs, file).await?,
-            sources,
-            other_topics,
-            present,
-            is_upgrading,
-        })
+        Ok(Surroundings { typed: self.target(own, &configs, file).await?, sources, other_topics, present })
     }
 
     /// Returns false if a topic has one partition after the files are applied, and gets no others behind a query's back.

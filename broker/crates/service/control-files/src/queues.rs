@@ -15,9 +15,7 @@ use millrace_control_plan::{Desired, Differences, FileGuard, Plan};
 use millrace_dead_letter_format::topic::missing_configs;
 use millrace_files::queue::Queue;
 use millrace_files::topic::{TopicFile, parse_all};
-use millrace_metadata::{
-    Command, Feature, Image, MetadataVersion, QUEUE_CONFIGS_OF_V12, QueueChange, Topic, default_dead_letter_topic,
-};
+use millrace_metadata::{Command, Feature, Image, QueueChange, Topic, default_dead_letter_topic};
 use millrace_model::Random;
 use millrace_share::{StateKey, dead_letters};
 use std::collections::{BTreeMap, BTreeSet};
@@ -183,14 +181,8 @@ impl Planner<'_> {
         };
         self.guard.authorize(self.caller, Operation::DescribeConfigs, Resource::group(group))?;
         if self.image.level(Feature::Share) == 0 {
-            let reason = "this cluster has no share groups; `kafka-features.sh describe` shows millrace.metadata.version, which must be 11, \
-                          and share.version";
+            let reason = "this cluster has no share groups; switch them on with `kafka-features.sh upgrade --feature share.version=1`";
             return Err(problem("", reason.to_owned()));
-        }
-        if let Some(config) = QUEUE_CONFIGS_OF_V12.into_iter().find(|it| queue.configs.contains_key(it))
-            && self.image.version() < MetadataVersion::V12
-        {
-            return Err(problem(config, "it needs metadata version 12; upgrade the cluster first".to_owned()));
         }
         let mut topics = self.topics_of(group);
         topics.insert(topic.clone());
@@ -263,10 +255,6 @@ impl Planner<'_> {
         }
         guard.authorize(caller, Operation::AlterConfigs, Resource::group(group))?;
         guard.require(caller, &of_dead_letters(&dead_letters.topic, dead_letters.copies_record.then_some(topic)))?;
-        if self.image.version() < MetadataVersion::V12 {
-            let reason = "the owner of a queue needs metadata version 12; upgrade the cluster first";
-            return Err(refused(queue.group.place.problem(reason)));
-        }
         let mut differences = Differences::of(topic);
         let [old, new] = [self.before.queue_owner(group), owner.as_ref()].map(|it| Some(it?.principal.as_str().into()));
         differences.push(format!("queue[{group}].owner"), old, new);

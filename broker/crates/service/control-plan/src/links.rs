@@ -3,9 +3,7 @@
 use super::{Desired, successors};
 use millrace_config::Problem;
 use millrace_files::topic::PluginUse;
-use millrace_metadata::{
-    Attachment, Follow, Image, MAX_TOPIC_NAME, MetadataVersion, REPARTITION_PREFIX, topic_of_file,
-};
+use millrace_metadata::{Attachment, Follow, Image, MAX_TOPIC_NAME, REPARTITION_PREFIX, topic_of_file};
 use std::collections::BTreeSet;
 
 /// Checks the outputs of a desired topic in the image that will have it.
@@ -54,11 +52,11 @@ pub(super) fn internal_output(attachment: &Attachment) -> Option<&String> {
 /// Refuses to add a plugin whose internal topic remains from an earlier one. The plugin that reads it would get the records twice.
 pub(super) fn check_unused(topic: &str, attachments: &[Attachment], image: &Image) -> Result<(), String> {
     let attached = image.topic(topic).map_or(&[][..], |topic| &topic.attachments);
-    // From this version on, a new writer continues at the offsets of the one before it.
-    let in_use = (image.version() >= MetadataVersion::V12).then(|| successors::in_use(image, topic_of_file(topic)));
+    // A new writer continues at the offsets of the one before it.
+    let in_use = successors::in_use(image, topic_of_file(topic));
     let is_left_over = |name: &&str| {
         let is_written = attached.iter().any(|one| one.outputs.iter().any(|output| output == name));
-        image.topic(name).is_some() && !is_written && !in_use.as_ref().is_some_and(|all| all.contains(name))
+        image.topic(name).is_some() && !is_written && !in_use.contains(name)
     };
     let mut inputs = attachments.iter().flat_map(|it| &it.follow).flat_map(Follow::open_inputs);
     let copied = inputs.any(|input| input.topic == topic_of_file(topic)).then_some(topic);

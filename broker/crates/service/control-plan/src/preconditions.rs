@@ -4,16 +4,13 @@
 
 use super::{Plan, state_budget};
 use millrace_files::follow::StateLimits;
-use millrace_metadata::{Command, ConfigOf, Image, MetadataVersion, Precondition};
+use millrace_metadata::{Command, ConfigOf, Image, Precondition};
 use millrace_model::TopicId;
 use std::collections::BTreeSet;
 
 impl Plan {
     /// Returns the command of a plan that was made for this image.
     pub fn command(&self, image: &Image, state_limits: StateLimits) -> Command {
-        if image.version() < MetadataVersion::V9 {
-            return Command::All(self.commands.clone());
-        }
         let changed: BTreeSet<_> = self.commands.iter().flat_map(topics).collect();
         let unchanged = changed.iter().filter_map(|id| image.topic_by_id(*id)).flat_map(|topic| {
             let generation = Precondition::Generation { topic: topic.id, generation: topic.generation };

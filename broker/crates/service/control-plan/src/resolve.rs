@@ -7,7 +7,7 @@ use millrace_config::component::registered;
 use millrace_config::{Problem, Problems};
 use millrace_files::Located;
 use millrace_files::topic::{Component, PluginUse, TopicFile};
-use millrace_metadata::{Attachment, Follow, Image, Limits, MetadataVersion, Overrides, Plugin, PluginReference};
+use millrace_metadata::{Attachment, Follow, Image, Limits, Overrides, Plugin, PluginReference};
 use millrace_secrets::withheld;
 
 /// The beginning of the version of a component from a file.
@@ -54,11 +54,6 @@ pub fn resolve(
         let name = &desired.file.name.value;
         let present = image.topic(name).map_or(&[][..], |topic| &topic.attachments);
         for plugin in &desired.file.plugins {
-            // An older node would give the plugin the reference, which it might use as its key.
-            if image.version() < MetadataVersion::V7 && millrace_secrets::has_references(&plugin.config.value) {
-                let reason = "references to secrets need metadata version 7; raise it when all nodes are upgraded";
-                problems.push(plugin.config.place.problem(reason));
-            }
             match resolved(name, plugin, (&desired.attachments, present), image, uploads, builtins) {
                 Ok((attachment, register)) => {
                     desired.attachments.push(attachment);
@@ -97,7 +92,7 @@ pub fn resolved(
         let attached = present.iter().find(|it| it.plugin.hash == reference.hash && it.plugin.name == reference.name);
         reference = attached.map_or(reference, |it| it.plugin.clone());
     }
-    let mut attachment = attachment(name, plugin, reference, image.version());
+    let mut attachment = attachment(name, plugin, reference);
     attachment.inherit_routed_outputs(present);
     if millrace_secrets::is_query_step(&attachment.config) {
         return Ok((attachment, register));
@@ -158,7 +153,7 @@ fn entry_for(name: String, upload: &Upload) -> Plugin {
 }
 
 /// Returns the attachment for a plugin in the file of a topic.
-pub fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, version: MetadataVersion) -> Attachment {
+pub fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference) -> Attachment {
     let mut dead_letter_topic = plugin.has_dead_letters().then(|| match &plugin.dead_letter_topic {
         Some(named) => named.value.clone(),
         None => format!("{topic}-dead-letters"),
@@ -195,8 +190,8 @@ pub fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, v
         follow,
         dead_letter_topic,
         table: plugin.table.as_ref().map(|table| table.value.clone()),
-        host_grants: (version >= MetadataVersion::V7).then_some(plugin.host_grants),
+        host_grants: Some(plugin.host_grants),
         owner: None,
-        declared: if version >= MetadataVersion::V13 { plugin.declared.clone() } else { Default::default() },
+        declared: plugin.declared.clone(),
     }
 }

@@ -6,7 +6,7 @@
 use super::Desired;
 use super::links::internal_output;
 use millrace_metadata::{
-    Attachment, Command, Follow, Image, Input, MetadataVersion, Predecessor, Topic, chains, is_merged, topic_of_file,
+    Attachment, Command, Follow, Image, Input, Predecessor, Topic, chains, is_merged, topic_of_file,
 };
 use std::collections::BTreeSet;
 
@@ -42,9 +42,6 @@ fn predecessor(image: &Image, topic: &Topic, internal: &BTreeSet<&str>, wanted: 
 /// Gives the new chains of topic files their predecessors, and the others those that they have. `topics` has the name
 /// and the wanted attachments of each of their topics.
 pub(super) fn name_predecessors(topics: Vec<(&str, &mut Vec<Attachment>)>, image: &Image) {
-    if image.version() < MetadataVersion::V12 {
-        return;
-    }
     let all: Vec<_> = topics.iter().map(|(name, attachments)| (*name, attachments.to_vec())).collect();
     let of = |name: &str| all.iter().find(|it| it.0 == name).map(|it| &it.1[..]);
     let last_of = |name: &str| of(name)?.last();

@@ -11,15 +11,11 @@ use millrace_model::{NodeId, SystemRandom};
 
 /// Plans topic files for a cluster without topics. Returns the problems.
 fn problems(files: &[(&str, &str)]) -> String {
-    problems_at(MetadataVersion::NEWEST, files)
-}
-
-fn problems_at(version: MetadataVersion, files: &[(&str, &str)]) -> String {
-    plan_of(&cluster(version), files).map_or_else(|problems| problems.to_string(), |_| String::new())
+    plan_of(&cluster(), files).map_or_else(|problems| problems.to_string(), |_| String::new())
 }
 
 /// Returns a cluster with one broker, some plugins and no topics.
-fn cluster(version: MetadataVersion) -> Image {
+fn cluster() -> Image {
     let broker = BrokerRegistration {
         id: NodeId::new(1),
         host: "localhost".to_owned(),
@@ -36,7 +32,8 @@ fn cluster(version: MetadataVersion) -> Image {
     };
     let plugins =
         ["filter-fields", "route-by-field", "mask-fields", "set-key", "count-by-window", "dedupe", "join"].map(plugin);
-    let commands = [Command::Upgrade(version), Command::RegisterBroker(broker)].into_iter().chain(plugins);
+    let commands =
+        [Command::Upgrade(MetadataVersion::NEWEST), Command::RegisterBroker(broker)].into_iter().chain(plugins);
     commands.fold(Image::default(), |image, command| after(&image, &command))
 }
 
@@ -68,9 +65,9 @@ fn plan_of_plugins(image: &Image, plugins: &str) -> Plan {
 
 /// Returns the cluster after the topic `in` has had these plugins, one list after the other.
 fn cluster_with(lists: &[&str]) -> Image {
-    lists.iter().fold(cluster(MetadataVersion::NEWEST), |image, plugins| {
-        after(&image, &Command::All(plan_of_plugins(&image, plugins).commands))
-    })
+    lists
+        .iter()
+        .fold(cluster(), |image, plugins| after(&image, &Command::All(plan_of_plugins(&image, plugins).commands)))
 }
 
 fn rollback_of(image: &Image, topic: &str) -> Result<Plan, String> {
@@ -158,8 +155,6 @@ fn dead_letters_of_the_stage_produce_pass_no_plugins_and_do_not_return() {
     assert!(with(&topic("b", &["a"])).contains("records would return from b"));
     let both = with(&(topic("b", &[]) + filter));
     assert_eq!(both.matches("b gets dead letters of the produce stage from a").count(), 2, "{both}");
-    let old = problems_at(MetadataVersion::V6, &[("a", &source), ("b", &topic("b", &[]))]);
-    assert!(old.contains("need metadata version 7"), "{old}");
 }
 
 #[test]
@@ -174,22 +169,6 @@ fn the_grants_of_the_stage_follow_include_the_clock() {
 }
 
 #[test]
-fn options_that_older_nodes_do_not_know_need_an_upgrade() {
-    for option in ["", "state = \"1MiB\"", "keep = false", "from = \"7\"", "table.topic = \"b\""] {
-        let found = problems_at(MetadataVersion::V1, &[("a", &(topic("a", &["b"]) + option)), ("b", &topic("b", &[]))]);
-        assert_eq!(found.contains("need metadata version 2"), !option.is_empty(), "{option}: {found}");
-    }
-}
-
-#[test]
-fn a_reference_to_a_secret_needs_an_upgrade() {
-    let file = topic("a", &["b"]) + "config.key = '${file:/keys}'";
-    let files = [("a", file.as_str()), ("b", &topic("b", &[]))];
-    assert_eq!(problems(&files), "");
-    assert!(problems_at(MetadataVersion::V6, &files).contains("secrets need metadata version 7"));
-}
-
-#[test]
 fn the_example_is_valid() {
     let files = [
         ("orders.toml", include_str!("../../../../../examples/follow/orders.toml")),
@@ -197,7 +176,7 @@ fn the_example_is_valid() {
         ("orders-large.toml", include_str!("../../../../../examples/follow/orders-large.toml")),
         ("orders-small.toml", include_str!("../../../../../examples/follow/orders-small.toml")),
     ];
-    assert_eq!(plan_of(&cluster(MetadataVersion::NEWEST), &files).unwrap().warnings.join("\n"), "");
+    assert_eq!(plan_of(&cluster(), &files).unwrap().warnings.join("\n"), "");
 }
 
 #[test]
@@ -222,7 +201,7 @@ fn a_sequence_a_merge_and_a_shared_dead_letter_topic_get_no_warning() {
     let letters = "on-fault = 'dead-letter'\ndead-letter-topic = 'letters'\n";
     let a = format!("{}{letters}{mask}{letters}", topic("a", &["b"]));
     let [b, out, dead] = [topic("b", &["out"]), topic("out", &[]), topic("letters", &[])];
-    let plan = plan_of(&cluster(MetadataVersion::NEWEST), &[("a", &a), ("b", &b), ("out", &out), ("letters", &dead)]);
+    let plan = plan_of(&cluster(), &[("a", &a), ("b", &b), ("out", &out), ("letters", &dead)]);
     assert_eq!(plan.unwrap().warnings.join("\n"), "");
 }
 

@@ -6,7 +6,6 @@ use super::attachments::revision_of;
 use super::pipelines::resume_feeds;
 use millrace_access::{Caller, Operation, RecordHolder, rights};
 use millrace_api::{ErrorKind, ExpectQuery, ShadowRequest};
-use millrace_cluster::ProposeError;
 use millrace_control::requests::require_revision;
 use millrace_control::rollout::{confirm, share};
 use millrace_control::{BEFORE_START, ControlError};
@@ -63,8 +62,6 @@ impl PluginService {
         if !feeds.is_empty() {
             command = Command::All(feeds.into_iter().chain([command]).collect());
         }
-        // During an upgrade, older nodes could not read the command in the log.
-        image.apply(image.index() + 1, &command).1.map_err(ProposeError::Refused)?;
         self.metadata.propose(command).await?;
         let change = changed();
         confirm(&*self.metadata, &*self.store, vec![topic.id]).await?;

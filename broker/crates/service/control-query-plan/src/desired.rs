@@ -7,8 +7,8 @@ use millrace_config::builtin::Builtin;
 use millrace_control_plan::{Desired, DesiredQuery, QueryReport, resolved};
 use millrace_files::query::TopicQuery;
 use millrace_metadata::{
-    ContentHash, Image, MetadataVersion, Query, QueryInput, QueryOutput, QueryStep, QueryTask, QueryTime, StartAt,
-    StepInput, TimeOptions,
+    ContentHash, Image, Query, QueryInput, QueryOutput, QueryStep, QueryTask, QueryTime, StartAt, StepInput,
+    TimeOptions,
 };
 use millrace_sql::{Plan, Program, Step, StepRows, StepState, Task, TaskInput, TaskOutput};
 use serde_json::json;
@@ -53,7 +53,7 @@ pub fn add_queries(
         partitions: options.and_then(|options| options.partitions.as_ref()?.value.try_into().ok()),
         owner: None,
         tasks: planned.plan.tasks.iter().map(|it| task(it, steps.by_ref().take(it.steps.len()).collect())).collect(),
-        time: query_time(&planned.plan, written, &state_id).filter(|_| image.version() >= MetadataVersion::V13),
+        time: query_time(&planned.plan, written, &state_id),
         state_id,
     };
     desired.query = Some(DesiredQuery { query, plugins: planned.plugins, report });

@@ -30,8 +30,6 @@ pub struct Surroundings {
     pub typed: Target,
     /// The query that the topic has now.
     pub present: Option<Arc<Query>>,
-    /// Whether some nodes can still run the last release.
-    pub is_upgrading: bool,
 }
 
 /// Plans the query of a topic file without a broker. A topic that is not among `sources` has plain JSON, and so do the results.
@@ -54,7 +52,6 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
     let mut planner = planner(file, query, around.sources)?;
     planner.other_topics = around.other_topics;
     let trusted = around.present.map(|present| keep_earlier_plan(&mut planner, &present)).unwrap_or_default();
-    planner.settings.plans_as_before |= around.is_upgrading;
     let mut planned = planner.plan(&Place::Topic)?;
     let has_typed_source = planner.sources.values().any(|source| source.is_typed);
     let is_typed = match formats.value.is_declared {

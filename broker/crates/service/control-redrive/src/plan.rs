@@ -10,7 +10,7 @@ use millrace_api::{RedriveReport, RedriveRequest, RedriveStop};
 use millrace_client::{OffsetSpec, PendingOffsets};
 use millrace_connect::run_of_dead_letter;
 use millrace_dead_letter_format::{DeadLetter, Progress};
-use millrace_metadata::{MetadataVersion, Topic};
+use millrace_metadata::Topic;
 use millrace_model::{IntoOrdered as _, Offset, PartitionId};
 use millrace_topic_io::{TopicError, TopicIo};
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,7 +99,7 @@ impl RedrivePlan {
         plan.note_missing();
         plan.outline.notes.append(&mut judge.notes);
         plan.stop_at_obstacles(request.skip);
-        plan.add_notes(io).await;
+        plan.add_notes(io);
         Ok(plan)
     }
 
@@ -189,17 +189,9 @@ impl RedrivePlan {
         }
     }
 
-    async fn add_notes(&mut self, io: &TopicIo) {
+    fn add_notes(&mut self, io: &TopicIo) {
         let (image, targets) = (io.cluster.image(), self.targets());
         self.outline.notes.extend(targets.iter().filter_map(|target| target.note(&image)));
-        if image.version() < MetadataVersion::V9
-            && targets.iter().any(|target| target.inbox().is_some())
-            && let Err(error) = io.cluster.check_upgrade(MetadataVersion::V9).await
-        {
-            self.outline.notes.insert(format!(
-                "a task on a node of an earlier release gets its records only after the upgrade: {error}"
-            ));
-        }
     }
 
     /// Returns all recipients.

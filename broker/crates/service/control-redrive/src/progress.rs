@@ -6,7 +6,7 @@ use millrace_control::ControlError;
 use millrace_control::redrives::by_partition;
 use millrace_control::requests::invalid;
 use millrace_dead_letter_format::Progress;
-use millrace_metadata::{MetadataVersion, Topic, redrive_group};
+use millrace_metadata::{Topic, redrive_group};
 use millrace_model::{Offset, PartitionId};
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,10 +35,6 @@ pub(super) async fn check_chosen(
     topic: &Topic,
     chosen: &BTreeMap<i32, BTreeSet<i64>>,
 ) -> Result<(), ControlError> {
-    // An earlier release does not read the metadata of the progress, and would send these dead letters again.
-    if io.cluster.image().version() < MetadataVersion::V12 {
-        return Err(invalid("choosing dead letters needs metadata version 12; upgrade the cluster first"));
-    }
     let name = &topic.name;
     let all = retried(|| with_ends(io, topic, PendingOffsets::Ignore)).await.map_err(ControlError::unavailable)?;
     for (partition, offsets) in chosen {

@@ -15,7 +15,9 @@ use millrace_files::topic::SourceFile;
 use millrace_http::{Answer, Call, HttpContext, HttpPort, Route, Rule, StartedNode, json, serve, to};
 use millrace_http_client::{Request, Response, exchange};
 use millrace_login::{Environment, Sessions};
-use millrace_metadata::{Attachment, BrokerRegistration, Command, ContentHash, Image, NewTopic, Placement};
+use millrace_metadata::{
+    Attachment, BrokerRegistration, Command, ContentHash, Image, MetadataVersion, NewTopic, Placement,
+};
 use millrace_model::{NodeId, Offload, SystemClock, SystemRandom, TopicId};
 use millrace_plugin_host::{AttachError, LoadError};
 use millrace_plugin_types::{Effect, RefusalInfo, ShadowReport};
@@ -231,7 +233,8 @@ impl Port {
             node_address: None,
             lost_unsynced: false,
         };
-        let (image, registered) = Image::default().apply(1, &Command::RegisterBroker(broker));
+        let first = vec![Command::Upgrade(MetadataVersion::OLDEST), Command::RegisterBroker(broker)];
+        let (image, registered) = Image::default().apply(1, &Command::All(first));
         registered.unwrap();
         let metadata = Arc::new(Memory { image: Mutex::new(Arc::new(image)), controller: Mutex::default() });
         let (components, awaited, broken) = (Mutex::default(), Mutex::default(), Mutex::default());

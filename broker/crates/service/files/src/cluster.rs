@@ -7,7 +7,7 @@
 //! seeds = ["node-1.example:9192", "node-2.example:9192", "node-3.example:9192"]   # the same list on every node
 //! rack = "a"
 //! roles = ["broker", "controller"]     # the default: the node has partitions, and a vote in elections of the controller
-//! max-metadata-version = 1             # keeps the cluster readable for an older release; the default is the newest version
+//! max-metadata-version = 13            # keeps the cluster readable for the last release; the default is the newest version
 //! ```
 
 use super::document::Section;
@@ -101,7 +101,8 @@ impl ClusterTable {
         if let (Some(advertised), Some(seeds)) = (&advertised, &seeds) {
             roles.check(seeds.contains(advertised), &section);
         }
-        let level = section.integer::<i16>("max-metadata-version", 1, MetadataVersion::NEWEST.level().into());
+        let [oldest, newest] = [MetadataVersion::OLDEST, MetadataVersion::NEWEST].map(|version| version.level().into());
+        let level = section.integer::<i16>("max-metadata-version", oldest, newest);
         let version = level.and_then(|level| level.value.try_into().ok());
         let max_metadata_version = version.unwrap_or(MetadataVersion::NEWEST);
         section.finish();

@@ -22,7 +22,7 @@ use millrace_bucket::{Bucket, BucketError, Counts, Failure, OpenError, Operation
 use millrace_cluster::{ChannelReporter, ClusterHandle, Promise};
 use millrace_config::bucket::BucketOptions;
 use millrace_files::NodeOptions;
-use millrace_metadata::{BucketAccess, Image, MetadataVersion};
+use millrace_metadata::{BucketAccess, Image};
 use millrace_metrics::{BucketRequests, BucketSample, Metrics};
 use millrace_model::{ContentHash, Offload, Timestamp, duration_of, lock};
 use millrace_node_base::tasks::keep_running;
@@ -173,7 +173,7 @@ impl RunningBucket {
     pub fn wait_for_claim(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let mut images = self.context.cluster.watch();
-            let is_settled = |image: &Arc<Image>| image.bucket().is_some() || image.version() < MetadataVersion::V12;
+            let is_settled = |image: &Arc<Image>| image.bucket().is_some();
             if self.is_checked {
                 let _ = timeout(START_TIME, async { images.wait_for(is_settled).await.is_ok() }).await;
             }

@@ -4,7 +4,7 @@ use crate::space::{self, TopicSizes};
 use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_files::NodeOptions;
-use millrace_metadata::{CONSUMER_OFFSETS, Command, MetadataVersion, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use millrace_metadata::{CONSUMER_OFFSETS, Command, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_node_base::{CLUSTER_DIR, PLUGINS_DIR};
 use millrace_partition::{Directory, PartitionHandle, Partitions};
@@ -34,8 +34,7 @@ pub fn announce_cordon(cluster: ClusterHandle, partitions: Partitions) -> BoxFut
             partitions.nearly_in_line_with(image.index()).await;
             let cordon = partitions.cordon();
             let cordoned = partitions.paths().into_iter().all(|dir| cordon.has(dir));
-            let differs =
-                image.version() >= MetadataVersion::V11 && image.broker(id).is_some_and(|it| it.cordoned != cordoned);
+            let differs = image.broker(id).is_some_and(|it| it.cordoned != cordoned);
             if differs
                 && !images.has_changed().unwrap_or(true)
                 && cluster.propose(Command::SetCordoned { id, cordoned }).await.is_err()

@@ -185,9 +185,6 @@ async fn join_and_adopt(
 /// Lets new schemas get other ids than lost ones had. Otherwise the records of these would be read with a wrong schema.
 async fn skip_schema_ids(cluster: &ClusterHandle, now: Timestamp) -> Result<(), StartError> {
     let image = cluster.image();
-    if image.version() < MetadataVersion::V11 {
-        return Ok(());
-    }
     // The lost metadata may itself have skipped ids, and only the clock knows that it was earlier.
     let least = i32::try_from(now.get() / MS_PER_SCHEMA_ID).unwrap_or(0);
     if image.version() >= MetadataVersion::V14 {

@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn a_permission_ends_with_its_image_and_its_login() {
         let (permitted, image) = (Permitted::default(), Image::default());
-        let (newer, _) = image.apply(1, &Command::Upgrade(MetadataVersion::V10));
+        let (newer, _) = image.apply(1, &Command::Upgrade(MetadataVersion::OLDEST));
         let [caller, next_login] = [(); 2].map(|()| Caller::anonymous([127, 0, 0, 1].into()));
         let [one, other] = [1, 2].map(|id| TopicId::new(uuid::Uuid::from_u128(id)));
         let read = (one, Operation::Read);

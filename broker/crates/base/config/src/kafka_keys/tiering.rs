@@ -126,7 +126,7 @@ mod tests {
 
     fn with_bucket() -> Image {
         let bucket = ClusterBucket { url: "file:///bucket".to_owned(), incarnation: 1, access: BucketAccess::Owner };
-        let commands = [Command::Upgrade(MetadataVersion::V12), Command::Bucket(BucketChange::Begin(bucket))];
+        let commands = [Command::Upgrade(MetadataVersion::OLDEST), Command::Bucket(BucketChange::Begin(bucket))];
         let (image, result) = Image::default().apply(1, &commands[0]);
         result.unwrap();
         let (image, result) = image.apply(2, &commands[1]);

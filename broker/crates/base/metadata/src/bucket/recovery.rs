@@ -7,10 +7,9 @@
 //! its replicas is online.
 
 use super::refused;
+use crate::migration::Rule;
 use crate::spread::{Layout, Placed};
-use crate::{
-    ApplyError, Archive, BucketChange, Command, Goal, Image, MetadataVersion, Move, NO_LEADER, Partition, Topic,
-};
+use crate::{ApplyError, Archive, BucketChange, Command, Goal, Image, Move, NO_LEADER, Partition, Topic};
 use millrace_model::{LeaderEpoch, NodeId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -40,7 +39,7 @@ pub struct Revival {
 impl Image {
     /// Returns true if the cluster has a backup from which partitions can take records.
     pub fn can_recover_from_bucket(&self) -> bool {
-        self.version >= MetadataVersion::V13 && self.owned_incarnation().is_some()
+        self.version.has(Rule::Returns) && self.owned_incarnation().is_some()
     }
 
     fn begin_recovery(&mut self, at: TopicPartition, cause: Recovery) {
@@ -77,7 +76,7 @@ impl Image {
     /// Ends the retirement of brokers that run again, so that they no longer count as given up.
     pub(crate) fn note_returned_brokers(&mut self) {
         let returned: Vec<NodeId> = self.retired.keys().copied().filter(|id| self.is_live(*id)).collect();
-        if self.version >= MetadataVersion::V13 && !returned.is_empty() {
+        if self.version.has(Rule::Returns) && !returned.is_empty() {
             Arc::make_mut(&mut self.retired).retain(|id, _| !returned.contains(id));
         }
     }
@@ -88,7 +87,6 @@ impl Image {
     }
 
     fn check_revival(&self, topic: &Topic, at: TopicPartition, partition: &Partition) -> Result<(), ApplyError> {
-        self.require(MetadataVersion::V13)?;
         let name = format!("{}/{}", topic.name, at.partition);
         if self.owned_incarnation().is_none() {
             return refused(format!("{name} cannot come back from a bucket, because the cluster owns none"));
@@ -142,7 +140,6 @@ impl Image {
     }
 
     pub(super) fn revive(&mut self, revivals: &[Revival]) -> Result<(), ApplyError> {
-        self.require(MetadataVersion::V13)?;
         let mut drafts = crate::replicas::Drafts::default();
         let mut revived = Vec::new();
         for Revival { at, leader_epoch, replicas } in revivals {

@@ -3,9 +3,10 @@
 use super::derive::internal_config;
 use super::{Query, QueryBuild, QueryChange, QueryInput, QueryMark, QueryOutput, QueryTask};
 use crate::dependents::HOW_TO_OVERRIDE;
+use crate::migration::Rule;
 use crate::{
-    ApplyError, ContentHash, DependentPart, FollowAction, INBOXES, Image, InternalTopic, MAX_TOPIC_NAME,
-    MetadataVersion, NewTopic, Placement, Response, Stage, StartAt, Topic,
+    ApplyError, ContentHash, DependentPart, FollowAction, INBOXES, Image, InternalTopic, MAX_TOPIC_NAME, NewTopic,
+    Placement, Response, Stage, StartAt, Topic,
 };
 use millrace_model::{IntoOrdered as _, TopicId};
 use std::collections::BTreeSet;
@@ -88,7 +89,7 @@ impl Image {
     fn build_for(&mut self, topic: &Topic, query: &Arc<Query>) -> Result<QueryBuild, ApplyError> {
         self.check_not_a_view(topic)?;
         if query.time.is_some() || query.tasks.iter().any(|task| matches!(task.input, QueryInput::Shared(_))) {
-            self.require(MetadataVersion::V13)?;
+            self.version.require(Rule::Declarations)?;
         }
         self.check_query(topic, query).map_err(ApplyError::request)?;
         query.attachments().try_for_each(|step| self.check_registered(&step.plugin))?;

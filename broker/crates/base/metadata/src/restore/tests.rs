@@ -58,7 +58,7 @@ fn original() -> Image {
     };
     let commands = [
         Command::FormCluster { cluster_id: "old".to_owned() },
-        Command::Upgrade(MetadataVersion::V12),
+        Command::Upgrade(MetadataVersion::OLDEST),
         Command::RegisterBroker(registration(1, 1)),
         Command::RegisterBroker(registration(2, 2)),
         Command::RegisterBroker(registration(3, 3)),

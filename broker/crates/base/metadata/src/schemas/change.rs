@@ -25,7 +25,7 @@ pub enum SchemaChange {
         /// False for a soft deletion, after which the schemas are still found by their ids. It has to come first.
         permanent: bool,
     },
-    /// Soft-deletes versions although other schemas may refer to them. These can still use them. Needs metadata version 13.
+    /// Soft-deletes versions although other schemas may refer to them. These can still use them.
     Withdraw {
         /// The subject.
         subject: String,

@@ -1,4 +1,4 @@
-//! The schema registry, as it is stored. All of this needs metadata version 11.
+//! The schema registry, as it is stored.
 //!
 //! ```text
 //! subject ─▶ version ─▶ schema (id and GUID, in the subject's context) ─reference─▶ version of another subject
@@ -26,6 +26,7 @@ pub use references::Basis;
 pub use refusal::SchemaRefusal;
 pub use settings::{Compatibility, Mode, ScopeSettings, SubjectConfig};
 
+use crate::migration::Rule;
 use crate::sorted::{ByKey, Sorted};
 use crate::{Image, MetadataVersion};
 use serde::{Deserialize, Serialize};
@@ -204,7 +205,7 @@ impl Schemas {
     pub(crate) fn skip_ids(&mut self, count: i32, version: MetadataVersion) {
         if version >= MetadataVersion::V14 {
             self.skipped_ids = self.skipped_ids.saturating_add(count);
-        } else if version >= MetadataVersion::V11 && self.last_id(DEFAULT_CONTEXT) == 0 {
+        } else if version.has(Rule::Schemas) && self.last_id(DEFAULT_CONTEXT) == 0 {
             // These versions can skip ids only in the contexts that they know.
             self.put_context(&DEFAULT_CONTEXT.into(), Context::default());
         }

@@ -31,7 +31,7 @@ pub enum ResourceType {
     Secret = 103,
     /// A grant of a plugin or a connector: `network:HOST:PORT` and `listen:IP:PORT` need WRITE, and `dir:PATH/` needs READ or WRITE.
     Grant = 104,
-    /// A subject of the schema registry, or one of its contexts as `:.NAME:`. Needs metadata version 11.
+    /// A subject of the schema registry, or one of its contexts as `:.NAME:`.
     Subject = 105,
 }
 

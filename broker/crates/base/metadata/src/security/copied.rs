@@ -59,7 +59,7 @@ mod tests {
 
     fn changed(image: &Image, changes: Vec<SecurityChange>) -> Image {
         let commands =
-            [Command::Upgrade(MetadataVersion::V10)].into_iter().chain(changes.into_iter().map(Command::Security));
+            [Command::Upgrade(MetadataVersion::OLDEST)].into_iter().chain(changes.into_iter().map(Command::Security));
         let (image, result) = image.apply(image.index() + 1, &Command::All(commands.collect()));
         result.unwrap();
         image

@@ -1,6 +1,4 @@
 //! ACLs, credentials, quotas and delegation tokens, as they are stored. The crates `access` and `login` decide by them.
-//!
-//! All of this needs metadata version 10.
 
 mod acl_check;
 mod acls;
@@ -23,7 +21,7 @@ pub use quota_rules::QuotaKey;
 pub use quotas::{Quota, QuotaEntity, QuotaName};
 pub use subject::Subject;
 
-use crate::{ApplyError, Image, MetadataVersion, Response};
+use crate::{ApplyError, Image, Response, migration};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,7 +45,7 @@ pub struct Security {
     pub described: Arc<BTreeSet<Subject>>,
     /// What mirrors have copied, by the id of the source cluster and the prefix of the copies.
     pub copied: Arc<BTreeMap<String, Arc<Copied>>>,
-    /// The principals of the users that were removed last, each with the revision of its removal. Needs metadata version 12.
+    /// The principals of the users that were removed last, each with the revision of its removal.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub removed: Arc<BTreeMap<String, u64>>,
     /// The names of the users that each set of files described when it was last pruned. Needs metadata version 14.
@@ -71,7 +69,7 @@ pub enum SecurityChange {
     CreateAcls(Vec<Acl>),
     /// Removes the ACLs that match a filter when the command is applied. The response is [`Response::DeletedAcls`].
     DeleteAcls(Vec<AclFilter>),
-    /// Sets a credential, or removes it. From metadata version 12 on, removing the last one includes [`Self::EndLogins`].
+    /// Sets a credential, or removes it. Removing the last one includes [`Self::EndLogins`].
     SetCredential {
         /// The name of the user, without `User:`.
         user: String,
@@ -99,7 +97,7 @@ pub enum SecurityChange {
     /// Removes delegation tokens by their ids.
     RemoveTokens(Vec<String>),
     /// Records that the user with this principal is removed, so that all nodes end its connections and sessions. Removes its
-    /// delegation tokens, and its name from the renewers of others. Needs metadata version 12.
+    /// delegation tokens, and its name from the renewers of others.
     EndLogins(String),
     /// Replaces the roles of a user.
     SetRoles {
@@ -134,12 +132,6 @@ impl Image {
     }
 
     pub(crate) fn change_security(&mut self, change: &SecurityChange) -> Result<Response, ApplyError> {
-        if let SecurityChange::CreateAcls(new) = change
-            && self.version < MetadataVersion::V11
-            && new.iter().any(|acl| acl.resource == ResourceType::Subject)
-        {
-            return Err(ApplyError::request("ACLs for subjects need metadata version 11"));
-        }
         let Security { acls, users, quotas, tokens, roles, described, copied, revision, .. } = &mut self.security;
         *revision += u64::from(change.is_revision());
         match change {
@@ -151,7 +143,7 @@ impl Image {
                 set(own, mechanism, credential.as_ref());
                 if own.is_empty() {
                     users.remove(user);
-                    if self.version >= MetadataVersion::V12 {
+                    if self.version.has(migration::Rule::History) {
                         self.security.end_logins(&format!("User:{user}"));
                     }
                 }
@@ -172,10 +164,7 @@ impl Image {
                 Arc::make_mut(Arc::make_mut(tokens).get_mut(id).ok_or_else(unknown)?).expires = *expires;
             }
             SecurityChange::RemoveTokens(ids) => ids.iter().for_each(|id| drop(Arc::make_mut(tokens).remove(id))),
-            SecurityChange::EndLogins(principal) => {
-                self.require(MetadataVersion::V12)?;
-                self.security.end_logins(principal);
-            }
+            SecurityChange::EndLogins(principal) => self.security.end_logins(principal),
             SecurityChange::SetRoles { principal, roles: own } => {
                 set(Arc::make_mut(roles), principal, Some(own).filter(|own| !own.is_empty()));
             }
@@ -186,7 +175,6 @@ impl Image {
             }
             SecurityChange::SetCopied(source, new) => set(Arc::make_mut(copied), source, Some(&Arc::new(new.clone()))),
             SecurityChange::SetUserSet(name, members) => {
-                self.require(MetadataVersion::V14)?;
                 set(Arc::make_mut(&mut self.security.user_sets), name, Some(members).filter(|all| !all.is_empty()));
             }
             SecurityChange::ExpectRevision(seen) if seen == revision => {}

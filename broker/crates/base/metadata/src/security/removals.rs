@@ -26,23 +26,14 @@ impl Security {
 
     /// Returns the changes that set these credentials of a user. `None` deletes one.
     pub fn credential_changes(
-        &self,
         user: &str,
         credentials: BTreeMap<ScramMechanism, Option<ScramCredential>>,
     ) -> Vec<SecurityChange> {
-        let mut stored = self.users.get(user).into_iter().flat_map(|own| own.keys());
-        let loses_all = !credentials.is_empty()
-            && credentials.values().all(Option::is_none)
-            && stored.all(|mechanism| credentials.contains_key(mechanism));
         // Deletions come last, so that a user who changes the mechanism has a credential at all times.
         let (new, deleted): (Vec<_>, Vec<_>) = credentials.into_iter().partition(|(_, it)| it.is_some());
         let set =
             |(mechanism, credential)| SecurityChange::SetCredential { user: user.to_owned(), mechanism, credential };
-        let mut changes: Vec<_> = new.into_iter().chain(deleted).map(set).collect();
-        // Before metadata version 12, the tokens do not end with the last credential by themselves.
-        let tokens = if loses_all { self.tokens_of(&format!("User:{user}")) } else { Vec::new() };
-        changes.extend((!tokens.is_empty()).then_some(SecurityChange::RemoveTokens(tokens)));
-        changes
+        new.into_iter().chain(deleted).map(set).collect()
     }
 
     pub(super) fn end_logins(&mut self, principal: &str) {
@@ -79,7 +70,7 @@ mod tests {
         let key = Hidden(vec![1]);
         let new = ScramCredential { salt: key.clone(), iterations: 4096, stored_key: key.clone(), server_key: key };
         let credentials = kept.iter().map(|(mechanism, is_set)| (*mechanism, is_set.then(|| new.clone())));
-        changed(image, image.security().credential_changes("ada", credentials.collect()))
+        changed(image, Security::credential_changes("ada", credentials.collect()))
     }
 
     fn token([id, owner, requester]: [&str; 3]) -> SecurityChange {
@@ -90,29 +81,26 @@ mod tests {
     }
 
     #[test]
-    fn only_the_loss_of_the_last_credential_ends_the_tokens_and_from_version_12_on_the_logins() {
-        for version in [MetadataVersion::V11, MetadataVersion::V12] {
-            let image = with_credentials(&Image::default().apply(1, &Command::Upgrade(version)).0, &[(Sha256, true)]);
-            let tokens = [["own", "ada", "bob"], ["made", "bob", "ada"], ["other", "bob", "bob"]];
-            let image = changed(&image, tokens.map(token).into());
-            let login = image.security().revision;
-            let image = with_credentials(&image, &[(Sha256, false), (Sha512, true)]);
-            assert!(image.security().tokens.len() == 3 && !image.security().was_removed_since("User:ada", login));
+    fn only_the_loss_of_the_last_credential_ends_the_tokens_and_the_logins() {
+        let empty = Image::default().apply(1, &Command::Upgrade(MetadataVersion::OLDEST)).0;
+        let image = with_credentials(&empty, &[(Sha256, true)]);
+        let tokens = [["own", "ada", "bob"], ["made", "bob", "ada"], ["other", "bob", "bob"]];
+        let image = changed(&image, tokens.map(token).into());
+        let login = image.security().revision;
+        let image = with_credentials(&image, &[(Sha256, false), (Sha512, true)]);
+        assert!(image.security().tokens.len() == 3 && !image.security().was_removed_since("User:ada", login));
 
-            let image = with_credentials(&with_credentials(&image, &[(Sha512, false)]), &[(Sha512, true)]);
-            let (security, is_new) = (image.security(), version == MetadataVersion::V12);
-            assert_eq!(Vec::from_iter(security.tokens.keys()), ["other"]);
-            assert_eq!(security.tokens["other"].renewers.is_empty(), is_new);
-            assert_eq!(security.was_removed_since("User:ada", login), is_new);
-            assert!(!security.was_removed_since("User:ada", security.revision));
-            let command = Command::Security(SecurityChange::EndLogins("User:bob".to_owned()));
-            assert_eq!(image.apply(2, &command).1.is_ok(), is_new);
-        }
+        let image = with_credentials(&with_credentials(&image, &[(Sha512, false)]), &[(Sha512, true)]);
+        let security = image.security();
+        assert_eq!(Vec::from_iter(security.tokens.keys()), ["other"]);
+        assert!(security.tokens["other"].renewers.is_empty());
+        assert!(security.was_removed_since("User:ada", login));
+        assert!(!security.was_removed_since("User:ada", security.revision));
     }
 
     #[test]
     fn a_removal_that_is_forgotten_still_ends_the_logins_from_before_it() {
-        let image = Image::default().apply(1, &Command::Upgrade(MetadataVersion::V12)).0;
+        let image = Image::default().apply(1, &Command::Upgrade(MetadataVersion::OLDEST)).0;
         let image = changed(&image, (0..=MOST).map(|it| SecurityChange::EndLogins(format!("User:{it}"))).collect());
         let security = image.security();
         assert!(security.removed.len() == MOST && !security.removed.contains_key("User:0"));

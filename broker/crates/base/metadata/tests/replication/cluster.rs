@@ -52,7 +52,13 @@ pub struct Cluster {
 impl Cluster {
     /// Returns a cluster with the brokers 1 to `brokers` and a topic with these replicas.
     pub fn new(brokers: i32, partitions: &[&[i32]], config: BTreeMap<String, String>) -> Self {
-        let mut cluster = Self { image: Image::default() };
+        let empty = Image::default().apply(0, &Command::Upgrade(MetadataVersion::OLDEST)).0;
+        Self::founded(empty, brokers, partitions, config)
+    }
+
+    /// Returns the same, at the metadata version of an empty image.
+    pub fn founded(image: Image, brokers: i32, partitions: &[&[i32]], config: BTreeMap<String, String>) -> Self {
+        let mut cluster = Self { image };
         (1..=brokers).for_each(|id| cluster.register(id));
         let created = cluster.run(Command::CreateTopics { topics: vec![new_topic(partitions, config)] });
         assert!(matches!(&created, Response::Created(topics) if topics[0].is_ok()), "{created:?}");

@@ -24,7 +24,6 @@ impl Cluster {
     fn for_connectors() -> Self {
         let mut cluster = Self::new(3, &[&[1]], BTreeMap::new());
         let PluginReference { name, version, hash } = spec(None).plugin;
-        cluster.run(Command::Upgrade(MetadataVersion::V6));
         cluster.run(Command::RegisterPlugin(Plugin::new(&name, &version, hash, 1)));
         cluster
     }
@@ -89,9 +88,10 @@ fn a_connector_of_one_node_waits_for_it_and_keeps_its_plugin_in_the_registry() {
 }
 
 #[test]
-fn a_cluster_of_an_older_version_has_no_connectors() {
-    let refused = Cluster::new(1, &[&[1]], BTreeMap::new()).change("a", ConnectorChange::Put(spec(None)));
-    assert_eq!(refused.unwrap_err().to_string(), "connectors need metadata version 6");
+fn a_connector_that_the_first_release_has_refused_is_refused_again_in_a_replay() {
+    let refused =
+        Cluster::founded(Image::default(), 1, &[&[1]], BTreeMap::new()).change("a", ConnectorChange::Put(spec(None)));
+    assert_eq!(refused.unwrap_err().to_string(), "the command needs metadata version 6");
 }
 
 proptest! {

@@ -143,12 +143,11 @@ fn replicas_of_unregistered_brokers_are_replaced_as_brokers_join() {
 }
 
 #[test]
-fn a_cluster_at_the_first_version_is_drained_with_the_old_commands_and_its_upgrade_moves_nothing() {
-    let mut cluster = Cluster::new(2, &[&[1], &[2], &[2]], BTreeMap::new());
-    cluster.reach(&Goal::Drain(NodeId::new(2)));
+fn the_migration_of_a_cluster_of_the_first_release_moves_nothing() {
+    let mut cluster = Cluster::founded(Image::default(), 2, &[&[1], &[1], &[1]], BTreeMap::new());
     cluster.register(3);
     assert!(!cluster.image.needs_spreading() && cluster.image.topic("orders").unwrap().pinned.is_empty());
-    cluster.run(Command::Upgrade(MetadataVersion::V2));
+    cluster.run(Command::Upgrade(MetadataVersion::OLDEST));
     cluster.reach(&Goal::Spread);
     assert_eq!(cluster.share("orders", 1), (3, 3));
 }
@@ -158,7 +157,9 @@ fn a_partition_without_a_leader_fails_a_goal_after_the_others_have_moved() {
     let mut cluster = Cluster::new(4, &[&[1, 3], &[3, 4]], BTreeMap::new());
     cluster.fence(&[3, 4]);
     let drain = Goal::Drain(NodeId::new(3));
-    cluster.run(cluster.image.plan_moves(&drain, None, None).unwrap().commands.remove(0));
+    for command in cluster.image.plan_moves(&drain, None, None).unwrap().commands {
+        cluster.run(command);
+    }
     assert_eq!(cluster.alter_isr(&[1, 2]).unwrap().replicas, nodes(&[1, 2]));
     cluster.run(Command::UnregisterBroker { id: NodeId::new(3) });
     for goal in [drain, Goal::Rebalance { unpin: false }] {

@@ -153,7 +153,25 @@ fn a_replica_that_lost_records_waits_for_one_that_has_them() {
     cluster.register(2);
     assert_eq!(cluster.state(), (2, vec![2], vec![]));
     lost.register_after_power_loss(2);
-    assert_eq!(lost.state(), (2, vec![2], vec![]), "no other replica is known to have more records");
+    assert_eq!(lost.state(), (-1, vec![], vec![]));
+    assert!(nodes(&[1, 2]).into_iter().all(|id| lost.partition(0).awaits_log_end(id)), "their logs are compared");
+}
+
+#[test]
+fn a_log_of_the_first_release_is_replayed_with_the_elections_and_moves_of_that_release() {
+    let mut cluster = Cluster::founded(Image::default(), 3, &[&[1, 2, 3]], config("min.insync.replicas", "2"));
+    cluster.fence(&[3]);
+    cluster.fence(&[2]);
+    cluster.register_after_power_loss(1);
+    cluster.register_after_power_loss(2);
+    assert_eq!(cluster.state(), (2, vec![2], vec![]), "no logs are compared");
+
+    let mut cluster = Cluster::founded(Image::default(), 5, &[&[1, 2]], BTreeMap::new());
+    cluster.reassign(Some(&[3, 4]), false).unwrap();
+    cluster.alter_isr(&[1, 2, 3]).unwrap();
+    cluster.reassign(Some(&[1, 5]), false).unwrap();
+    cluster.reassign(None, false).unwrap();
+    assert_eq!(cluster.partition(0).replicas, nodes(&[1, 3, 2]), "the former replicas are not restored");
 }
 
 #[test]
@@ -338,7 +356,6 @@ fn after_a_recovery_every_partition_has_a_leader_and_those_that_lose_records_are
 #[test]
 fn after_a_power_loss_of_all_brokers_the_most_complete_log_leads() {
     let mut cluster = Cluster::new(3, &[&[1, 2, 3]], config("min.insync.replicas", "2"));
-    cluster.run(Command::Upgrade(MetadataVersion::V3));
     (1..=3).for_each(|id| cluster.register_after_power_loss(id));
     let report = |cluster: &mut Cluster, id, epoch, offset| {
         assert_eq!(cluster.state(), (-1, vec![], vec![]));
@@ -366,7 +383,6 @@ fn after_a_power_loss_of_all_brokers_the_most_complete_log_leads() {
 #[test]
 fn an_empty_log_is_compared_with_all_others_if_the_last_complete_replica_is_unregistered() {
     let mut cluster = Cluster::new(3, &[&[1, 2, 3]], config("min.insync.replicas", "2"));
-    cluster.run(Command::Upgrade(MetadataVersion::V3));
     [3, 2, 1].into_iter().for_each(|id| cluster.fence(&[id]));
     cluster.run(Command::ReportLostRecords { broker: cluster.epoch(1), partitions: vec![at(0)] });
     cluster.run(Command::UnregisterBroker { id: NodeId::new(2) });
@@ -376,7 +392,6 @@ fn an_empty_log_is_compared_with_all_others_if_the_last_complete_replica_is_unre
 #[test]
 fn a_move_is_neither_ended_nor_cancelled_if_too_few_copies_of_the_committed_records_would_remain() {
     let mut cluster = Cluster::new(3, &[&[3, 2]], config("min.insync.replicas", "2"));
-    cluster.run(Command::Upgrade(MetadataVersion::V3));
     cluster.reassign(Some(&[1, 2]), false).unwrap();
     cluster.fence(&[2]);
     assert!(cluster.alter_isr(&[1, 3]).unwrap().is_reassigned());
@@ -388,7 +403,6 @@ fn a_move_is_neither_ended_nor_cancelled_if_too_few_copies_of_the_committed_reco
 #[test]
 fn logs_are_compared_after_a_recovery_and_when_an_unregistered_replica_returns() {
     let mut cluster = Cluster::new(3, &[&[1, 2, 3]], BTreeMap::new());
-    cluster.run(Command::Upgrade(MetadataVersion::V5));
     (1..=3).for_each(|id| cluster.fence(&[id]));
     let awaited = |it: &Cluster| Vec::from_iter((1..=3).filter(|id| it.partition(0).awaits_log_end(NodeId::new(*id))));
     assert_eq!(awaited(&Cluster { image: cluster.image.recovered(&[NodeId::new(3)].into()).0 }), [1, 2]);

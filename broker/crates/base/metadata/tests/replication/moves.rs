@@ -65,7 +65,7 @@ fn a_move_can_be_changed_and_cancelled() {
     cluster.reassign(Some(&[1, 5]), false).unwrap();
     assert_eq!(replicas(&cluster), [vec![1, 5, 3, 2], vec![5], vec![3, 2]], "4 had not caught up and is given up");
     cluster.reassign(None, false).unwrap();
-    assert_eq!(replicas(&cluster), [vec![1, 3, 2], vec![], vec![]]);
+    assert_eq!(replicas(&cluster), [vec![1, 2], vec![], vec![]]);
 }
 
 #[test]
@@ -106,7 +106,6 @@ fn replicas_are_checked_as_in_kafka() {
 #[test]
 fn a_cancelled_move_restores_the_replicas_in_their_order_even_if_it_was_requested_twice() {
     let mut cluster = Cluster::new(5, &[&[1, 2, 3]], BTreeMap::new());
-    cluster.run(Command::Upgrade(MetadataVersion::V5));
     cluster.reassign(Some(&[4, 5, 3]), false).unwrap();
     cluster.alter_isr(&[1, 2, 3, 4]).unwrap();
     cluster.reassign(Some(&[4, 5, 3]), false).unwrap();

@@ -4,9 +4,7 @@ use super::*;
 use millrace_model::Offset;
 
 fn cluster(min_insync: &str) -> Cluster {
-    let mut cluster = Cluster::new(3, &[&[1, 2, 3]], config("min.insync.replicas", min_insync));
-    cluster.run(Command::Upgrade(MetadataVersion::V9));
-    cluster
+    Cluster::new(3, &[&[1, 2, 3]], config("min.insync.replicas", min_insync))
 }
 
 fn end(offset: i64) -> LogEnd {

@@ -20,7 +20,7 @@ fn image(bucket: Option<(&str, u64)>) -> Image {
         let access = BucketAccess::Owner;
         Command::Bucket(BucketChange::Begin(ClusterBucket { url: url.to_owned(), incarnation, access }))
     });
-    let form = [Command::FormCluster { cluster_id: "ours".to_owned() }, Command::Upgrade(MetadataVersion::V12)];
+    let form = [Command::FormCluster { cluster_id: "ours".to_owned() }, Command::Upgrade(MetadataVersion::OLDEST)];
     let (image, result) = Image::default().apply(1, &Command::All(form.into_iter().chain(begin).collect()));
     result.unwrap();
     image

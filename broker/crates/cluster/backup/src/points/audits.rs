@@ -16,7 +16,6 @@ use crate::damage::{Audit, DamagedRecords, objects_of};
 use crate::expiry::sweep_interval;
 use millrace_bucket::keys::Key;
 use millrace_bucket::{Point, PointRef};
-use millrace_metadata::MetadataVersion;
 use millrace_model::IntoOrdered as _;
 use millrace_problems::Repaired;
 use std::collections::BTreeSet;
@@ -75,8 +74,7 @@ impl Points {
         let request = Request::Suspect { objects: objects.clone() };
         let Some(controller) = cluster.live_controller() else { return };
         let answer = self.ask(controller, &request, ANSWER_TIME).await;
-        // A controller of the last release will never know the request.
-        if answer.is_ok() || cluster.image().version() < MetadataVersion::V13 {
+        if answer.is_ok() {
             self.context.status.clear_suspects(&objects);
         }
     }

@@ -21,11 +21,11 @@ pub(super) enum Request {
     /// Asks whether the node file has the bucket with this URL.
     Check { url: String },
     /// Asks whether the node is ready, once it has the metadata up to this index. [`Response::Progress`], or
-    /// [`Response::PartlyReady`] if the controller can leave partitions out.
+    /// [`Response::PartlyReady`] if some partitions must be left out.
     Prepare {
         index: u64,
         basis: Basis,
-        #[serde(default)]
+        /// Always true. Without it, a node of the last release fails instead of leaving partitions out.
         can_skip: bool,
     },
     /// Pauses the commits of the node, and records its cut without the skipped partitions.

@@ -41,7 +41,7 @@ impl Points {
                 Request::Check { url } => {
                     Err(format!("its node file has the bucket {}, and not {url}", self.context.bucket.url()))
                 }
-                Request::Prepare { index, basis, can_skip } => self.prepare(*index, basis, *can_skip).await,
+                Request::Prepare { index, basis, .. } => self.prepare(*index, basis).await,
                 Request::Pause { round, limit, skipped } => self.pause(*round, *limit, skipped),
                 Request::Resume { round } => self.resume(*round).map(Response::Cut),
                 Request::Upload { round, basis } => self.upload(*round, basis).await,
@@ -75,7 +75,7 @@ impl Points {
         self.packer.try_lock().map_err(|_| "it is still uploading for an earlier restore point".to_owned())
     }
 
-    async fn prepare(&self, index: u64, basis: &Basis, can_skip: bool) -> Answer {
+    async fn prepare(&self, index: u64, basis: &Basis) -> Answer {
         let partitions = &self.context.partitions;
         // An archive from before the incarnation began must not get into its first point.
         if tokio::time::timeout(self.context.cluster.stretch(METADATA_TIME), partitions.in_line_with(index))
@@ -95,10 +95,8 @@ impl Points {
         let progress = cut::progress(ready.map(|cut| (cut.start, cut.end)));
         if unready.is_empty() {
             Ok(Response::Progress(progress))
-        } else if can_skip {
-            Ok(Response::PartlyReady(progress, unready.into_iter().collect()))
         } else {
-            Err(cut::describe(&self.context.cluster.image(), &unready))
+            Ok(Response::PartlyReady(progress, unready.into_iter().collect()))
         }
     }
 

@@ -7,7 +7,7 @@ use super::{Obstacle, Points, cut, stale};
 use crate::LastPoint;
 use crate::packer::{Basis, UPLOAD_TIME};
 use millrace_bucket::Stream;
-use millrace_metadata::{Image, MetadataVersion};
+use millrace_metadata::Image;
 use millrace_model::{IntoOrdered as _, NodeId, Timestamp};
 use millrace_partition::LONGEST_PAUSE;
 use std::sync::Arc;
@@ -39,12 +39,8 @@ impl Points {
         let damaged = self.context.status.damaged();
         ledger.forget_damaged(&damaged);
         let basis = ledger.basis(&damaged);
-        let can_skip = image.version() >= MetadataVersion::V13;
         let (nodes, mut unready) = cut::leaders(&image);
-        if !can_skip && !unready.is_empty() {
-            return Err(cut::describe(&image, &unready).into());
-        }
-        let prepare = Request::Prepare { index: image.index(), basis: basis.clone(), can_skip };
+        let prepare = Request::Prepare { index: image.index(), basis: basis.clone(), can_skip: true };
         let mut progress = Vec::new();
         for (of_node, others) in self.ask_all(&nodes, (&prepare, ANSWER_TIME), Response::progress).await? {
             progress.push(of_node);

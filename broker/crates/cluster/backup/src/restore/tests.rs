@@ -85,8 +85,11 @@ pub(super) fn image() -> Image {
     };
     let (name, placement) = ("orders".to_owned(), Placement::Spread { partitions: 2, factor: 1, seed: 0 });
     let topics = vec![NewTopic { id: ORDERS, name, placement, config: BTreeMap::new(), attachments: Vec::new() }];
-    let commands =
-        vec![Command::Upgrade(MetadataVersion::V12), Command::RegisterBroker(broker), Command::CreateTopics { topics }];
+    let commands = vec![
+        Command::Upgrade(MetadataVersion::OLDEST),
+        Command::RegisterBroker(broker),
+        Command::CreateTopics { topics },
+    ];
     Image::default().apply(5, &Command::All(commands)).0
 }
 

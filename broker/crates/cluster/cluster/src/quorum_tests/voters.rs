@@ -58,7 +58,7 @@ fn restore_on(machine: &Machine) {
         node_address: None,
         lost_unsynced: false,
     };
-    let original = Image::default().apply(1, &Command::Upgrade(MetadataVersion::V12)).0;
+    let original = Image::default().apply(1, &Command::Upgrade(MetadataVersion::OLDEST)).0;
     let image = original.restored(RestoredCluster {
         cluster_id: "restored".to_owned(),
         broker,

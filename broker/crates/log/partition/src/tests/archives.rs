@@ -69,7 +69,7 @@ impl Node {
     async fn new(configs: &[(&str, &str)]) -> Self {
         let mut node = Self { bench: Bench::new(None, &[]).await, bucket: Arc::default() };
         let bucket = ClusterBucket { url: "file:///b".to_owned(), incarnation: 1, access: BucketAccess::Owner };
-        node.bench.apply(Command::Upgrade(MetadataVersion::V12));
+        node.bench.apply(Command::Upgrade(MetadataVersion::OLDEST));
         node.bench.apply(Command::Bucket(BucketChange::Begin(bucket)));
         node.configure(configs).await;
         node.start(NODE, SimDisk::new(2)).await;

@@ -8,7 +8,7 @@ async fn hold(bench: &mut Bench, bytes: u64) {
     let topic = bench.partition().topic().to_string();
     let set = [("millrace.topics", topic), (HOLD_RETENTION, bytes.to_string())];
     let set = set.map(|(key, value)| (key.to_owned(), Some(value))).into();
-    bench.apply(Command::Upgrade(MetadataVersion::V12));
+    bench.apply(Command::Upgrade(MetadataVersion::OLDEST));
     bench.apply(Command::SetGroupConfig { group: "workers".to_owned(), set, replace: false });
     bench.follow().await;
 }

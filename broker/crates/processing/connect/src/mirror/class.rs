@@ -210,9 +210,7 @@ struct Saver {
 
 impl Saver {
     async fn save(&mut self, task: &MirrorTask, worker: &Worker) -> Result<(), Failure> {
-        let version = task.io.cluster.image().version();
-        let mut changes: Changes =
-            lock(&task.progress).iter().map(|(name, it)| (name.json(), it.json(version))).into_map();
+        let mut changes: Changes = lock(&task.progress).iter().map(|(name, it)| (name.json(), it.json())).into_map();
         changes.retain(|partition, offset| self.saved.entries.get(partition) != offset.as_ref());
         let mut retries = retries();
         while !changes.is_empty() {
@@ -229,7 +227,7 @@ impl Saver {
         let mut is_ready = false;
         all.retain(|name, progress| !progress.is_deleted || self.saved.entries.contains_key(&name.json()));
         for (name, progress) in all.iter_mut().filter(|(_, progress)| progress.is_new) {
-            progress.is_new = self.saved.entries.get(&name.json()) != progress.json(version).as_ref();
+            progress.is_new = self.saved.entries.get(&name.json()) != progress.json().as_ref();
             is_ready |= !progress.is_new;
         }
         if is_ready {

@@ -2,7 +2,6 @@
 
 use super::anchor::Anchor;
 use crate::topics::is_of_task;
-use millrace_metadata::MetadataVersion;
 use millrace_model::{Offset, PartitionId, TopicId};
 use millrace_plugin_host::connector::Failure;
 use serde::{Deserialize, Serialize};
@@ -73,10 +72,9 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Returns what is saved. Before version 10, the task can move to a node that refuses `anchor` and `differs_at`.
-    pub fn json(&self, version: MetadataVersion) -> Option<String> {
-        let older = (version < MetadataVersion::V10).then(|| Self { anchor: None, differs_at: None, ..self.clone() });
-        serde_json::to_string(older.as_ref().unwrap_or(self)).ok().filter(|_| !self.is_deleted)
+    /// Returns what is saved.
+    pub fn json(&self) -> Option<String> {
+        serde_json::to_string(self).ok().filter(|_| !self.is_deleted)
     }
 
     /// Continues where the log of the mirror topic ends, unless records are skipped.
@@ -234,11 +232,10 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_may_have_nodes_of_an_earlier_release_saves_only_their_fields() {
+    fn saved_progress_is_read_again() {
         let anchor = Some(Anchor { offset: 4, checksum: None });
         let progress = Progress { offset: 5, anchor, differs_at: Some(4), ..Progress::default() };
-        assert_eq!(progress.json(MetadataVersion::V8).unwrap(), r#"{"offset":5,"lag":0}"#);
-        assert_eq!(serde_json::from_str::<Progress>(&progress.json(MetadataVersion::V10).unwrap()).unwrap(), progress);
+        assert_eq!(serde_json::from_str::<Progress>(&progress.json().unwrap()).unwrap(), progress);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use crate::backoff::Attempt;
 use crate::chain::Chain;
 use crate::changelog::{self, Changelog};
 use crate::claim::Claim;
-use millrace_metadata::{MetadataVersion, StartAt};
+use millrace_metadata::StartAt;
 use millrace_model::{LeaderEpoch, Offset};
 use millrace_partition::PartitionHandle;
 use millrace_topic_io::TopicError;
@@ -14,13 +14,10 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 impl Task {
-    /// Notes that these versions of the plugins continue at an offset. Older nodes could not read such offset metadata,
-    /// and would begin anew.
+    /// Notes that these versions of the plugins continue at an offset.
     fn record_version(&self, partition: &PartitionHandle, claim: &mut Claim, offset: Offset) {
         for (history, step) in claim.histories.iter_mut().zip(&self.chain.steps) {
-            if self.io.cluster.image().version() >= MetadataVersion::V8 || !history.is_empty() {
-                history.continue_with(&step.attachment.plugin, offset, partition.log_start());
-            }
+            history.continue_with(&step.attachment.plugin, offset, partition.log_start());
         }
     }
 

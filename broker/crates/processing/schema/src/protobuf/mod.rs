@@ -90,10 +90,6 @@ impl ProtobufSchema {
         Names::of(&self.sources).map(|names| descriptor::write(&names, &self.sources)).unwrap_or_default()
     }
 
-    pub fn has_recent_syntax(&self) -> bool {
-        self.sources.main.file.has_recent_syntax
-    }
-
     pub fn normalized_like_confluent(&self) -> String {
         self.normal_form(Rules::Confluent)
     }

@@ -16,8 +16,6 @@ pub struct File {
     /// The options, messages, enums and extensions at the top level.
     pub top: Message,
     pub services: Vec<Service>,
-    /// Whether its stored text has something that the first release with a registry cannot parse.
-    pub has_recent_syntax: bool,
 }
 
 impl File {

@@ -199,7 +199,7 @@ mod tests {
         };
         let bucket = ClusterBucket { url: "s3://backups".to_owned(), incarnation: 1, access: BucketAccess::Owner };
         let begin = Command::Bucket(BucketChange::Begin(bucket));
-        let commands = vec![Command::Upgrade(MetadataVersion::V12), Command::RegisterBroker(broker), begin];
+        let commands = vec![Command::Upgrade(MetadataVersion::OLDEST), Command::RegisterBroker(broker), begin];
         let empty = after(&Image::default(), &Command::All(commands));
         let plugin = Plugin::new("mask", "1.0.0", ContentHash::of(b""), 0);
         let attachment = |stage| Attachment {

@@ -6,8 +6,8 @@ use millrace_api::Impact;
 use millrace_control::requests::retried;
 use millrace_follow::VersionHistory;
 use millrace_metadata::{
-    Attachment, Command, Follow, FollowAction, Image, MetadataVersion, REPARTITION_PREFIX, StartAt, Topic, chain_of,
-    is_merged, topic_of_file,
+    Attachment, Command, Follow, FollowAction, Image, REPARTITION_PREFIX, StartAt, Topic, chain_of, is_merged,
+    topic_of_file,
 };
 use millrace_model::{IntoOrdered as _, Offset, PartitionId};
 use millrace_topic_io::TopicError;
@@ -303,7 +303,7 @@ impl Counter<'_> {
             let mut commands = Vec::new();
             let mut returning: Vec<_> = Attached::of(topic, &topic.previous_attachments).collect();
             // A step that returns to a chain which has run on begins at the offsets of that.
-            returning.retain(|old| !old.has_chain_in(image) && image.version() >= MetadataVersion::V9);
+            returning.retain(|old| !old.has_chain_in(image));
             // The offsets of a predecessor count instead, or an internal topic would get records twice.
             returning.retain(|old| old.chain().all(|step| step.follow.continues.is_none()));
             for old in returning {

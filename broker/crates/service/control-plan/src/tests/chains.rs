@@ -4,7 +4,7 @@ use super::{
     after, cluster, cluster_with, count, dedupe, follower, plan_of, plan_of_plugins, problems, problems_at, topic,
 };
 use millrace_export::{Owners, topic_file};
-use millrace_metadata::{Command, Image, MetadataVersion, Predecessor};
+use millrace_metadata::{Command, Image, Predecessor};
 
 const MERGED: &str = "__repartition.in.to_join";
 
@@ -196,7 +196,7 @@ fn an_aggregate_whose_records_are_not_sorted_gets_a_warning_with_the_way_out() {
         let plan = plan_of(image, &files).unwrap();
         (after(image, &Command::All(plan.commands)), plan.warnings.join("\n"))
     };
-    let (empty, _) = planned(&cluster(MetadataVersion::NEWEST), &[("out", ""), ("other", "")]);
+    let (empty, _) = planned(&cluster(), &[("out", ""), ("other", "")]);
     let (old_notation, unique) = (follower("set-key", "repartition = 2"), dedupe(""));
     let [rekey, filter] = ["set-key", "filter-fields"].map(|plugin| follower(plugin, "outputs = ['other']"));
     let warnings = |first: &str, second: &str| planned(&empty, &[("in", first), ("other", second)]).1;
@@ -217,13 +217,4 @@ fn an_aggregate_whose_records_are_not_sorted_gets_a_warning_with_the_way_out() {
     let (image, found) = planned(&image, &[("second", &filter)]);
     assert!(found.contains("other has the records from filter-fields of in and filter-fields of second"), "{found}");
     assert_eq!(planned(&image, &[("third", "")]).1, "");
-}
-
-#[test]
-fn chains_and_inputs_need_an_upgrade() {
-    for plugins in [step("filter-fields") + &dedupe(""), step("set-key") + &dedupe(""), join("outputs = ['out']")] {
-        let (source, out, other) = (topic("in", &[]) + &plugins, topic("out", &[]), topic("other", &[]));
-        let found = problems_at(MetadataVersion::V11, &[("in", &source), ("out", &out), ("other", &other)]);
-        assert!(found.contains("need metadata version 12"), "{found}");
-    }
 }

@@ -5,7 +5,6 @@ use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ErrorKind, JobPosition};
 use millrace_control::requests::{existing, refusal};
 use millrace_control::{ControlError, required};
-use millrace_metadata::MetadataVersion;
 use millrace_model::{Offset, PartitionId};
 use millrace_share::{CancelError, StateKey};
 
@@ -23,9 +22,6 @@ impl GroupService {
         let topic = existing(&image, topic_name)?;
         if image.source(topic).partition(index).is_none() {
             return Err(refusal(ErrorKind::NotFound, format!("the topic {topic_name} has no partition {partition}")));
-        } else if image.version() < MetadataVersion::V12 {
-            let reason = "cancelling a job needs metadata version 12; upgrade the cluster first";
-            return Err(refusal(ErrorKind::Conflict, reason));
         }
         let (group, _) = self.find_group(caller, name).await?.ok_or_else(|| unknown(name))?;
         let (queues, key) = (required(&self.queues)?, StateKey { group: name.into(), at: topic.at(index) });

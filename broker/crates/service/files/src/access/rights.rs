@@ -118,7 +118,7 @@ impl Rights {
             ResourceType::Cluster => Resources::cluster(),
             kind => Resources { kind, pattern: Pattern::Literal, name: "*".to_owned() },
         };
-        // ALTER on the cluster includes all subjects, and a cluster before metadata version 11 cannot store their ACLs.
+        // ALTER on the cluster includes all subjects.
         let kinds = RESOURCE_TYPES.into_iter().filter(|(_, kind)| self.is_admin && *kind != ResourceType::Subject);
         let everything = kinds.map(whole).collect();
         let parts: [(&[Operation], _); 5] = [

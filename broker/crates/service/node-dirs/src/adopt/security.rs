@@ -8,11 +8,11 @@ use super::kafka::{KAFKA_METADATA_DIR, KafkaMetadata};
 use millrace_cluster::ProposeError;
 use millrace_config::credential::Credentials;
 use millrace_config::quota;
+use millrace_metadata::Command;
 use millrace_metadata::security::{
     Acl, DelegationToken, Hidden, Operation, Pattern, Permission, Quota, QuotaEntity, ResourceType, Rule,
     ScramCredential, ScramMechanism, SecurityChange, Subject,
 };
-use millrace_metadata::{Command, MetadataVersion};
 use millrace_model::wire::{Reader, WireError};
 use millrace_node_base::StartError;
 use millrace_storage::io::Disk;
@@ -136,11 +136,6 @@ impl Adoption<'_> {
     pub(super) async fn adopt_security(&self, kafka: &KafkaSecurity) -> Result<(), StartError> {
         if *kafka == KafkaSecurity::default() {
             return Ok(());
-        }
-        if self.cluster.image().version() < MetadataVersion::V10 {
-            let reason = "has Kafka's ACLs, users or quotas, which need metadata version 10; remove max-metadata-version, or \
-                          raise the version of the cluster";
-            return Err(StartError::Directory { path: self.dirs.first().path().to_owned(), reason });
         }
         let changes = std::iter::once(SecurityChange::ExpectRevision(0)).chain(kafka.changes());
         let (acls, quotas) = (kafka.acls.len(), kafka.quotas.len());

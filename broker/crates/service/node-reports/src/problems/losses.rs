@@ -1,6 +1,6 @@
 //! Puts the losses of readers into the metadata, and lists those that it has.
 //!
-//! A node proposes one command a second, or up to ten if readers wait for them. Below metadata version 12, without a
+//! A node proposes one command a second, or up to ten if readers wait for them. Without a
 //! controller, and while the metadata is full of losses, the node lists its own from memory. A full metadata
 //! still counts them, so that a crash does not hide them.
 
@@ -40,7 +40,7 @@ pub(super) async fn store_all(cluster: &ClusterHandle, clock: &dyn Clock) {
         let (image, now) = (cluster.image(), clock.earliest());
         let known = keys(&image, now);
         let (mut batch, mut new): (Vec<_>, Vec<_>) = unstored.iter().partition(|loss| is_among(&known, loss));
-        let room = if image.version() < MetadataVersion::V12 { 0 } else { MOST_LOSSES.saturating_sub(known.len()) };
+        let room = MOST_LOSSES.saturating_sub(known.len());
         let mut further = new.split_off(room.min(new.len()));
         if image.version() < MetadataVersion::V14 {
             further.iter().for_each(|loss| problems.loss_refused(loss));

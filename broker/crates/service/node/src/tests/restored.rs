@@ -36,8 +36,11 @@ async fn fill(store: &SimStore, options: &NodeOptions, seams: &Seams) {
         lost_unsynced: false,
     };
     let topics = vec![NewTopic { attachments: Vec::new(), ..topic(ORDERS.topic) }];
-    let commands =
-        vec![Command::Upgrade(MetadataVersion::V12), Command::RegisterBroker(broker), Command::CreateTopics { topics }];
+    let commands = vec![
+        Command::Upgrade(MetadataVersion::OLDEST),
+        Command::RegisterBroker(broker),
+        Command::CreateTopics { topics },
+    ];
     let image = serde_json::to_vec(&Image::default().apply(1, &Command::All(commands)).0).unwrap();
     let (seal, key) = (Seal::new(options.bucket.as_ref().unwrap()).unwrap(), keys::image(1, 0));
     store.insert(&key, seal.seal(&key, &section::frame(&image).unwrap(), &*seams.random));

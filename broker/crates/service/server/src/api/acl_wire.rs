@@ -3,7 +3,6 @@
 use super::RequestContext;
 use super::errors::Failure;
 use millrace_access::{Operation, ResourceType};
-use millrace_metadata::MetadataVersion;
 use millrace_metadata::security::{Acl, AclFilter, Pattern, PatternFilter, Permission};
 use millrace_protocol::{ErrorCode, StrBytes};
 
@@ -19,13 +18,6 @@ pub(super) fn admit_change(cx: &RequestContext, count: usize) -> Result<(), Fail
     cx.check_cluster(Operation::Alter)?;
     if !cx.server.authorizer.is_on() {
         return Err((ErrorCode::SecurityDisabled, "No Authorizer is configured.".to_owned()));
-    }
-    let (version, needed) = (cx.server.cluster.image().version(), MetadataVersion::V10);
-    if version < needed {
-        let message = format!(
-            "ACLs need metadata version {needed}, and the cluster has {version}. Upgrade all nodes, then the metadata version."
-        );
-        return Err((ErrorCode::UnsupportedVersion, message));
     }
     if count > MOST_AT_ONCE {
         let message =

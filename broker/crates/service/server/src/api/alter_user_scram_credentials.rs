@@ -9,7 +9,7 @@ use super::{RequestContext, text};
 use millrace_access::Operation;
 use millrace_access::scram::{self, Keys};
 use millrace_metadata::Command;
-use millrace_metadata::security::{ScramCredential, ScramMechanism};
+use millrace_metadata::security::{ScramCredential, ScramMechanism, Security};
 use millrace_model::join_all;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
@@ -92,7 +92,7 @@ async fn result(cx: &RequestContext, user: &str, changes: Result<Changes, Failur
         let subjects = Vec::from_iter(changes.iter().map(|(mechanism, credential)| {
             format!("{} {} of User:{user}", if credential.is_some() { "set" } else { "delete" }, mechanism.name())
         }));
-        let changes = cx.server.cluster.image().security().credential_changes(user, changes);
+        let changes = Security::credential_changes(user, changes);
         cx.propose(Command::All(changes.into_iter().map(Command::Security).collect())).await?;
         subjects.iter().for_each(|subject| cx.changed(subject));
         Ok::<_, Failure>(())

@@ -8,7 +8,7 @@
 
 use super::{RequestContext, TABLE, encode};
 use crate::service::{Answer, Call};
-use millrace_metadata::Feature;
+use millrace_metadata::{Feature, MetadataVersion};
 use millrace_model::SharedSort as _;
 use millrace_protocol::messages::ApiVersionsRequest;
 use millrace_protocol::messages::api_versions_response::{
@@ -69,7 +69,8 @@ pub(super) fn handle(cx: RequestContext, request: ApiVersionsRequest) -> ApiVers
     };
     let switched = Feature::ALL.map(|feature| (feature.name(), 0, feature.highest()));
     let levels = Feature::ALL.map(|feature| (feature.name(), 0, image.level(feature)));
-    let [known, in_force] = [cluster.max_version(), image.version()].map(|it| (METADATA_VERSION, 1, it.level()));
+    let levels = |version: MetadataVersion| (METADATA_VERSION, MetadataVersion::OLDEST.level(), version.level());
+    let [known, in_force] = [cluster.max_version(), image.version()].map(levels);
     let epoch = i64::try_from(image.index()).unwrap_or(0);
     response
         .with_supported_features(

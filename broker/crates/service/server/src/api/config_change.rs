@@ -11,7 +11,7 @@ use millrace_config::kafka_keys::{
     self, AUDITED_TOPICS, CORDONED_DIRS, Cordon, Key, KeyError, Kind, SubscriptionSettings, broker_key, check_dynamic,
     check_length, group_key, subscription_keys, topic_key, validate_group, validate_tiering, validate_topic,
 };
-use millrace_metadata::{ApplyError, Command, ConfigOf, Image, InternalTopic, MetadataVersion, check_topic_name};
+use millrace_metadata::{ApplyError, Command, ConfigOf, Image, InternalTopic, check_topic_name};
 use millrace_model::{IntoOrdered as _, join_all};
 use millrace_protocol::{ErrorCode, StrBytes};
 use std::collections::{BTreeMap, BTreeSet};
@@ -223,7 +223,7 @@ fn command(cx: &RequestContext, image: &Image, change: &Change) -> Result<Comman
     check_form(change)?;
     if change.kind == BROKER && change.ops.iter().any(|op| op.key.as_str() == AUDITED_TOPICS && op.operation != DELETE)
     {
-        check_audit_of_reads(&cx.server, image)?;
+        check_audit_of_reads(&cx.server)?;
     }
     match change.kind {
         TOPIC => topic(&cx.server, image, change).map(|command| cx.overriding(image, command, change.cascade)),
@@ -236,15 +236,11 @@ fn command(cx: &RequestContext, image: &Image, change: &Change) -> Result<Comman
 }
 
 /// Refuses to audit reads while a node might not record them.
-fn check_audit_of_reads(context: &Context, image: &Image) -> Result<(), Refused> {
-    let reason = match context.authorizer.audit().is_enabled() {
-        _ if image.version() < MetadataVersion::V12 => format!(
-            "{AUDITED_TOPICS} needs metadata version 12, and the cluster has {}; raise it, or set this in the node files.",
-            image.version()
-        ),
-        false => format!("{AUDITED_TOPICS} needs an audit log; set audit.enable=true in the node files."),
-        true => return Ok(()),
-    };
+fn check_audit_of_reads(context: &Context) -> Result<(), Refused> {
+    if context.authorizer.audit().is_enabled() {
+        return Ok(());
+    }
+    let reason = format!("{AUDITED_TOPICS} needs an audit log; set audit.enable=true in the node files.");
     Err((ErrorCode::InvalidConfig, Some(reason)))
 }
 
@@ -316,20 +312,14 @@ fn broker(context: &Context, image: &Image, change: &Change) -> Result<Command, 
 
 /// Returns the command that tells the cluster whether this broker still has a directory for new replicas, if that changes.
 fn cordon(context: &Context, image: &Image, altered: &Altered) -> Result<Option<Command>, Refused> {
-    let (dirs, is_old) = (context.partitions.paths(), image.version() < MetadataVersion::V11);
+    let dirs = context.partitions.paths();
     let text = altered.configs.get(CORDONED_DIRS).map(String::as_str).or_else(|| context.keys.get(CORDONED_DIRS));
     let cordon = Cordon::new(text.unwrap_or_default());
     let cordoned = dirs.iter().all(|dir| cordon.has(dir));
     if altered.set.get(CORDONED_DIRS).is_some_and(Option::is_some) {
         cordon.check(&dirs).or_else(refuse)?;
-        if cordoned && is_old {
-            return Err((
-                ErrorCode::InvalidConfig,
-                Some(super::needs_upgrade("A broker without a directory for new replicas", image.version())),
-            ));
-        }
     }
-    let changes = !is_old && image.broker(context.node).is_some_and(|broker| broker.cordoned != cordoned);
+    let changes = image.broker(context.node).is_some_and(|broker| broker.cordoned != cordoned);
     Ok(changes.then_some(Command::SetCordoned { id: context.node, cordoned }))
 }
 
@@ -339,8 +329,6 @@ fn subscription(image: &Image, change: &Change) -> Result<Command, Refused> {
     let configs = altered(current, change, |name| subscription_keys().iter().find(|key| key.name == name))?.configs;
     if name.is_empty() {
         return refuse("Subscription name can't be empty");
-    } else if image.version() < MetadataVersion::V11 {
-        return Err((ErrorCode::UnsupportedVersion, Some(super::needs_upgrade("A subscription", image.version()))));
     }
     let settings = SubscriptionSettings::resolve(&configs).or_else(|error| match error {
         KeyError::Conflict { reason, .. } => refuse(reason),

@@ -5,7 +5,6 @@ use millrace_access::{Identity, Proof};
 use millrace_cluster::ProposeError;
 use millrace_config::kafka_keys::DelegationSettings;
 use millrace_login::delegation;
-use millrace_metadata::MetadataVersion::V10;
 use millrace_metadata::security::{DelegationToken, SecurityChange};
 use millrace_metadata::{ApplyError, Command};
 use millrace_protocol::{ErrorCode, StrBytes};
@@ -57,7 +56,7 @@ pub(super) async fn add(cx: &RequestContext, token: &DelegationToken) -> Result<
                 audit(cx, token);
                 return Ok(());
             }
-            Err(ProposeError::Refused(ApplyError::Request { .. })) if cluster.image().version() >= V10 => {
+            Err(ProposeError::Refused(ApplyError::Request { .. })) => {
                 cluster.propose(Command::BARRIER).await.map_err(|error| errors::propose(&error))?;
             }
             Err(error) => return Err(errors::propose(&error)),

@@ -8,7 +8,7 @@ use super::errors::{self, Failure};
 use super::once::first_of_each;
 use super::{RequestContext, last_point, text};
 use millrace_access::{Operation, Resource};
-use millrace_metadata::{Command, Image, MetadataVersion, Response};
+use millrace_metadata::{Command, Image, Response};
 use millrace_model::{IntoOrdered as _, TopicId, duration_of};
 use millrace_protocol::messages::TopicName;
 use millrace_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
@@ -44,7 +44,7 @@ pub(super) async fn handle(cx: RequestContext, request: DeleteTopicsRequest) -> 
         let results = given.into_iter().map(|given| result(given.name, given.id, code, "Topic deletion is disabled."));
         return DeleteTopicsResponse::default().with_responses(results.collect());
     }
-    let mut given = refuse_used(&cx, &image, given);
+    let mut given = refuse_used(&image, given);
     let cascade = request.unknown_tagged_fields.contains_key(&CASCADE_TAG);
     let command = |id: TopicId| cx.overriding(&image, Command::DeleteTopics { topics: vec![id] }, cascade);
     for one in &mut given {
@@ -78,21 +78,12 @@ fn ids(given: &[Given]) -> Vec<TopicId> {
     given.iter().filter_map(|given| given.outcome.as_ref().ok().copied()).collect()
 }
 
-/// Refuses the internal topics that are in use and the topics that plugins use, because the state machine of an earlier metadata version does not.
-fn refuse_used(cx: &RequestContext, image: &Image, mut given: Vec<Given>) -> Vec<Given> {
+/// Refuses the internal topics that are in use, with the error code of a policy.
+fn refuse_used(image: &Image, mut given: Vec<Given>) -> Vec<Given> {
     let internal = image.internal_topics_in_use(&ids(&given));
     for one in &mut given {
         if let Some(error) = one.outcome.as_ref().ok().and_then(|id| internal.get(id)) {
             one.outcome = Err((ErrorCode::PolicyViolation, error.to_string()));
-        }
-    }
-    if image.version() < MetadataVersion::V9 {
-        let used = image.in_use(&ids(&given));
-        for one in &mut given {
-            if let Some(error) = one.outcome.as_ref().ok().and_then(|id| used.get(id)) {
-                one.outcome =
-                    Err((errors::apply(error), cx.explain(error, one.name.as_ref().map_or("", |it| it.as_str()))));
-            }
         }
     }
     given

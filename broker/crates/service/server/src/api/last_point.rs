@@ -7,7 +7,7 @@ use super::Context;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_cluster::{ClusterHandle, ProposeError};
-use millrace_metadata::{Command, DeletionStep, MetadataVersion, Response, RestoreChange};
+use millrace_metadata::{Command, DeletionStep, Response, RestoreChange};
 use millrace_model::TopicId;
 use std::fmt;
 use std::sync::Arc;
@@ -57,10 +57,6 @@ async fn save_and_delete(
     delete: Command,
     limit: Duration,
 ) -> Result<Response, ProposeError> {
-    if cluster.image().version() < MetadataVersion::V13 {
-        save(&*points, limit).await;
-        return cluster.propose(delete).await;
-    }
     let command = |step| Command::Restore(RestoreChange::Deletion(step));
     let begin = DeletionStep::Begin { topics: topics.clone(), broker: cluster.broker_epoch() };
     if let Err(error) = cluster.propose(command(begin)).await {

@@ -99,7 +99,7 @@ use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
 use super::stalls::Writes;
 use bytes::{Bytes, BytesMut};
 use millrace_access::Caller;
-use millrace_metadata::{Command, Feature, MetadataVersion, Response};
+use millrace_metadata::{Command, Feature, Response};
 use millrace_model::NodeId;
 use millrace_protocol::messages::BrokerId;
 use millrace_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode, RequestHeader, Served, StrBytes, decode};
@@ -272,22 +272,12 @@ impl RequestContext {
 
     /// Fails if a feature is off.
     fn require(&self, feature: Feature) -> Result<(), errors::Refusal> {
-        let (image, name) = (self.server.cluster.image(), feature.name());
-        let message = match image.level(feature) {
-            1.. => return Ok(()),
-            _ if image.version() < MetadataVersion::V11 => needs_upgrade(name, image.version()),
-            _ => format!("{name} has the level 0. Raise it with `kafka-features.sh upgrade`."),
-        };
+        if self.server.cluster.image().level(feature) > 0 {
+            return Ok(());
+        }
+        let message = format!("{} has the level 0. Raise it with `kafka-features.sh upgrade`.", feature.name());
         Err((ErrorCode::UnsupportedVersion, Some(text(message))))
     }
-}
-
-/// Returns the message for what a cluster gets with metadata version 11.
-fn needs_upgrade(what: &str, version: MetadataVersion) -> String {
-    let needed = MetadataVersion::V11;
-    format!(
-        "{what} needs metadata version {needed}, and the cluster has {version}. Upgrade all nodes, then the metadata version."
-    )
 }
 
 /// Decodes the request, runs the handler, encodes its response.

@@ -16,9 +16,6 @@ use millrace_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse}
 /// The `upgrade_type` of an upgrade. The others are downgrades.
 const UPGRADE: i8 = 1;
 
-/// The level that earlier releases announced. Scripts that ask for it keep working.
-const FORMER: (&str, i16) = ("metadata.version", 30);
-
 pub(super) async fn handle(cx: RequestContext, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let response = UpdateFeaturesResponse::default().with_error_message(None);
     if let Err((error, reason)) = update(&cx, &request).await {
@@ -39,7 +36,7 @@ async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<
     let wanted = others.into_iter().try_fold(image.version(), updated).map_err(invalid)?;
     let mut commands = Vec::from_iter((wanted != image.version()).then_some(Command::Upgrade(wanted)));
     for (feature, update) in request.feature_updates.iter().filter_map(|update| Some((feature(update)?, update))) {
-        commands.extend(switched(feature, image.level(feature), wanted, update).map_err(invalid)?);
+        commands.extend(switched(feature, image.level(feature), update).map_err(invalid)?);
     }
     if wanted != image.version() {
         cluster.check_upgrade(wanted).await.map_err(|error| invalid(error.to_string()))?;
@@ -59,20 +56,14 @@ async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<
 }
 
 /// Returns the command that gives a feature another level, or the reason why the update is refused.
-fn switched(
-    feature: Feature,
-    present: i16,
-    version: MetadataVersion,
-    update: &FeatureUpdateKey,
-) -> Result<Option<Command>, String> {
+fn switched(feature: Feature, present: i16, update: &FeatureUpdateKey) -> Result<Option<Command>, String> {
     let (name, level, may_lower) =
         (feature.name(), update.max_version_level, update.upgrade_type != UPGRADE || update.allow_downgrade);
     match level {
         _ if !(0..=feature.highest()).contains(&level) => {
             Err(format!("{name} has the levels 0 to {}", feature.highest()))
         }
-        _ if level == present && (level > 0 || version < MetadataVersion::V11) => Ok(None),
-        _ if version < MetadataVersion::V11 => Err(super::needs_upgrade(name, version)),
+        _ if level == present && level > 0 => Ok(None),
         _ if level < present && !may_lower => {
             Err(format!("{name} has the level {present}, and only a downgrade can lower it"))
         }
@@ -84,7 +75,7 @@ fn switched(
 fn updated(current: MetadataVersion, update: &FeatureUpdateKey) -> Result<MetadataVersion, String> {
     let (name, level) = (update.feature.as_str(), update.max_version_level);
     match FEATURES.iter().find(|(known, ..)| *known == name) {
-        Some((_, _, only)) if level == *only || (name, level) == FORMER => Ok(current),
+        Some((_, _, only)) if level == *only => Ok(current),
         Some((_, _, only)) => Err(format!("{name} always has level {only}")),
         None if name != METADATA_VERSION => {
             Err(format!("there is no feature {name:.100}; `kafka-features.sh describe` lists them"))
@@ -92,20 +83,6 @@ fn updated(current: MetadataVersion, update: &FeatureUpdateKey) -> Result<Metada
         None if level < current.level() || update.upgrade_type != UPGRADE || update.allow_downgrade => {
             Err(format!("the cluster has metadata version {current}, which cannot be downgraded"))
         }
-        None => MetadataVersion::try_from(level),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_level_that_earlier_releases_announced_is_still_accepted() {
-        let is_accepted = |level| {
-            let update = FeatureUpdateKey::default().with_feature("metadata.version".into());
-            updated(MetadataVersion::V8, &update.with_max_version_level(level)) == Ok(MetadataVersion::V8)
-        };
-        assert_eq!([29, 30, 33, 34].map(is_accepted), [false, true, true, false]);
+        None => MetadataVersion::try_from(level).map_err(|error| error.to_string()),
     }
 }

@@ -81,7 +81,7 @@ fn the_new_statements_stay_in_every_form() {
     {
         assert!(stored.canonical().contains(part), "{}", stored.canonical());
     }
-    assert!(others.iter().all(|other| other.normalized() == stored.normalized() && other.has_recent_syntax()));
+    assert!(others.iter().all(|other| other.normalized() == stored.normalized()));
 }
 
 #[test]

@@ -47,7 +47,6 @@ fn max_depends_on_what_has_the_range() {
             ["4 to max", "600000000 to 700000000", "800000000 to max"].iter().all(|it| stored.contains(it)),
             "{stored}"
         );
-        assert!(schema.has_recent_syntax());
     }
 }
 

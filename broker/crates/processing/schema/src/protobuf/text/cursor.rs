@@ -16,8 +16,6 @@ pub struct Cursor<'a> {
     pub splits_keywords: bool,
     /// Whether it is in the braces of an option, where `#` begins a comment.
     is_in_value: bool,
-    /// Whether it has read something that the first release with a registry cannot parse.
-    pub has_recent_syntax: bool,
 }
 
 const fn is_of_word(character: char) -> bool {
@@ -30,8 +28,7 @@ pub fn is_word(text: &str) -> bool {
 
 impl<'a> Cursor<'a> {
     pub fn new(text: &'a str) -> Self {
-        let mut cursor =
-            Self { text, rest: text, depth: 0, splits_keywords: false, is_in_value: false, has_recent_syntax: false };
+        let mut cursor = Self { text, rest: text, depth: 0, splits_keywords: false, is_in_value: false };
         cursor.advance(0);
         cursor
     }

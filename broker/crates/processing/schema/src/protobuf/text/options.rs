@@ -72,7 +72,6 @@ fn extension_or_url(cursor: &mut Cursor<'_>) -> Parsed<String> {
         match cursor.peek() {
             Some(sign) if "/~!$&()*+,;=%".contains(sign) && cursor.take(sign) => {
                 name.push(sign);
-                cursor.has_recent_syntax = true;
             }
             _ => name.push_str(cursor.word("the name of an extension, and then `]`")?),
         }

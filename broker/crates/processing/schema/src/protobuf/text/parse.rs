@@ -5,8 +5,8 @@
 use super::cursor::{Cursor, Parsed, is_word};
 use super::options;
 use crate::protobuf::tree::{
-    Block, Constant, Enum, Field, FieldType, File, Label, MAX_NUMBER, Message, Method, SHARING_RANGES, Service,
-    Setting, Span, Syntax, Value, Visibility, option,
+    Block, Constant, Enum, Field, FieldType, File, Label, MAX_NUMBER, Message, Method, Service, Setting, Span, Syntax,
+    Value, Visibility, option,
 };
 
 const LABELS: [Label; 3] = [Label::Optional, Label::Required, Label::Repeated];
@@ -42,7 +42,7 @@ fn file(cursor: &mut Cursor<'_>) -> Parsed<File> {
             return Err(cursor.expected("`message`, `enum`, `import`, `package`, `option`, `extend` or `service`"));
         }
     }
-    Ok(File { has_recent_syntax: cursor.has_recent_syntax || syntax.is_edition(), ..file })
+    Ok(file)
 }
 
 fn syntax(cursor: &mut Cursor<'_>) -> Parsed<Option<Syntax>> {
@@ -117,7 +117,6 @@ fn message(cursor: &mut Cursor<'_>, syntax: Syntax, name: String) -> Parsed<Mess
 
 fn extensions(cursor: &mut Cursor<'_>) -> Parsed<(Vec<Span>, Vec<Setting>)> {
     let (spans, options) = (spans(cursor, None)?, options::in_brackets(cursor)?);
-    cursor.has_recent_syntax |= spans.len() > SHARING_RANGES && !options.is_empty();
     cursor.require(';').map(|()| (spans, options))
 }
 
@@ -192,7 +191,6 @@ fn field(cursor: &mut Cursor<'_>, syntax: Syntax, label: Option<Label>, highest:
     if !(0..=highest).contains(&number) {
         return Err(before.error(&format!("the number of the field {name} is not between 1 and {highest}")));
     }
-    cursor.has_recent_syntax |= number > MAX_NUMBER;
     // Confluent's registry prints the default of bytes without quotes, which protoc refuses. Editions need not follow it.
     let is_text = type_name == "string" || type_name == "bytes" && syntax.is_edition();
     let options = field_options(options::in_brackets(cursor)?, is_text);
