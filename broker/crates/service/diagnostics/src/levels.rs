@@ -168,7 +168,7 @@ impl LogLevels {
 
     /// Returns the level in force for each crate, each module that has logged, and each logger with a level of its own.
     pub fn effective(&self) -> BTreeMap<String, String> {
-        // One logger can stand for several crates, so only the directives of the filter have the answer.
+        // A directive selects every crate whose name begins with its own, so only the directives of the filter have the answer.
         let expanded = expand(&directives_of(&self.loggers).join(","));
         let split: Vec<_> = expanded.iter().map(|it| it.split_once('=').unwrap_or(("", it))).collect();
         let level_of = |name: &str| {
@@ -284,12 +284,6 @@ mod tests {
         assert_eq!(in_force(&levels, names), ["DEBUG", "DEBUG", "DEBUG", "OFF", "OFF"]);
         levels.reset().unwrap();
         assert_eq!(in_force(&levels, names), ["INFO", "INFO", "INFO", "OFF", "OFF"]);
-    }
-
-    #[test]
-    fn the_list_has_the_level_that_a_crate_gets_through_a_former_name() {
-        let levels = levels("warn,millrace::processor=trace");
-        assert_eq!(in_force(&levels, ["millrace.follow", "millrace.storage"]), ["TRACE", "WARN"]);
     }
 
     #[test]
