@@ -51,7 +51,7 @@ fn push_and_apply(cluster: &Cluster, dir: &Path, [pushed, applied]: [usize; 2], 
     let (component, file) = (dir.join("dynamic.wasm"), dir.join("loud.toml"));
     std::fs::write(&component, guest("dynamic")).expect("the component can be written");
     std::fs::write(&file, text).expect("the topic file can be written");
-    run(cluster, pushed, &["push", component.to_str().expect("UTF-8"), "--version", "1.0.0"]);
+    run(cluster, pushed, &["plugin", "push", component.to_str().expect("UTF-8"), "--version", "1.0.0"]);
     run(cluster, applied, &["apply", file.to_str().expect("UTF-8")]);
 }
 
@@ -351,7 +351,7 @@ fn a_node_without_a_majority_says_so_and_refuses_a_push_in_time() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let component = dir.path().join("dynamic.wasm");
     std::fs::write(&component, guest("dynamic")).expect("the component can be written");
-    for arguments in [&["push", component.to_str().expect("UTF-8")][..], &["cluster", "status"]] {
+    for arguments in [&["plugin", "push", component.to_str().expect("UTF-8")][..], &["cluster", "status"]] {
         let mut command = Command::new(millrace());
         command.env("MILLRACE_BROKER", format!("127.0.0.1:{}", cluster.http(1))).args(arguments);
         let output = command.output().expect("millrace starts");

@@ -168,7 +168,7 @@ fn a_plugin_by_path_does_not_begin_anew_because_its_component_gets_another_name(
     let plan = |dir: &std::path::Path| run(&broker, &["plan", dir.to_str().unwrap()], "");
     let same = files(&[("in", &format!("{kept}{}", attached("drop")))]);
     let file = same.path().join("dynamic.wasm");
-    done(&broker, &["push", file.to_str().unwrap(), "--name", "another", "--version", "1.0.0"], "");
+    done(&broker, &["plugin", "push", file.to_str().unwrap(), "--name", "another", "--version", "1.0.0"], "");
     assert_eq!(plan(same.path()).1, "no differences\n");
 
     let renamed = files(&[("in", &attached("drop").replace("dynamic", "renamed"))]);

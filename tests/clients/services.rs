@@ -159,7 +159,7 @@ fn results(broker: &Broker, count: usize) -> Vec<String> {
 fn push(broker: &Broker, component: &[u8]) {
     let file = tempfile::NamedTempFile::with_suffix(".wasm").unwrap();
     fs::write(&file, component).unwrap();
-    done(broker, &["push", file.path().to_str().unwrap(), "--name", "ask", "--version", "1.0.0"], "");
+    done(broker, &["plugin", "push", file.path().to_str().unwrap(), "--name", "ask", "--version", "1.0.0"], "");
 }
 
 fn attach(broker: &Broker, attachment: &str) {

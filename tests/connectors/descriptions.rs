@@ -113,7 +113,7 @@ fn a_config_can_name_a_class_that_a_pushed_connector_declares() {
 
     let file = tempfile::NamedTempFile::with_suffix(".wasm").unwrap();
     std::fs::write(&file, component).unwrap();
-    let (is_pushed, printed) = command(http, &["push", file.path().to_str().unwrap(), "--name", "second"]);
+    let (is_pushed, printed) = command(http, &["plugin", "push", file.path().to_str().unwrap(), "--name", "second"]);
     assert!(!is_pushed && printed.contains(&format!("other-sink@1.0.0 already stands for {class}")), "{printed}");
 }
 

@@ -66,7 +66,7 @@ pub fn push(http: u16, name: &str, component: &[u8]) {
     let file = tempfile::NamedTempFile::with_suffix(".wasm").unwrap();
     std::fs::write(&file, component).unwrap();
     let (is_pushed, printed) =
-        command(http, &["push", file.path().to_str().unwrap(), "--name", name, "--version", "1.0.0"]);
+        command(http, &["plugin", "push", file.path().to_str().unwrap(), "--name", name, "--version", "1.0.0"]);
     assert!(is_pushed, "{printed}");
 }
 

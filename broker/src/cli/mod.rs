@@ -29,7 +29,6 @@ use millrace_cli_cluster::{access, audit, log_level, status, support};
 use millrace_cli_deploy::apply::{self, ApplyOptions, PlanOptions};
 use millrace_cli_deploy::attached::state::{self, LookupOptions, StateCommand};
 use millrace_cli_deploy::connector::{self, ConnectorCommand};
-use millrace_cli_deploy::store::{self, PushOptions};
 use millrace_cli_deploy::{export, sql};
 use millrace_cli_topics::consume::{self, ConsumeOptions};
 use millrace_cli_topics::dead_letters::{self, DeadLettersCommand};
@@ -136,12 +135,6 @@ Examples:
   millrace restore --config node.toml --copy --point 1h     a drill with the state of an hour ago
   millrace restore --topic orders --as orders-old           in a running cluster")]
     Restore(restore::RestoreArguments),
-    /// The same as `plugin push`.
-    #[command(hide = true)]
-    Push(PushOptions),
-    /// The same as `plugin list`.
-    #[command(hide = true)]
-    Plugins(Connection),
     /// Write, build and test a plugin, manage the plugin store, or operate those that are attached to topics.
     #[command(subcommand)]
     Plugin(PluginCommand),
@@ -336,9 +329,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Export(options) => export::run(&options, output),
         Command::Bucket(command) => bucket::run(&command, output),
         Command::Restore(arguments) => return restore::run(&arguments, output),
-        Command::Push(options) => store::push(&options, output),
         Command::Topics(options) => topics::list(&options, output),
-        Command::Plugins(options) => store::plugins(&options, output),
         Command::Status(options) => status::run(&options, output),
         Command::LogLevel(command) => return log_level::run(&command, output),
         Command::SupportBundle(options) => support::run(&options, output),

@@ -184,12 +184,12 @@ async fn a_component_is_pushed_under_the_name_of_its_file() {
     let (said, done) = millrace(&port, &["plugin", "push", &file("mask_cards.wasm"), "--version", "1.0.0"]).await;
     let expected = "compiling mask-cards on the broker\npushed mask-cards@1.0.0 (14B, ";
     assert!(done && said.starts_with(expected), "{said}");
-    let (said, done) = millrace(&port, &["push", &file("text.wasm")]).await;
+    let (said, done) = millrace(&port, &["plugin", "push", &file("text.wasm")]).await;
     assert!(!done && said.contains("is not a WebAssembly component"), "{said}");
-    let (said, done) = millrace(&port, &["push", &file("mask_cards.wasm"), "--name", "a/../b"]).await;
+    let (said, done) = millrace(&port, &["plugin", "push", &file("mask_cards.wasm"), "--name", "a/../b"]).await;
     assert!(!done && said.contains("\"a/../b\" is not a plugin name"), "{said}");
-    let (said, _) = millrace(&port, &["plugin", "list"]).await;
-    assert_eq!(millrace(&port, &["plugins"]).await.0, said);
+    let (said, done) = millrace(&port, &["plugin", "list"]).await;
+    assert!(done && said.contains("mask-cards"), "{said}");
     assert!(said.lines().nth(1).unwrap().starts_with("mask-cards  1.0.0    14B"), "{said}");
     assert!(said.contains("available, but not installed: clickhouse-sink, convert-schema, "), "{said}");
 }
@@ -222,7 +222,7 @@ async fn a_token_is_asked_for_by_name() {
     // The broker refuses the request before it has read more than its header.
     std::fs::write(dir.path().join("large.wasm"), [&b"\0asm"[..], &vec![0; 32 << 20]].concat()).unwrap();
     for _ in 0..3 {
-        let (said, done) = millrace(&port, &["push", &token("large.wasm"), "--version", "1.0.0"]).await;
+        let (said, done) = millrace(&port, &["plugin", "push", &token("large.wasm"), "--version", "1.0.0"]).await;
         assert!(!done && said.contains("next: give the file with the broker's token"), "{said}");
     }
 }
@@ -272,8 +272,8 @@ async fn refusals_are_listed_and_brokers_that_do_not_answer_are_named() {
 #[test]
 fn options_with_a_mistake_are_refused_with_what_to_write() {
     for (line, expected) in [
-        ("push a.wasm --version v1.0.0", "write 1.2.3"),
-        ("push a.wasm --version 1.0", "write 1.2.3"),
+        ("plugin push a.wasm --version v1.0.0", "write 1.2.3"),
+        ("plugin push a.wasm --version 1.0", "write 1.2.3"),
         ("consume a --from yesterday", "a date such as 2026-12-17"),
         ("consume a --from 2026-13-01", "a date such as 2026-12-17"),
         ("produce a --separator=", "a value is required"),
