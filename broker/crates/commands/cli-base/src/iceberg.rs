@@ -6,7 +6,7 @@ use millrace_api::{Backlog, IcebergTableInfo};
 use millrace_config::client::path_segment;
 use millrace_config::units::{show_bytes, timestamp_text};
 
-/// Returns the tables of a `topic` or a `connector`. A node of an earlier release has none.
+/// Returns the tables of a `topic` or a `connector`. There are none if they cannot be read, as without the rights.
 pub fn tables_of(client: &Client, kind: &str, name: &str) -> Vec<IcebergTableInfo> {
     client.get(&format!("/v1/iceberg-tables?{kind}={}", path_segment(name))).unwrap_or_default()
 }

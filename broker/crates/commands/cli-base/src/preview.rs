@@ -61,17 +61,15 @@ impl DryRun {
 
     /// Decides whether a command acts although its preview has failed. A script gets the errors from the command itself.
     fn go_on_without_count(self, error: CliError, output: &mut Output) -> Result<(), CliError> {
-        use ErrorKind::{NotFound, TimedOut, Unauthorized, Unavailable};
-        if error.kind == Some(NotFound) && error.error.contains("path") {
-            output.note("warning: this node is of an earlier release, and does not count repeated or skipped records");
-        } else if !self.confirmation.asks(output) {
+        use ErrorKind::{TimedOut, Unauthorized, Unavailable};
+        if !self.confirmation.asks(output) {
             return Ok(());
-        } else if matches!(error.kind, None | Some(TimedOut | Unauthorized | Unavailable)) {
-            output.warn(&format!("what this change destroys cannot be counted: {}", error.error));
-        } else {
+        }
+        if !matches!(error.kind, None | Some(TimedOut | Unauthorized | Unavailable)) {
             // A command with several topics would still delete the others.
             return Err(error);
         }
+        output.warn(&format!("what this change destroys cannot be counted: {}", error.error));
         self.confirmation.ask(output)
     }
 }

@@ -3,7 +3,7 @@
 use crate::client::{Client, Connection};
 use crate::error::CliError;
 use crate::output::{Output, Paint, counted, joined, printable};
-use millrace_api::{ErrorKind, ProblemsAnswer};
+use millrace_api::ProblemsAnswer;
 use millrace_config::units::show_age;
 use millrace_metadata::topic_of_file;
 use millrace_model::{Clock, SystemClock};
@@ -12,12 +12,9 @@ use millrace_problems::Problem;
 /// The most problems that are shown as text.
 const MOST_SHOWN: usize = 30;
 
-/// Returns the problems of the cluster. A node of an earlier release has no list.
+/// Returns the problems of the cluster.
 pub fn read(client: &Client) -> Result<Vec<Problem>, CliError> {
-    match client.get::<ProblemsAnswer>("/v1/problems") {
-        Err(error) if error.kind == Some(ErrorKind::NotFound) => Ok(Vec::new()),
-        answer => answer.map(|answer| answer.problems),
-    }
+    Ok(client.get::<ProblemsAnswer>("/v1/problems")?.problems)
 }
 
 /// Writes a note for each problem of a topic and of its plugins. There is none if the caller may not read the list.

@@ -232,8 +232,8 @@ pub fn plugins(connection: &Connection, output: &mut Output) -> Result<(), CliEr
     if connection.json {
         return output.json(&plugins);
     }
-    // These include the plugins in the binary that the caller may not see. An older broker lacks the route.
-    let mut present: Vec<String> = client.get("/v1/plugin-help").unwrap_or_default();
+    // These include the plugins in the binary that the caller may not see.
+    let mut present: Vec<String> = client.get("/v1/plugin-help")?;
     present.extend(plugins.iter().map(|plugin| plugin.name.clone()));
     let absent = joined(OPTIONAL.into_iter().filter(|name| !present.iter().any(|it| it == name)), ", ");
     let row = |plugin: PluginInfo| {

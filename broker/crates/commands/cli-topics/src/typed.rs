@@ -21,7 +21,7 @@ pub fn configs_of<'a>(
 ) -> LocalBoxFuture<'a, Result<BTreeMap<String, String>, CliError>> {
     Box::pin(async move {
         match kafka.topic_configs(topic).await {
-            // READ and WRITE do not include DESCRIBE_CONFIGS. A broker of Kafka or of an earlier release has no typed topics.
+            // READ and WRITE do not include DESCRIBE_CONFIGS. A broker of Kafka lacks the route, and has no typed topics.
             Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
                 let path = format!("/v1/topics/{}/formats", path_segment(topic));
                 Ok(Client::new(http).and_then(|client| client.get(&path)).unwrap_or_default())

@@ -134,7 +134,7 @@ pub(super) fn run(options: &StatusOptions, output: &mut Output) -> Result<ExitCo
         false => {
             let client = Client::new(&options.connection.http)?;
             let brokers = client.status()?.brokers;
-            // A node of an older release does not have this path.
+            // Only the versions need DESCRIBE on the cluster.
             (brokers, client.get::<VersionsAnswer>("/v1/versions").ok(), problems::read(&client)?)
         }
     };

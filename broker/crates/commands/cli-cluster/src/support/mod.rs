@@ -106,7 +106,6 @@ impl SupportBundle {
         let cluster = match status.as_u16() {
             200 => parse::<ClusterSupport>(&body),
             401 | 403 => return Err(self.client.refused(status, &body)),
-            404 => Err(CliError::new("the node runs an earlier release; name another one with --broker")),
             _ => Err(self.client.refused(status, &body)),
         };
         if let Some(cluster) = self.or_missing("the metadata, the problems and all nodes", cluster) {

@@ -50,22 +50,16 @@ pub fn run(options: &LogsOptions, output: &mut Output) -> Result<(), CliError> {
 /// Prints the log of a subject, which is `connector/NAME` or the name of a topic. That includes its internal topics.
 pub fn tail(subject: &str, options: &TailOptions, output: &mut Output) -> Result<(), CliError> {
     let http = &options.connection.http;
-    let mut exists = find_topic(PLUGIN_LOGS, http).is_ok();
-    if !exists {
-        // The topic may be hidden from this user. A node of an earlier release has no other way.
-        match tail_over_http(subject, options, output) {
-            Err(error) if error.kind == Some(ErrorKind::NotFound) => {}
-            done => return done,
-        }
-        output.note("no plugin has logged anything yet");
+    if find_topic(PLUGIN_LOGS, http).is_err() {
+        // The topic does not exist yet, or is hidden from this user.
+        return tail_over_http(subject, options, output);
     }
     options.connection.run(async |mut kafka| {
         let mut next = Offset::ZERO;
         let mut most = options.last;
         loop {
             let mut lines = VecDeque::new();
-            exists = exists || kafka.partitions(PLUGIN_LOGS).await.is_ok();
-            if exists && let Some(stored) = kafka.ranges(PLUGIN_LOGS, Some(0)).await?.remove(&0) {
+            if let Some(stored) = kafka.ranges(PLUGIN_LOGS, Some(0)).await?.remove(&0) {
                 let mut keep = |record: Record| {
                     let key = String::from_utf8_lossy(record.key.as_deref().unwrap_or_default());
                     let is_own = key == subject || topic_of_file(&key) == subject;

@@ -148,9 +148,7 @@ fn is_same_cluster(client: &Client, of: &DeadLetterTopic) -> Result<bool, CliErr
 
 fn advised(error: CliError) -> CliError {
     match error.kind {
-        Some(ErrorKind::NotFound) => {
-            error.next("list topics with `millrace topics`; a node of an earlier release has no such path")
-        }
+        Some(ErrorKind::NotFound) => error.next("list topics with `millrace topics`"),
         Some(ErrorKind::Unavailable) => error.next("run the command again; it sends no record twice"),
         _ => error,
     }
