@@ -77,7 +77,7 @@ structs! {
         #10200 cancel, with_cancel: i64 = -1, since(0);
         // If true, the leader only ends a queue whose state was replaced.
         #10201 is_check, with_is_check: bool = false, since(0);
-        // True if the count must not keep an idle queue running. A node of an earlier release ignores it.
+        // True if the count must not keep an idle queue running.
         #10300 is_passive, with_is_passive: bool = false, since(0);
     }
     QueueResponse {

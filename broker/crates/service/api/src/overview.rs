@@ -61,7 +61,7 @@ pub enum NodeState {
     Running,
     /// It may lead no partitions, because it is down, starts, or cannot write its disk.
     Fenced,
-    /// It is not fenced, and has not answered. It may be of an earlier release.
+    /// It is not fenced, and has not answered.
     Unanswered,
 }
 

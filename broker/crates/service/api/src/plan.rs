@@ -59,9 +59,6 @@ pub struct Upload {
 }
 
 /// A command that can repeat or skip records. `POST /v1/plan` does the same for an apply.
-///
-/// `POST /v1/preview` is a path of its own, and not a parameter of each command, because a node of an earlier release
-/// would ignore the parameter and act.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum PreviewRequest {

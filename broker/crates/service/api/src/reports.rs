@@ -39,10 +39,10 @@ pub struct ReportRequest {
     pub log_level_change: Option<LogLevelChange>,
     /// Whether it has [`Report::support`].
     pub support: bool,
-    /// The only group of [`Report::groups`]. A node of an earlier release ignores it.
+    /// The only group of [`Report::groups`].
     pub group: Option<String>,
     /// If it has topics, [`Report::groups`] has only the stored offsets in these and in their views, and no lag. The node
-    /// fails rather than leave out the offsets of a group. One of an earlier release ignores it.
+    /// fails rather than leave out the offsets of a group.
     pub offsets_in: Vec<TopicId>,
     /// Whether groups have [`GroupReport::consumers`] and [`GroupReport::uncommitted`], and the report has [`Report::throttled`].
     pub consumers: bool,
@@ -60,7 +60,7 @@ pub struct ReportRequest {
     pub bucket: bool,
 }
 
-/// The figures of one node.
+/// The figures of one node. It has each part for which the request asks.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
@@ -68,7 +68,7 @@ pub struct Report {
     pub node: Option<NodeFigures>,
     /// The groups that it coordinates.
     pub groups: Vec<GroupReport>,
-    /// The partitions of `__consumer_offsets` of which it has listed all groups. A node of an earlier release leaves them out.
+    /// The partitions of `__consumer_offsets` of which it has listed all groups.
     pub group_partitions: Option<Vec<i32>>,
     /// What clients have produced to it.
     pub producers: Vec<ProducerReport>,
@@ -82,17 +82,17 @@ pub struct Report {
     pub ends: Vec<(TopicId, LedOffsets)>,
     /// Its replicas of each topic.
     pub logs: Vec<LogReport>,
-    /// Its connections and sessions. A node of an earlier release leaves them out.
+    /// Its connections and sessions.
     pub connections: Option<ConnectionsAnswer>,
-    /// The levels of its log. A node of an earlier release leaves them out.
+    /// The levels of its log.
     pub log_levels: Option<NodeLogLevels>,
-    /// Its part of a support bundle. A node of an earlier release leaves it out.
+    /// Its part of a support bundle.
     pub support: Option<NodeSupport>,
     /// The consumers whose fetches it throttles.
     pub throttled: Vec<ConsumerReport>,
     /// The answer to each query, if it leads the partition.
     pub backlogs: Vec<Option<BacklogReport>>,
-    /// The unfinished transactions that it coordinates. A node of an earlier release leaves them out.
+    /// The unfinished transactions that it coordinates.
     pub transactions: Option<Vec<TransactionInfo>>,
     /// The open transactions in the partitions that it leads.
     pub open_transactions: Vec<OpenTransactionReport>,

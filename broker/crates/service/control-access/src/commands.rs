@@ -136,11 +136,7 @@ fn changes(request: &AccessRequest, image: &Image) -> Changes {
         AccessRequest::RemoveAcls(filters) if filters.iter().all(|it| security.acls.matching(it).is_empty()) => Err(
             refusal(ErrorKind::NotFound, "there is no such ACL; `millrace acl check` shows where a right comes from"),
         ),
-        AccessRequest::RemoveAcls(filters) => {
-            // A node of an earlier release cannot decode a filter with a resource type that it does not know.
-            let matching = filters.iter().filter(|it| !security.acls.matching(it).is_empty());
-            Ok(vec![SecurityChange::DeleteAcls(matching.cloned().collect())])
-        }
+        AccessRequest::RemoveAcls(filters) => Ok(vec![SecurityChange::DeleteAcls(filters.clone())]),
         AccessRequest::SetQuotas { entity, set } => Ok(vec![set_quotas(entity, set, security)?]),
     }
 }

@@ -3,7 +3,7 @@
 use super::{AccessService, refusal};
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::reports::ReportRequest;
-use millrace_api::{ConnectionFilter, ConnectionsAnswer, ErrorKind, UnansweredBroker};
+use millrace_api::{ConnectionFilter, ConnectionsAnswer, ErrorKind};
 use millrace_control::stats::{ClusterStats, brokers};
 use millrace_control::{ControlError, required};
 use std::net::IpAddr;
@@ -56,17 +56,9 @@ impl AccessService {
         let request = ReportRequest { connections: Some(filter), ends_connections, ..ReportRequest::default() };
         let reports = stats.reports(nodes, request).await;
         let mut answer = ConnectionsAnswer { unanswered: reports.unanswered, ..ConnectionsAnswer::default() };
-        for (node, report) in reports.of_nodes {
-            match report.connections {
-                Some(own) => {
-                    answer.connections.extend(own.connections);
-                    answer.total += own.total;
-                }
-                None => {
-                    let reason = "it runs an earlier release, which cannot list or end connections".to_owned();
-                    answer.unanswered.push(UnansweredBroker { id: node.get(), reason });
-                }
-            }
+        for own in reports.of_nodes.into_values().filter_map(|report| report.connections) {
+            answer.connections.extend(own.connections);
+            answer.total += own.total;
         }
         answer
     }

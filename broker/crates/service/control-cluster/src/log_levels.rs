@@ -3,7 +3,7 @@
 use super::ClusterService;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::reports::ReportRequest;
-use millrace_api::{ErrorKind, LogLevelChange, LogLevelsAnswer, NodeQuery, UnansweredBroker};
+use millrace_api::{ErrorKind, LogLevelChange, LogLevelsAnswer, NodeQuery};
 use millrace_config::suggest::did_you_mean;
 use millrace_control::requests::{invalid, refusal};
 use millrace_control::stats::brokers;
@@ -66,17 +66,8 @@ impl ClusterService {
     ) -> Result<LogLevelsAnswer, ControlError> {
         let request = ReportRequest { log_levels: true, log_level_change, ..ReportRequest::default() };
         let reports = required(&self.stats)?.reports(nodes, request).await;
-        let mut answer = LogLevelsAnswer { nodes: Vec::new(), unanswered: reports.unanswered };
-        for (node, report) in reports.of_nodes {
-            match report.log_levels {
-                Some(levels) => answer.nodes.push(levels),
-                None => {
-                    let reason = "it runs an earlier release; use /admin/loggers on its HTTP port".to_owned();
-                    answer.unanswered.push(UnansweredBroker { id: node.get(), reason });
-                }
-            }
-        }
-        Ok(answer)
+        let levels = reports.of_nodes.into_values().filter_map(|report| report.log_levels);
+        Ok(LogLevelsAnswer { nodes: levels.collect(), unanswered: reports.unanswered })
     }
 }
 

@@ -45,7 +45,7 @@ impl ClusterService {
         let report = required(&self.stats)?.report_within(node, &request, NODE_LIMIT).await;
         let report =
             report.map_err(|reason| ControlError::unavailable(format!("node {node} does not answer: {reason}")))?;
-        report.support.ok_or_else(|| ControlError::unavailable(format!("node {node} runs an earlier release")))
+        report.support.ok_or_else(|| ControlError::unavailable(format!("node {node} has not sent its part")))
     }
 
     /// As `/v1/metadata` does, a bundle shows all topics and connectors. It also has the configs of the brokers.

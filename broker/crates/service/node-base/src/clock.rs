@@ -24,7 +24,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const TOLERANCE: i64 = 10_000;
 /// The milliseconds after which a step counts as a correction, or as a sleep of the machine.
 const PROBATION: i64 = 30 * 60_000;
-/// The milliseconds for which a node that starts waits for the time of another one. Nodes of older releases do not tell theirs.
+/// The milliseconds for which a node that starts waits for the time of another one.
 const FIRST_COMPARISON: i64 = 60_000;
 
 /// What the last comparison has found. Times are in milliseconds, minus those of the monotonic clock.

@@ -71,7 +71,7 @@ impl Readers {
         Self { topic: topic.id, forbidden: count - all.len(), all }
     }
 
-    /// Stores the positions before the topic is created. A node of an earlier release refuses that.
+    /// Stores the positions before the topic is created.
     pub async fn store_ahead(&mut self, client: &Client, states: &ShareStates) {
         let topic = self.topic;
         for some in self.all.chunks_mut(GROUPS_AT_ONCE) {

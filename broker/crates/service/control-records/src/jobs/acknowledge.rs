@@ -88,7 +88,7 @@ async fn send(
         Ok(response) => response.errors.iter().filter_map(|error| failure(error, &indexes)).collect(),
         Err(error) => {
             let code = ReceiptFault::Unavailable;
-            let reason = explain(leader, &error);
+            let reason = explain(&error);
             indexes.into_iter().map(|index| FailedReceipt { index, code, reason: reason.clone() }).collect()
         }
     }

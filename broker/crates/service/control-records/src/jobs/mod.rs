@@ -82,12 +82,9 @@ async fn ask(client: &Client, leader: NodeId, request: &JobsRequest) -> Result<J
 }
 
 /// Returns the reason why a leader has failed.
-fn explain(leader: NodeId, error: &ClientError) -> String {
+fn explain(error: &ClientError) -> String {
     match error {
         ClientError::NoDestination(_) => "a partition has no leader".to_owned(),
-        ClientError::NoResponse { .. } if error.is_unsupported() => {
-            format!("broker {leader} runs a release without queues over HTTP; upgrade it")
-        }
         _ => error.to_string(),
     }
 }

@@ -142,7 +142,7 @@ impl RecordService {
                     return Err(ControlError::Other { kind: ErrorKind::Forbidden, reason: error.to_string() });
                 }
                 Err(error) => {
-                    round.failure = Some(explain(leader, &error));
+                    round.failure = Some(explain(&error));
                     continue;
                 }
             };

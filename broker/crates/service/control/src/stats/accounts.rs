@@ -465,7 +465,7 @@ mod tests {
             vec![query(0), query(1), uncommitted.clone()],
             Report { backlogs: vec![found, None, found], ..Report::default() },
         );
-        // A node of an earlier release answers no query.
+        // This report has no answer to its query.
         facts.add(vec![query(2)], Report::default());
         let all = [query(0), query(1), query(2), uncommitted].map(|query| facts.backlog(&query, 5));
         assert_eq!(all.map(|it| (it.records, it.is_undecided)), [(2, false), (5, true), (5, true), (5, true)]);

@@ -70,7 +70,7 @@ impl Reports {
         let mut partitions = image.topic(CONSUMER_OFFSETS).into_iter().flat_map(|topic| topic.numbered());
         partitions.all(|(index, partition)| {
             let Some(report) = self.of_nodes.get(&partition.leader) else { return false };
-            report.group_partitions.as_ref().is_none_or(|listed| listed.contains(&index.get()))
+            report.group_partitions.as_ref().is_some_and(|listed| listed.contains(&index.get()))
         })
     }
 }

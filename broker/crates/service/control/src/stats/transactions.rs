@@ -92,16 +92,11 @@ impl ClusterStats {
 
     async fn transactions_once(&self, nodes: BTreeSet<NodeId>) -> Transactions {
         let request = ReportRequest { transactions: true, open_transactions: true, ..ReportRequest::default() };
-        let Reports { of_nodes, mut unanswered, .. } = self.reports(nodes, request).await;
+        let Reports { of_nodes, unanswered, .. } = self.reports(nodes, request).await;
         let (mut coordinated, mut open, mut answering) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (node, report) in of_nodes {
-            let Some(listed) = report.transactions else {
-                let reason = "it is of an earlier release, which does not report transactions".to_owned();
-                unanswered.push(UnansweredBroker { id: node.get(), reason });
-                continue;
-            };
             answering.insert(node);
-            coordinated.extend(listed);
+            coordinated.extend(report.transactions.unwrap_or_default());
             open.extend(report.open_transactions);
         }
         let image = self.metadata.image();
