@@ -141,8 +141,6 @@ codes! {
     RowsOutdated = "rows-outdated",
     /// A plugin that reads JSON gets values that name a schema, and their topic does not say so.
     FormatNotSet = "format-not-set",
-    /// A connector of an earlier release has keys that its plugin ignores.
-    KeyIgnored = "key-ignored",
     /// The records of a plugin wait for another plugin that fills its table.
     TableHeld = "table-held",
     /// The event time of a plugin does not advance, because that of an upstream partition does not.

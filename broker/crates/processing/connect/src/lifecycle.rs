@@ -38,7 +38,7 @@ impl Worker {
             let io = Arc::clone(&self.io);
             let id = self.id;
             let mut latest = self.latest.clone();
-            let _problem = self.into_problem();
+            drop(self);
             let replaced = latest.wait_for(|connector| is_replaced(connector, id)).await.map(|it| it.name.clone());
             if let Ok(name) = replaced {
                 drop(Box::pin(propose(&io, name, ConnectorChange::Ended(id))).await);

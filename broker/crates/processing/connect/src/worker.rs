@@ -7,7 +7,6 @@ use crate::owner::{self, Owner};
 use crate::retry::retried;
 use crate::typed::SchemaAccess;
 use futures::FutureExt as _;
-use itertools::Itertools as _;
 use millrace_access::Denied;
 use millrace_client::Producer;
 use millrace_cluster::ProposeError;
@@ -17,7 +16,7 @@ use millrace_metrics::{ConnectorMetrics, Metrics};
 use millrace_model::LogLimiter;
 use millrace_plugin_host::connector::Failure;
 use millrace_plugins::{Plugins, connector_subject};
-use millrace_problems::{Code, Slot, names_full_disk};
+use millrace_problems::names_full_disk;
 use millrace_secrets::without;
 use millrace_topic_io::{Account, TopicIo};
 use std::sync::Arc;
@@ -91,8 +90,6 @@ pub(crate) struct Worker {
     pub ledger: Ledger,
     /// Limits the log lines about skipped records.
     pub skipped: LogLimiter,
-    /// The problem of keys without effect.
-    ignored: Slot,
     /// The connector as it is now.
     pub latest: watch::Receiver<Arc<Connector>>,
     closing: watch::Receiver<bool>,
@@ -131,7 +128,6 @@ impl Worker {
         let owner = Arc::new(Owner::new(&io, &connector.spec));
         Self {
             account: Account::new(&io, vec![owner.caller.clone()], format!("connector {}", connector.name)),
-            ignored: io.cluster.problems().slot(Code::KeyIgnored, format!("connector {}", connector.name)),
             owner,
             io,
             plugins: connectors.plugins.clone(),
@@ -150,11 +146,6 @@ impl Worker {
             paused: None,
             has_caught_up: false,
         }
-    }
-
-    /// Returns the entry in the list of problems that lasts as long as the run.
-    pub fn into_problem(self: Box<Self>) -> Slot {
-        self.ignored
     }
 
     /// Returns the number of its task, and that of all tasks.
@@ -327,19 +318,7 @@ impl Worker {
     pub async fn config(&self) -> Result<(Resolved, ConnectorSettings), Failure> {
         let spec = &self.connector.spec;
         let mut resolved = resolve(&self.io, &self.plugins, &spec.settings).await?;
-        let description = self.plugins.describe_connector(&spec.plugin, &mut resolved).await?;
-        let ignored = description.ignored.into_iter().join(", ");
-        if !ignored.is_empty() && self.id.task.is_none() {
-            self.ignored.report(
-                format!(
-                    "the connector uses the plugin {} of an earlier release, which \
-                     ignores these config keys: {ignored:.1000}",
-                    spec.plugin
-                ),
-                "remove the keys that you do not need, and apply the config again. The newest \
-                 version of the plugin either supports a key or rejects it",
-            );
-        }
+        self.plugins.describe_connector(&spec.plugin, &mut resolved).await?;
         let (common, invalid) = ConnectorSettings::of(spec.kind, &resolved);
         match resolved.problems.iter().chain(&invalid).next() {
             Some(it) => Err(Failure::retriable(without(&resolved.secrets, &format!("{}: {}", it.field, it.reason)))),
