@@ -66,7 +66,7 @@ fn transactional(broker: &Broker) -> Transactional {
     producer
 }
 
-/// Stores a letter as the last release wrote it.
+/// Stores a letter that names neither its batch nor its attachment.
 fn old_letter(broker: &Broker, value: &str, offset: i64, plugin: &str, timestamp: i64) {
     let topics: Value = serde_json::from_str(&done(broker, &["topics", "--json"], "")).unwrap();
     let topic = topics.as_array().unwrap().iter().find(|topic| topic["name"] == "in").unwrap();
@@ -154,24 +154,22 @@ fn a_record_of_which_parts_were_stored_is_sent_back_with_a_warning() {
 }
 
 #[test]
-fn letters_of_the_last_release_are_judged_by_the_log() {
+fn a_letter_without_its_batch_needs_the_word_of_the_operator_and_one_without_its_attachment_finds_its_plugin() {
     let Some(broker) = start() else { return };
     apply(
         &broker,
         &[("in", &format!("{DYNAMIC}dead-letter-topic = 'new'\n")), (LETTERS, ""), ("new", ""), ("routed", "")],
     );
     let (producer, now) = (transactional(&broker), SystemClock::default().now().get());
-    begin(&producer, "reject aborted", now);
-    producer.abort_transaction(PATIENCE).unwrap();
-    begin(&producer, "reject committed", now + 1);
+    begin(&producer, "reject committed", now);
     producer.commit_transaction(PATIENCE).unwrap();
-    old_letter(&broker, "reject aborted", -1, "dynamic", now);
-    old_letter(&broker, "reject committed", -1, "dynamic", now + 1);
+    old_letter(&broker, "reject committed", -1, "dynamic", now);
     apply(&broker, &[("in", "")]);
     // The plugin has had another dead-letter topic for as long as this cluster knows it.
     says(&broker, REDRIVE, 1, &["does not know that the produce stage has ever sent records of in to", "--trust"]);
     let trusting = format!("{REDRIVE} --trust in");
-    says(&broker, &trusting, 0, &["1 left out: its transaction was aborted", "sent back: 1"]);
+    says(&broker, &trusting, 1, &["does not show whether", "--unverified"]);
+    says(&broker, &format!("{trusting} --unverified"), 0, &["sent back: 1"]);
 
     apply(&broker, &[("in", &router("eu").replace("'dead-letter'", "'drop'"))]);
     let (us, eu) = (r#"{"r":"us"}"#, r#"{"r":"eu"}"#);

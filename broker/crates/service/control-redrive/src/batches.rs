@@ -27,7 +27,7 @@ pub(super) enum BatchOutcome {
     NotStored,
     /// The log ends at its place, so it may still be appended.
     Awaited,
-    /// Retention or compaction has removed its place, or the topic was created anew.
+    /// Retention or compaction has removed its place, the topic was created anew, or the dead letter names no batch.
     Unknown,
 }
 

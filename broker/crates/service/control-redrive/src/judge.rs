@@ -4,7 +4,6 @@ use super::Handles;
 use super::batches::{self, BatchOutcome};
 use super::provenance::{Provenance, TRUST, is_copy_of};
 use super::rights::RightsCheck;
-use super::unmarked::IncompleteBatches;
 use super::verdict::{Reader, Target, Verdict};
 use super::{RedriveError, retried};
 use millrace_access::{Caller, rights};
@@ -50,7 +49,6 @@ pub(super) struct Judge<'a> {
     saved_offsets: BTreeMap<(String, TopicPartition), Option<GroupOffset>>,
     /// The last batch that was looked for in each partition.
     batch_outcomes: BTreeMap<TopicPartition, (BatchMark, Arc<BatchOutcome>)>,
-    incomplete: BTreeMap<TopicPartition, IncompleteBatches>,
     /// The first offset of each queue's partition, if the queue has begun to read.
     queue_starts: BTreeMap<StateKey, Option<Offset>>,
     /// What an operator should know about the dead letters that are sent.
@@ -76,7 +74,6 @@ impl<'a> Judge<'a> {
             targets: BTreeSet::new(),
             saved_offsets: BTreeMap::new(),
             batch_outcomes: BTreeMap::new(),
-            incomplete: BTreeMap::new(),
             queue_starts: BTreeMap::new(),
             notes: BTreeSet::new(),
         }
@@ -227,13 +224,7 @@ impl<'a> Judge<'a> {
         if topic.view_of.is_some() {
             return Ok(Arc::new(BatchOutcome::Unknown));
         }
-        let Some(mark) = mark.map(|mark| mark.at(0, false)) else {
-            let batches = match self.incomplete.entry(at) {
-                Entry::Occupied(entry) => entry.into_mut(),
-                Entry::Vacant(entry) => entry.insert(IncompleteBatches::read(self.io, topic, at.partition).await?),
-            };
-            return Ok(Arc::new(batches.batch_outcome(dead_letter)));
-        };
+        let Some(mark) = mark.map(|mark| mark.at(0, false)) else { return Ok(Arc::new(BatchOutcome::Unknown)) };
         if let Some((_, batch_outcome)) = self.batch_outcomes.get(&at).filter(|(known, _)| *known == mark) {
             return Ok(Arc::clone(batch_outcome));
         }

@@ -37,7 +37,6 @@ mod routes;
 mod send;
 #[cfg(test)]
 mod tests;
-mod unmarked;
 mod verdict;
 
 use futures::future::BoxFuture;
@@ -48,7 +47,7 @@ use millrace_connect::{Connectors, TaskError};
 use millrace_control::requests::{RETRY, refusal, retried, unknown_topic};
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, required};
 use millrace_metadata::{Command, Topic, redrive_group};
-use millrace_model::{Offset, PartitionId};
+use millrace_model::Offset;
 use millrace_share::Queues;
 use millrace_shares::Tenant;
 use millrace_topic_io::{Account, NamedLocks, TopicError, TopicIo};
@@ -65,8 +64,6 @@ pub(crate) enum RedriveError {
     Transform(TaskError),
     #[error("a share group cannot take its records: {0}")]
     Queue(String),
-    #[error("offset {offset} of {topic}-{partition} is not committed")]
-    Uncommitted { topic: String, partition: PartitionId, offset: Offset },
     #[error("the record of the dead letter at offset {0} was deleted meanwhile")]
     RecordDeleted(Offset),
     #[error("a record is refused again, and so is its dead letter: {0}")]
