@@ -7,7 +7,6 @@ use serde::de::DeserializeOwned;
 use std::sync::OnceLock;
 
 pub use crate::caller::{expect_caller, introduce};
-pub use crate::describe::earlier::describe_in_log;
 
 /// The words that describe a result of an aggregate.
 const RESULT_WORDS: usize = 9;

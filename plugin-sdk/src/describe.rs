@@ -26,8 +26,6 @@
 //! # fn main() {}
 //! ```
 
-pub(crate) mod earlier;
-
 #[doc(inline)]
 pub use crate::bindings::describe::{
     Action, CalendarPeriod, CalendarUnit, Description, Field, Hops, Layout, Needs, OtherFields, Part, Property,

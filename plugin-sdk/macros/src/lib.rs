@@ -169,7 +169,7 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
         }
     });
     let (expect_caller, export_caller) = caller.as_ref().map(caller_parts).unzip();
-    let (describe_in_log, export_describe) = describe.as_ref().map(describe_parts).unzip();
+    let export_describe = describe.as_ref().map(export_describe);
     let export_help = help.as_ref().map(export_help);
     let (name, world, answer) = (ident(kind.name), ident(kind.world), ident(kind.answer));
     Ok(quote! {
@@ -189,7 +189,6 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
                     #declare_wake
                     #declare_timers
                     #expect_caller
-                    #describe_in_log
                     ::core::result::Result::Ok(())
                 }
             }
@@ -244,12 +243,9 @@ fn caller_parts(wanted: &Expr) -> (Tokens, Tokens) {
     (check, export)
 }
 
-/// Generates the statement in `configure` for earlier brokers, and the export `describe`.
-fn describe_parts(description: &Expr) -> (Tokens, Tokens) {
-    let in_log = quote! {
-        ::millrace::__private::describe_in_log(&setup.context, <Plugin as ::millrace::bindings::describe::Guest>::describe);
-    };
-    let export = quote! {
+/// Generates the export `describe`.
+fn export_describe(description: &Expr) -> Tokens {
+    quote! {
         impl ::millrace::bindings::describe::Guest for Plugin {
             fn describe() -> ::millrace::describe::Description {
                 #[allow(unused_variables)]
@@ -262,8 +258,7 @@ fn describe_parts(description: &Expr) -> (Tokens, Tokens) {
         const _: () = {
             ::millrace::bindings::self_describing::export!(Plugin);
         };
-    };
-    (in_log, export)
+    }
 }
 
 /// Generates the export `help`.

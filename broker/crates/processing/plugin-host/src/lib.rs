@@ -38,14 +38,9 @@
 //! (`plugin-host/connector/granted.rs`). The HTTP requests of the records of one call run concurrently
 //! (`plugin-host/connector/services/mod.rs`).
 //!
-//! # Compatibility with earlier releases
-//!
-//! Earlier releases refuse an unknown import, but ignore an unknown export. A plugin therefore exports the interfaces
-//! `caller` and `describe` instead of importing them. For the same reason, a mask reports the fields that it has found in log lines, at
-//! most two for each field and instance (`plugin-host/field_reports.rs`). During an upgrade, or after a return to the
-//! older release, old nodes can thus run the new first-party plugins with every config that does not use the caller.
-//!
-//! The components of earlier releases describe themselves in two lines of their log (`plugin-host/logs.rs`).
+//! A mask reports the fields that it has found in log lines, at most two for each field and instance
+//! (`plugin-host/field_reports.rs`). A stored component without the interface `describe` can describe itself in two lines
+//! of its log (`plugin-host/logs.rs`).
 
 pub mod allocator;
 mod answer;
