@@ -61,20 +61,6 @@ fn export_macro(code: &str) -> &str {
     &code[code.find("/// Generates `#[unsafe(no_mangle)]`").unwrap()..code.find(END).unwrap() + END.len()]
 }
 
-/// Returns the package in `wit/` as the version 0.1.0.
-///
-/// Brokers from before the version 0.1.1 refuse every other one, and must be able to run the first-party plugins of this release during an
-/// upgrade. They ignore the exports that they do not know. All later brokers accept each version 0.1.x.
-fn with_first_version() -> String {
-    let mut files: Vec<_> = fs::read_dir(package().join("../wit")).unwrap().map(|file| file.unwrap().path()).collect();
-    files.retain(|path| path.extension().is_some_and(|extension| extension == "wit"));
-    files.sort();
-    let all: String = files.iter().map(|path| fs::read_to_string(path).unwrap()).collect();
-    let is_versioned = |line: &&str| line.starts_with("package ") || line.trim_start().starts_with("@since");
-    let lines: Vec<_> = all.lines().filter(|line| !is_versioned(line)).collect();
-    format!("package millrace:plugin@0.1.0;\n{}", lines.join("\n"))
-}
-
 #[test]
 fn every_item_of_the_interface_says_since_which_version_it_exists() {
     let mut resolve = Resolve::default();
@@ -93,9 +79,10 @@ fn every_item_of_the_interface_says_since_which_version_it_exists() {
 
 fn generate(world: &str) -> String {
     let mut resolve = Resolve::default();
-    let interface = resolve.push_str("wit", &with_first_version()).unwrap();
+    let (interface, _) = resolve.push_dir(package().join("../wit")).unwrap();
+    let version = resolve.packages[interface].name.version.clone().unwrap();
     let parts = ["grants", "additions"].iter().chain(&WORLDS);
-    let includes: String = parts.map(|part| format!("include millrace:plugin/{part}@0.1.0;")).collect();
+    let includes: String = parts.map(|part| format!("include millrace:plugin/{part}@{version};")).collect();
     resolve.push_str("all.wit", &format!("package millrace:sdk; world all {{ {includes} }}")).unwrap();
     let id = resolve.select_world(&[interface], Some(world)).unwrap();
     let options = Opts {

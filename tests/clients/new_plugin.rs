@@ -469,7 +469,7 @@ fn inspect_shows_the_interfaces_of_a_component_and_why_a_broker_refuses_it() {
     let dir = tempfile::tempdir().expect("a directory");
     std::fs::write(dir.path().join("dynamic.wasm"), guest("dynamic")).expect("a file");
     let (code, said) = run(&["plugin", "inspect", "dynamic.wasm"], dir.path());
-    for line in ["world    millrace:plugin/transform-plugin\n", "imports  millrace:plugin/logging@0.1.0\n"] {
+    for line in ["world    millrace:plugin/transform-plugin\n", "imports  millrace:plugin/logging@0.1.1\n"] {
         assert!(code == Some(0) && said.contains(line), "{said}");
     }
     for (component, grants) in [

@@ -717,7 +717,7 @@ fn with_version(component: &[u8], version: &str) -> Vec<u8> {
         let end = name
             + "millrace:plugin/".len()
             + rest.iter().take_while(|it| it.is_ascii_lowercase() || **it == b'-').count();
-        if component[end..].starts_with(b"@0.1.0") {
+        if component[end..].starts_with(b"@0.1.1") {
             changed[end + 1..end + 6].copy_from_slice(version.as_bytes());
         }
     }

@@ -205,7 +205,7 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
             #export_describe
             #export_help
 
-            // The names of the exports, such as `millrace:plugin/filter@0.1.0#filter`, are no symbols to a native linker.
+            // The names of the exports, such as `millrace:plugin/filter@0.1.1#filter`, are no symbols to a native linker.
             #[cfg(target_arch = "wasm32")]
             ::millrace::bindings::#world::export!(Plugin);
 

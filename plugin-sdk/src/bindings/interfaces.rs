@@ -29,7 +29,7 @@ pub mod millrace {
             pub fn begin_record(timestamp: i64) -> i64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/state@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/state@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "begin-record"]
                         fn wit_import0(_: i64) -> i64;
@@ -48,7 +48,7 @@ pub mod millrace {
             pub fn undo_record() -> () {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/state@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/state@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "undo-record"]
                         fn wit_import0();
@@ -81,7 +81,7 @@ pub mod millrace {
                     let len0 = vec0.len();
                     let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/state@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/state@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "get"]
                         fn wit_import2(_: *mut u8, _: usize, _: *mut u8);
@@ -135,7 +135,7 @@ pub mod millrace {
                         None => (0i32, 0i64),
                     };
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/state@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/state@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "put"]
                         fn wit_import3(
@@ -177,7 +177,7 @@ pub mod millrace {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/state@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/state@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "delete"]
                         fn wit_import1(_: *mut u8, _: usize);
@@ -225,7 +225,7 @@ pub mod millrace {
                     };
                     let ptr3 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/state@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/state@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "scan"]
                         fn wit_import4(
@@ -321,7 +321,7 @@ pub mod millrace {
             pub fn declare() -> () {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "declare"]
                         fn wit_import0();
@@ -340,7 +340,7 @@ pub mod millrace {
             pub fn wake_at(time: i64) -> () {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "wake-at"]
                         fn wit_import0(_: i64);
@@ -359,7 +359,7 @@ pub mod millrace {
             pub fn late(index: u32) -> () {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "late"]
                         fn wit_import0(_: i32);
@@ -383,7 +383,7 @@ pub mod millrace {
                     let ptr1 = vec1.as_ptr().cast::<u8>();
                     let len1 = vec1.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "keep"]
                         fn wit_import2(
@@ -436,7 +436,7 @@ pub mod millrace {
                     let len0 = vec0.len();
                     let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "kept"]
                         fn wit_import2(_: *mut u8, _: usize, _: *mut u8);
@@ -532,7 +532,7 @@ pub mod millrace {
             pub fn declare() -> () {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/timers@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/timers@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "declare"]
                         fn wit_import0();
@@ -576,7 +576,7 @@ pub mod millrace {
                     let len1 = vec1.len();
                     let ptr2 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/timers@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/timers@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "set"]
                         fn wit_import3(
@@ -645,7 +645,7 @@ pub mod millrace {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/timers@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/timers@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "cancel"]
                         fn wit_import1(_: *mut u8, _: usize);
@@ -678,7 +678,7 @@ pub mod millrace {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/timers@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/timers@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "next"]
                         fn wit_import1(_: *mut u8);
@@ -758,7 +758,7 @@ pub mod millrace {
                     let len0 = vec0.len();
                     let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/table@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/table@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "get"]
                         fn wit_import2(_: *mut u8, _: usize, _: *mut u8);
@@ -792,8 +792,7 @@ pub mod millrace {
                 }
             }
         }
-        /// The earlier rows of a table. The topic file grants it with `table = { topic = "TOPIC", history = "7d" }`. A broker of an earlier release
-        /// refuses a component that imports this interface, so a world imports it only if the plugin uses it.
+        /// The earlier rows of a table. The topic file grants it with `table = { topic = "TOPIC", history = "7d" }`.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod table_history {
             #[used]
@@ -831,7 +830,7 @@ pub mod millrace {
                     let len0 = vec0.len();
                     let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/table-history@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/table-history@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "get-at"]
                         fn wit_import2(_: *mut u8, _: usize, _: i64, _: *mut u8);
@@ -1016,7 +1015,7 @@ pub mod millrace {
                         }
                     }
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/http@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/http@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "begin"]
                         fn wit_import2(_: *mut u8, _: usize);
@@ -1080,7 +1079,7 @@ pub mod millrace {
                     let ptr7 = vec7.as_ptr().cast::<u8>();
                     let len7 = vec7.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/http@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/http@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "send"]
                         fn wit_import8(
@@ -1138,7 +1137,7 @@ pub mod millrace {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/http@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/http@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "next"]
                         fn wit_import1(_: *mut u8);
@@ -1285,7 +1284,7 @@ pub mod millrace {
             pub fn declare(key: bool, value: bool, headers: bool) -> () {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/reads@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/reads@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "declare"]
                         fn wit_import0(_: i32, _: i32, _: i32);
@@ -1492,7 +1491,7 @@ pub mod millrace {
                     let ptr1 = vec1.as_ptr().cast::<u8>();
                     let len1 = vec1.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/waiting@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/waiting@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "report"]
                         fn wit_import2(_: *mut u8, _: usize, _: *mut u8, _: usize);
@@ -1724,7 +1723,7 @@ pub mod millrace {
                 #[inline]
                 unsafe fn drop(_handle: u32) {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/tls@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "[resource-drop]config"]
                         fn drop(_: i32);
@@ -1764,7 +1763,7 @@ pub mod millrace {
                 #[inline]
                 unsafe fn drop(_handle: u32) {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/tls@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "[resource-drop]session"]
                         fn drop(_: i32);
@@ -1960,7 +1959,7 @@ pub mod millrace {
                             .cast::<*mut u8>() = result15;
                         let ptr16 = ret_area.0.as_mut_ptr().cast::<u8>();
                         #[cfg(target_arch = "wasm32")]
-                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.1")]
                         unsafe extern "C" {
                             #[link_name = "[static]config.client"]
                             fn wit_import17(_: *mut u8, _: *mut u8);
@@ -2165,7 +2164,7 @@ pub mod millrace {
                             .cast::<u8>() = (client_auth.clone() as i32) as u8;
                         let ptr14 = ret_area.0.as_mut_ptr().cast::<u8>();
                         #[cfg(target_arch = "wasm32")]
-                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.1")]
                         unsafe extern "C" {
                             #[link_name = "[static]config.server"]
                             fn wit_import15(_: *mut u8, _: *mut u8);
@@ -2225,7 +2224,7 @@ pub mod millrace {
                 pub fn use_for_https(&self) -> () {
                     unsafe {
                         #[cfg(target_arch = "wasm32")]
-                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.1")]
                         unsafe extern "C" {
                             #[link_name = "[method]config.use-for-https"]
                             fn wit_import0(_: i32);
@@ -2264,7 +2263,7 @@ pub mod millrace {
                         let len0 = vec0.len();
                         let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
                         #[cfg(target_arch = "wasm32")]
-                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.1")]
                         unsafe extern "C" {
                             #[link_name = "[static]session.connect"]
                             fn wit_import2(_: i32, _: *mut u8, _: usize, _: *mut u8);
@@ -2348,7 +2347,7 @@ pub mod millrace {
                         );
                         let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                         #[cfg(target_arch = "wasm32")]
-                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.1")]
                         unsafe extern "C" {
                             #[link_name = "[static]session.accept"]
                             fn wit_import1(_: i32, _: *mut u8);
@@ -2423,7 +2422,7 @@ pub mod millrace {
                         let len0 = vec0.len();
                         let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
                         #[cfg(target_arch = "wasm32")]
-                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.1")]
                         unsafe extern "C" {
                             #[link_name = "[method]session.decrypt"]
                             fn wit_import2(_: i32, _: *mut u8, _: usize, _: *mut u8);
@@ -2522,7 +2521,7 @@ pub mod millrace {
                         let len0 = vec0.len();
                         let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
                         #[cfg(target_arch = "wasm32")]
-                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.1")]
                         unsafe extern "C" {
                             #[link_name = "[method]session.encrypt"]
                             fn wit_import2(_: i32, _: *mut u8, _: usize, _: *mut u8);
@@ -2568,7 +2567,7 @@ pub mod millrace {
                         );
                         let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                         #[cfg(target_arch = "wasm32")]
-                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.1")]
                         unsafe extern "C" {
                             #[link_name = "[method]session.close"]
                             fn wit_import1(_: i32, _: *mut u8);
@@ -2610,7 +2609,7 @@ pub mod millrace {
                         );
                         let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                         #[cfg(target_arch = "wasm32")]
-                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.1")]
                         unsafe extern "C" {
                             #[link_name = "[method]session.server-end-point"]
                             fn wit_import1(_: i32, _: *mut u8);
@@ -2693,7 +2692,7 @@ pub mod millrace {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/inputs@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/inputs@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "get"]
                         fn wit_import1(_: *mut u8);
@@ -2764,7 +2763,7 @@ pub mod millrace {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/outputs@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/outputs@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "choose"]
                         fn wit_import1(_: *mut u8, _: usize);
@@ -2791,7 +2790,7 @@ pub mod millrace {
             pub fn declare_any_order() -> () {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/ordering@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/ordering@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "declare-any-order"]
                         fn wit_import0();
@@ -2810,7 +2809,7 @@ pub mod millrace {
             pub fn declare_delay(milliseconds: i64) -> () {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/ordering@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/ordering@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "declare-delay"]
                         fn wit_import0(_: i64);
@@ -2947,7 +2946,7 @@ pub mod millrace {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/logging@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/logging@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "log"]
                         fn wit_import1(_: i32, _: *mut u8, _: usize);
@@ -2972,7 +2971,7 @@ pub mod millrace {
             pub fn now() -> i64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/clock@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/clock@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "now"]
                         fn wit_import0() -> i64;
@@ -2998,7 +2997,7 @@ pub mod millrace {
             pub fn next() -> u64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "millrace:plugin/random@0.1.0")]
+                    #[link(wasm_import_module = "millrace:plugin/random@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "next"]
                         fn wit_import0() -> i64;
@@ -3166,22 +3165,22 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_millrace_plugin_lifecycle_0_1_0_cabi {
+                macro_rules! __export_millrace_plugin_lifecycle_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "millrace:plugin/lifecycle@0.1.0#configure")] unsafe extern "C"
+                        "millrace:plugin/lifecycle@0.1.1#configure")] unsafe extern "C"
                         fn export_configure(arg0 : * mut u8, arg1 : usize, arg2 : * mut
                         u8, arg3 : usize,) -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_configure_cabi::<$ty > (arg0, arg1, arg2, arg3) } }
                         #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/lifecycle@0.1.0#configure")] unsafe
+                        "cabi_post_millrace:plugin/lifecycle@0.1.1#configure")] unsafe
                         extern "C" fn _post_return_configure(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_configure::<$ty > (arg0) } }
                         };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_millrace_plugin_lifecycle_0_1_0_cabi;
+                pub use __export_millrace_plugin_lifecycle_0_1_1_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
@@ -3344,21 +3343,21 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_millrace_plugin_filter_0_1_0_cabi {
+                macro_rules! __export_millrace_plugin_filter_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "millrace:plugin/filter@0.1.0#filter")] unsafe extern "C" fn
+                        "millrace:plugin/filter@0.1.1#filter")] unsafe extern "C" fn
                         export_filter(arg0 : * mut u8, arg1 : usize, arg2 : * mut u8,
                         arg3 : usize,) -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_filter_cabi::<$ty > (arg0, arg1, arg2, arg3) } } #[unsafe
-                        (export_name = "cabi_post_millrace:plugin/filter@0.1.0#filter")]
+                        (export_name = "cabi_post_millrace:plugin/filter@0.1.1#filter")]
                         unsafe extern "C" fn _post_return_filter(arg0 : * mut u8,) {
                         unsafe { $($path_to_types)*:: __post_return_filter::<$ty > (arg0)
                         } } };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_millrace_plugin_filter_0_1_0_cabi;
+                pub use __export_millrace_plugin_filter_0_1_1_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
@@ -3589,22 +3588,22 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_millrace_plugin_transform_0_1_0_cabi {
+                macro_rules! __export_millrace_plugin_transform_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "millrace:plugin/transform@0.1.0#transform")] unsafe extern "C"
+                        "millrace:plugin/transform@0.1.1#transform")] unsafe extern "C"
                         fn export_transform(arg0 : * mut u8, arg1 : usize, arg2 : * mut
                         u8, arg3 : usize,) -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_transform_cabi::<$ty > (arg0, arg1, arg2, arg3) } }
                         #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/transform@0.1.0#transform")] unsafe
+                        "cabi_post_millrace:plugin/transform@0.1.1#transform")] unsafe
                         extern "C" fn _post_return_transform(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_transform::<$ty > (arg0) } }
                         };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_millrace_plugin_transform_0_1_0_cabi;
+                pub use __export_millrace_plugin_transform_0_1_1_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
@@ -3778,21 +3777,21 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_millrace_plugin_route_0_1_0_cabi {
+                macro_rules! __export_millrace_plugin_route_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "millrace:plugin/route@0.1.0#route")] unsafe extern "C" fn
+                        "millrace:plugin/route@0.1.1#route")] unsafe extern "C" fn
                         export_route(arg0 : * mut u8, arg1 : usize, arg2 : * mut u8, arg3
                         : usize,) -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_route_cabi::<$ty > (arg0, arg1, arg2, arg3) } } #[unsafe
-                        (export_name = "cabi_post_millrace:plugin/route@0.1.0#route")]
+                        (export_name = "cabi_post_millrace:plugin/route@0.1.1#route")]
                         unsafe extern "C" fn _post_return_route(arg0 : * mut u8,) {
                         unsafe { $($path_to_types)*:: __post_return_route::<$ty > (arg0)
                         } } };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_millrace_plugin_route_0_1_0_cabi;
+                pub use __export_millrace_plugin_route_0_1_1_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
@@ -3983,22 +3982,22 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_millrace_plugin_aggregate_0_1_0_cabi {
+                macro_rules! __export_millrace_plugin_aggregate_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "millrace:plugin/aggregate@0.1.0#aggregate")] unsafe extern "C"
+                        "millrace:plugin/aggregate@0.1.1#aggregate")] unsafe extern "C"
                         fn export_aggregate(arg0 : * mut u8, arg1 : usize, arg2 : * mut
                         u8, arg3 : usize,) -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_aggregate_cabi::<$ty > (arg0, arg1, arg2, arg3) } }
                         #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/aggregate@0.1.0#aggregate")] unsafe
+                        "cabi_post_millrace:plugin/aggregate@0.1.1#aggregate")] unsafe
                         extern "C" fn _post_return_aggregate(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_aggregate::<$ty > (arg0) } }
                         };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_millrace_plugin_aggregate_0_1_0_cabi;
+                pub use __export_millrace_plugin_aggregate_0_1_1_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
@@ -4530,35 +4529,35 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_millrace_plugin_connector_0_1_0_cabi {
+                macro_rules! __export_millrace_plugin_connector_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "millrace:plugin/connector@0.1.0#fields")] unsafe extern "C" fn
+                        "millrace:plugin/connector@0.1.1#fields")] unsafe extern "C" fn
                         export_fields() -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_fields_cabi::<$ty > () } } #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/connector@0.1.0#fields")] unsafe
+                        "cabi_post_millrace:plugin/connector@0.1.1#fields")] unsafe
                         extern "C" fn _post_return_fields(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_fields::<$ty > (arg0) } }
                         #[unsafe (export_name =
-                        "millrace:plugin/connector@0.1.0#validate")] unsafe extern "C" fn
+                        "millrace:plugin/connector@0.1.1#validate")] unsafe extern "C" fn
                         export_validate(arg0 : * mut u8, arg1 : usize,) -> * mut u8 {
                         unsafe { $($path_to_types)*:: _export_validate_cabi::<$ty >
                         (arg0, arg1) } } #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/connector@0.1.0#validate")] unsafe
+                        "cabi_post_millrace:plugin/connector@0.1.1#validate")] unsafe
                         extern "C" fn _post_return_validate(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_validate::<$ty > (arg0) } }
-                        #[unsafe (export_name = "millrace:plugin/connector@0.1.0#split")]
+                        #[unsafe (export_name = "millrace:plugin/connector@0.1.1#split")]
                         unsafe extern "C" fn export_split(arg0 : * mut u8, arg1 : usize,
                         arg2 : i32,) -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_split_cabi::<$ty > (arg0, arg1, arg2) } } #[unsafe
                         (export_name =
-                        "cabi_post_millrace:plugin/connector@0.1.0#split")] unsafe extern
+                        "cabi_post_millrace:plugin/connector@0.1.1#split")] unsafe extern
                         "C" fn _post_return_split(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_split::<$ty > (arg0) } } };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_millrace_plugin_connector_0_1_0_cabi;
+                pub use __export_millrace_plugin_connector_0_1_1_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
@@ -5227,39 +5226,39 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_millrace_plugin_source_0_1_0_cabi {
+                macro_rules! __export_millrace_plugin_source_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "millrace:plugin/source@0.1.0#open")] unsafe extern "C" fn
+                        "millrace:plugin/source@0.1.1#open")] unsafe extern "C" fn
                         export_open(arg0 : * mut u8, arg1 : usize, arg2 : i32, arg3 :
                         i32, arg4 : * mut u8, arg5 : usize, arg6 : * mut u8, arg7 :
                         usize,) -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_open_cabi::<$ty > (arg0, arg1, arg2, arg3, arg4, arg5,
                         arg6, arg7) } } #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/source@0.1.0#open")] unsafe extern "C"
+                        "cabi_post_millrace:plugin/source@0.1.1#open")] unsafe extern "C"
                         fn _post_return_open(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_open::<$ty > (arg0) } }
-                        #[unsafe (export_name = "millrace:plugin/source@0.1.0#poll")]
+                        #[unsafe (export_name = "millrace:plugin/source@0.1.1#poll")]
                         unsafe extern "C" fn export_poll(arg0 : i32,) -> * mut u8 {
                         unsafe { $($path_to_types)*:: _export_poll_cabi::<$ty > (arg0) }
                         } #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/source@0.1.0#poll")] unsafe extern "C"
+                        "cabi_post_millrace:plugin/source@0.1.1#poll")] unsafe extern "C"
                         fn _post_return_poll(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_poll::<$ty > (arg0) } }
-                        #[unsafe (export_name = "millrace:plugin/source@0.1.0#commit")]
+                        #[unsafe (export_name = "millrace:plugin/source@0.1.1#commit")]
                         unsafe extern "C" fn export_commit() -> * mut u8 { unsafe {
                         $($path_to_types)*:: _export_commit_cabi::<$ty > () } } #[unsafe
-                        (export_name = "cabi_post_millrace:plugin/source@0.1.0#commit")]
+                        (export_name = "cabi_post_millrace:plugin/source@0.1.1#commit")]
                         unsafe extern "C" fn _post_return_commit(arg0 : * mut u8,) {
                         unsafe { $($path_to_types)*:: __post_return_commit::<$ty > (arg0)
                         } } #[unsafe (export_name =
-                        "millrace:plugin/source@0.1.0#close")] unsafe extern "C" fn
+                        "millrace:plugin/source@0.1.1#close")] unsafe extern "C" fn
                         export_close(arg0 : i32,) { unsafe { $($path_to_types)*::
                         _export_close_cabi::<$ty > (arg0) } } };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_millrace_plugin_source_0_1_0_cabi;
+                pub use __export_millrace_plugin_source_0_1_1_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
@@ -5919,41 +5918,41 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_millrace_plugin_sink_0_1_0_cabi {
+                macro_rules! __export_millrace_plugin_sink_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "millrace:plugin/sink@0.1.0#open")] unsafe extern "C" fn
+                        "millrace:plugin/sink@0.1.1#open")] unsafe extern "C" fn
                         export_open(arg0 : * mut u8, arg1 : usize, arg2 : i32, arg3 :
                         i32, arg4 : * mut u8, arg5 : usize, arg6 : * mut u8, arg7 :
                         usize,) -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_open_cabi::<$ty > (arg0, arg1, arg2, arg3, arg4, arg5,
                         arg6, arg7) } } #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/sink@0.1.0#open")] unsafe extern "C"
+                        "cabi_post_millrace:plugin/sink@0.1.1#open")] unsafe extern "C"
                         fn _post_return_open(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_open::<$ty > (arg0) } }
-                        #[unsafe (export_name = "millrace:plugin/sink@0.1.0#put")] unsafe
+                        #[unsafe (export_name = "millrace:plugin/sink@0.1.1#put")] unsafe
                         extern "C" fn export_put(arg0 : * mut u8, arg1 : usize, arg2 :
                         i32, arg3 : * mut u8, arg4 : usize, arg5 : * mut u8, arg6 :
                         usize, arg7 : * mut u8, arg8 : usize,) -> * mut u8 { unsafe {
                         $($path_to_types)*:: _export_put_cabi::<$ty > (arg0, arg1, arg2,
                         arg3, arg4, arg5, arg6, arg7, arg8) } } #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/sink@0.1.0#put")] unsafe extern "C" fn
+                        "cabi_post_millrace:plugin/sink@0.1.1#put")] unsafe extern "C" fn
                         _post_return_put(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_put::<$ty > (arg0) } }
-                        #[unsafe (export_name = "millrace:plugin/sink@0.1.0#flush")]
+                        #[unsafe (export_name = "millrace:plugin/sink@0.1.1#flush")]
                         unsafe extern "C" fn export_flush(arg0 : i32,) -> * mut u8 {
                         unsafe { $($path_to_types)*:: _export_flush_cabi::<$ty > (arg0) }
                         } #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/sink@0.1.0#flush")] unsafe extern "C"
+                        "cabi_post_millrace:plugin/sink@0.1.1#flush")] unsafe extern "C"
                         fn _post_return_flush(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_flush::<$ty > (arg0) } }
-                        #[unsafe (export_name = "millrace:plugin/sink@0.1.0#close")]
+                        #[unsafe (export_name = "millrace:plugin/sink@0.1.1#close")]
                         unsafe extern "C" fn export_close() { unsafe {
                         $($path_to_types)*:: _export_close_cabi::<$ty > () } } };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_millrace_plugin_sink_0_1_0_cabi;
+                pub use __export_millrace_plugin_sink_0_1_1_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
@@ -6096,13 +6095,13 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_millrace_plugin_caller_0_1_0_cabi {
+                macro_rules! __export_millrace_plugin_caller_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "millrace:plugin/caller@0.1.0#wanted")] unsafe extern "C" fn
+                        "millrace:plugin/caller@0.1.1#wanted")] unsafe extern "C" fn
                         export_wanted() -> i32 { unsafe { $($path_to_types)*::
                         _export_wanted_cabi::<$ty > () } } #[unsafe (export_name =
-                        "millrace:plugin/caller@0.1.0#introduce")] unsafe extern "C" fn
+                        "millrace:plugin/caller@0.1.1#introduce")] unsafe extern "C" fn
                         export_introduce(arg0 : i32, arg1 : * mut u8, arg2 : usize, arg3
                         : * mut u8, arg4 : usize, arg5 : * mut u8, arg6 : usize,) {
                         unsafe { $($path_to_types)*:: _export_introduce_cabi::<$ty >
@@ -6110,7 +6109,7 @@ pub mod exports {
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_millrace_plugin_caller_0_1_0_cabi;
+                pub use __export_millrace_plugin_caller_0_1_1_cabi;
             }
             /// Lets a source sleep until its files change. A broker that does not know this export goes on polling the source.
             #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
@@ -6197,21 +6196,21 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_millrace_plugin_file_watch_0_1_0_cabi {
+                macro_rules! __export_millrace_plugin_file_watch_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "millrace:plugin/file-watch@0.1.0#watched-files")] unsafe extern
+                        "millrace:plugin/file-watch@0.1.1#watched-files")] unsafe extern
                         "C" fn export_watched_files() -> * mut u8 { unsafe {
                         $($path_to_types)*:: _export_watched_files_cabi::<$ty > () } }
                         #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/file-watch@0.1.0#watched-files")]
+                        "cabi_post_millrace:plugin/file-watch@0.1.1#watched-files")]
                         unsafe extern "C" fn _post_return_watched_files(arg0 : * mut u8,)
                         { unsafe { $($path_to_types)*:: __post_return_watched_files::<$ty
                         > (arg0) } } };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_millrace_plugin_file_watch_0_1_0_cabi;
+                pub use __export_millrace_plugin_file_watch_0_1_1_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
@@ -6369,20 +6368,20 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_millrace_plugin_evaluate_0_1_0_cabi {
+                macro_rules! __export_millrace_plugin_evaluate_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "millrace:plugin/evaluate@0.1.0#evaluate")] unsafe extern "C" fn
+                        "millrace:plugin/evaluate@0.1.1#evaluate")] unsafe extern "C" fn
                         export_evaluate(arg0 : * mut u8, arg1 : usize,) -> * mut u8 {
                         unsafe { $($path_to_types)*:: _export_evaluate_cabi::<$ty >
                         (arg0, arg1) } } #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/evaluate@0.1.0#evaluate")] unsafe
+                        "cabi_post_millrace:plugin/evaluate@0.1.1#evaluate")] unsafe
                         extern "C" fn _post_return_evaluate(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_evaluate::<$ty > (arg0) } } };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_millrace_plugin_evaluate_0_1_0_cabi;
+                pub use __export_millrace_plugin_evaluate_0_1_1_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
@@ -8670,19 +8669,19 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_millrace_plugin_describe_0_1_0_cabi {
+                macro_rules! __export_millrace_plugin_describe_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "millrace:plugin/describe@0.1.0#describe")] unsafe extern "C" fn
+                        "millrace:plugin/describe@0.1.1#describe")] unsafe extern "C" fn
                         export_describe() -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_describe_cabi::<$ty > () } } #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/describe@0.1.0#describe")] unsafe
+                        "cabi_post_millrace:plugin/describe@0.1.1#describe")] unsafe
                         extern "C" fn _post_return_describe(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_describe::<$ty > (arg0) } } };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_millrace_plugin_describe_0_1_0_cabi;
+                pub use __export_millrace_plugin_describe_0_1_1_cabi;
                 #[repr(align(8))]
                 struct _RetArea(
                     [::core::mem::MaybeUninit<
@@ -8799,19 +8798,19 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_millrace_plugin_help_0_1_0_cabi {
+                macro_rules! __export_millrace_plugin_help_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "millrace:plugin/help@0.1.0#help")] unsafe extern "C" fn
+                        "millrace:plugin/help@0.1.1#help")] unsafe extern "C" fn
                         export_help() -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_help_cabi::<$ty > () } } #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/help@0.1.0#help")] unsafe extern "C"
+                        "cabi_post_millrace:plugin/help@0.1.1#help")] unsafe extern "C"
                         fn _post_return_help(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_help::<$ty > (arg0) } } };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_millrace_plugin_help_0_1_0_cabi;
+                pub use __export_millrace_plugin_help_0_1_1_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
@@ -9637,39 +9636,39 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_millrace_plugin_describe_connector_0_1_0_cabi {
+                macro_rules! __export_millrace_plugin_describe_connector_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "millrace:plugin/describe-connector@0.1.0#java-classes")] unsafe
+                        "millrace:plugin/describe-connector@0.1.1#java-classes")] unsafe
                         extern "C" fn export_java_classes() -> * mut u8 { unsafe {
                         $($path_to_types)*:: _export_java_classes_cabi::<$ty > () } }
                         #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/describe-connector@0.1.0#java-classes")]
+                        "cabi_post_millrace:plugin/describe-connector@0.1.1#java-classes")]
                         unsafe extern "C" fn _post_return_java_classes(arg0 : * mut u8,)
                         { unsafe { $($path_to_types)*:: __post_return_java_classes::<$ty
                         > (arg0) } } #[unsafe (export_name =
-                        "millrace:plugin/describe-connector@0.1.0#translate")] unsafe
+                        "millrace:plugin/describe-connector@0.1.1#translate")] unsafe
                         extern "C" fn export_translate(arg0 : i32, arg1 : * mut u8, arg2
                         : usize, arg3 : i32, arg4 : * mut u8, arg5 : usize,) -> * mut u8
                         { unsafe { $($path_to_types)*:: _export_translate_cabi::<$ty >
                         (arg0, arg1, arg2, arg3, arg4, arg5) } } #[unsafe (export_name =
-                        "cabi_post_millrace:plugin/describe-connector@0.1.0#translate")]
+                        "cabi_post_millrace:plugin/describe-connector@0.1.1#translate")]
                         unsafe extern "C" fn _post_return_translate(arg0 : * mut u8,) {
                         unsafe { $($path_to_types)*:: __post_return_translate::<$ty >
                         (arg0) } } #[unsafe (export_name =
-                        "millrace:plugin/describe-connector@0.1.0#describe")] unsafe
+                        "millrace:plugin/describe-connector@0.1.1#describe")] unsafe
                         extern "C" fn export_describe(arg0 : * mut u8, arg1 : usize,) ->
                         * mut u8 { unsafe { $($path_to_types)*::
                         _export_describe_cabi::<$ty > (arg0, arg1) } } #[unsafe
                         (export_name =
-                        "cabi_post_millrace:plugin/describe-connector@0.1.0#describe")]
+                        "cabi_post_millrace:plugin/describe-connector@0.1.1#describe")]
                         unsafe extern "C" fn _post_return_describe(arg0 : * mut u8,) {
                         unsafe { $($path_to_types)*:: __post_return_describe::<$ty >
                         (arg0) } } };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_millrace_plugin_describe_connector_0_1_0_cabi;
+                pub use __export_millrace_plugin_describe_connector_0_1_1_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
@@ -9901,34 +9900,34 @@ A#\x01B\x11\x01@\x01\x09timestampx\0x\x04\0\x0cbegin-record\x01\0\x01@\0\x01\0\x
 \x04\x01kx\x01@\x03\x03key\x02\x05value\x02\x07expires\x05\x01\0\x04\0\x03put\x01\
 \x06\x01@\x01\x03key\x02\x01\0\x04\0\x06delete\x01\x07\x01o\x02\x02\x02\x01p\x08\
 \x01@\x03\x05start\x02\x03end\x03\x05limity\0\x09\x04\0\x04scan\x01\x0a\x03\0\x1b\
-millrace:plugin/state@0.1.0\x05\0\x01B\x0e\x01@\0\x01\0\x04\0\x07declare\x01\0\x01\
+millrace:plugin/state@0.1.1\x05\0\x01B\x0e\x01@\0\x01\0\x04\0\x07declare\x01\0\x01\
 @\x01\x04timex\x01\0\x04\0\x07wake-at\x01\x01\x01@\x01\x05indexy\x01\0\x04\0\x04\
 late\x01\x02\x01p}\x01@\x03\x03key\x03\x05value\x03\x05untilx\x01\0\x04\0\x04kee\
 p\x01\x04\x01kx\x01o\x02\x03\x05\x01k\x06\x01@\x01\x03key\x03\0\x07\x04\0\x04kep\
-t\x01\x08\x03\0\x20millrace:plugin/event-time@0.1.0\x05\x01\x01B\x0d\x01p}\x01r\x04\
+t\x01\x08\x03\0\x20millrace:plugin/event-time@0.1.1\x05\x01\x01B\x0d\x01p}\x01r\x04\
 \x03key\0\x04timex\x05value\0\x0bstream-timex\x04\0\x05timer\x03\0\x01\x01@\0\x01\
 \0\x04\0\x07declare\x01\x03\x01j\0\x01s\x01@\x03\x03key\0\x04timex\x05value\0\0\x04\
 \x04\0\x03set\x01\x05\x01@\x01\x03key\0\x01\0\x04\0\x06cancel\x01\x06\x01k\x02\x01\
-@\0\0\x07\x04\0\x04next\x01\x08\x03\0\x1cmillrace:plugin/timers@0.1.0\x05\x02\x01\
+@\0\0\x07\x04\0\x04next\x01\x08\x03\0\x1cmillrace:plugin/timers@0.1.1\x05\x02\x01\
 B\x04\x01p}\x01k\0\x01@\x01\x03key\0\0\x01\x04\0\x03get\x01\x02\x03\0\x1bmillrac\
-e:plugin/table@0.1.0\x05\x03\x01B\x05\x01p}\x01k\0\x01j\x01\x01\x01s\x01@\x02\x03\
+e:plugin/table@0.1.1\x05\x03\x01B\x05\x01p}\x01k\0\x01j\x01\x01\x01s\x01@\x02\x03\
 key\0\x04timex\0\x02\x04\0\x06get-at\x01\x03\x03\0#millrace:plugin/table-history\
-@0.1.0\x05\x04\x01B\x14\x01o\x02ss\x01p\0\x01p}\x01r\x04\x06methods\x03urls\x07h\
+@0.1.1\x05\x04\x01B\x14\x01o\x02ss\x01p\0\x01p}\x01r\x04\x06methods\x03urls\x07h\
 eaders\x01\x04body\x02\x04\0\x07request\x03\0\x03\x01r\x03\x06status{\x07headers\
 \x01\x04body\x02\x04\0\x08response\x03\0\x05\x01k\x06\x01ks\x01r\x03\x05indexy\x08\
 response\x07\x07failure\x08\x04\0\x04turn\x03\0\x09\x01k\x02\x01p\x0b\x01@\x01\x04\
 keys\x0c\x01\0\x04\0\x05begin\x01\x0d\x01@\x01\x07request\x04\x01\0\x04\0\x04sen\
 d\x01\x0e\x01k\x0a\x01@\0\0\x0f\x04\0\x04next\x01\x10\x03\0\x1amillrace:plugin/h\
-ttp@0.1.0\x05\x05\x01B\x02\x01@\x03\x03key\x7f\x05value\x7f\x07headers\x7f\x01\0\
-\x04\0\x07declare\x01\0\x03\0\x1bmillrace:plugin/reads@0.1.0\x05\x06\x01B\x0e\x01\
+ttp@0.1.1\x05\x05\x01B\x02\x01@\x03\x03key\x7f\x05value\x7f\x07headers\x7f\x01\0\
+\x04\0\x07declare\x01\0\x03\0\x1bmillrace:plugin/reads@0.1.1\x05\x06\x01B\x0e\x01\
 o\x02ss\x01p\0\x04\0\x08settings\x03\0\x01\x01m\x05\x04text\x08password\x07boole\
 an\x07integer\x05texts\x04\0\x0afield-type\x03\0\x03\x01ks\x01r\x05\x04names\x04\
 kind\x04\x08required\x7f\x07default\x05\x0ddocumentations\x04\0\x05field\x03\0\x06\
 \x01r\x02\x05fields\x06reasons\x04\0\x07problem\x03\0\x08\x01r\x02\x06reasons\x09\
 retriable\x7f\x04\0\x07failure\x03\0\x0a\x01r\x04\x09connectors\x05indexy\x05cou\
 nty\x06config\x02\x04\0\x04task\x03\0\x0c\x03\0%millrace:plugin/connector-types@\
-0.1.0\x05\x07\x01B\x02\x01@\x02\x05causes\x09next-steps\x01\0\x04\0\x06report\x01\
-\0\x03\0\x1dmillrace:plugin/waiting@0.1.0\x05\x08\x02\x03\0\x07\x07failure\x01B+\
+0.1.1\x05\x07\x01B\x02\x01@\x02\x05causes\x09next-steps\x01\0\x04\0\x06report\x01\
+\0\x03\0\x1dmillrace:plugin/waiting@0.1.1\x05\x08\x02\x03\0\x07\x07failure\x01B+\
 \x02\x03\x02\x01\x09\x04\0\x07failure\x03\0\0\x01p}\x01k\x02\x01r\x02\x07setting\
 s\x07content\x03\x04\0\x05store\x03\0\x04\x01r\x04\x07trusted\x05\x0bcertificate\
 \x05\x03key\x05\x08password\x05\x04\0\x06stores\x03\0\x06\x01m\x03\x04none\x09au\
@@ -9946,19 +9945,19 @@ ion.accept\x01\x1c\x01h\x11\x01@\x02\x04self\x1d\x05bytes\x02\0\x0f\x04\0\x17[me
 thod]session.decrypt\x01\x1e\x01@\x02\x04self\x1d\x04data\x02\0\x02\x04\0\x17[me\
 thod]session.encrypt\x01\x1f\x01@\x01\x04self\x1d\0\x02\x04\0\x15[method]session\
 .close\x01\x20\x01@\x01\x04self\x1d\0\x03\x04\0\x20[method]session.server-end-po\
-int\x01!\x03\0\x19millrace:plugin/tls@0.1.0\x05\x0a\x01B\x06\x01ps\x01p}\x01r\x02\
+int\x01!\x03\0\x19millrace:plugin/tls@0.1.1\x05\x0a\x01B\x06\x01ps\x01p}\x01r\x02\
 \x06topics\0\x05index\x01\x04\0\x07origins\x03\0\x02\x01@\0\0\x03\x04\0\x03get\x01\
-\x04\x03\0\x1cmillrace:plugin/inputs@0.1.0\x05\x0b\x01B\x03\x01py\x01@\x01\x07ou\
-tputs\0\x01\0\x04\0\x06choose\x01\x01\x03\0\x1dmillrace:plugin/outputs@0.1.0\x05\
+\x04\x03\0\x1cmillrace:plugin/inputs@0.1.1\x05\x0b\x01B\x03\x01py\x01@\x01\x07ou\
+tputs\0\x01\0\x04\0\x06choose\x01\x01\x03\0\x1dmillrace:plugin/outputs@0.1.1\x05\
 \x0c\x01B\x04\x01@\0\x01\0\x04\0\x11declare-any-order\x01\0\x01@\x01\x0cmillisec\
 ondsx\x01\0\x04\0\x0ddeclare-delay\x01\x01\x03\0\x1emillrace:plugin/ordering@0.1\
-.0\x05\x0d\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\
+.1\x05\x0d\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\
 \0\x02\x01r\x02\x05indexy\x06reasons\x04\0\x09rejection\x03\0\x04\x03\0\x1bmillr\
-ace:plugin/types@0.1.0\x05\x0e\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04wa\
+ace:plugin/types@0.1.1\x05\x0e\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04wa\
 rn\x05error\x04\0\x05level\x03\0\0\x01@\x02\x05level\x01\x07messages\x01\0\x04\0\
-\x03log\x01\x02\x03\0\x1dmillrace:plugin/logging@0.1.0\x05\x0f\x01B\x02\x01@\0\0\
-x\x04\0\x03now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.0\x05\x10\x01B\x02\x01@\0\
-\0w\x04\0\x04next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.0\x05\x11\x04\00mill\
+\x03log\x01\x02\x03\0\x1dmillrace:plugin/logging@0.1.1\x05\x0f\x01B\x02\x01@\0\0\
+x\x04\0\x03now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.1\x05\x10\x01B\x02\x01@\0\
+\0w\x04\0\x04next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.1\x05\x11\x04\00mill\
 race:sdk/all-with-all-of-its-exports-removed\x04\0\x0b)\x01\0#all-with-all-of-it\
 s-exports-removed\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-compone\
 nt\x070.258.3\x10wit-bindgen-rust\x060.61.1";

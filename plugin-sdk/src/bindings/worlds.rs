@@ -10,32 +10,32 @@ macro_rules! __export_filter_plugin_impl {
     };
     ($ty:ident with_types_in $($path_to_types_root:tt)*) => {
         $($path_to_types_root)*::
-        exports::millrace::plugin::lifecycle::__export_millrace_plugin_lifecycle_0_1_0_cabi!($ty
+        exports::millrace::plugin::lifecycle::__export_millrace_plugin_lifecycle_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::lifecycle);
         $($path_to_types_root)*::
-        exports::millrace::plugin::filter::__export_millrace_plugin_filter_0_1_0_cabi!($ty
+        exports::millrace::plugin::filter::__export_millrace_plugin_filter_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::filter); const
         _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe (link_section
         =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.0:filter-plugin:imports and exports")]
+        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:filter-plugin:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 753] = *
         b"\
 \0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xed\x04\x01A\x02\x01\
 A\x0e\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\0\x02\
 \x01r\x02\x05indexy\x06reasons\x04\0\x09rejection\x03\0\x04\x03\0\x1bmillrace:pl\
-ugin/types@0.1.0\x05\0\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05er\
+ugin/types@0.1.1\x05\0\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05er\
 ror\x04\0\x05level\x03\0\0\x01@\x02\x05level\x01\x07messages\x01\0\x04\0\x03log\x01\
-\x02\x03\0\x1dmillrace:plugin/logging@0.1.0\x05\x01\x01B\x02\x01@\0\0x\x04\0\x03\
-now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.0\x05\x02\x01B\x02\x01@\0\0w\x04\0\x04\
-next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.0\x05\x03\x01B\x07\x01o\x02ss\x01\
+\x02\x03\0\x1dmillrace:plugin/logging@0.1.1\x05\x01\x01B\x02\x01@\0\0x\x04\0\x03\
+now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.1\x05\x02\x01B\x02\x01@\0\0w\x04\0\x04\
+next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.1\x05\x03\x01B\x07\x01o\x02ss\x01\
 p\0\x01r\x02\x06configs\x07context\x01\x04\0\x05setup\x03\0\x02\x01j\0\x01s\x01@\
 \x01\x05setup\x03\0\x04\x04\0\x09configure\x01\x05\x04\0\x1fmillrace:plugin/life\
-cycle@0.1.0\x05\x04\x02\x03\0\0\x05batch\x02\x03\0\0\x09rejection\x01B\x0a\x02\x03\
+cycle@0.1.1\x05\x04\x02\x03\0\0\x05batch\x02\x03\0\0\x09rejection\x01B\x0a\x02\x03\
 \x02\x01\x05\x04\0\x05batch\x03\0\0\x02\x03\x02\x01\x06\x04\0\x09rejection\x03\0\
 \x02\x01p}\x01p\x03\x01r\x02\x04keep\x04\x08rejected\x05\x04\0\x09selection\x03\0\
 \x06\x01@\x01\x05batch\x01\0\x07\x04\0\x06filter\x01\x08\x04\0\x1cmillrace:plugi\
-n/filter@0.1.0\x05\x07\x04\0#millrace:plugin/filter-plugin@0.1.0\x04\0\x0b\x13\x01\
+n/filter@0.1.1\x05\x07\x04\0#millrace:plugin/filter-plugin@0.1.1\x04\0\x0b\x13\x01\
 \0\x0dfilter-plugin\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-compo\
 nent\x070.258.3\x10wit-bindgen-rust\x060.61.1";
         };
@@ -56,33 +56,33 @@ macro_rules! __export_transform_plugin_impl {
     };
     ($ty:ident with_types_in $($path_to_types_root:tt)*) => {
         $($path_to_types_root)*::
-        exports::millrace::plugin::lifecycle::__export_millrace_plugin_lifecycle_0_1_0_cabi!($ty
+        exports::millrace::plugin::lifecycle::__export_millrace_plugin_lifecycle_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::lifecycle);
         $($path_to_types_root)*::
-        exports::millrace::plugin::transform::__export_millrace_plugin_transform_0_1_0_cabi!($ty
+        exports::millrace::plugin::transform::__export_millrace_plugin_transform_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::transform);
         const _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe
         (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.0:transform-plugin:imports and exports")]
+        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:transform-plugin:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 783] = *
         b"\
 \0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\x88\x05\x01A\x02\x01\
 A\x0e\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\0\x02\
 \x01r\x02\x05indexy\x06reasons\x04\0\x09rejection\x03\0\x04\x03\0\x1bmillrace:pl\
-ugin/types@0.1.0\x05\0\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05er\
+ugin/types@0.1.1\x05\0\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05er\
 ror\x04\0\x05level\x03\0\0\x01@\x02\x05level\x01\x07messages\x01\0\x04\0\x03log\x01\
-\x02\x03\0\x1dmillrace:plugin/logging@0.1.0\x05\x01\x01B\x02\x01@\0\0x\x04\0\x03\
-now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.0\x05\x02\x01B\x02\x01@\0\0w\x04\0\x04\
-next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.0\x05\x03\x01B\x07\x01o\x02ss\x01\
+\x02\x03\0\x1dmillrace:plugin/logging@0.1.1\x05\x01\x01B\x02\x01@\0\0x\x04\0\x03\
+now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.1\x05\x02\x01B\x02\x01@\0\0w\x04\0\x04\
+next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.1\x05\x03\x01B\x07\x01o\x02ss\x01\
 p\0\x01r\x02\x06configs\x07context\x01\x04\0\x05setup\x03\0\x02\x01j\0\x01s\x01@\
 \x01\x05setup\x03\0\x04\x04\0\x09configure\x01\x05\x04\0\x1fmillrace:plugin/life\
-cycle@0.1.0\x05\x04\x02\x03\0\0\x05batch\x02\x03\0\0\x09rejection\x01B\x0b\x02\x03\
+cycle@0.1.1\x05\x04\x02\x03\0\0\x05batch\x02\x03\0\0\x09rejection\x01B\x0b\x02\x03\
 \x02\x01\x05\x04\0\x05batch\x03\0\0\x02\x03\x02\x01\x06\x04\0\x09rejection\x03\0\
 \x02\x01p}\x01py\x01p\x03\x01r\x04\x08verdicts\x04\x04data\x04\x05spans\x05\x08r\
 ejected\x06\x04\0\x07changes\x03\0\x07\x01@\x01\x05batch\x01\0\x08\x04\0\x09tran\
-sform\x01\x09\x04\0\x1fmillrace:plugin/transform@0.1.0\x05\x07\x04\0&millrace:pl\
-ugin/transform-plugin@0.1.0\x04\0\x0b\x16\x01\0\x10transform-plugin\x03\0\0\0G\x09\
+sform\x01\x09\x04\0\x1fmillrace:plugin/transform@0.1.1\x05\x07\x04\0&millrace:pl\
+ugin/transform-plugin@0.1.1\x04\0\x0b\x16\x01\0\x10transform-plugin\x03\0\0\0G\x09\
 producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rus\
 t\x060.61.1";
         };
@@ -103,32 +103,32 @@ macro_rules! __export_router_plugin_impl {
     };
     ($ty:ident with_types_in $($path_to_types_root:tt)*) => {
         $($path_to_types_root)*::
-        exports::millrace::plugin::lifecycle::__export_millrace_plugin_lifecycle_0_1_0_cabi!($ty
+        exports::millrace::plugin::lifecycle::__export_millrace_plugin_lifecycle_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::lifecycle);
         $($path_to_types_root)*::
-        exports::millrace::plugin::route::__export_millrace_plugin_route_0_1_0_cabi!($ty
+        exports::millrace::plugin::route::__export_millrace_plugin_route_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::route); const
         _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe (link_section
         =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.0:router-plugin:imports and exports")]
+        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:router-plugin:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 750] = *
         b"\
 \0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xea\x04\x01A\x02\x01\
 A\x0e\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\0\x02\
 \x01r\x02\x05indexy\x06reasons\x04\0\x09rejection\x03\0\x04\x03\0\x1bmillrace:pl\
-ugin/types@0.1.0\x05\0\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05er\
+ugin/types@0.1.1\x05\0\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05er\
 ror\x04\0\x05level\x03\0\0\x01@\x02\x05level\x01\x07messages\x01\0\x04\0\x03log\x01\
-\x02\x03\0\x1dmillrace:plugin/logging@0.1.0\x05\x01\x01B\x02\x01@\0\0x\x04\0\x03\
-now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.0\x05\x02\x01B\x02\x01@\0\0w\x04\0\x04\
-next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.0\x05\x03\x01B\x07\x01o\x02ss\x01\
+\x02\x03\0\x1dmillrace:plugin/logging@0.1.1\x05\x01\x01B\x02\x01@\0\0x\x04\0\x03\
+now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.1\x05\x02\x01B\x02\x01@\0\0w\x04\0\x04\
+next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.1\x05\x03\x01B\x07\x01o\x02ss\x01\
 p\0\x01r\x02\x06configs\x07context\x01\x04\0\x05setup\x03\0\x02\x01j\0\x01s\x01@\
 \x01\x05setup\x03\0\x04\x04\0\x09configure\x01\x05\x04\0\x1fmillrace:plugin/life\
-cycle@0.1.0\x05\x04\x02\x03\0\0\x05batch\x02\x03\0\0\x09rejection\x01B\x0a\x02\x03\
+cycle@0.1.1\x05\x04\x02\x03\0\0\x05batch\x02\x03\0\0\x09rejection\x01B\x0a\x02\x03\
 \x02\x01\x05\x04\0\x05batch\x03\0\0\x02\x03\x02\x01\x06\x04\0\x09rejection\x03\0\
 \x02\x01py\x01p\x03\x01r\x02\x06copies\x04\x08rejected\x05\x04\0\x06routes\x03\0\
 \x06\x01@\x01\x05batch\x01\0\x07\x04\0\x05route\x01\x08\x04\0\x1bmillrace:plugin\
-/route@0.1.0\x05\x07\x04\0#millrace:plugin/router-plugin@0.1.0\x04\0\x0b\x13\x01\
+/route@0.1.1\x05\x07\x04\0#millrace:plugin/router-plugin@0.1.1\x04\0\x0b\x13\x01\
 \0\x0drouter-plugin\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-compo\
 nent\x070.258.3\x10wit-bindgen-rust\x060.61.1";
         };
@@ -149,14 +149,14 @@ macro_rules! __export_aggregate_plugin_impl {
     };
     ($ty:ident with_types_in $($path_to_types_root:tt)*) => {
         $($path_to_types_root)*::
-        exports::millrace::plugin::lifecycle::__export_millrace_plugin_lifecycle_0_1_0_cabi!($ty
+        exports::millrace::plugin::lifecycle::__export_millrace_plugin_lifecycle_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::lifecycle);
         $($path_to_types_root)*::
-        exports::millrace::plugin::aggregate::__export_millrace_plugin_aggregate_0_1_0_cabi!($ty
+        exports::millrace::plugin::aggregate::__export_millrace_plugin_aggregate_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::aggregate);
         const _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe
         (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.0:aggregate-plugin:imports and exports")]
+        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:aggregate-plugin:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 985] = *
         b"\
@@ -166,21 +166,21 @@ A\x10\x01B\x11\x01@\x01\x09timestampx\0x\x04\0\x0cbegin-record\x01\0\x01@\0\x01\
 get\x01\x04\x01kx\x01@\x03\x03key\x02\x05value\x02\x07expires\x05\x01\0\x04\0\x03\
 put\x01\x06\x01@\x01\x03key\x02\x01\0\x04\0\x06delete\x01\x07\x01o\x02\x02\x02\x01\
 p\x08\x01@\x03\x05start\x02\x03end\x03\x05limity\0\x09\x04\0\x04scan\x01\x0a\x03\
-\0\x1bmillrace:plugin/state@0.1.0\x05\0\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05\
+\0\x1bmillrace:plugin/state@0.1.1\x05\0\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05\
 index\x01\x04\0\x05batch\x03\0\x02\x01r\x02\x05indexy\x06reasons\x04\0\x09reject\
-ion\x03\0\x04\x03\0\x1bmillrace:plugin/types@0.1.0\x05\x01\x01B\x04\x01m\x05\x05\
+ion\x03\0\x04\x03\0\x1bmillrace:plugin/types@0.1.1\x05\x01\x01B\x04\x01m\x05\x05\
 trace\x05debug\x04info\x04warn\x05error\x04\0\x05level\x03\0\0\x01@\x02\x05level\
 \x01\x07messages\x01\0\x04\0\x03log\x01\x02\x03\0\x1dmillrace:plugin/logging@0.1\
-.0\x05\x02\x01B\x02\x01@\0\0x\x04\0\x03now\x01\0\x03\0\x1bmillrace:plugin/clock@\
-0.1.0\x05\x03\x01B\x02\x01@\0\0w\x04\0\x04next\x01\0\x03\0\x1cmillrace:plugin/ra\
-ndom@0.1.0\x05\x04\x01B\x07\x01o\x02ss\x01p\0\x01r\x02\x06configs\x07context\x01\
+.1\x05\x02\x01B\x02\x01@\0\0x\x04\0\x03now\x01\0\x03\0\x1bmillrace:plugin/clock@\
+0.1.1\x05\x03\x01B\x02\x01@\0\0w\x04\0\x04next\x01\0\x03\0\x1cmillrace:plugin/ra\
+ndom@0.1.1\x05\x04\x01B\x07\x01o\x02ss\x01p\0\x01r\x02\x06configs\x07context\x01\
 \x04\0\x05setup\x03\0\x02\x01j\0\x01s\x01@\x01\x05setup\x03\0\x04\x04\0\x09confi\
-gure\x01\x05\x04\0\x1fmillrace:plugin/lifecycle@0.1.0\x05\x05\x02\x03\0\x01\x05b\
+gure\x01\x05\x04\0\x1fmillrace:plugin/lifecycle@0.1.1\x05\x05\x02\x03\0\x01\x05b\
 atch\x02\x03\0\x01\x09rejection\x01B\x0b\x02\x03\x02\x01\x06\x04\0\x05batch\x03\0\
 \0\x02\x03\x02\x01\x07\x04\0\x09rejection\x03\0\x02\x01p}\x01py\x01p\x03\x01r\x03\
 \x04data\x04\x05spans\x05\x08rejected\x06\x04\0\x07emitted\x03\0\x07\x01@\x01\x05\
 batch\x01\0\x08\x04\0\x09aggregate\x01\x09\x04\0\x1fmillrace:plugin/aggregate@0.\
-1.0\x05\x08\x04\0&millrace:plugin/aggregate-plugin@0.1.0\x04\0\x0b\x16\x01\0\x10\
+1.1\x05\x08\x04\0&millrace:plugin/aggregate-plugin@0.1.1\x04\0\x0b\x16\x01\0\x10\
 aggregate-plugin\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-componen\
 t\x070.258.3\x10wit-bindgen-rust\x060.61.1";
         };
@@ -201,38 +201,38 @@ macro_rules! __export_source_connector_impl {
     };
     ($ty:ident with_types_in $($path_to_types_root:tt)*) => {
         $($path_to_types_root)*::
-        exports::millrace::plugin::connector::__export_millrace_plugin_connector_0_1_0_cabi!($ty
+        exports::millrace::plugin::connector::__export_millrace_plugin_connector_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::connector);
         $($path_to_types_root)*::
-        exports::millrace::plugin::source::__export_millrace_plugin_source_0_1_0_cabi!($ty
+        exports::millrace::plugin::source::__export_millrace_plugin_source_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::source); const
         _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe (link_section
         =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.0:source-connector:imports and exports")]
+        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:source-connector:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 1361] = *
         b"\
 \0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xca\x09\x01A\x02\x01\
 A\x14\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\0\x02\
 \x01r\x02\x05indexy\x06reasons\x04\0\x09rejection\x03\0\x04\x03\0\x1bmillrace:pl\
-ugin/types@0.1.0\x05\0\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05er\
+ugin/types@0.1.1\x05\0\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05er\
 ror\x04\0\x05level\x03\0\0\x01@\x02\x05level\x01\x07messages\x01\0\x04\0\x03log\x01\
-\x02\x03\0\x1dmillrace:plugin/logging@0.1.0\x05\x01\x01B\x02\x01@\0\0x\x04\0\x03\
-now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.0\x05\x02\x01B\x02\x01@\0\0w\x04\0\x04\
-next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.0\x05\x03\x01B\x0e\x01o\x02ss\x01\
+\x02\x03\0\x1dmillrace:plugin/logging@0.1.1\x05\x01\x01B\x02\x01@\0\0x\x04\0\x03\
+now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.1\x05\x02\x01B\x02\x01@\0\0w\x04\0\x04\
+next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.1\x05\x03\x01B\x0e\x01o\x02ss\x01\
 p\0\x04\0\x08settings\x03\0\x01\x01m\x05\x04text\x08password\x07boolean\x07integ\
 er\x05texts\x04\0\x0afield-type\x03\0\x03\x01ks\x01r\x05\x04names\x04kind\x04\x08\
 required\x7f\x07default\x05\x0ddocumentations\x04\0\x05field\x03\0\x06\x01r\x02\x05\
 fields\x06reasons\x04\0\x07problem\x03\0\x08\x01r\x02\x06reasons\x09retriable\x7f\
 \x04\0\x07failure\x03\0\x0a\x01r\x04\x09connectors\x05indexy\x05county\x06config\
-\x02\x04\0\x04task\x03\0\x0c\x03\0%millrace:plugin/connector-types@0.1.0\x05\x04\
+\x02\x04\0\x04task\x03\0\x0c\x03\0%millrace:plugin/connector-types@0.1.1\x05\x04\
 \x02\x03\0\x04\x08settings\x02\x03\0\x04\x05field\x02\x03\0\x04\x07problem\x02\x03\
 \0\x04\x07failure\x01B\x12\x02\x03\x02\x01\x05\x04\0\x08settings\x03\0\0\x02\x03\
 \x02\x01\x06\x04\0\x05field\x03\0\x02\x02\x03\x02\x01\x07\x04\0\x07problem\x03\0\
 \x04\x02\x03\x02\x01\x08\x04\0\x07failure\x03\0\x06\x01p\x03\x01@\0\0\x08\x04\0\x06\
 fields\x01\x09\x01p\x05\x01@\x01\x06config\x01\0\x0a\x04\0\x08validate\x01\x0b\x01\
 p\x01\x01j\x01\x0c\x01\x07\x01@\x02\x06config\x01\x04mosty\0\x0d\x04\0\x05split\x01\
-\x0e\x04\0\x1fmillrace:plugin/connector@0.1.0\x05\x09\x02\x03\0\0\x09rejection\x02\
+\x0e\x04\0\x1fmillrace:plugin/connector@0.1.1\x05\x09\x02\x03\0\0\x09rejection\x02\
 \x03\0\x04\x04task\x01B\x1a\x02\x03\x02\x01\x0a\x04\0\x09rejection\x03\0\0\x02\x03\
 \x02\x01\x0b\x04\0\x04task\x03\0\x02\x02\x03\x02\x01\x08\x04\0\x07failure\x03\0\x04\
 \x01ks\x01r\x02\x09partitions\x06offset\x06\x04\0\x06offset\x03\0\x07\x01p}\x01p\
@@ -241,7 +241,7 @@ ected\x0c\x07offsets\x0d\x07idle-msy\x04\0\x06polled\x03\0\x0e\x01j\0\x01\x05\x0
 @\x02\x04task\x03\x07offsets\x0d\0\x10\x04\0\x04open\x01\x11\x01j\x01\x0f\x01\x05\
 \x01@\x01\x07wait-msy\0\x12\x04\0\x04poll\x01\x13\x01@\0\0\x10\x04\0\x06commit\x01\
 \x14\x01@\x01\x06stored\x7f\x01\0\x04\0\x05close\x01\x15\x04\0\x1cmillrace:plugi\
-n/source@0.1.0\x05\x0c\x04\0&millrace:plugin/source-connector@0.1.0\x04\0\x0b\x16\
+n/source@0.1.1\x05\x0c\x04\0&millrace:plugin/source-connector@0.1.1\x04\0\x0b\x16\
 \x01\0\x10source-connector\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwi\
 t-component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
         };
@@ -262,37 +262,37 @@ macro_rules! __export_sink_connector_impl {
     };
     ($ty:ident with_types_in $($path_to_types_root:tt)*) => {
         $($path_to_types_root)*::
-        exports::millrace::plugin::connector::__export_millrace_plugin_connector_0_1_0_cabi!($ty
+        exports::millrace::plugin::connector::__export_millrace_plugin_connector_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::connector);
         $($path_to_types_root)*::
-        exports::millrace::plugin::sink::__export_millrace_plugin_sink_0_1_0_cabi!($ty
+        exports::millrace::plugin::sink::__export_millrace_plugin_sink_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::sink); const _
         : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.0:sink-connector:imports and exports")]
+        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:sink-connector:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 1392] = *
         b"\
 \0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xeb\x09\x01A\x02\x01\
 A\x14\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\0\x02\
 \x01r\x02\x05indexy\x06reasons\x04\0\x09rejection\x03\0\x04\x03\0\x1bmillrace:pl\
-ugin/types@0.1.0\x05\0\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05er\
+ugin/types@0.1.1\x05\0\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05er\
 ror\x04\0\x05level\x03\0\0\x01@\x02\x05level\x01\x07messages\x01\0\x04\0\x03log\x01\
-\x02\x03\0\x1dmillrace:plugin/logging@0.1.0\x05\x01\x01B\x02\x01@\0\0x\x04\0\x03\
-now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.0\x05\x02\x01B\x02\x01@\0\0w\x04\0\x04\
-next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.0\x05\x03\x01B\x0e\x01o\x02ss\x01\
+\x02\x03\0\x1dmillrace:plugin/logging@0.1.1\x05\x01\x01B\x02\x01@\0\0x\x04\0\x03\
+now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.1\x05\x02\x01B\x02\x01@\0\0w\x04\0\x04\
+next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.1\x05\x03\x01B\x0e\x01o\x02ss\x01\
 p\0\x04\0\x08settings\x03\0\x01\x01m\x05\x04text\x08password\x07boolean\x07integ\
 er\x05texts\x04\0\x0afield-type\x03\0\x03\x01ks\x01r\x05\x04names\x04kind\x04\x08\
 required\x7f\x07default\x05\x0ddocumentations\x04\0\x05field\x03\0\x06\x01r\x02\x05\
 fields\x06reasons\x04\0\x07problem\x03\0\x08\x01r\x02\x06reasons\x09retriable\x7f\
 \x04\0\x07failure\x03\0\x0a\x01r\x04\x09connectors\x05indexy\x05county\x06config\
-\x02\x04\0\x04task\x03\0\x0c\x03\0%millrace:plugin/connector-types@0.1.0\x05\x04\
+\x02\x04\0\x04task\x03\0\x0c\x03\0%millrace:plugin/connector-types@0.1.1\x05\x04\
 \x02\x03\0\x04\x08settings\x02\x03\0\x04\x05field\x02\x03\0\x04\x07problem\x02\x03\
 \0\x04\x07failure\x01B\x12\x02\x03\x02\x01\x05\x04\0\x08settings\x03\0\0\x02\x03\
 \x02\x01\x06\x04\0\x05field\x03\0\x02\x02\x03\x02\x01\x07\x04\0\x07problem\x03\0\
 \x04\x02\x03\x02\x01\x08\x04\0\x07failure\x03\0\x06\x01p\x03\x01@\0\0\x08\x04\0\x06\
 fields\x01\x09\x01p\x05\x01@\x01\x06config\x01\0\x0a\x04\0\x08validate\x01\x0b\x01\
 p\x01\x01j\x01\x0c\x01\x07\x01@\x02\x06config\x01\x04mosty\0\x0d\x04\0\x05split\x01\
-\x0e\x04\0\x1fmillrace:plugin/connector@0.1.0\x05\x09\x02\x03\0\0\x05batch\x02\x03\
+\x0e\x04\0\x1fmillrace:plugin/connector@0.1.1\x05\x09\x02\x03\0\0\x05batch\x02\x03\
 \0\x04\x04task\x01B\x19\x02\x03\x02\x01\x0a\x04\0\x05batch\x03\0\0\x02\x03\x02\x01\
 \x0b\x04\0\x04task\x03\0\x02\x02\x03\x02\x01\x08\x04\0\x07failure\x03\0\x04\x01r\
 \x03\x05topics\x09partitionz\x06offsetx\x04\0\x08position\x03\0\x06\x01m\x03\x08\
@@ -301,8 +301,8 @@ outcome\x09\x06reasons\x04\0\x0bunconfirmed\x03\0\x0a\x01p\x07\x01j\x01\x0c\x01\
 \x01@\x02\x04task\x03\x08assigned\x0c\0\x0d\x04\0\x04open\x01\x0e\x01px\x01p\x0b\
 \x01j\x01\x10\x01\x05\x01@\x04\x05topics\x09partitionz\x07offsets\x0f\x05batch\x01\
 \0\x11\x04\0\x03put\x01\x12\x01@\x01\x05force\x7f\0\x0d\x04\0\x05flush\x01\x13\x01\
-@\0\x01\0\x04\0\x05close\x01\x14\x04\0\x1amillrace:plugin/sink@0.1.0\x05\x0c\x04\
-\0$millrace:plugin/sink-connector@0.1.0\x04\0\x0b\x14\x01\0\x0esink-connector\x03\
+@\0\x01\0\x04\0\x05close\x01\x14\x04\0\x1amillrace:plugin/sink@0.1.1\x05\x0c\x04\
+\0$millrace:plugin/sink-connector@0.1.1\x04\0\x0b\x14\x01\0\x0esink-connector\x03\
 \0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-\
 bindgen-rust\x060.61.1";
         };
@@ -323,19 +323,19 @@ macro_rules! __export_caller_aware_impl {
     };
     ($ty:ident with_types_in $($path_to_types_root:tt)*) => {
         $($path_to_types_root)*::
-        exports::millrace::plugin::caller::__export_millrace_plugin_caller_0_1_0_cabi!($ty
+        exports::millrace::plugin::caller::__export_millrace_plugin_caller_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::caller); const
         _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe (link_section
         =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.0:caller-aware:imports and exports")]
+        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:caller-aware:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 303] = *
         b"\
 \0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xac\x01\x01A\x02\x01\
 A\x02\x01B\x08\x01ps\x01r\x03\x09principals\x04names\x06groups\0\x04\0\x08identi\
 ty\x03\0\x01\x01@\0\0\x7f\x04\0\x06wanted\x01\x03\x01k\x02\x01@\x01\x06client\x04\
-\x01\0\x04\0\x09introduce\x01\x05\x04\0\x1cmillrace:plugin/caller@0.1.0\x05\0\x04\
-\0\"millrace:plugin/caller-aware@0.1.0\x04\0\x0b\x12\x01\0\x0ccaller-aware\x03\0\
+\x01\0\x04\0\x09introduce\x01\x05\x04\0\x1cmillrace:plugin/caller@0.1.1\x05\0\x04\
+\0\"millrace:plugin/caller-aware@0.1.1\x04\0\x0b\x12\x01\0\x0ccaller-aware\x03\0\
 \0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bi\
 ndgen-rust\x060.61.1";
         };
@@ -356,17 +356,17 @@ macro_rules! __export_file_watching_impl {
     };
     ($ty:ident with_types_in $($path_to_types_root:tt)*) => {
         $($path_to_types_root)*::
-        exports::millrace::plugin::file_watch::__export_millrace_plugin_file_watch_0_1_0_cabi!($ty
+        exports::millrace::plugin::file_watch::__export_millrace_plugin_file_watch_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::file_watch);
         const _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe
         (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.0:file-watching:imports and exports")]
+        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:file-watching:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 243] = *
         b"\
 \0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07p\x01A\x02\x01A\x02\x01\
 B\x03\x01ps\x01@\0\0\0\x04\0\x0dwatched-files\x01\x01\x04\0\x20millrace:plugin/f\
-ile-watch@0.1.0\x05\0\x04\0#millrace:plugin/file-watching@0.1.0\x04\0\x0b\x13\x01\
+ile-watch@0.1.1\x05\0\x04\0#millrace:plugin/file-watching@0.1.1\x04\0\x0b\x13\x01\
 \0\x0dfile-watching\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-compo\
 nent\x070.258.3\x10wit-bindgen-rust\x060.61.1";
         };
@@ -387,31 +387,31 @@ macro_rules! __export_function_plugin_impl {
     };
     ($ty:ident with_types_in $($path_to_types_root:tt)*) => {
         $($path_to_types_root)*::
-        exports::millrace::plugin::lifecycle::__export_millrace_plugin_lifecycle_0_1_0_cabi!($ty
+        exports::millrace::plugin::lifecycle::__export_millrace_plugin_lifecycle_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::lifecycle);
         $($path_to_types_root)*::
-        exports::millrace::plugin::evaluate::__export_millrace_plugin_evaluate_0_1_0_cabi!($ty
+        exports::millrace::plugin::evaluate::__export_millrace_plugin_evaluate_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::evaluate);
         const _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe
         (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.0:function-plugin:imports and exports")]
+        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:function-plugin:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 732] = *
         b"\
 \0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xd6\x04\x01A\x02\x01\
 A\x0d\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05index\x01\x04\0\x05batch\x03\0\x02\
 \x01r\x02\x05indexy\x06reasons\x04\0\x09rejection\x03\0\x04\x03\0\x1bmillrace:pl\
-ugin/types@0.1.0\x05\0\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05er\
+ugin/types@0.1.1\x05\0\x01B\x04\x01m\x05\x05trace\x05debug\x04info\x04warn\x05er\
 ror\x04\0\x05level\x03\0\0\x01@\x02\x05level\x01\x07messages\x01\0\x04\0\x03log\x01\
-\x02\x03\0\x1dmillrace:plugin/logging@0.1.0\x05\x01\x01B\x02\x01@\0\0x\x04\0\x03\
-now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.0\x05\x02\x01B\x02\x01@\0\0w\x04\0\x04\
-next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.0\x05\x03\x01B\x07\x01o\x02ss\x01\
+\x02\x03\0\x1dmillrace:plugin/logging@0.1.1\x05\x01\x01B\x02\x01@\0\0x\x04\0\x03\
+now\x01\0\x03\0\x1bmillrace:plugin/clock@0.1.1\x05\x02\x01B\x02\x01@\0\0w\x04\0\x04\
+next\x01\0\x03\0\x1cmillrace:plugin/random@0.1.1\x05\x03\x01B\x07\x01o\x02ss\x01\
 p\0\x01r\x02\x06configs\x07context\x01\x04\0\x05setup\x03\0\x02\x01j\0\x01s\x01@\
 \x01\x05setup\x03\0\x04\x04\0\x09configure\x01\x05\x04\0\x1fmillrace:plugin/life\
-cycle@0.1.0\x05\x04\x02\x03\0\0\x09rejection\x01B\x07\x02\x03\x02\x01\x05\x04\0\x09\
+cycle@0.1.1\x05\x04\x02\x03\0\0\x09rejection\x01B\x07\x02\x03\x02\x01\x05\x04\0\x09\
 rejection\x03\0\0\x01p\x01\x01r\x02\x06valuess\x08rejected\x02\x04\0\x07results\x03\
 \0\x03\x01@\x01\x05callss\0\x04\x04\0\x08evaluate\x01\x05\x04\0\x1emillrace:plug\
-in/evaluate@0.1.0\x05\x06\x04\0%millrace:plugin/function-plugin@0.1.0\x04\0\x0b\x15\
+in/evaluate@0.1.1\x05\x06\x04\0%millrace:plugin/function-plugin@0.1.1\x04\0\x0b\x15\
 \x01\0\x0ffunction-plugin\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit\
 -component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
         };
@@ -432,11 +432,11 @@ macro_rules! __export_self_describing_impl {
     };
     ($ty:ident with_types_in $($path_to_types_root:tt)*) => {
         $($path_to_types_root)*::
-        exports::millrace::plugin::describe::__export_millrace_plugin_describe_0_1_0_cabi!($ty
+        exports::millrace::plugin::describe::__export_millrace_plugin_describe_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::describe);
         const _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe
         (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.0:self-describing:imports and exports")]
+        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:self-describing:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 1363] = *
         b"\
@@ -465,8 +465,8 @@ shape'\x05gracex\x04\0\x07windows\x03\0(\x01p\x03\x01p\x0e\x01k\x0c\x01k\x18\x01
 k)\x01k\x1a\x01p\x1f\x01r\x0d\x0aproperties*\x06layout\x13\x06fields+\x0cother-f\
 ields\x15\x04tags\x09\x06tagged,\x09condition\x06\x05types-\x0doutput-schema\x06\
 \x07windows.\x05needs/\x0bstate-rules0\x0dtable-warning\x06\x04\0\x0bdescription\
-\x03\01\x01@\0\02\x04\0\x08describe\x013\x04\0\x1emillrace:plugin/describe@0.1.0\
-\x05\0\x04\0%millrace:plugin/self-describing@0.1.0\x04\0\x0b\x15\x01\0\x0fself-d\
+\x03\01\x01@\0\02\x04\0\x08describe\x013\x04\0\x1emillrace:plugin/describe@0.1.1\
+\x05\0\x04\0%millrace:plugin/self-describing@0.1.1\x04\0\x0b\x15\x01\0\x0fself-d\
 escribing\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.\
 258.3\x10wit-bindgen-rust\x060.61.1";
         };
@@ -487,17 +487,17 @@ macro_rules! __export_with_help_impl {
     };
     ($ty:ident with_types_in $($path_to_types_root:tt)*) => {
         $($path_to_types_root)*::
-        exports::millrace::plugin::help::__export_millrace_plugin_help_0_1_0_cabi!($ty
+        exports::millrace::plugin::help::__export_millrace_plugin_help_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::help); const _
         : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.0:with-help:imports and exports")]
+        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:with-help:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 264] = *
         b"\
 \0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\x88\x01\x01A\x02\x01\
 A\x02\x01B\x04\x01r\x03\x07summarys\x0dconfig-schemas\x07examples\x04\0\x04page\x03\
-\0\0\x01@\0\0\x01\x04\0\x04help\x01\x02\x04\0\x1amillrace:plugin/help@0.1.0\x05\0\
-\x04\0\x1fmillrace:plugin/with-help@0.1.0\x04\0\x0b\x0f\x01\0\x09with-help\x03\0\
+\0\0\x01@\0\0\x01\x04\0\x04help\x01\x02\x04\0\x1amillrace:plugin/help@0.1.1\x05\0\
+\x04\0\x1fmillrace:plugin/with-help@0.1.1\x04\0\x0b\x0f\x01\0\x09with-help\x03\0\
 \0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bi\
 ndgen-rust\x060.61.1";
         };
@@ -518,11 +518,11 @@ macro_rules! __export_self_describing_connector_impl {
     };
     ($ty:ident with_types_in $($path_to_types_root:tt)*) => {
         $($path_to_types_root)*::
-        exports::millrace::plugin::describe_connector::__export_millrace_plugin_describe_connector_0_1_0_cabi!($ty
+        exports::millrace::plugin::describe_connector::__export_millrace_plugin_describe_connector_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*::
         exports::millrace::plugin::describe_connector); const _ : () = { #[rustfmt::skip]
         #[cfg(target_arch = "wasm32")] #[unsafe (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.0:self-describing-connector:imports and exports")]
+        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:self-describing-connector:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 916] = *
         b"\
@@ -533,7 +533,7 @@ password\x07boolean\x07integer\x05texts\x04\0\x0afield-type\x03\0\x03\x01ks\x01r
 \x05field\x03\0\x06\x01r\x02\x05fields\x06reasons\x04\0\x07problem\x03\0\x08\x01\
 r\x02\x06reasons\x09retriable\x7f\x04\0\x07failure\x03\0\x0a\x01r\x04\x09connect\
 ors\x05indexy\x05county\x06config\x02\x04\0\x04task\x03\0\x0c\x03\0%millrace:plu\
-gin/connector-types@0.1.0\x05\0\x02\x03\0\0\x08settings\x02\x03\0\0\x07problem\x01\
+gin/connector-types@0.1.1\x05\0\x02\x03\0\0\x08settings\x02\x03\0\0\x07problem\x01\
 B\x17\x02\x03\x02\x01\x01\x04\0\x08settings\x03\0\0\x02\x03\x02\x01\x02\x04\0\x07\
 problem\x03\0\x02\x01ks\x01q\x04\x04read\x01s\0\x05write\x01s\0\x07connect\x01\x04\
 \0\x06listen\x01\x04\0\x04\0\x06access\x03\0\x05\x01r\x02\x07settings\x06access\x06\
@@ -542,8 +542,8 @@ problem\x03\0\x02\x01ks\x01q\x04\x04read\x01s\0\x05write\x01s\0\x07connect\x01\x
 \x01r\x03\x06config\x01\x07origins\x01\x07refused\x0d\x04\0\x0btranslation\x03\0\
 \x0e\x01ps\x01@\0\0\x10\x04\0\x0cjava-classes\x01\x11\x01@\x03\x0ajava-class\x04\
 \x05typed\x7f\x06config\x01\0\x0f\x04\0\x09translate\x01\x12\x01@\x01\x06config\x01\
-\0\x0c\x04\0\x08describe\x01\x13\x04\0(millrace:plugin/describe-connector@0.1.0\x05\
-\x03\x04\0/millrace:plugin/self-describing-connector@0.1.0\x04\0\x0b\x1f\x01\0\x19\
+\0\x0c\x04\0\x08describe\x01\x13\x04\0(millrace:plugin/describe-connector@0.1.1\x05\
+\x03\x04\0/millrace:plugin/self-describing-connector@0.1.1\x04\0\x0b\x1f\x01\0\x19\
 self-describing-connector\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit\
 -component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
         };
