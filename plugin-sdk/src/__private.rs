@@ -6,7 +6,7 @@ use crate::{Batch, Changes, IntoChange, IntoEmitted, IntoKeep, IntoRoute, Keep, 
 use serde::de::DeserializeOwned;
 use std::sync::OnceLock;
 
-pub use crate::caller::{expect_caller, introduce};
+pub use crate::caller::introduce;
 
 /// The words that describe a result of an aggregate.
 const RESULT_WORDS: usize = 9;

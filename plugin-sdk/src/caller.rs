@@ -48,14 +48,6 @@ pub fn introduce(client: Option<Identity>) {
     storage::set(client.map(|Identity { principal, name, groups }| Caller { principal, name, groups }));
 }
 
-/// Fails if the broker will not name the caller.
-pub fn expect_caller(context: &[(String, String)]) -> Result<(), String> {
-    match context.iter().any(|(name, _)| name == "caller") {
-        true => Ok(()),
-        false => Err("this broker cannot tell a plugin who calls; upgrade it".to_owned()),
-    }
-}
-
 #[cfg(target_arch = "wasm32")]
 mod storage {
     use super::Caller;

@@ -168,7 +168,7 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
             }
         }
     });
-    let (expect_caller, export_caller) = caller.as_ref().map(caller_parts).unzip();
+    let export_caller = caller.as_ref().map(export_caller);
     let export_describe = describe.as_ref().map(export_describe);
     let export_help = help.as_ref().map(export_help);
     let (name, world, answer) = (ident(kind.name), ident(kind.world), ident(kind.answer));
@@ -188,7 +188,6 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
                     #declare
                     #declare_wake
                     #declare_timers
-                    #expect_caller
                     ::core::result::Result::Ok(())
                 }
             }
@@ -215,14 +214,9 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
     })
 }
 
-/// Generates the check in `configure`, and the export `caller`, for a plugin that uses the caller if `wanted` is true.
-fn caller_parts(wanted: &Expr) -> (Tokens, Tokens) {
-    let check = quote! {
-        if <Plugin as ::millrace::bindings::caller::Guest>::wanted() {
-            ::millrace::__private::expect_caller(&setup.context)?;
-        }
-    };
-    let export = quote! {
+/// Generates the export `caller`, for a plugin that uses the caller if `wanted` is true.
+fn export_caller(wanted: &Expr) -> Tokens {
+    quote! {
         impl ::millrace::bindings::caller::Guest for Plugin {
             fn wanted() -> bool {
                 #[allow(unused_variables)]
@@ -239,8 +233,7 @@ fn caller_parts(wanted: &Expr) -> (Tokens, Tokens) {
         const _: () = {
             ::millrace::bindings::caller_aware::export!(Plugin);
         };
-    };
-    (check, export)
+    }
 }
 
 /// Generates the export `describe`.

@@ -35,8 +35,7 @@ pub(super) fn zone_rules(name: &str) -> Rules {
 #[cfg(target_arch = "wasm32")]
 fn not_passed(name: &str) -> Rules {
     Err(format!(
-        "the broker has not passed the rules of the time zone `{name}`; write `zone` beside `calendar` in the config, \
-         and upgrade all nodes to a release that has calendar windows"
+        "the broker has not passed the rules of the time zone `{name}`; write `zone` beside `calendar` in the config"
     ))
 }
 

@@ -3,7 +3,6 @@
 use super::*;
 use futures::executor::block_on;
 use millrace_access::{Identity, Proof};
-use millrace_plugin_host::Interfaces;
 
 const OWN_ROWS: &str = r#"{"where":"tenant == $caller.name or team in $caller.groups"}"#;
 
@@ -88,10 +87,6 @@ fn the_first_party_plugins_use_the_caller_only_if_their_config_names_it() {
         let stage = room().stage(&topic);
         block_on(room().plugins.ready(topic.id)).unwrap();
         assert_eq!(stage.may_use_caller(), uses_caller, "{config}");
-        // Brokers of earlier releases refuse an import that they do not know, and ignore such an export.
-        let Interfaces { imports, .. } =
-            Interfaces::of(builtins().iter().find(|it| it.name == name).unwrap().component);
-        assert!(!imports.iter().any(|import| import.contains("caller")), "{imports:?}");
     }
 }
 
