@@ -11,6 +11,7 @@ pub mod spreadsheet;
 #[cfg(test)]
 mod tests;
 
+use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 use std::borrow::Cow;
 use std::fmt;
 
@@ -65,6 +66,18 @@ pub enum Units {
     Utf16Be,
 }
 
+impl Units {
+    pub fn of(encoding: &Encoding) -> Self {
+        if encoding == UTF_16LE {
+            Self::Utf16Le
+        } else if encoding == UTF_16BE {
+            Self::Utf16Be
+        } else {
+            Self::Bytes
+        }
+    }
+}
+
 /// The encoding and the line ends of one input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Form {
@@ -85,17 +98,19 @@ impl Form {
         if let Some((_, reason)) = BINARY.iter().find(|(magic, _)| head.starts_with(magic)) {
             return Err(NotText::Binary(reason));
         }
+        if head.len() < 4 && !is_all && !head.contains(&b'\n') {
+            return Ok(None);
+        }
+        if let Some((encoding, mark)) = Encoding::for_bom(head) {
+            return Ok(Some(Self { mark, ..Self::new(Units::of(encoding)) }));
+        }
         let is_latin = |byte: u8| byte >= b' ' || byte.is_ascii_whitespace();
-        let (units, mark) = match *head {
-            _ if head.len() < 4 && !is_all && !head.contains(&b'\n') => return Ok(None),
-            [0xef, 0xbb, 0xbf, ..] => (Units::Bytes, 3),
-            [0xff, 0xfe, ..] => (Units::Utf16Le, 2),
-            [0xfe, 0xff, ..] => (Units::Utf16Be, 2),
-            [first, 0, second, 0, ..] if is_latin(first) && is_latin(second) => (Units::Utf16Le, 0),
-            [0, first, 0, second, ..] if is_latin(first) && is_latin(second) => (Units::Utf16Be, 0),
-            _ => (Units::Bytes, 0),
+        let units = match *head {
+            [first, 0, second, 0, ..] if is_latin(first) && is_latin(second) => Units::Utf16Le,
+            [0, first, 0, second, ..] if is_latin(first) && is_latin(second) => Units::Utf16Be,
+            _ => Units::Bytes,
         };
-        Ok(Some(Self { units, mark, cr_ends_lines: None }))
+        Ok(Some(Self::new(units)))
     }
 
     pub fn units(&self) -> Units {
@@ -166,14 +181,13 @@ impl Form {
     /// Decodes whole characters of UTF-16. Other bytes stay as they are, even if they are not UTF-8.
     #[inline]
     pub fn to_utf8<'a>(&self, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, NotText> {
-        if self.units == Units::Bytes {
-            return Ok(Cow::Borrowed(bytes));
-        }
-        let units = (0..bytes.len()).step_by(2).filter_map(|at| self.unit(bytes, at));
-        match char::decode_utf16(units).collect::<Result<String, _>>() {
-            Ok(text) if bytes.len().is_multiple_of(2) => Ok(Cow::Owned(text.into_bytes())),
-            _ => Err(NotText::NotUtf16),
-        }
+        let encoding = match self.units {
+            Units::Bytes => return Ok(Cow::Borrowed(bytes)),
+            Units::Utf16Le => UTF_16LE,
+            Units::Utf16Be => UTF_16BE,
+        };
+        let text = encoding.decode_without_bom_handling_and_without_replacement(bytes).ok_or(NotText::NotUtf16)?;
+        Ok(Cow::Owned(text.into_owned().into_bytes()))
     }
 }
 

@@ -1,6 +1,6 @@
 //! The encoding of one file.
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 use std::borrow::Cow;
 use text_lines::{Form, NotText, Units};
 
@@ -20,9 +20,11 @@ impl Text {
     pub fn detect(head: &[u8], is_all: bool, setting: Option<&'static Encoding>) -> Result<Option<Self>, NotText> {
         Ok(Form::detect(head, is_all)?.map(|form| match setting.filter(|_| form.mark() == 0) {
             None => Self { form, legacy: None },
-            Some(set) if set == UTF_16LE => Self { form: Form::new(Units::Utf16Le), legacy: None },
-            Some(set) if set == UTF_16BE => Self { form: Form::new(Units::Utf16Be), legacy: None },
-            Some(set) => Self { form: Form::new(Units::Bytes), legacy: (set != UTF_8).then_some(set) },
+            Some(set) => {
+                let units = Units::of(set);
+                let is_legacy = units == Units::Bytes && set != UTF_8;
+                Self { form: Form::new(units), legacy: is_legacy.then_some(set) }
+            }
         }))
     }
 

@@ -37,7 +37,8 @@ impl Properties {
     /// # Errors
     /// Fails for binary content, and for a malformed `\u` escape.
     pub fn parse(file: &str, bytes: &[u8]) -> Result<Self, Problem> {
-        let (is_utf8, has_mark) = (str::from_utf8(bytes).is_ok(), bytes.starts_with(b"\xef\xbb\xbf"));
+        let is_utf8 = str::from_utf8(bytes).is_ok();
+        let has_mark = bytes.starts_with(text_lines::MARK);
         let bytes = text_lines::to_utf8(bytes)
             .map_err(|error| FileLocation::file(file).problem(format!("the file {error}")))?;
         let text =

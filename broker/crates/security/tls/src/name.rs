@@ -1,5 +1,6 @@
 //! Distinguished names as Java's `X500Principal.getName` prints them (RFC 2253), so that the principals and the ACLs of a Kafka cluster stay valid.
 
+use encoding_rs::UTF_16BE;
 use itertools::Itertools as _;
 use std::fmt::Write;
 use x509_parser::asn1_rs::{Any, Tag};
@@ -48,10 +49,7 @@ fn text(value: &Any<'_>) -> Option<String> {
             String::from_utf8(value.data.to_vec()).ok()
         }
         Tag::T61String => Some(value.data.iter().copied().map(char::from).collect()),
-        Tag::BmpString => {
-            let units = value.data.chunks(2).map(|pair| pair.try_into().ok().map(u16::from_be_bytes));
-            String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()
-        }
+        Tag::BmpString => UTF_16BE.decode_without_bom_handling_and_without_replacement(value.data).map(String::from),
         _ => None,
     }
 }

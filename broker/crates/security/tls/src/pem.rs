@@ -4,6 +4,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use std::borrow::Cow;
 
 /// Returns the label and the content of each block. Fails with the reason.
 pub(crate) fn blocks(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
@@ -32,13 +33,9 @@ pub(crate) fn blocks(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
 }
 
 /// Returns the text of a file in UTF-8, or in UTF-16 as Windows PowerShell writes it.
-pub(crate) fn text(content: &[u8]) -> String {
-    match content {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
-            content.iter().filter(|byte| **byte != 0).copied().map(char::from).collect()
-        }
-        _ => String::from_utf8_lossy(content).into_owned(),
-    }
+pub(crate) fn text(content: &[u8]) -> Cow<'_, str> {
+    let (text, _, _) = encoding_rs::UTF_8.decode(content);
+    text
 }
 
 /// Encodes an element whose content is `parts`.

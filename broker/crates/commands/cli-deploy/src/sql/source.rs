@@ -98,8 +98,8 @@ fn read_text(input: impl Read, name: &Path) -> Result<String, CliError> {
     {
         return Err(invalid(format!("it has more than {LONGEST} bytes, which is too long for a query")));
     }
-    let text = text_lines::to_utf8(&bytes).map_err(|error| invalid(format!("it {error}")))?;
-    String::from_utf8(text.into_owned()).map_err(|_| invalid("it is not UTF-8; save it as UTF-8".to_owned()))
+    let text = text_lines::to_text(&bytes).map_err(|error| invalid(format!("it {error}")))?;
+    Ok(text.into_owned())
 }
 
 /// Returns the part of a line around a character, and below it a caret at that one.

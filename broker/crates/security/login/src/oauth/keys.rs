@@ -27,8 +27,8 @@ impl KeySet {
     /// # Errors
     /// Fails with the reason if the document is no key set.
     pub fn parse(document: &[u8]) -> Result<Self, String> {
-        let document = document.strip_prefix("\u{feff}".as_bytes()).unwrap_or(document);
-        let set: Value = serde_json::from_slice(document).map_err(|error| format!("it is not JSON ({error})"))?;
+        let document = text_lines::to_utf8(document).map_err(|error| format!("it {error}"))?;
+        let set: Value = serde_json::from_slice(&document).map_err(|error| format!("it is not JSON ({error})"))?;
         let hint = if set.get("jwks_uri").is_some() { "; use the URL in its field jwks_uri" } else { "" };
         let listed =
             set.get("keys").and_then(Value::as_array).ok_or_else(|| format!("it has no list of keys{hint}"))?;
