@@ -3,8 +3,6 @@
 //! The nodes remove secrets and records, so these never reach the machine on which the command runs. Whatever cannot be
 //! read is listed in the archive, and fails nothing.
 
-mod tar;
-
 use clap::Args;
 use millrace_api::{ClusterSupport, NodeSupport};
 use millrace_cli_base::client::{Client, Connection, parse};
@@ -15,8 +13,8 @@ use millrace_cli_base::private;
 use millrace_config::units::{show_bytes, timestamp_text};
 use millrace_model::{Clock, Compression, SystemClock, codec};
 use serde_json::json;
+use std::io;
 use std::path::PathBuf;
-use tar::Tar;
 
 /// The routes that are copied as they are, each with the name of its file. They have only names, numbers and the errors
 /// of nodes and of the bucket. A route that can quote a config, a query or a record must not be added.
@@ -56,10 +54,8 @@ pub struct SupportOptions {
 /// An archive that is being filled.
 struct SupportBundle {
     client: Client,
-    /// The folder that has all files.
-    folder: String,
-    archive: Tar,
-    files: Vec<String>,
+    /// The name and the text of each file.
+    files: Vec<(String, String)>,
     /// The parts that could not be read, each with the reason.
     missing: Vec<String>,
 }
@@ -74,23 +70,40 @@ pub fn run(options: &SupportOptions, output: &mut Output) -> Result<(), CliError
         return Err(CliError::of_path(&path, "the file exists").next("name another file"));
     }
     let client = Client::new(&options.connection)?;
-    let archive = Tar::new(now / 1000);
-    let mut bundle = SupportBundle { client, folder, archive, files: Vec::new(), missing: Vec::new() };
+    let mut bundle = SupportBundle { client, files: Vec::new(), missing: Vec::new() };
     bundle.collect()?;
     let version = env!("CARGO_PKG_VERSION");
     bundle.add("README.txt", &format!("A support bundle, written by millrace {version} at {time}.\n\n{README}"));
     let missing: String = bundle.missing.iter().map(|part| printable(part) + "\n").collect();
     bundle.add("missing.txt", &missing);
 
-    let SupportBundle { archive, files, missing, .. } = bundle;
+    let SupportBundle { files, missing, .. } = bundle;
+    let archive = archive(&folder, &files, now).map_err(|error| CliError::of_path(&path, error))?;
     let mut compressed = Vec::new();
-    codec::compress(Compression::Gzip, None, &archive.finish(), &mut compressed).map_err(CliError::new)?;
+    codec::compress(Compression::Gzip, None, &archive, &mut compressed).map_err(CliError::new)?;
     private::write_new(&path, &compressed).map_err(|error| CliError::of_path(&path, error))?;
     missing.iter().for_each(|part| output.warn(&format!("the bundle lacks {part}")));
     let shown = path.display().to_string();
     let line = format!("wrote {shown}: {}, {}", counted(files.len(), "file"), show_bytes(compressed.len() as u64));
-    let result = json!({"file": shown, "bytes": compressed.len(), "files": files, "missing": missing});
+    let names = Vec::from_iter(files.iter().map(|(name, _)| name));
+    let result = json!({"file": shown, "bytes": compressed.len(), "files": names, "missing": missing});
     output.result(options.connection.json, &result, line)
+}
+
+/// Returns a tar archive with the files in one folder. Their time is in milliseconds since 1970.
+fn archive(folder: &str, files: &[(String, String)], time: i64) -> io::Result<Vec<u8>> {
+    let mut builder = tar::Builder::new(Vec::new());
+    for (name, text) in files {
+        let mut header = tar::Header::new_ustar();
+        header.set_entry_type(tar::EntryType::Regular);
+        header.set_mode(0o600);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(time.unsigned_abs() / 1000);
+        header.set_size(text.len() as u64);
+        builder.append_data(&mut header, format!("{folder}/{name}"), text.as_bytes())?;
+    }
+    builder.into_inner()
 }
 
 impl SupportBundle {
@@ -141,8 +154,7 @@ impl SupportBundle {
     }
 
     fn add(&mut self, name: &str, text: &str) {
-        self.archive.add(&format!("{}/{name}", self.folder), text.as_bytes());
-        self.files.push(name.to_owned());
+        self.files.push((name.to_owned(), text.to_owned()));
     }
 
     /// Returns a part, or notes why it is missing.
