@@ -14,17 +14,12 @@ thread_local! {
 pub(crate) fn set_zones(context: &[(String, String)]) {
     for (name, value) in context {
         let zone = match name.split_once(':') {
-            Some(("zone", zone)) => (zone.to_owned(), Ok(&*from_hex(value).leak())),
+            Some(("zone", zone)) => (zone.to_owned(), Ok(&*hex::decode(value).unwrap_or_default().leak())),
             Some(("unknown-zone", zone)) => (zone.to_owned(), Err(value.clone())),
             _ => continue,
         };
         ZONES.with_borrow_mut(|zones| zones.push(zone));
     }
-}
-
-fn from_hex(text: &str) -> Vec<u8> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0) as u8;
-    text.as_bytes().as_chunks().0.iter().map(|[high, low]| digit(*high) << 4 | digit(*low)).collect()
 }
 
 pub(super) fn zone_rules(name: &str) -> Rules {

@@ -214,9 +214,7 @@ fn bytes_of(payload: &Data) -> Option<Vec<u8>> {
     if let Some(primitive) = payload.described("type") {
         return base64::engine::general_purpose::STANDARD.decode(&*text).ok().filter(|_| primitive == "bytes");
     }
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
-    text.strip_prefix("\\x")?.as_bytes().chunks(2).map(byte).collect()
+    hex::decode(text.strip_prefix("\\x")?).ok()
 }
 
 fn milliseconds(time: &Data) -> Option<i64> {

@@ -139,9 +139,7 @@ fn next_item<'a>(text: &'a str, ends: &[char]) -> Option<(Option<String>, &'a st
 }
 
 fn bytes(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
-    let pairs = text.strip_prefix("\\x")?.as_bytes().chunks(2);
-    pairs.map(|pair| Some(digit(pair.first()?)? << 4 | digit(pair.get(1)?)?)).collect()
+    hex::decode(text.strip_prefix("\\x")?).ok()
 }
 
 /// Returns the year as ISO 8601 counts it, and the rest of a date or a timestamp without the era.

@@ -84,7 +84,7 @@ impl Encoding {
                 decimal(field(&fields, "value"), field(&fields, "scale").raw().parse().ok())
             }
             Self::Bits(length) => bits(&bytes(json)?, length),
-            Self::Bytes => Ok(hex("\\x".into(), &bytes(json)?)),
+            Self::Bytes => Ok(format!("\\x{}", hex::encode(bytes(json)?))),
             Self::Point => {
                 let fields = json.fields()?;
                 Ok(format!("({},{})", field(&fields, "x").content()?, field(&fields, "y").content()?))
@@ -93,7 +93,7 @@ impl Encoding {
                 let fields = json.fields()?;
                 let srid = field(&fields, "srid");
                 let prefix = if srid.is_null() { String::new() } else { format!("SRID={};", srid.raw()) };
-                Ok(hex(prefix, &bytes(field(&fields, "wkb"))?))
+                Ok(prefix + &hex::encode(bytes(field(&fields, "wkb"))?))
             }
             Self::Hstore => hstore(&json.content()?),
         }
@@ -103,12 +103,6 @@ impl Encoding {
 pub fn bytes(json: Json<'_>) -> Result<Vec<u8>, String> {
     let decoded = BASE64_STANDARD.decode(json.content()?.as_bytes()).ok().filter(|_| json.is_string());
     decoded.ok_or_else(|| "it is not Base64".into())
-}
-
-fn hex(mut text: String, bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    text.extend(digits.filter_map(|digit| char::from_digit(digit.into(), 16)));
-    text
 }
 
 /// Returns a date, and what follows it, with the era in PostgreSQL's place.

@@ -75,9 +75,7 @@ fn query_for_missing(client: &Client, table: &Table, compared: &str, rows: &[&[u
         "WITH sent AS (SELECT rowNumberInAllBlocks() AS __position, toString(tuple({compared})) AS __row \
          FROM format(RowBinaryWithDefaults, '{structure}', unhex('"
     );
-    for byte in rows.iter().copied().flatten() {
-        let _ = write!(query, "{byte:02x}");
-    }
+    query.extend(rows.iter().map(hex::encode));
     // It names the parts to leave out, because a merge can rename the others at any moment.
     let _ = write!(
         query,

@@ -178,5 +178,5 @@ fn unpadded(mut number: &[u8]) -> &[u8] {
 }
 
 fn from_hex(text: &str) -> Vec<u8> {
-    (2..text.len()).step_by(2).filter_map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
+    text.get(2..).and_then(|digits| hex::decode(digits).ok()).unwrap_or_default()
 }

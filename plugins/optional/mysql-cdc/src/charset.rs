@@ -2,7 +2,6 @@
 //!
 //! MySQL's character sets differ in details from their namesakes elsewhere. So the server itself provides their tables.
 
-use crate::table::from_hex;
 use mysql_client::{Cells, Connection, Message, MysqlError, sql};
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -95,7 +94,7 @@ impl Charset {
 
 /// Returns a sequence with its character. For one that is none, the server has null, question marks or several characters.
 fn character(mut row: Cells<'_>) -> Option<(u32, char)> {
-    let sequence = from_hex(str::from_utf8(row.next()??).ok()?)?;
+    let sequence = hex::decode(row.next()??).ok()?;
     let character = str::from_utf8(row.next()??).ok()?.parse().ok()?;
     (character != '?' || sequence == b"?").then(|| (number(&sequence), character))
 }

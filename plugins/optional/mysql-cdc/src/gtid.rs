@@ -1,6 +1,5 @@
 //! Global transaction ids, which name a transaction on every server that has it.
 
-use crate::table::{from_hex, hex};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -23,7 +22,7 @@ pub enum Gtid {
 
 pub fn uuid_text(uuid: &[u8]) -> String {
     let groups = [0..4, 4..6, 6..8, 8..10, 10..16];
-    groups.map(|group| hex(uuid.get(group).unwrap_or_default())).join("-")
+    groups.map(|group| hex::encode(uuid.get(group).unwrap_or_default())).join("-")
 }
 
 fn source_text(uuid: &Uuid, tag: &str) -> String {
@@ -139,7 +138,7 @@ impl GtidSet {
             self.add(Gtid::MariaDb { domain, server, number });
             return Some(());
         };
-        let uuid = from_hex(&uuid.replace('-', ""))?.try_into().ok()?;
+        let uuid = hex::decode(uuid.replace('-', "")).ok()?.try_into().ok()?;
         let mut tag = "";
         for part in parts.split(':') {
             if part.starts_with(|first: char| first.is_ascii_digit()) {

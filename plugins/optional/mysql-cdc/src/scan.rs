@@ -6,7 +6,7 @@ use crate::Capture;
 use crate::charset::Charset;
 use crate::format::TableFormat;
 use crate::progress::{TableOffset, TableState};
-use crate::table::{Cell, Column, ColumnType, SECOND, Table, from_hex, hex, without_leading_zeros};
+use crate::table::{Cell, Column, ColumnType, SECOND, Table, without_leading_zeros};
 use change_events::Operation;
 use change_events::outbox::{AGAIN, Cause, RESENT};
 use millrace::connector::{Error, Polled};
@@ -100,7 +100,7 @@ impl Scan {
             TableState::Streamed
         } else if let Some(row) = last_sent {
             let cells: Vec<_> = Cells::new(&row)?.collect();
-            let after = self.table.key.iter().filter_map(|place| *cells.get(*place)?).map(hex).collect();
+            let after = self.table.key.iter().filter_map(|place| *cells.get(*place)?).map(hex::encode).collect();
             TableState::Reading { after, is_again: self.is_again }
         } else {
             return Ok(false);
@@ -156,7 +156,7 @@ fn condition(table: &Table, after: &[String]) -> Option<String> {
     let columns: Vec<_> = table.key_columns().collect();
     for (column, value) in columns.iter().zip(after).rev() {
         let name = sql::identifier(&column.name);
-        let value = constant(&column.of, &from_hex(value)?)?;
+        let value = constant(&column.of, &hex::decode(value).ok()?)?;
         let ties = condition.map(|later| format!(" OR {name} = {value} AND ({later})"));
         condition = Some(format!("{name} > {value}{}", ties.unwrap_or_default()));
     }

@@ -45,16 +45,6 @@ impl fmt::Display for TableName {
     }
 }
 
-pub fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
-}
-
-pub fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte = |start| u8::from_str_radix(text.get(start..start + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte).collect()
-}
-
 /// The type of a column, with only those details that the binlog has too.
 #[derive(Clone, Debug)]
 pub enum ColumnType {

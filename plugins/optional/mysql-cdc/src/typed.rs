@@ -3,7 +3,7 @@
 use crate::charset::Charset;
 use crate::config::{BinaryMode, DecimalMode, TimeMode, UnsignedMode};
 use crate::gtid::uuid_text;
-use crate::table::{Cell, Column, ColumnType, DAY, clock, hex};
+use crate::table::{Cell, Column, ColumnType, DAY, clock};
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
 use change_events::write_string;
@@ -125,7 +125,7 @@ impl Modes {
             _ => match self.binary {
                 BinaryMode::Bytes | BinaryMode::Base64 => write_base64(bytes, json),
                 BinaryMode::Base64UrlSafe => write_json(&BASE64_URL_SAFE.encode(bytes), json),
-                BinaryMode::Hex => write_json(&hex(bytes), json),
+                BinaryMode::Hex => write_json(&hex::encode(bytes), json),
             },
         }
         Ok(())

@@ -29,9 +29,7 @@ pub fn literal(text: &str) -> String {
 
 /// Returns bytes as a binary string constant.
 pub fn bytes_literal(bytes: &[u8]) -> String {
-    let nibbles = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
-    let digits: String = nibbles.filter_map(|nibble| char::from_digit(nibble.into(), 16)).collect();
-    format!("X'{digits}'")
+    format!("X'{}'", hex::encode(bytes))
 }
 
 /// Separates pieces of SQL by commas.

@@ -186,7 +186,7 @@ impl Reading {
             }
             Kind::Binary | Kind::Bytes => {
                 match text.strip_prefix("\\x").filter(|_| self.dialect == Dialect::PostgresText) {
-                    Some(digits) => self.of_bytes(&from_hex(digits).ok_or_else(unfit)?, column),
+                    Some(digits) => self.of_bytes(&hex::decode(digits).map_err(|_| unfit())?, column),
                     None => self.of_bytes(text.as_bytes(), column),
                 }
             }
@@ -231,10 +231,6 @@ impl Reading {
         let way_out = "change the type, or set `rounding.enabled` if the column is no key";
         Err(format!("the type {} would lose {part} of the value; {way_out}", column.full_type))
     }
-}
-
-fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
 }
 
 /// Both servers store a geometry as its SRID and its WKB. Their functions differ in the order of the axes.

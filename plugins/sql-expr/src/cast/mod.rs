@@ -3,6 +3,7 @@
 mod parse;
 mod print;
 
+pub(crate) use parse::hexadecimal_bytes;
 pub use parse::parse;
 pub use print::to_text;
 

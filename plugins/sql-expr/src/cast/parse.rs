@@ -68,10 +68,11 @@ fn boolean(text: &str) -> Option<bool> {
     (truth != begins(["false", "no", "off", "0"])).then_some(truth)
 }
 
-fn hexadecimal_bytes(text: &str) -> Option<Vec<u8>> {
-    let (mut bytes, mut digits) = (Vec::new(), text.chars());
-    while let Some(high) = digits.find(|digit| !digit.is_ascii_whitespace()) {
-        bytes.push((high.to_digit(16)? * 16 + digits.next()?.to_digit(16)?) as u8);
+/// Reads pairs of hexadecimal digits. White space may stand between the pairs.
+pub(crate) fn hexadecimal_bytes(text: &str) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    for word in text.split_ascii_whitespace() {
+        bytes.extend(hex::decode(word).ok()?);
     }
     Some(bytes)
 }

@@ -17,13 +17,7 @@ pub fn to_text(value: &Value, zone: &Zone) -> Result<Text, Error> {
         Value::Real(float) => number::print_float((*float).into(), true).into(),
         Value::Double(float) => number::print_float(*float, false).into(),
         Value::Text(text) => text.clone(),
-        Value::Bytes(bytes) => {
-            let mut text = b"\\x".to_vec();
-            for byte in bytes.iter() {
-                text.extend_from_slice(&[byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]));
-            }
-            Text::from_checked(&text)
-        }
+        Value::Bytes(bytes) => format!("\\x{}", hex::encode(bytes)).into(),
         Value::Date(days) => Text::from(&*time::print_date(*days)),
         Value::Time(micros) => Text::from(&*time::print_time(*micros)),
         Value::Timestamp(micros) => Text::from(&*time::print_timestamp(*micros)),

@@ -4,6 +4,7 @@ use super::Kind::{Bytes, Int, Text};
 use super::call::{Call, Compiled, Outcome, check_size, count, integer, text};
 use super::text::selected;
 use super::{Function, fallible, infallible};
+use crate::cast::hexadecimal_bytes;
 use crate::{Error, Value};
 use base64::Engine as _;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
@@ -62,15 +63,7 @@ fn get_byte(call: &Call) -> Outcome {
 }
 
 fn md5(call: &Call) -> Outcome {
-    text(&hex(&<md5::Md5 as md5::Digest>::digest(call.bytes(0))))
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    let mut out = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        out.extend([byte >> 4, byte & 15].map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])));
-    }
-    out
+    text(&hex::encode(<md5::Md5 as md5::Digest>::digest(call.bytes(0))))
 }
 
 fn names(call: &Call, name: &str) -> bool {
@@ -92,7 +85,7 @@ fn encode(call: &Call) -> Outcome {
     let bytes = call.bytes(0);
     if names(call, "hex") {
         check_size(2 * bytes.len())?;
-        return text(&hex(bytes));
+        return text(&hex::encode(bytes));
     }
     let mut out = String::new();
     for line in bytes.chunks(BYTES_IN_LINE) {
@@ -104,13 +97,10 @@ fn encode(call: &Call) -> Outcome {
 }
 
 fn decode(call: &Call) -> Outcome {
-    let words = call.text(0).split_ascii_whitespace();
     let bytes = if names(call, "hex") {
-        let digit = |byte: &u8| char::from(*byte).to_digit(16);
-        let pairs = words.flat_map(|word| word.as_bytes().chunks(2));
-        pairs.map(|pair| Some((digit(pair.first()?)? << 4 | digit(pair.get(1)?)?) as u8)).collect()
+        hexadecimal_bytes(call.text(0))
     } else {
-        BASE64.decode(String::from_iter(words)).ok()
+        BASE64.decode(String::from_iter(call.text(0).split_ascii_whitespace())).ok()
     };
     Ok(Value::bytes(&bytes.ok_or_else(|| Error::new(format!("the text is not valid {}", call.text(1))))?))
 }

@@ -1,7 +1,6 @@
 //! The functions that PostgreSQL lacks: some of Flink, and those with which the planner defines others.
 
 use super::Kind::{Array, BigInt, Int, Json as Jsonb, Text, TextArray, Timestamp, TimestampTz};
-use super::bytes::hex;
 use super::call::{Call, Compiled, Outcome, array, check_elements, clamped, integer, text};
 use super::json::bounded;
 use super::regex::Regex;
@@ -193,10 +192,10 @@ fn url_decode(encoded: &[u8]) -> Option<Value> {
 fn sha2(call: &Call) -> Outcome {
     let input = call.bytes(0);
     text(&match call.int(1) {
-        224 => hex(&Sha224::digest(input)),
-        256 => hex(&Sha256::digest(input)),
-        384 => hex(&Sha384::digest(input)),
-        512 => hex(&Sha512::digest(input)),
+        224 => hex::encode(Sha224::digest(input)),
+        256 => hex::encode(Sha256::digest(input)),
+        384 => hex::encode(Sha384::digest(input)),
+        512 => hex::encode(Sha512::digest(input)),
         _ => return Err(Error::new("sha2 takes 224, 256, 384 or 512 bits")),
     })
 }

@@ -42,8 +42,7 @@ pub fn image(point: u64, random: u64) -> String {
 
 /// Returns the key of a component that is written for this restore point.
 pub fn plugin(point: u64, random: u64, hash: ContentHash) -> String {
-    let hex: Vec<_> = hash.bytes().iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("{PLUGINS}/{point:010}-{random:016x}-{}", hex.concat())
+    format!("{PLUGINS}/{point:010}-{random:016x}-{hash}")
 }
 
 /// Returns true if a key is that of a component with this hash.

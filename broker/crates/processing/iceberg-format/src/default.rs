@@ -5,7 +5,6 @@
 //! string, bytes are hexadecimal unless they are text, and a nested value is an array.
 
 use crate::{Cell, Field, FieldId, Rows, Schema, Type};
-use itertools::Itertools as _;
 use serde_json::Value;
 
 /// What separates the notes in the description of a column. Query engines show that as a comment of one line.
@@ -49,10 +48,7 @@ impl DefaultValue {
             (Value::String(text), Type::Float | Type::Double) => Self::Plain(Cell::Float(text.parse().ok()?)),
             (Value::String(text), Type::String) => Self::Bytes(text.as_bytes().into()),
             (Value::String(text), Type::Decimal { .. }) => Self::Bytes(text.parse::<i128>().ok()?.to_be_bytes().into()),
-            (Value::String(text), Type::Binary | Type::Fixed(_) | Type::Uuid) => {
-                let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-                Self::Bytes((0..text.len()).step_by(2).map(byte).collect::<Option<_>>()?)
-            }
+            (Value::String(text), Type::Binary | Type::Fixed(_) | Type::Uuid) => Self::Bytes(hex::decode(text).ok()?),
             (Value::Array(parts), _) if !of.is_primitive() => {
                 let parts = parts.iter().zip(of.fields().iter().cycle());
                 Self::Nested(parts.map(|(part, field)| Self::from_json(part, &field.of)).collect::<Option<_>>()?)
@@ -89,7 +85,7 @@ fn json_of(rows: &Rows, cell: Cell, of: &Type) -> Value {
         (Cell::Float(value), _) => value.to_string().into(),
         (Cell::Bytes(span), Type::String) => String::from_utf8_lossy(rows.bytes(span)).into(),
         (Cell::Bytes(span), Type::Decimal { .. }) => rows.decimal(span).map(|unscaled| unscaled.to_string()).into(),
-        (Cell::Bytes(span), _) => format!("{:02x}", rows.bytes(span).iter().format("")).into(),
+        (Cell::Bytes(span), _) => hex::encode(rows.bytes(span)).into(),
         (Cell::Nested(span), _) => {
             let parts = rows.cells(span).iter().zip(of.fields().iter().cycle());
             parts.map(|(part, field)| json_of(rows, *part, &field.of)).collect()

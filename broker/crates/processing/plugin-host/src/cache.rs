@@ -34,7 +34,7 @@ impl Cache {
         let mut hasher = Sha(Sha256::new());
         engine.precompile_compatibility_hash().hash(&mut hasher);
         let digest = hasher.0.finalize();
-        let engine = digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+        let engine = hex::encode(digest.get(..8).unwrap_or_default());
         Ok(Self { dir: dir.to_owned(), engine, shared, damaged: Mutex::default() })
     }
 

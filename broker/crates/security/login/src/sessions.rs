@@ -108,7 +108,7 @@ impl Sessions {
     pub fn new(environment: Environment, node: NodeId) -> Self {
         let image = environment.image();
         let hash = fingerprint(&[image.cluster_id().unwrap_or_default().as_bytes(), &node.get().to_be_bytes()]);
-        let label = hash.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+        let label = hex::encode(hash.split_at(4).0);
         Self { environment, label, all: Mutex::default() }
     }
 

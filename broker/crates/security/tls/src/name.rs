@@ -2,7 +2,6 @@
 
 use encoding_rs::UTF_16BE;
 use itertools::Itertools as _;
-use std::fmt::Write;
 use x509_parser::asn1_rs::{Any, Tag};
 use x509_parser::prelude::{AttributeTypeAndValue, X509Name};
 
@@ -34,12 +33,8 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         return format!("{keyword}={}", escape(&text));
     }
     let tag = u8::try_from(value.tag().0).unwrap_or(0x1f) | if value.header.is_constructed() { 0x20 } else { 0 };
-    let mut shown = format!("{}=#", keyword.unwrap_or(&oid));
-    for byte in crate::pem::element(tag, &[value.data]) {
-        // Writing to a string cannot fail.
-        let _ = write!(shown, "{byte:02x}");
-    }
-    shown
+    let encoded = crate::pem::element(tag, &[value.data]);
+    format!("{}=#{}", keyword.unwrap_or(&oid), hex::encode(encoded))
 }
 
 /// Returns `None` for a value that is no valid string, so that two values never have the same text by a replacement character.

@@ -2,7 +2,7 @@
 
 use super::input::{Input, Malformed, Parsed, inflate};
 use super::json;
-use crate::table::{Cell, SECOND, hex, without_leading_zeros};
+use crate::table::{Cell, SECOND, without_leading_zeros};
 use std::fmt::Write as _;
 
 /// The labels of an `ENUM` or a `SET`. One is `None` if it is no text in its character set.
@@ -95,7 +95,8 @@ impl Storage {
             }),
             Self::Json { prefix } => {
                 let binary = input.prefixed(prefix)?;
-                let invalid = |_| Cell::Invalid { text: hex(binary), reason: "is damaged JSON; write it again" };
+                let invalid =
+                    |_| Cell::Invalid { text: hex::encode(binary), reason: "is damaged JSON; write it again" };
                 json::text(binary).map_or_else(invalid, |text| Cell::Text(text.into()))
             }
             Self::Enum { bytes, ref labels } => match input.size(bytes)?.checked_sub(1) {

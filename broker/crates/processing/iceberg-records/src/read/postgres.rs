@@ -37,10 +37,7 @@ fn unquote(text: &mut &[u8]) -> Option<Vec<u8>> {
 
 /// Appends the bytes for pairs of hexadecimal digits.
 pub(super) fn append_hex(digits: &[u8], out: &mut Vec<u8>) -> Option<()> {
-    let (pairs, []) = digits.as_chunks() else { return None };
-    let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
-    for [high, low] in pairs {
-        out.push(digit(high)? << 4 | digit(low)?);
-    }
-    Some(())
+    let start = out.len();
+    out.resize(start + digits.len() / 2, 0);
+    hex::decode_to_slice(digits, out.get_mut(start..)?).ok()
 }

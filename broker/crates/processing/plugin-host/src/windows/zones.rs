@@ -60,13 +60,8 @@ pub(crate) fn zones_for_guest(config: &str) -> Vec<(String, String)> {
         }
     }
     let entry = |name: &str| match zone_rules(name) {
-        Ok(rules) => (format!("zone:{name}"), hex(rules)),
+        Ok(rules) => (format!("zone:{name}"), hex::encode(rules)),
         Err(error) => (format!("unknown-zone:{name}"), error.to_string()),
     };
     names.into_iter().map(entry).collect()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(u32::from(digit), 16)).collect()
 }
