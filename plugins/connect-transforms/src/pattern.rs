@@ -3,7 +3,7 @@
 //! Java reads a field that is out of range, such as the milliseconds of `.123456`, by carrying it into the next one. Here the digits
 //! after a decimal point are a fraction, and any other such field does not match.
 
-use chrono::{DateTime, Datelike as _, NaiveDate, NaiveDateTime, Timelike as _};
+use json_scan::calendar::{Date, UtcTime};
 
 const MONTHS: [&str; 12] = [
     "January",
@@ -70,8 +70,8 @@ impl Pattern {
 
     /// Writes milliseconds since the Unix epoch.
     pub fn format(&self, milliseconds: i64) -> Result<String, String> {
-        let time = DateTime::from_timestamp_millis(milliseconds).filter(|time| (1..=9999).contains(&time.year()));
-        let time = time.ok_or("the time is not in the years 1 to 9999; check `unix.precision`")?.naive_utc();
+        let time = UtcTime::from_millis(milliseconds).filter(|time| (1..=9999).contains(&time.date.year()));
+        let time = time.ok_or("the time is not in the years 1 to 9999; check `unix.precision`")?;
         let write = |item: &Item| match *item {
             Item::Literal(character) => character.to_string(),
             Item::Field(letter, count) => write_field(time, letter, count),
@@ -129,21 +129,21 @@ impl Pattern {
     }
 }
 
-fn write_field(time: NaiveDateTime, letter: char, count: usize) -> String {
-    let name = |names: &[&str], at: u32| names[at as usize].chars().take(if count < 4 { 3 } else { 9 }).collect();
-    let number = match letter {
-        'y' if count == 2 => time.year().unsigned_abs() % 100,
-        'y' => time.year().unsigned_abs(),
-        'M' if count > 2 => return name(&MONTHS, time.month0()),
-        'M' => time.month(),
-        'd' => time.day(),
-        'H' => time.hour(),
-        'h' => time.hour12().1,
-        'm' => time.minute(),
-        's' => time.second(),
-        'S' => time.nanosecond() / 1_000_000,
-        'E' => return name(&WEEKDAYS, time.weekday().num_days_from_monday()),
-        'a' => return if time.hour12().0 { "PM" } else { "AM" }.to_owned(),
+fn write_field(UtcTime { date, clock }: UtcTime, letter: char, count: usize) -> String {
+    let name = |names: &[&str], at: i64| names[at as usize].chars().take(if count < 4 { 3 } else { 9 }).collect();
+    let number: i64 = match letter {
+        'y' if count == 2 => date.year() % 100,
+        'y' => date.year(),
+        'M' if count > 2 => return name(&MONTHS, date.month() - 1),
+        'M' => date.month(),
+        'd' => date.day(),
+        'H' => clock.hour().into(),
+        'h' => ((clock.hour() + 11) % 12 + 1).into(),
+        'm' => clock.minute().into(),
+        's' => clock.second().into(),
+        'S' => clock.millisecond().into(),
+        'E' => return name(&WEEKDAYS, date.days_since_monday()),
+        'a' => return if clock.hour() >= 12 { "PM" } else { "AM" }.to_owned(),
         'X' => return "Z".to_owned(),
         'Z' => return "+0000".to_owned(),
         _ => return if count < 4 { "UTC" } else { "Coordinated Universal Time" }.to_owned(),
@@ -207,9 +207,12 @@ impl ParsedTime {
         if self.is_half_day {
             hour = Some(hour).filter(|hour| *hour <= 12)? % 12 + if self.is_afternoon { 12 } else { 0 };
         }
-        let date = NaiveDate::from_ymd_opt(year.unwrap_or(1970).try_into().ok()?, month.unwrap_or(1), day.unwrap_or(1));
-        let time = date?.and_hms_milli_opt(hour, minute, second, millisecond).filter(|_| millisecond < 1000)?;
-        Some(time.and_utc().timestamp_millis() - 1000 * self.offset)
+        if hour >= 24 || minute >= 60 || second >= 60 || millisecond >= 1000 {
+            return None;
+        }
+        let date = Date::new(year.unwrap_or(1970).into(), month.unwrap_or(1).into(), day.unwrap_or(1).into())?;
+        let seconds = date.days() * 86_400 + i64::from((hour * 60 + minute) * 60 + second) - self.offset;
+        Some(seconds * 1000 + i64::from(millisecond))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Parses the dates and times of records: those of ISO 8601 and RFC 3339, also as PostgreSQL writes them.
 
+use super::calendar::Date;
 use super::time::{DAY, SECOND};
-use chrono::NaiveDate;
 
 /// The parts that a text has. Times are in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,10 +79,10 @@ impl<'a> Parser<'a> {
 
     fn date(&mut self, is_before_christ: bool) -> Option<i128> {
         let sign = if self.eat(b"+-") == Some(b'-') { -1 } else { 1 };
-        let year = sign * number(self.digits(4, 6)?).cast_signed();
+        let year = sign * i64::from(number(self.digits(4, 6)?));
         let [month, day] = [13, 32].map(|limit| self.eat(b"-").and_then(|_| self.below(limit)));
-        let date = NaiveDate::from_ymd_opt(if is_before_christ { 1 - year } else { year }, month?, day?)?;
-        Some(i128::from(date.to_epoch_days()) * DAY)
+        let date = Date::new(if is_before_christ { 1 - year } else { year }, month?.into(), day?.into())?;
+        Some(i128::from(date.days()) * DAY)
     }
 
     /// Also returns whether the fraction is cut.

@@ -11,6 +11,7 @@
 
 pub mod action;
 mod bytes;
+pub mod calendar;
 pub mod condition;
 pub mod hiding;
 pub mod in_key;

@@ -1,9 +1,9 @@
 //! Reads and writes the dates and times of typed records. A time is a number of nanoseconds since 1970-01-01 UTC, or since midnight.
 
+use super::calendar::Date;
 use super::iso::Iso;
 use super::types::Type;
 use super::{Json, Kind};
-use chrono::{Datelike, NaiveDate};
 
 /// The nanoseconds of a millisecond.
 pub const MILLISECOND: i128 = 1_000_000;
@@ -54,9 +54,9 @@ pub fn read(of: Type, value: Json<'_>) -> Option<i128> {
     match of {
         Type::TimestampText => Iso::parse(value.content().as_bytes())?.instant(),
         Type::DateMessage => {
-            let year = part("year").filter(|year| *year > 0)?.try_into().ok()?;
-            let date = NaiveDate::from_ymd_opt(year, part("month")?.try_into().ok()?, part("day")?.try_into().ok()?)?;
-            Some(i128::from(date.to_epoch_days()) * DAY)
+            let year = part("year").filter(|year| *year > 0)?;
+            let date = Date::new(year, part("month")?, part("day")?)?;
+            Some(i128::from(date.days()) * DAY)
         }
         Type::TimeMessage => CLOCK.iter().map(|(name, unit)| Some(i128::from(part(name)?) * unit)).sum(),
         _ => Some(i128::from(number(value)?) * of.unit()?),
@@ -64,8 +64,9 @@ pub fn read(of: Type, value: Json<'_>) -> Option<i128> {
 }
 
 /// Returns the date of a time in the years 1 to 9999.
-fn date(time: i128) -> Option<NaiveDate> {
-    NaiveDate::from_epoch_days(time.div_euclid(DAY).try_into().ok()?).filter(|it| (1..=9999).contains(&it.year()))
+fn date(time: i128) -> Option<Date> {
+    let date = Date::from_days(time.div_euclid(DAY).try_into().ok()?);
+    (1..=9999).contains(&date.year()).then_some(date)
 }
 
 /// Returns the hours, the minutes, the seconds and the nanoseconds of a time.

@@ -1,7 +1,7 @@
 //! Reads and writes times. A time is a number of nanoseconds since 1970-01-01 UTC.
 
-use chrono::{DateTime, SecondsFormat};
 use std::ops::Range;
+use toolkit::calendar::UtcTime;
 use toolkit::iso::Iso;
 use toolkit::time::DAY;
 use toolkit::types::Type;
@@ -75,13 +75,16 @@ impl Format {
 
     /// Appends a time as JSON.
     pub fn write(self, time: i128, out: &mut Vec<u8>) -> Result<(), &'static str> {
-        let (seconds, nanos) = (in_range(time)?.div_euclid(SECOND) as i64, time.rem_euclid(SECOND) as u32);
-        let utc = || DateTime::from_timestamp(seconds, nanos).unwrap_or_default();
-        let digits = if nanos == 0 { SecondsFormat::Millis } else { SecondsFormat::AutoSi };
+        let time = in_range(time)?;
+        let utc = || UtcTime::new(time.div_euclid(SECOND) as i64, time.rem_euclid(SECOND) as i64).ok_or(OTHER_YEAR);
         let text = match self {
             Self::Unix(unit) => time.div_euclid(unit).to_string(),
-            Self::Date => format!("\"{}\"", utc().date_naive()),
-            Self::Rfc3339 => format!("\"{}\"", utc().to_rfc3339_opts(digits, true)),
+            Self::Date => format!("\"{}\"", utc()?.date),
+            Self::Rfc3339 => {
+                let utc = utc()?;
+                let digits = utc.fraction_digits().max(3);
+                format!("\"{utc:.digits$}\"")
+            }
         };
         out.extend_from_slice(text.as_bytes());
         Ok(())

@@ -19,7 +19,7 @@ pub use decisive::{find_available, require};
 pub use json::{add_fields, object_key, push_name, push_plain_name, push_string, separate};
 pub use json_scan::path::Path;
 pub use json_scan::tree::parse as parse_tree;
-pub use json_scan::{Json, Kind, Scanner, ValueError, check_names, iso, tags, time, types, unavailable};
+pub use json_scan::{Json, Kind, Scanner, ValueError, calendar, check_names, iso, tags, time, types, unavailable};
 pub use lookalikes::Lookalikes;
 pub use paths::{Node, Paths};
 pub use typed::{Retyping, types_of, with_types};

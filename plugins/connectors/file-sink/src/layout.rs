@@ -1,6 +1,6 @@
 //! The subdirectory of a record.
 
-use chrono::{DateTime, Datelike as _, Timelike as _};
+use json_scan::calendar::UtcTime;
 use millrace::Record;
 use percent_encoding::percent_encode_byte;
 
@@ -88,18 +88,18 @@ pub fn escape(out: &mut String, bytes: &[u8]) {
 }
 
 fn write_time(out: &mut String, tokens: &[Token], milliseconds: i64) {
-    let time = DateTime::from_timestamp_millis(milliseconds).unwrap_or_default().naive_utc();
+    let UtcTime { date, clock } = UtcTime::from_millis(milliseconds).unwrap_or(UtcTime::EPOCH);
     for token in tokens {
-        let (number, divisors): (u32, &[u32]) = match *token {
+        let (number, divisors): (i64, &[i64]) = match *token {
             Token::Literal(literal) => {
                 out.push(literal);
                 continue;
             }
-            Token::Year => (time.year().unsigned_abs(), &[1000, 100, 10, 1]),
-            Token::Month => (time.month(), &[10, 1]),
-            Token::Day => (time.day(), &[10, 1]),
-            Token::Hour => (time.hour(), &[10, 1]),
-            Token::Minute => (time.minute(), &[10, 1]),
+            Token::Year => (date.year().abs(), &[1000, 100, 10, 1]),
+            Token::Month => (date.month(), &[10, 1]),
+            Token::Day => (date.day(), &[10, 1]),
+            Token::Hour => (clock.hour().into(), &[10, 1]),
+            Token::Minute => (clock.minute().into(), &[10, 1]),
         };
         out.extend(divisors.iter().map(|divisor| char::from(b'0' + (number / divisor % 10) as u8)));
     }

@@ -5,6 +5,7 @@ use crate::types::{ColumnType, Scalar, UUID, Unit};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use change_events::write_string;
+use json_scan::calendar::Date;
 use postgres_client::UNAVAILABLE_VALUE;
 
 /// Why a value does not fit its type, with the way out.
@@ -152,11 +153,7 @@ fn year_of(text: &str) -> Option<(i64, &str)> {
 /// Returns the days since 1970 for a year and `MM-DD`.
 fn days(year: i64, month_and_day: &str) -> Option<i64> {
     let (month, day) = month_and_day.split_once('-')?;
-    let (month, day) = (month.parse::<i64>().ok()?, day.parse::<i64>().ok()?);
-    // A year that begins in March has its leap day at the end.
-    let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
-    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    Some(year * 365 + leap_days + (153 * month + 2) / 5 + day - 719_469)
+    Date::in_any_year(year.try_into().ok()?, month.parse().ok()?, day.parse().ok()?).map(Date::days)
 }
 
 /// The infinite dates and timestamps get the numbers that Debezium has for them.

@@ -5,7 +5,7 @@ use crate::json::{Json, field};
 use crate::schema::Schema;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use chrono::{Datelike as _, NaiveDate};
+use json_scan::calendar::Date;
 use num_bigint::BigInt;
 use std::fmt::Write as _;
 use std::ops::Range;
@@ -111,11 +111,8 @@ fn with_era(year: i64, rest: &str) -> String {
 }
 
 fn day_and(days: i64, time: &str) -> String {
-    // The calendar repeats itself after 400 years, and chrono has fewer years than PostgreSQL.
-    const CYCLE: i64 = 146_097;
-    let day = i32::try_from(days.rem_euclid(CYCLE)).ok().and_then(NaiveDate::from_epoch_days).unwrap_or_default();
-    let year = i64::from(day.year()) + days.div_euclid(CYCLE) * 400;
-    with_era(year, &format!("-{:02}-{:02}{time}", day.month(), day.day()))
+    let date = Date::from_days(days);
+    with_era(date.year(), &format!("-{:02}-{:02}{time}", date.month(), date.day()))
 }
 
 fn date(days: i64) -> String {

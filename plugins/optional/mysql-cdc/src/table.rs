@@ -2,7 +2,7 @@
 
 use crate::charset::Charset;
 use change_events::is_topic_character;
-use chrono::{NaiveDate, NaiveTime};
+use json_scan::calendar::Date;
 use std::borrow::Cow;
 use std::fmt;
 
@@ -136,8 +136,8 @@ pub enum Cell<'a> {
 impl Cell<'_> {
     /// Returns the value for a date, and the microseconds since its midnight.
     pub fn of_date(year: u32, month: u32, day: u32, micros: i64) -> Self {
-        match NaiveDate::from_ymd_opt(year.cast_signed(), month, day) {
-            Some(date) => Self::Micros(date.and_time(NaiveTime::MIN).and_utc().timestamp_micros() + micros),
+        match Date::new(year.into(), month.into(), day.into()) {
+            Some(date) => Self::Micros(date.days() * DAY + micros),
             None if (year, month, day, micros) == (0, 0, 0, 0) => Self::ZeroDate,
             None => Self::Invalid {
                 text: format!("{year:04}-{month:02}-{day:02} {}", clock(micros)),

@@ -7,6 +7,7 @@ use crate::table::{Cell, Column, ColumnType, DAY, clock};
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
 use change_events::write_string;
+use json_scan::calendar::Date;
 use serde_json::{Value, json};
 use std::net::IpAddr;
 
@@ -91,7 +92,7 @@ impl Modes {
                 return Err(NO_TIME_OF_DAY);
             }
             ColumnType::Timestamp { decimals } => {
-                let date = chrono::DateTime::from_timestamp_micros(micros).unwrap_or_default().date_naive();
+                let date = Date::from_days(micros.div_euclid(DAY));
                 // As in Debezium, the replacement for the zero date has no decimals.
                 let length = "00:00:00".len() + if decimals == 0 || micros == 0 { 0 } else { 1 + decimals };
                 write_string(format!("{date}T{:.length$}Z", clock(micros.rem_euclid(DAY))).as_bytes(), json);

@@ -1,6 +1,8 @@
 //! Reads dates and times in ISO 8601. MySQL itself refuses `Z`, and guesses at other forms such as `01-02-03`.
 
-use chrono::{NaiveDateTime, TimeDelta};
+use json_scan::calendar::UtcTime;
+use json_scan::iso::Iso;
+use json_scan::time::SECOND;
 
 /// Returns true if a text has a digit for each `0` of a pattern, and its other characters.
 fn has_form(text: &str, pattern: &str) -> bool {
@@ -63,8 +65,9 @@ pub fn in_utc(date: &str, clock: &Clock<'_>) -> Option<String> {
     if clock.offset == 0 {
         return Some(local);
     }
-    let local = NaiveDateTime::parse_from_str(&local, "%Y-%m-%d %H:%M:%S").ok()?;
-    Some(local.checked_sub_signed(TimeDelta::seconds(clock.offset))?.to_string())
+    let seconds = i64::try_from(Iso::parse(local.as_bytes())?.local()? / SECOND).ok()?;
+    let utc = UtcTime::new(seconds - clock.offset, 0)?;
+    Some(format!("{} {}", utc.date, utc.clock))
 }
 
 #[cfg(test)]

@@ -1,12 +1,14 @@
 //! A row of Parquet as a JSON object.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use chrono::{DateTime, NaiveDate, NaiveTime, SecondsFormat, TimeDelta, Utc};
+use json_scan::calendar::{Date, UtcTime, YEARS};
 use parquet::basic::ConvertedType;
 use parquet::record::{Field, Row};
 use parquet::schema::types::Type;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
+
+const DAY_MICROS: i64 = 86_400_000_000;
 
 /// Appends a row. The text in a column of the type JSON becomes the value that it stands for.
 pub fn write_row(out: &mut Vec<u8>, row: &Row, schema: &Type) -> serde_json::Result<()> {
@@ -58,18 +60,25 @@ impl Serialize for Json<'_> {
 
 /// Returns a value as a string. A date or time that the calendar does not have remains a number in a string.
 fn text(field: &Field) -> String {
-    let instant = |time: Option<DateTime<Utc>>, number: i64| {
-        time.map_or_else(|| number.to_string(), |time| time.to_rfc3339_opts(SecondsFormat::AutoSi, true))
+    let instant = |time: Option<UtcTime>, number: i64| {
+        time.map_or_else(|| number.to_string(), |time| format!("{time:.*}", time.fraction_digits()))
+    };
+    let clock = |micros: i64| {
+        let time = UtcTime::from_micros(micros.rem_euclid(DAY_MICROS)).unwrap_or(UtcTime::EPOCH);
+        format!("{:.*}", time.fraction_digits(), time.clock)
     };
     match *field {
         Field::Str(ref text) => text.clone(),
         Field::Bytes(ref bytes) => BASE64_STANDARD.encode(bytes.data()),
         Field::Decimal(_) => field.to_string().trim_end_matches('.').to_owned(),
-        Field::Date(days) => NaiveDate::from_epoch_days(days).map_or_else(|| days.to_string(), |date| date.to_string()),
-        Field::TimeMillis(time) => (NaiveTime::MIN + TimeDelta::milliseconds(time.into())).to_string(),
-        Field::TimeMicros(time) => (NaiveTime::MIN + TimeDelta::microseconds(time)).to_string(),
-        Field::TimestampMillis(time) => instant(DateTime::from_timestamp_millis(time), time),
-        Field::TimestampMicros(time) => instant(DateTime::from_timestamp_micros(time), time),
+        Field::Date(days) => {
+            let date = Date::from_days(days.into());
+            if YEARS.contains(&date.year()) { date.to_string() } else { days.to_string() }
+        }
+        Field::TimeMillis(time) => clock(i64::from(time) * 1000),
+        Field::TimeMicros(time) => clock(time),
+        Field::TimestampMillis(time) => instant(UtcTime::from_millis(time), time),
+        Field::TimestampMicros(time) => instant(UtcTime::from_micros(time), time),
         _ => field.to_string(),
     }
 }

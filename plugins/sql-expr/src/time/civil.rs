@@ -1,8 +1,8 @@
 //! Years, months and days, and the arithmetic that depends on their lengths.
 
-use super::tzif::first_of;
 use super::{DAY, HOUR, Interval, MINUTE, SECOND, Zone, check_timestamp, out_of_range};
 use crate::Error;
+use json_scan::calendar::Date;
 
 /// A date as a calendar shows it. Months and days count from 1.
 #[derive(Clone, Copy, Debug)]
@@ -14,13 +14,8 @@ pub(crate) struct Civil {
 
 impl Civil {
     pub fn of(date: i64) -> Self {
-        // Years begin with March here, so that a leap day comes last. The calendar repeats after 146,097 days.
-        let (cycle, day) = ((date + 719_468).div_euclid(146_097), (date + 719_468).rem_euclid(146_097) as u32);
-        let (century, day) = ((4 * day + 3) / 146_097, (4 * day + 3) % 146_097 / 4);
-        let (year, day) = ((4 * day + 3) / 1461, (4 * day + 3) % 1461 / 4);
-        let (month, day) = ((5 * day + 2) / 153, (5 * day + 2) % 153 / 5);
-        let (year, month) = if month < 10 { (year, month + 3) } else { (year + 1, month - 9) };
-        Self { year: 400 * cycle + i64::from(100 * century + year), month: month.into(), day: (day + 1).into() }
+        let date = Date::from_days(date);
+        Self { year: date.year(), month: date.month(), day: date.day() }
     }
 
     /// Returns the days since 1970-01-01. Fails if there is no such date.
@@ -30,14 +25,13 @@ impl Civil {
         if !(1..=9999).contains(&year) {
             return Err(out_of_range());
         }
-        if !(1..=12).contains(&month) || day < 1 || day > 28 && day > self.days_in_month() {
-            return Err(Error::new("the month or the day of the date is out of range"));
-        }
-        Ok(first_of(year, month) + day - 1)
+        let date = Date::new(year, month, day);
+        date.map(Date::days).ok_or_else(|| Error::new("the month or the day of the date is out of range"))
     }
 
+    /// Returns 31 for a year so far away that [`Self::date`] fails anyway.
     fn days_in_month(self) -> i64 {
-        first_of(self.year, self.month + 1) - first_of(self.year, self.month)
+        Date::new(self.year, self.month, 1).map_or(31, Date::days_in_month)
     }
 
     /// Returns the same day of another month, or that month's last day if it is shorter.

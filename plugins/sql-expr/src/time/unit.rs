@@ -1,8 +1,8 @@
 //! The fields of `extract`, which include the units of `date_trunc` and of intervals.
 
-use super::tzif::{first_of, year_of};
 use super::{Civil, DAY, HOUR, Interval, MINUTE, SECOND, Zone, check_timestamp};
 use crate::Error;
+use json_scan::calendar::Date;
 
 /// A field of a date or a time. Those that have a length come first, from the shortest to the longest.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
@@ -93,26 +93,24 @@ impl Unit {
 
     /// Returns this field of a local timestamp that is `offset` ahead of UTC, with the field's [`Self::scale`].
     pub fn of_timestamp(self, local: i64, offset: i64) -> i64 {
-        let (date, time) = (local.div_euclid(DAY), local.rem_euclid(DAY));
-        let since_monday = (date + 3).rem_euclid(7);
-        // A week of ISO 8601 belongs to the year of its Thursday.
-        let thursday = date - since_monday + 3;
+        let date = || Date::from_days(local.div_euclid(DAY));
+        let time = local.rem_euclid(DAY);
         match self {
             Self::Microsecond | Self::Millisecond | Self::Second => time % MINUTE,
             Self::Minute => time / MINUTE % 60,
             Self::Hour => time / HOUR,
-            Self::Day => Civil::of(date).day,
-            Self::Week => (thursday - first_of(year_of(thursday), 1)) / 7 + 1,
-            Self::Month => Civil::of(date).month,
-            Self::Quarter => (Civil::of(date).month + 2) / 3,
-            Self::Year => year_of(date),
-            Self::Decade => year_of(date) / 10,
-            Self::Century => (year_of(date) + 99) / 100,
-            Self::Millennium => (year_of(date) + 999) / 1000,
-            Self::DayOfWeek => (since_monday + 1) % 7,
-            Self::IsoDayOfWeek => since_monday + 1,
-            Self::DayOfYear => date - first_of(year_of(date), 1) + 1,
-            Self::IsoYear => year_of(thursday),
+            Self::Day => date().day(),
+            Self::Week => date().iso_week(),
+            Self::Month => date().month(),
+            Self::Quarter => (date().month() + 2) / 3,
+            Self::Year => date().year(),
+            Self::Decade => date().year() / 10,
+            Self::Century => (date().year() + 99) / 100,
+            Self::Millennium => (date().year() + 999) / 1000,
+            Self::DayOfWeek => (date().days_since_monday() + 1) % 7,
+            Self::IsoDayOfWeek => date().days_since_monday() + 1,
+            Self::DayOfYear => date().day_of_year(),
+            Self::IsoYear => date().iso_year(),
             Self::Epoch => local - offset,
             Self::Offset => offset / SECOND,
             Self::OffsetHour => offset / HOUR,
@@ -152,7 +150,7 @@ impl Unit {
             let months = months - (months - origin) % i64::from(length.months);
             Civil { year: months / 12, month: months % 12 + 1, day: 1 }.date()?
         } else if self == Self::Week {
-            date - (date + 3).rem_euclid(7)
+            date - Date::from_days(date).days_since_monday()
         } else {
             date
         };

@@ -1,6 +1,6 @@
 //! Sizes, durations and dates as text, such as `16MiB` and `20ms`.
 
-use chrono::NaiveDate;
+use json_scan::calendar::{Date, UtcTime};
 use std::time::Duration;
 
 /// The most bytes in the text of a duration. It bounds the recursion over its parts.
@@ -73,9 +73,10 @@ pub fn date(text: &str) -> Option<i64> {
         [hour, minute, second] => (hour, minute, second),
         _ => return None,
     };
-    let date = NaiveDate::from_ymd_opt(year.into(), month.into(), day.into())?;
-    let time = date.and_hms_opt(hour.into(), minute.into(), second.into())?;
-    (1970..=9999).contains(&year).then(|| time.and_utc().timestamp_millis())
+    let days = Date::new(year.into(), month.into(), day.into())?.days();
+    let seconds = ((days * 24 + i64::from(hour)) * 60 + i64::from(minute)) * 60 + i64::from(second);
+    let is_valid = (1970..=9999).contains(&year) && hour < 24 && minute < 60 && second < 60;
+    is_valid.then_some(seconds * 1000)
 }
 
 /// Returns the milliseconds since 1970 of a date, which may have a fraction of a second and a zone, or of `@` with 10 digits
@@ -117,13 +118,12 @@ fn number(digits: &str) -> Option<i64> {
 
 /// Writes milliseconds since 1970 as [`date`] reads them, to the second.
 pub fn date_text(ms: i64) -> String {
-    chrono::DateTime::from_timestamp(ms.div_euclid(1000), 0).map_or_else(|| ms.to_string(), |time| format!("{time:?}"))
+    UtcTime::from_millis(ms).map_or_else(|| ms.to_string(), |time| format!("{time:.0}"))
 }
 
 /// Writes milliseconds since 1970 as [`timestamp`] reads them, with all three digits of the fraction.
 pub fn timestamp_text(ms: i64) -> String {
-    let text = date_text(ms);
-    text.strip_suffix('Z').map(|second| format!("{second}.{:03}Z", ms.rem_euclid(1000))).unwrap_or(text)
+    UtcTime::from_millis(ms).map_or_else(|| ms.to_string(), |time| format!("{time:.3}"))
 }
 
 fn numbers(text: &str, separator: char) -> Option<Vec<u16>> {

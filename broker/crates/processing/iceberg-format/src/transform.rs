@@ -2,6 +2,7 @@
 
 use crate::literal::{decimal_length, largest_decimal, last_bytes, prefix, shortest_length};
 use crate::{Cell, Literal, Rows, Type};
+use json_scan::calendar::Date;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -159,14 +160,10 @@ fn round_down(value: i128, width: u32) -> i128 {
     value.wrapping_sub(value.rem_euclid(width.into()))
 }
 
-/// Returns the months since 1970 for the days since 1970. It also covers the years that chrono does not.
+/// Returns the months since 1970 for the days since 1970.
 fn month_of(day: i64) -> i64 {
-    // The calendar repeats in eras of 400 years. Here a year begins in March, so that a leap day is its last day.
-    let day = day.saturating_add(719_468);
-    let (era, day) = (day.div_euclid(146_097), day.rem_euclid(146_097));
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    (era * 400 + year - 1970) * 12 + (5 * day + 2) / 153 + 2
+    let date = Date::from_days(day);
+    (date.year() - 1970) * 12 + date.month() - 1
 }
 
 fn bucket(bytes: &[u8], count: u32) -> i64 {

@@ -1,6 +1,6 @@
 //! Writes strings, doubles and times as Java's driver does.
 
-use chrono::{DateTime, SecondsFormat};
+use json_scan::calendar::UtcTime;
 use std::fmt::Write as _;
 use unicode_properties::{GeneralCategory, GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
@@ -55,9 +55,9 @@ pub(super) fn double(number: f64) -> String {
     }
 }
 
-/// Returns a time in ISO 8601 with milliseconds, if it is within the 262,000 years around the year 0 that chrono has.
+/// Returns a time in ISO 8601 with milliseconds, if it is within the 262,000 years around the year 0.
 pub(super) fn time(millis: i64) -> Option<String> {
-    Some(DateTime::from_timestamp_millis(millis)?.to_rfc3339_opts(SecondsFormat::Millis, true))
+    UtcTime::from_millis(millis).map(|time| format!("{time:.3}"))
 }
 
 /// Returns the time of relaxed Extended JSON, which exists for the years from 1970 to 9999, without zeros at its end.

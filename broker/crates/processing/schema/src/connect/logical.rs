@@ -1,8 +1,8 @@
 //! The other notations of decimals and times.
 
 use crate::{ValueError, json};
-use chrono::{DateTime, Datelike, NaiveDate, Timelike};
 use json_scan::Json;
+use json_scan::calendar::{Date, UtcTime};
 use num_bigint::BigInt;
 
 /// The most digits of a decimal. PostgreSQL has up to 147,455.
@@ -47,8 +47,10 @@ fn out_of_range() -> ValueError {
 
 /// Returns a `google.type.Date` for the days since 1970.
 pub(super) fn date_message(days: i32) -> Result<String, ValueError> {
-    let date =
-        NaiveDate::from_epoch_days(days).filter(|it| (1..=9999).contains(&it.year())).ok_or_else(out_of_range)?;
+    let date = Date::from_days(days.into());
+    if !(1..=9999).contains(&date.year()) {
+        return Err(out_of_range());
+    }
     Ok(format!(r#"{{"year":{},"month":{},"day":{}}}"#, date.year(), date.month(), date.day()))
 }
 
@@ -58,8 +60,8 @@ fn number<T: std::str::FromStr>(message: Json<'_>, field: &str) -> Option<T> {
 
 /// Returns the days since 1970, unless the `google.type.Date` is only a part of a date.
 pub fn days(date: Json<'_>) -> Option<i64> {
-    let year = number(date, "year").filter(|year| *year > 0)?;
-    Some(NaiveDate::from_ymd_opt(year, number(date, "month")?, number(date, "day")?)?.to_epoch_days().into())
+    let year = number::<i64>(date, "year").filter(|year| *year > 0)?;
+    Some(Date::new(year, number(date, "month")?, number(date, "day")?)?.days())
 }
 
 /// Returns a `google.type.TimeOfDay` for the milliseconds since midnight.
@@ -77,14 +79,6 @@ pub fn nanos_of_day(time: Json<'_>) -> Option<i64> {
 
 /// Returns the JSON of a `google.protobuf.Timestamp` for the milliseconds since 1970.
 pub(super) fn timestamp_text(millis: i64) -> Result<String, ValueError> {
-    let time = DateTime::from_timestamp_millis(millis).filter(|it| (1..=9999).contains(&it.year()));
-    let time = time.ok_or_else(out_of_range)?;
-    let day = format!("{:04}-{:02}-{:02}", time.year(), time.month(), time.day());
-    Ok(format!(
-        "\"{day}T{:02}:{:02}:{:02}.{:03}Z\"",
-        time.hour(),
-        time.minute(),
-        time.second(),
-        millis.rem_euclid(1000)
-    ))
+    let time = UtcTime::from_millis(millis).filter(|time| (1..=9999).contains(&time.date.year()));
+    Ok(format!("\"{:.3}\"", time.ok_or_else(out_of_range)?))
 }

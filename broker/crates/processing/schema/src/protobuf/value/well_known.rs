@@ -5,7 +5,7 @@ use super::scalar::integer;
 use super::wire::{self, WireType};
 use crate::protobuf::plan::{Kind, TextForm, camel_case};
 use crate::{ValueError, json};
-use chrono::{Datelike, NaiveDate};
+use json_scan::calendar::Date;
 use json_scan::{Json, Kind as JsonKind};
 use num_bigint::BigInt;
 use std::ops::RangeInclusive;
@@ -95,9 +95,11 @@ fn read_fraction(text: &str) -> Option<(&str, i64)> {
 
 fn write_timestamp((seconds, nanos): (i64, i64), out: &mut Vec<u8>) -> Option<()> {
     let nanos = u64::try_from(nanos).ok().filter(|nanos| *nanos < NANOS && TIMESTAMPS.contains(&seconds))?;
-    let date = NaiveDate::from_epoch_days(seconds.div_euclid(DAY).try_into().ok()?)?;
-    let (month, day, time) = (date.month().into(), date.day().into(), seconds.rem_euclid(DAY).unsigned_abs());
-    write_digits(b'"', date.year().unsigned_abs().into(), 4, out);
+    let date = Date::from_days(seconds.div_euclid(DAY));
+    let month = date.month().unsigned_abs();
+    let day = date.day().unsigned_abs();
+    let time = seconds.rem_euclid(DAY).unsigned_abs();
+    write_digits(b'"', date.year().unsigned_abs(), 4, out);
     for (sign, number) in [(b'-', month), (b'-', day), (b'T', time / 3600), (b':', time / 60 % 60), (b':', time % 60)] {
         write_digits(sign, number, 2, out);
     }
@@ -130,8 +132,7 @@ fn read_timestamp(text: &str) -> Option<(i64, i64)> {
     let (time, nanos) = read_fraction(time)?;
     let [year, month, day] = numbers(date, '-', [4, 2, 2])?;
     let [hour, minute, second] = numbers(time, ':', [2, 2, 2])?;
-    let date = NaiveDate::from_ymd_opt(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?)?;
-    let seconds = i64::from(date.to_epoch_days()) * DAY + hour * 3600 + minute * 60 + second - offset;
+    let seconds = Date::new(year, month, day)?.days() * DAY + hour * 3600 + minute * 60 + second - offset;
     let is_valid = hour < 24 && minute < 60 && second < 60 && TIMESTAMPS.contains(&seconds);
     is_valid.then_some((seconds, nanos))
 }
