@@ -41,8 +41,9 @@ impl Grouping {
         time: i64,
         stream_time: i64,
     ) -> Result<bool, A::Error> {
+        let in_no_window = || format!("the timestamp {time} is in no window");
         if !(0..=LARGEST).contains(&time) {
-            return Err(format!("the timestamp {time} is in no window").into());
+            return Err(in_no_window().into());
         }
         if key.len() > LONGEST_KEY {
             return Err(format!("the key has {} bytes; that of a window may have {LONGEST_KEY}", key.len()).into());
@@ -53,7 +54,7 @@ impl Grouping {
             Shape::Hopping { size, every } => search.hopping(size, every)?,
             Shape::Sliding { size } => search.sliding(size)?,
             Shape::Session { gap } => search.session(gap)?,
-            Shape::Calendar(calendar) => search.update(calendar.window(time))?,
+            Shape::Calendar(calendar) => search.update(calendar.window(time).map_err(|_| in_no_window())?)?,
         }
         if !search.is_counted && self.late == Late::Reject {
             let behind = stream_time.saturating_sub(time);

@@ -81,6 +81,15 @@ fn small_numbers_give_the_results_of_big_ones() {
 }
 
 #[test]
+fn a_zone_has_its_offset_on_the_last_day_of_the_year_9999() {
+    let sydney = Zone::named("Australia/Sydney").unwrap();
+    let local = time::parse_timestamp("9999-12-31 23:00:00").unwrap();
+    let instant = local - 11 * time::HOUR;
+    assert_eq!(sydney.instant(local), Ok(instant));
+    assert_eq!(sydney.local(instant), Ok(local));
+}
+
+#[test]
 fn usual_timestamps_are_read_and_written_like_others() {
     assert!((-1..146_097).all(|date| Civil::of(date).date() == Ok(date)));
     let (mut random, zone) = (Random::new(), Zone::named("Europe/Berlin").unwrap());

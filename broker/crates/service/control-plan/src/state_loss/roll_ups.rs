@@ -1,6 +1,8 @@
 //! Warns of windows that span the midnight of the calendar windows into which they are rolled up.
 
 use super::{FileStep, WindowShape};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use millrace_config::builtin::Builtin;
 use millrace_metadata::Image;
 use std::collections::BTreeSet;
@@ -9,7 +11,7 @@ use std::collections::BTreeSet;
 pub(super) fn misfit(step: FileStep<'_>, before: &Image, after: &Image, builtins: &[Builtin]) -> Option<String> {
     let Some(WindowShape::Calendar { rules: Some(rules), .. }) = step.windows() else { return None };
     let is_new = |it: FileStep<'_>| before.topic(it.topic).is_none_or(|old| !old.attachments.contains(it.attachment));
-    let periods = periods_of(rules);
+    let periods = periods_of(&TimeZone::tzif("", rules).ok()?);
     let fits = |size: i64| periods.iter().all(|it| (u64::from(*it) * 1000).is_multiple_of(size.unsigned_abs()));
     let spans_midnight =
         |it: FileStep<'_>| matches!(it.windows(), Some(WindowShape::Hopping { size, .. }) if !fits(size));
@@ -48,15 +50,10 @@ fn windows_before<'a>(image: &'a Image, topic: &'a str, builtins: &[Builtin]) ->
     found
 }
 
-/// Returns the seconds that the size of a window must divide: a day, and the present offsets of a zone.
-fn periods_of(rules: &[u8]) -> Vec<u32> {
-    // The last line of a TZif file has the present rule, such as `<+1030>-10:30<+11>-11,M10.1.0,M4.1.0`.
-    let rule = String::from_utf8_lossy(rules.rsplit(|byte| *byte == b'\n').nth(1).unwrap_or_default());
-    let outside_names = rule.split(',').next().unwrap_or_default().split(['<', '>']).step_by(2);
-    let offsets = outside_names.flat_map(|text| text.split(|it: char| !it.is_ascii_digit() && it != ':'));
-    let seconds = |offset: &str| -> u32 {
-        offset.split(':').zip([3600, 60, 1]).map(|(number, unit)| number.parse::<u32>().unwrap_or(0) * unit).sum()
-    };
-    // The offset of daylight saving time is left out if it differs by an hour.
-    offsets.map(seconds).chain([if rule.contains(',') { 3600 } else { 86_400 }]).collect()
+/// Returns the seconds that the size of a window must divide: a day, and the offsets of the zone's yearly rule.
+fn periods_of(zone: &TimeZone) -> Vec<u32> {
+    // By then, no zone has other changes than those of its yearly rule.
+    const YEAR_2100: Timestamp = Timestamp::constant(4_102_444_800, 0);
+    let offsets = zone.following(YEAR_2100).take(1).map(|change| change.offset()).chain([zone.to_offset(YEAR_2100)]);
+    offsets.map(|offset| offset.seconds().unsigned_abs()).chain([86_400]).collect()
 }
