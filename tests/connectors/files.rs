@@ -272,6 +272,7 @@ fn bytes_that_are_no_record_yet_are_in_the_list_of_problems_until_they_are_one()
     let problems = || rest(broker.http(), "GET", "/v1/problems", None).1["problems"].take();
     let problem = until(problems, |all| *all != json!([]))[0].take();
     assert!(problem["code"] == "bytes-waiting" && problem["subject"] == "connector log, task 0", "{problem}");
+    assert_eq!(problem["about"], json!({"kind": "task", "connector": "log", "task": 0}));
     let cause = format!("3 bytes wait in {} from byte 4 on", file.display());
     assert!(problem["cause"].as_str().unwrap().contains(&cause), "{problem}");
     append(&file, "\n");

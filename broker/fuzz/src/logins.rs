@@ -5,7 +5,7 @@ use millrace_config::jaas::Jaas;
 use millrace_config::listeners::Port;
 use millrace_files::{NodeOptions, Overrides};
 use millrace_login::{Environment, Login, Progress};
-use millrace_model::{Offload, Random, SystemClock};
+use millrace_model::{Offload, ProblemSubject, Random, SystemClock};
 use millrace_problems::{Code, Problems};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -48,7 +48,7 @@ fn against(keys: &[u8], client: impl AsyncFnOnce(&Login)) {
     let delegation = OPTIONS.settings.delegation.clone();
     let environment = Environment::new(images, clock, Arc::new(Fixed), Arc::new(Fixed), Arc::default(), delegation);
     let login = Login::of_port(port, &environment).unwrap();
-    let problem = Problems::default().slot(Code::ProviderUnavailable, "listener");
+    let problem = Problems::default().slot(Code::ProviderUnavailable, ProblemSubject::other("listener"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
         tokio::select! {

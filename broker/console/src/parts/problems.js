@@ -8,27 +8,31 @@ import { Button } from "./button.js";
 import { Badge, Notice } from "./status.js";
 import { Message, Text } from "./text.js";
 
-/** @typedef {{code: string, subject: string, since: number, cause: string, next_step: string, nodes?: number[]}} Problem */
+/** @typedef {{kind: string, topic?: string, connector?: string, group?: string}} Subject */
+/** @typedef {{code: string, subject: string, about?: Subject, since: number, cause: string, next_step: string, nodes?: number[]}} Problem */
 
 /** The codes with which records stop, or a part of the cluster is lost. */
 const GRAVE =
 	/^(disk-|bucket-|history-damaged|node-unreachable|no-controller|partition-offline|under-min-isr|right-missing|dependent-stopped|plugin-halted|task-failed|writes-stalled|queue-stalled)/;
 
+/** Returns the topic that a subject is, or of which it is a part. A reader is no part of its topic. @param {Subject} about */
+const topicOf = (about) => (about.connector || about.group ? undefined : about.topic);
+
 /** Returns the text and the target of the link for a problem. @param {Problem} problem @returns {[string, string] | undefined} */
-function placeOf({ code, subject }) {
+function placeOf({ code, about }) {
 	if (code === "transaction-open") return ["Open the transactions", link`/transactions`];
-	const [, topic, plugin] = /^topic ([\w.-]+)(, plugin )?/.exec(subject) ?? [];
+	if (!about) return undefined;
+	const { kind, connector, group } = about;
+	const topic = topicOf(about);
 	if (topic && code === "redrive-pending") return ["Open the dead letters", link`/dead-letters/${topic}`];
-	if (topic && (plugin || /^(plugin-halted|right-missing|dependent-stopped|field-not-found)$/.test(code)))
+	if (topic && (kind === "plugin" || /^(plugin-halted|right-missing|dependent-stopped|field-not-found)$/.test(code)))
 		return ["Open the plugins", link`/plugins/~topic/${topic}`];
 	if (topic) return ["Open the topic", `${link`/topics/${topic}`}?tab=partitions`];
-	const [, connector] = /^connector (.+?)(, task \d+.*|, topic [\w.-]+)?$/s.exec(subject) ?? [];
 	if (connector) return ["Open the connector", link`/connectors/${connector}`];
-	const [, group] = /^(?:share )?group (.+), (?:topic )?[\w.-]+$/s.exec(subject) ?? [];
 	if (group) return ["Open the group", link`/groups/${group}`];
-	if (subject === "topics") return ["Open the topics", link`/topics`];
+	if (kind === "topics") return ["Open the topics", link`/topics`];
 	if (code === "acls-not-enforced") return ["Open the ACLs", `${link`/access`}?tab=acls`];
-	return /^(node|broker|cluster|bucket)\b/.test(subject) ? ["Open the cluster", link`/cluster`] : undefined;
+	return ["node", "node-part", "bucket"].includes(kind) ? ["Open the cluster", link`/cluster`] : undefined;
 }
 
 /** @param {{problem: Problem}} props */
@@ -49,12 +53,14 @@ export function ProblemNotice({ problem }) {
 		<//>`;
 }
 
-/** Polls the problems. Returns a function that gives those of a subject, such as `topic orders`, and of its parts. */
+/** Polls the problems. Returns a function that gives those of a topic or a connector, and of its parts. */
 export function useProblems(isNeeded = true) {
 	/** @type {Query<{problems: Problem[]}>} */
 	const { data } = useGet(isNeeded ? "/v1/problems" : null, { every: 5000 });
-	return (/** @type {string} */ whole) =>
-		data?.problems.filter(({ subject }) => subject === whole || subject.startsWith(`${whole}, `)) ?? [];
+	return (/** @type {"topic" | "connector"} */ kind, /** @type {string} */ name) => {
+		const nameOf = (/** @type {Subject} */ about) => (kind === "topic" ? topicOf(about) : about.connector);
+		return data?.problems.filter(({ about }) => about && nameOf(about) === name) ?? [];
+	};
 }
 
 /** The first problems of a page's subject. @param {{problems: Problem[]}} props */

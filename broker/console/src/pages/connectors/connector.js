@@ -247,7 +247,7 @@ export function ConnectorPage({ name }) {
 	/** @type {Query<ConnectorStatus>} */
 	const query = useGet(may("describe") ? path`/connectors/${name}/status` : null, { every: 2000 });
 	const status = query.data;
-	const problems = useProblems(!!status)(`connector ${name}`);
+	const problems = useProblems(!!status)("connector", name);
 	return html`
 		<${Page} title=${name} trail=${[["Connectors", link`/connectors`]]} badges=${status && html`<${State} status=${status} problems=${problems} />`}
 			actions=${status && html`<${Actions} status=${status} may=${may} />`}>

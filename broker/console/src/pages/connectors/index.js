@@ -30,7 +30,7 @@ const columnsWith = (problemsOf) => [
 	{
 		title: "State",
 		by: (it) => it.status.connector.state,
-		cell: ({ status }) => html`<${State} status=${status} problems=${problemsOf(`connector ${status.name}`)} />`,
+		cell: ({ status }) => html`<${State} status=${status} problems=${problemsOf("connector", status.name)} />`,
 	},
 	{ title: "Direction", by: (it) => it.status.type, cell: ({ status }) => html`<${Badge}>${status.type}<//>` },
 	{ title: "Plugin", cell: ({ info }) => info.config["connector.class"] },

@@ -170,7 +170,7 @@ function Details({ name, info, list, may }) {
 		html`<${Cost} plugins=${plugins} series=${plugins.map((it) => it.title ?? it.name)} samples=${samples} />`;
 	const query = info.query && html`<${TopicQuery} query=${info.query} plugins=${plugins} may=${may} />`;
 	// A query that has stopped has no steps, which could have its problem.
-	const stops = ui.useProblems(!!info.query && plugins.length === 0)(`topic ${name}`);
+	const stops = ui.useProblems(!!info.query && plugins.length === 0)("topic", name);
 	const pipeline = (!query || plugins.length > 0) && html`<${Pipeline} plugins=${plugins} may=${may} />`;
 	const tabs = [
 		{

@@ -147,7 +147,7 @@ function Details({ detail, may }) {
 	const edit = (/** @type {Config} */ config) => openDialog(html`<${EditConfig} detail=${detail} config=${config} />`);
 	// Only the broker knows whether the source of a view is compacted, or a topic whose configs the user may not see.
 	const policy = summary.kind === "view" ? null : configs.find((it) => it.name === "cleanup.policy")?.value;
-	const problems = useProblems()(`topic ${name}`).filter(({ code }) => code !== "transaction-open");
+	const problems = useProblems()("topic", name).filter(({ code }) => code !== "transaction-open");
 	const icebergTab = useIcebergTab({ topic: name });
 	const tabs = [
 		{

@@ -10,7 +10,7 @@
 //! - A stopped dependent prevents no further change of a user's topic.
 
 use crate::{ApplyError, Attachment, Command, Image, InternalTopic, Loss, Response, Stage, Topic, topic_of_file};
-use millrace_model::{IntoOrdered as _, TopicId};
+use millrace_model::{IntoOrdered as _, ProblemSubject, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -308,9 +308,11 @@ impl Image {
         self.keep_links(self.links_of_topic(view), &BTreeSet::new());
         self.discard_topic(view);
         Arc::make_mut(&mut self.guarded).insert(view.name.clone());
+        let subject = ProblemSubject::topic(&view.name);
         let problem = Loss {
             code: STOPPED.to_owned(),
-            subject: format!("topic {}", view.name),
+            subject: subject.to_string(),
+            about: Some(subject),
             since: now,
             until: now.saturating_add(LISTED_FOR_MS),
             records: 0,
@@ -325,7 +327,8 @@ impl Image {
 
     /// Ends the problem of a deleted view, because a topic has its name again.
     pub(crate) fn forget_deleted_view(&mut self, name: &str) {
-        let is_it = |loss: &Loss| loss.code == STOPPED && loss.subject.strip_prefix("topic ") == Some(name);
+        let subject = ProblemSubject::topic(name).to_string();
+        let is_it = |loss: &Loss| loss.code == STOPPED && loss.subject == subject;
         if self.losses.iter().any(is_it) {
             Arc::make_mut(&mut self.losses).retain(|loss| !is_it(loss));
         }

@@ -2,7 +2,7 @@
 //! restart and after a change of the leader.
 
 use crate::{Image, MetadataVersion, Response};
-use millrace_model::{Offset, TopicPartition};
+use millrace_model::{Offset, ProblemSubject, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,8 +22,11 @@ const MOST_COUNTED: usize = 64;
 pub struct Loss {
     /// The code of the problem.
     pub code: String,
-    /// The reader.
+    /// The reader, as text.
     pub subject: String,
+    /// The reader. No command depends on it, so a node of metadata version 13 that drops it computes the same results.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub about: Option<ProblemSubject>,
     /// The time of the first report, in milliseconds since 1970.
     pub since: i64,
     /// The time at which the entry ends.
@@ -101,6 +104,7 @@ mod tests {
         Loss {
             code: "records-skipped".to_owned(),
             subject: subject.to_string(),
+            about: None,
             since,
             until: since + 100,
             records: 1,

@@ -161,8 +161,7 @@ mod tests {
     use super::*;
 
     fn problem(code: Code, subject: &str) -> Problem {
-        let (cause, next_step, nodes) = Default::default();
-        Problem { code: code.name().to_owned(), subject: subject.to_owned(), since: 0, cause, next_step, nodes }
+        Problem::new(code, millrace_model::ProblemSubject::other(subject), 0, String::new(), String::new())
     }
 
     #[tokio::test(start_paused = true)]

@@ -23,10 +23,11 @@ pub use trend::LagTrend;
 /// The beginning of the error of a connector's task in which some parts need an operator, while the others go on.
 pub const PARTLY_STOPPED: &str = "a part of the task has stopped, and the rest goes on: ";
 
-use millrace_model::{NodeId, SharedSort as _, Timestamp, lock, millis};
+use millrace_model::{NodeId, ProblemSubject, SharedSort as _, Timestamp, lock, millis};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -38,15 +39,43 @@ pub struct Problem {
     pub code: String,
     /// What has the problem, such as `node 3` or `topic orders`.
     pub subject: String,
+    /// The subject as data. It is missing if a node of metadata version 13 has reported or passed on the problem.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub about: Option<ProblemSubject>,
     /// When it was first noticed, in milliseconds since 1970.
     pub since: i64,
     /// What has happened, and why.
     pub cause: String,
+    /// The cause without the details that can name other clients. Only nodes send it to each other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub summary: Option<String>,
     /// What an operator should do.
     pub next_step: String,
     /// The nodes that have noticed it, in the list of a cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodeId>,
+}
+
+impl Problem {
+    /// Creates a problem that was first noticed at the time `since`.
+    pub fn new(code: Code, subject: ProblemSubject, since: i64, cause: String, next_step: String) -> Self {
+        Self {
+            code: code.name().to_owned(),
+            subject: subject.to_string(),
+            about: Some(subject),
+            since,
+            cause,
+            summary: None,
+            next_step,
+            nodes: Vec::new(),
+        }
+    }
+
+    /// Returns the topic that has the problem, or whose plugin has it.
+    pub fn topic(&self) -> Option<&str> {
+        self.about.as_ref()?.topic_name()
+    }
 }
 
 /// The problems of a node. Cheap to clone.
@@ -76,11 +105,12 @@ pub trait Probe: Send + Sync {
 #[derive(Debug)]
 struct Report {
     code: Code,
-    subject: String,
+    subject: ProblemSubject,
     since: Instant,
     /// The time at which it ends by itself.
     until: Option<Instant>,
     cause: String,
+    summary: Option<String>,
     next_step: String,
 }
 
@@ -92,10 +122,10 @@ impl Report {
 
 impl Problems {
     /// Returns a slot for a problem that the subject can have. Nothing is listed yet.
-    pub fn slot(&self, code: Code, subject: impl Into<String>) -> Slot {
+    pub fn slot(&self, code: Code, subject: ProblemSubject) -> Slot {
         let mut board = self.board();
         board.slots += 1;
-        Slot { problems: self.clone(), number: board.slots, code, subject: subject.into() }
+        Slot { problems: self.clone(), number: board.slots, code, subject }
     }
 
     /// Returns what this node knows about the space on the disks.
@@ -125,14 +155,10 @@ impl Problems {
         let problem = |same: &[&Report]| {
             let (report, others) = same.split_first()?;
             let more = if others.is_empty() { String::new() } else { format!(" (and {} more like it)", others.len()) };
-            Some(Problem {
-                code: report.code.name().to_owned(),
-                subject: report.subject.clone(),
-                since: now.get().saturating_sub(millis(report.since.elapsed())),
-                cause: format!("{}{more}", report.cause),
-                next_step: report.next_step.clone(),
-                nodes: Vec::new(),
-            })
+            let since = now.get().saturating_sub(millis(report.since.elapsed()));
+            let cause = format!("{}{more}", report.cause);
+            let problem = Problem::new(report.code, report.subject.clone(), since, cause, report.next_step.clone());
+            Some(Problem { summary: report.summary.clone(), ..problem })
         };
         let listed = reports.chunk_by(|a, b| (a.code, &a.subject) == (b.code, &b.subject)).filter_map(problem);
         listed.chain(self.losses.list(now)).collect()
@@ -149,26 +175,31 @@ pub struct Slot {
     problems: Problems,
     number: u64,
     code: Code,
-    subject: String,
+    subject: ProblemSubject,
 }
 
 impl Slot {
     /// Lists the problem. If it is listed already, this replaces its texts and keeps its time.
     pub fn report(&self, cause: impl Into<String>, next_step: impl Into<String>) {
-        self.put(None, cause.into(), next_step.into());
+        self.put(None, cause.into(), None, next_step.into());
+    }
+
+    /// Like [`Self::report`], for a cause whose details only those may see who may describe the cluster.
+    pub fn report_with_details(&self, summary: &str, details: &dyn Display, next_step: &str) {
+        self.put(None, format!("{summary}: {details}"), Some(summary.to_owned()), next_step.to_owned());
     }
 
     /// Like [`Self::report`], for events that have no end of their own. The problem is listed until this time has passed without another report.
     pub fn report_for(&self, time: Duration, cause: impl Into<String>, next_step: impl Into<String>) {
-        self.put(Some(Instant::now() + time), cause.into(), next_step.into());
+        self.put(Some(Instant::now() + time), cause.into(), None, next_step.into());
     }
 
-    fn put(&self, until: Option<Instant>, cause: String, next_step: String) {
+    fn put(&self, until: Option<Instant>, cause: String, summary: Option<String>, next_step: String) {
         let mut board = self.problems.board();
         let listed = board.reports.get(&self.number).filter(|report| report.is_current());
         let since = listed.map_or_else(Instant::now, |report| report.since);
-        let (code, subject) = (self.code, self.subject.clone());
-        board.reports.insert(self.number, Report { code, subject, since, until, cause, next_step });
+        let report = Report { code: self.code, subject: self.subject.clone(), since, until, cause, summary, next_step };
+        board.reports.insert(self.number, report);
     }
 
     /// Removes the problem, if it is listed.

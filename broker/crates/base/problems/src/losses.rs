@@ -5,7 +5,7 @@
 //! [waits](Problems::await_loss) for the metadata before it stores an offset after the lost records.
 
 use crate::{Code, Problem, Problems};
-use millrace_model::{Offset, Timestamp, TopicPartition, lock, millis};
+use millrace_model::{Offset, ProblemSubject, Timestamp, TopicPartition, lock, millis};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Mutex;
@@ -40,7 +40,7 @@ pub struct UnstoredLoss {
     /// Its kind.
     pub code: Code,
     /// The reader.
-    pub subject: String,
+    pub subject: ProblemSubject,
     /// The records of the last report.
     pub records: u64,
     /// The records of the reports before it.
@@ -75,14 +75,8 @@ impl UnstoredLoss {
     }
 
     fn problem(&self, now: Timestamp) -> Problem {
-        Problem {
-            code: self.code.name().to_owned(),
-            subject: self.subject.clone(),
-            since: self.period(now).0,
-            cause: cause_of_loss(&self.cause, self.earlier),
-            next_step: self.next_step.clone(),
-            nodes: Vec::new(),
-        }
+        let cause = cause_of_loss(&self.cause, self.earlier);
+        Problem::new(self.code, self.subject.clone(), self.period(now).0, cause, self.next_step.clone())
     }
 }
 
@@ -93,9 +87,9 @@ pub fn cause_of_loss(cause: &str, earlier: u64) -> String {
 
 #[derive(Debug, Default)]
 pub(crate) struct Losses {
-    unstored: Mutex<BTreeMap<(Code, String), UnstoredLoss>>,
+    unstored: Mutex<BTreeMap<(Code, ProblemSubject), UnstoredLoss>>,
     /// The offsets before which this node has counted deleted records, by subject and partition.
-    counted: Mutex<BTreeMap<(String, TopicPartition), Offset>>,
+    counted: Mutex<BTreeMap<(ProblemSubject, TopicPartition), Offset>>,
     /// The number of the next report.
     next_number: AtomicU64,
     reported: Notify,
@@ -113,7 +107,7 @@ impl Losses {
 
     fn add(
         &self,
-        key: (Code, String),
+        key: (Code, ProblemSubject),
         records: u64,
         (cause, next_step): (String, String),
         end: Option<(TopicPartition, Offset)>,
@@ -175,7 +169,7 @@ impl Losses {
 impl Problems {
     /// Reports that a reader has lost up to this many further records. The problem is listed until an hour has passed
     /// without another report.
-    pub fn report_loss(&self, reader: (Code, String), records: u64, cause: String, next_step: String) {
+    pub fn report_loss(&self, reader: (Code, ProblemSubject), records: u64, cause: String, next_step: String) {
         self.losses.add(reader, records, (cause, next_step), None);
     }
 
@@ -183,11 +177,11 @@ impl Problems {
     /// the first of them, and returns the cause and the next step.
     pub fn report_deleted(
         &self,
-        (subject, at): (&str, TopicPartition),
+        (subject, at): (&ProblemSubject, TopicPartition),
         offsets: Range<Offset>,
         describe: impl FnOnce(u64, Offset) -> (String, String),
     ) {
-        let (mut counted, key) = (lock(&self.losses.counted), (subject.to_owned(), at));
+        let (mut counted, key) = (lock(&self.losses.counted), (subject.clone(), at));
         let first = counted.get(&key).map_or(offsets.start, |end| offsets.start.max(*end));
         if first >= offsets.end {
             return;
@@ -196,13 +190,13 @@ impl Problems {
             counted.pop_first();
         }
         counted.insert(key, offsets.end);
-        let (reader, records) = ((Code::RecordsSkipped, subject.to_owned()), offsets.end.since(first).unsigned_abs());
+        let (reader, records) = ((Code::RecordsSkipped, subject.clone()), offsets.end.since(first).unsigned_abs());
         self.losses.add(reader, records, describe(records, first), Some((at, offsets.end)));
     }
 
     /// Returns when the metadata has all reports so far about a reader, or cannot take them now.
-    pub async fn await_loss(&self, code: Code, subject: &str) {
-        self.losses.settle(LossState::Overdue, |loss| loss.code == code && loss.subject == subject).await;
+    pub async fn await_loss(&self, code: Code, subject: &ProblemSubject) {
+        self.losses.settle(LossState::Overdue, |loss| loss.code == code && loss.subject == *subject).await;
     }
 
     /// Like [`Self::await_loss`], for all readers. It also waits for the losses that their readers have passed.
@@ -211,7 +205,7 @@ impl Problems {
     }
 
     /// Returns the number of records in the reports about a reader that the metadata does not have.
-    pub fn unstored_records(&self, code: Code, subject: String) -> u64 {
+    pub fn unstored_records(&self, code: Code, subject: ProblemSubject) -> u64 {
         lock(&self.losses.unstored).get(&(code, subject)).map_or(0, UnstoredLoss::total)
     }
 
@@ -261,9 +255,12 @@ impl Problems {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::sync::LazyLock;
+
+    static READER: LazyLock<ProblemSubject> = LazyLock::new(|| ProblemSubject::topic("a"));
 
     fn report(problems: &Problems, records: u64) {
-        let reader = (Code::RecordsSkipped, "topic a".to_owned());
+        let reader = (Code::RecordsSkipped, READER.clone());
         problems.report_loss(reader, records, format!("{records} are gone"), String::new());
     }
 
@@ -288,7 +285,7 @@ mod tests {
         report(&problems, 3);
         let first = problems.unstored_losses().await.remove(0);
         report(&problems, 2);
-        let mut waiting = std::pin::pin!(problems.await_loss(Code::RecordsSkipped, "topic a"));
+        let mut waiting = std::pin::pin!(problems.await_loss(Code::RecordsSkipped, &READER));
         problems.loss_stored(&first);
         assert!(timeout(Duration::ZERO, &mut waiting).await.is_err());
         let second = problems.unstored_losses().await.remove(0);
@@ -310,7 +307,7 @@ mod tests {
         let problems = Problems::default();
         report(&problems, 3);
         let loss = problems.unstored_losses().await.remove(0);
-        let mut waiting = std::pin::pin!(problems.await_loss(Code::RecordsSkipped, "topic a"));
+        let mut waiting = std::pin::pin!(problems.await_loss(Code::RecordsSkipped, &READER));
         problems.loss_not_stored(&loss);
         assert!(timeout(Duration::ZERO, &mut waiting).await.is_err());
         problems.loss_refused(&loss);
@@ -320,9 +317,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stop_waits_for_a_loss_that_its_reader_has_passed() {
         let problems = Problems::default();
-        let unstored = || problems.unstored_records(Code::RecordsSkipped, "topic a".to_owned());
+        let unstored = || problems.unstored_records(Code::RecordsSkipped, READER.clone());
         report(&problems, 3);
-        problems.await_loss(Code::RecordsSkipped, "topic a").await;
+        problems.await_loss(Code::RecordsSkipped, &READER).await;
         assert_eq!(unstored(), 3);
         let mut stopping = std::pin::pin!(problems.await_losses());
         assert!(timeout(Duration::ZERO, &mut stopping).await.is_err());

@@ -2,6 +2,7 @@
 //! that loses data.
 
 use crate::{Code, Problems, Report};
+use millrace_model::ProblemSubject;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -51,8 +52,8 @@ pub(crate) type RepairCounts = BTreeMap<Repaired, u64>;
 
 impl Problems {
     /// Logs and counts a repair, and lists it for an hour. `cause` says what was damaged, and what has replaced it.
-    pub fn report_repair(&self, kind: Repaired, subject: String, cause: String) {
-        tracing::warn!(subject, cause, "damage was repaired");
+    pub fn report_repair(&self, kind: Repaired, subject: ProblemSubject, cause: String) {
+        tracing::warn!(subject = subject.to_string(), cause, "damage was repaired");
         let mut board = self.board();
         *board.repairs.entry(kind).or_default() += 1;
         // No slot removes these reports.
@@ -68,6 +69,7 @@ impl Problems {
             since,
             until: Some(since + LISTED_FOR),
             cause,
+            summary: None,
             next_step: kind.next_step().to_owned(),
         };
         board.slots += 1;
@@ -89,7 +91,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_repair_is_listed_for_an_hour_and_stays_counted() {
         let problems = Problems::default();
-        problems.report_repair(Repaired::Records, "topic orders".to_owned(), "copied".to_owned());
+        problems.report_repair(Repaired::Records, ProblemSubject::topic("orders"), "copied".to_owned());
         tokio::time::advance(LISTED_FOR / 2).await;
         let listed = problems.list(Timestamp::new(0));
         assert_eq!(Vec::from_iter(listed.iter().map(|it| it.code.as_str())), ["damage-repaired"]);

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use millrace_bucket::{ArchiveError, ArchiveReader, ArchiveRef, Bucket, BucketError, Manifest, WantedBatches, keys};
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::{Archive, ArchiveChange, ArchiveStep, BucketChange, Command, Response};
-use millrace_model::{LeaderEpoch, Offload, Offset, Timestamp, TopicPartition, lock};
+use millrace_model::{LeaderEpoch, Offload, Offset, ProblemSubject, Timestamp, TopicPartition, lock};
 use millrace_partition::{BucketCopy, History, ReadRequest, ReplicaArchive};
 use millrace_problems::{Code, Probe, Slot};
 use millrace_storage::io::Disk;
@@ -96,7 +96,7 @@ impl BucketHistory {
         let mut damaged = lock(&self.damaged);
         let (offsets, slot) = damaged.entry(at).or_insert_with(|| {
             tracing::error!(topic = %name, %partition, offset = %from, error = %source, "history cannot be read");
-            (from..end, self.cluster.problems().slot(Code::HistoryDamaged, format!("topic {name}")))
+            (from..end, self.cluster.problems().slot(Code::HistoryDamaged, ProblemSubject::topic(name)))
         });
         *offsets = from..end;
         slot.report_for(LISTED, cause, next_step);

@@ -31,7 +31,9 @@ use millrace_config::bucket::ReadReplicaOptions;
 use millrace_metadata::schemas::Schemas;
 use millrace_metadata::{BucketChange, Command, MirrorSource, NewTopic, Overrides, Placement, Settings, Topic};
 use millrace_metrics::{ConnectorFamilies, MirrorLag};
-use millrace_model::{Clock, IntoOrdered as _, Offload, Offset, PartitionId, Random, TopicId, join_all};
+use millrace_model::{
+    Clock, IntoOrdered as _, Offload, Offset, PartitionId, ProblemSubject, Random, TopicId, join_all,
+};
 use millrace_partition::{PartitionHandle, Partitions};
 use millrace_problems::{Code, Slot};
 use newest::NewestPoint;
@@ -151,7 +153,7 @@ impl ReadReplicas {
     }
 
     fn slot(&self, name: &str) -> Slot {
-        self.cluster.problems().slot(Code::ReadReplicaStopped, format!("topic {name}"))
+        self.cluster.problems().slot(Code::ReadReplicaStopped, ProblemSubject::topic(name))
     }
 
     /// Lists the replicas that no table of the node file names.

@@ -15,7 +15,7 @@ use super::links::{Answer, Probed};
 use super::messages::{Grant, ProbeResponse};
 use super::pace::{SILENCE, millis};
 use super::quorum::Quorum;
-use millrace_model::NodeId;
+use millrace_model::{NodeId, ProblemSubject};
 use millrace_problems::Code;
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,7 +137,7 @@ fn measured_by(response: &ProbeResponse) -> Duration {
 
 /// Sends the clients away while this node has no lease, and lists why it has none.
 pub(super) async fn run(quorum: Arc<Quorum>) {
-    let slot = |code| quorum.group.problems.slot(code, format!("node {}", quorum.me));
+    let slot = |code| quorum.group.problems.slot(code, ProblemSubject::node(quorum.me));
     let (no_controller, unreachable) = (slot(Code::NoController), slot(Code::NodeUnreachable));
     // Rounds are counted instead of time, so that a process that was paused first gets the chance to renew its lease.
     let (mut without_lease, mut dismissed, mut controller) = (Duration::ZERO, Instant::now(), None);

@@ -6,7 +6,7 @@
 
 use super::messages::ProbeResponse;
 use super::pace::{HOLD, LONGEST_ROUND_TRIP};
-use millrace_model::{IntoOrdered as _, NodeId, lock};
+use millrace_model::{IntoOrdered as _, NodeId, ProblemSubject, lock};
 use millrace_problems::{Code, Problems, Slot};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -252,7 +252,7 @@ impl Links {
     /// Lists that a second process of a node was refused, which has this address.
     pub(super) fn list_duplicate(&self, problems: &Problems, node: NodeId, address: &str) {
         let mut duplicates = lock(&self.duplicates);
-        let new = || (problems.slot(Code::DuplicateNode, format!("node {node}")), Instant::now());
+        let new = || (problems.slot(Code::DuplicateNode, ProblemSubject::node(node)), Instant::now());
         let (slot, refused) = duplicates.entry(node).or_insert_with(new);
         *refused = Instant::now();
         slot.report(

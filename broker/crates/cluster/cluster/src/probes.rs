@@ -12,7 +12,7 @@ use super::pace::millis;
 use super::quorum::Quorum;
 use super::types::Member;
 use futures::FutureExt as _;
-use millrace_model::{IntoOrdered as _, NodeId};
+use millrace_model::{IntoOrdered as _, NodeId, ProblemSubject};
 use millrace_peer::{PeerError, SharedConnection};
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeMap;
@@ -82,7 +82,7 @@ struct Connected {
 
 impl Prober {
     fn new(quorum: &Arc<Quorum>, node: NodeId) -> Self {
-        let duplicate = quorum.group.problems.slot(Code::DuplicateNode, format!("node {node}"));
+        let duplicate = quorum.group.problems.slot(Code::DuplicateNode, ProblemSubject::node(node));
         Self {
             quorum: Arc::clone(quorum),
             node,
@@ -244,7 +244,7 @@ impl Prober {
         };
         if self.fault.as_ref().is_none_or(|(listed, _)| *listed != code) {
             tracing::warn!(%node, address, error, "the connection to a node is failing");
-            self.fault = Some((code, self.quorum.group.problems.slot(code, format!("node {node}"))));
+            self.fault = Some((code, self.quorum.group.problems.slot(code, ProblemSubject::node(node))));
         }
         if let Some((_, slot)) = &self.fault {
             slot.report(

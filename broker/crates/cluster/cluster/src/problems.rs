@@ -4,7 +4,7 @@ use super::handle::ClusterHandle;
 use super::messages::{NodeRequest, RequestError};
 use super::network::CallError;
 use futures::future::BoxFuture;
-use millrace_model::{IntoOrdered as _, NodeId, Offset, TopicPartition, join_all, lock};
+use millrace_model::{IntoOrdered as _, NodeId, Offset, ProblemSubject, TopicPartition, join_all, lock};
 use millrace_problems::{Code, Disks, Problem};
 use std::ops::Range;
 use std::time::Duration;
@@ -16,8 +16,8 @@ const LOSS_LISTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 impl ClusterHandle {
     /// Logs a loss that the start of this node has found, and lists it for a day.
-    pub fn report_loss_at_start(&self, code: Code, subject: String, cause: String, next_step: &str) {
-        tracing::error!(subject, cause, next_step, "this node has lost data");
+    pub fn report_loss_at_start(&self, code: Code, subject: ProblemSubject, cause: String, next_step: &str) {
+        tracing::error!(subject = subject.to_string(), cause, next_step, "this node has lost data");
         let slot = self.problems().slot(code, subject);
         slot.report_for(LOSS_LISTED_FOR, cause, next_step);
         lock(self.losses()).push(slot);
@@ -28,18 +28,19 @@ impl ClusterHandle {
         let next_step = "apply your topic files, and check users, ACLs, quotas and schemas. Topics that the metadata \
             had lost keep their records; a log that fits no topic is renamed to NAME-stray. If there is a \
             bucket, `millrace restore` can still bring back the metadata and the records of an earlier restore point";
-        self.report_loss_at_start(Code::MetadataDamaged, format!("node {}", self.node_id()), cause, next_step);
+        self.report_loss_at_start(Code::MetadataDamaged, ProblemSubject::node(self.node_id()), cause, next_step);
     }
 
     /// Like [`millrace_problems::Problems::report_deleted`], without the offsets that the metadata has counted. So a
     /// reader can report the same offsets again after a restart or on another node.
     pub fn report_deleted(
         &self,
-        (subject, at): (&str, TopicPartition),
+        (subject, at): (&ProblemSubject, TopicPartition),
         offsets: Range<Offset>,
         describe: impl FnOnce(u64, Offset) -> (String, String),
     ) {
-        let first = self.image().counted_as_lost(subject, at).map_or(offsets.start, |end| end.max(offsets.start));
+        let counted = self.image().counted_as_lost(&subject.to_string(), at);
+        let first = counted.map_or(offsets.start, |end| end.max(offsets.start));
         self.problems().report_deleted((subject, at), first..offsets.end, describe);
     }
 

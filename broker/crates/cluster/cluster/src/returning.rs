@@ -15,7 +15,7 @@ use super::opening::ACCEPT_LOSS;
 use super::quorum::Quorum;
 use super::types::Member;
 use super::witness::Confirmed;
-use millrace_model::{IntoOrdered as _, NodeId};
+use millrace_model::{IntoOrdered as _, NodeId, ProblemSubject};
 use millrace_problems::{Code, Repaired};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,7 +73,7 @@ pub(super) fn recall(me: NodeId, statuses: &[&NodeStatus], is_early: bool) -> Re
 /// Lists that this node lacks entries until it has them again, and then lists the repair. `cause` describes the damage,
 /// if this start has found it.
 pub(super) async fn await_entries(quorum: Arc<Quorum>, cause: String) {
-    let subject = format!("node {}", quorum.me);
+    let subject = ProblemSubject::node(quorum.me);
     let slot = quorum.group.problems.slot(Code::MetadataDamaged, subject.clone());
     let next_step = format!(
         "start the other voters. If none of them has that entry, create the empty file cluster/{ACCEPT_LOSS} in the \

@@ -4,7 +4,7 @@
 use super::log_store::LogStore;
 use super::machine::NewestSnapshot;
 use super::snapshot::SnapshotFile;
-use millrace_model::{NodeId, Offload};
+use millrace_model::{NodeId, Offload, ProblemSubject};
 use millrace_problems::{Problems, Repaired};
 use millrace_storage::io::Disk;
 use std::io;
@@ -78,7 +78,7 @@ impl Scrubber {
             Ok(false) => {}
             Ok(true) => {
                 let cause = format!("{} was missing or damaged, and was written again from memory", path.display());
-                self.problems.report_repair(Repaired::Metadata, format!("node {}", self.node), cause);
+                self.problems.report_repair(Repaired::Metadata, ProblemSubject::node(self.node), cause);
             }
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "a file of the metadata cannot be checked or repaired");

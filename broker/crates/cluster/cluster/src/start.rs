@@ -26,7 +26,7 @@ use super::{controller, founding, heartbeats, lease, probes, returning, rollback
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_metadata::{ApplyError, BrokerEpoch, BrokerRegistration, Command, Response};
-use millrace_model::{LogLimiter, NodeId, Random};
+use millrace_model::{LogLimiter, NodeId, ProblemSubject, Random};
 use millrace_peer::{Introduction, NoDial, PeerError, Peers};
 use millrace_problems::{Problems, Repaired};
 use openraft::{Config, SnapshotPolicy};
@@ -165,7 +165,7 @@ impl Cluster {
                 quorum,
             });
             let is_founder = finding == Finding::Founded;
-            let subject = format!("node {}", options.node_id);
+            let subject = ProblemSubject::node(options.node_id);
             match finding {
                 Finding::Repairable(cause) if !is_lacking => {
                     handle.problems().report_repair(Repaired::Metadata, subject, cause);

@@ -4,7 +4,7 @@ use super::selection::Selection;
 use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::{Command, Cut, CutCause, CutReport, Image};
-use millrace_model::{LeaderEpoch, Offset, TopicPartition};
+use millrace_model::{LeaderEpoch, Offset, ProblemSubject, TopicPartition};
 use millrace_partition::{PartitionHandle, Partitions};
 use millrace_problems::Code;
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,10 +128,15 @@ async fn list(cluster: &ClusterHandle, cuts: &[&FoundCut]) {
         );
         tracing::warn!(topic, cause, "a log may have lost records");
         let next_step = format!("produce the lost records again. To prevent this, {remedy}");
-        cluster.problems().report_loss((Code::LogTruncated, format!("topic {topic}")), count as u64, cause, next_step);
+        cluster.problems().report_loss(
+            (Code::LogTruncated, ProblemSubject::topic(topic)),
+            count as u64,
+            cause,
+            next_step,
+        );
     }
     for topic in topics.into_keys() {
-        cluster.problems().await_loss(Code::LogTruncated, &format!("topic {topic}")).await;
+        cluster.problems().await_loss(Code::LogTruncated, &ProblemSubject::topic(topic)).await;
     }
 }
 

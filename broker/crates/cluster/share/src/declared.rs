@@ -10,7 +10,7 @@ use millrace_client::{ClientError, CoordinatorKind, check_with, group_id, text, 
 use millrace_cluster::ProposeError;
 use millrace_config::kafka_keys::{WORKER_TOPICS, declared_topics};
 use millrace_metadata::{Command, Feature, Image, Topic};
-use millrace_model::lock;
+use millrace_model::{ProblemSubject, lock};
 use millrace_problems::{Code, Slot};
 use millrace_protocol::messages::ShareGroupHeartbeatRequest;
 use std::collections::BTreeMap;
@@ -57,7 +57,8 @@ impl Queues {
 
 pub(crate) async fn keep_running(queues: Queues) {
     let cluster = queues.context().node.cluster.clone();
-    let (mut images, mut pause, mut problems) = (cluster.watch(), Duration::ZERO, BTreeMap::<String, Slot>::new());
+    let (mut images, mut pause, mut problems) =
+        (cluster.watch(), Duration::ZERO, BTreeMap::<ProblemSubject, Slot>::new());
     let mut known = Arc::clone(&images.borrow());
     loop {
         let (image, mut all_run, mut before) =
@@ -71,7 +72,7 @@ pub(crate) async fn keep_running(queues: Queues) {
                 && let Err(error) = join_and_leave(&queues, group, &topic.name).await
                 && !error.is_of_failover()
             {
-                let subject = format!("share group {group:.250}, {}", topic.name);
+                let subject = ProblemSubject::queue(group, &topic.name, None);
                 let slot = before
                     .remove(&subject)
                     .unwrap_or_else(|| cluster.problems().slot(Code::QueueStalled, subject.clone()));

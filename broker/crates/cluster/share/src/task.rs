@@ -7,7 +7,7 @@ use crate::{QueueError, Queues, dead_letters, expiry, keys, scan};
 use millrace_config::kafka_keys::{QUEUE_START, QueueSettings, QueueStart};
 use millrace_coordinator::share_state::{FROM_BEGINNING, Operation, ShareState, StateError};
 use millrace_metadata::{Command, Image};
-use millrace_model::{Offset, lock, millis};
+use millrace_model::{Offset, ProblemSubject, lock, millis};
 use millrace_partition::{OffsetQuery, Waiter};
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeMap;
@@ -93,8 +93,8 @@ pub(crate) const fn remedy(error: &QueueError, is_retriable: bool) -> &'static s
 
 impl Task {
     /// Returns the name of the queue in the list of problems.
-    pub fn subject(&self) -> String {
-        format!("share group {:.250}, {}-{}", self.queue.key.group, self.topic, self.queue.key.at.partition)
+    pub fn subject(&self) -> ProblemSubject {
+        ProblemSubject::queue(&self.queue.key.group, &self.topic, Some(self.queue.key.at.partition))
     }
 
     pub fn slot(&self, code: Code) -> Slot {

@@ -20,10 +20,8 @@ pub fn read(client: &Client) -> Result<Vec<Problem>, CliError> {
 /// Writes a note for each problem of a topic and of its plugins. There is none if the caller may not read the list.
 pub fn note_of_topic(connection: &Connection, topic: &str, output: &mut Output) {
     let problems = Client::new(connection).and_then(|client| read(&client)).unwrap_or_default();
-    let is_of_topic = |problem: &&Problem| {
-        let name = problem.subject.strip_prefix("topic ").and_then(|rest| rest.split(',').next());
-        name.is_some_and(|name| name == topic || topic_of_file(name) == topic)
-    };
+    let is_of_topic =
+        |problem: &&Problem| problem.topic().is_some_and(|name| name == topic || topic_of_file(name) == topic);
     for Problem { code, subject, cause, .. } in problems.iter().filter(is_of_topic).take(MOST_SHOWN) {
         output.note(printable(&format!("problem {code} of {subject}: {cause}; `millrace status` has the next step")));
     }

@@ -10,7 +10,7 @@ use millrace_client::{Acks, PartitionRef};
 use millrace_metadata::{AUDIT_TOPIC, Command, NewPartitions};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{PartitionId, Timestamp, lock};
+use millrace_model::{PartitionId, ProblemSubject, Timestamp, lock};
 use millrace_problems::Code;
 use millrace_topic_io::{TopicError, TopicIo};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl AuditLog {
             if self.settings.is_none() {
                 return std::future::pending().await;
             }
-            let problem = io.cluster.problems().slot(Code::AuditNotStored, format!("node {}", self.node));
+            let problem = io.cluster.problems().slot(Code::AuditNotStored, ProblemSubject::node(self.node));
             let (mut succeeded, mut is_reported) = (Instant::now(), false);
             loop {
                 sleep(INTERVAL).await;

@@ -324,7 +324,7 @@ impl<'a> SinkTask<'a> {
         if is_deleted {
             let cluster = &self.worker.io.cluster;
             let task = task_subject(&self.worker.connector, self.worker.id);
-            cluster.report_deleted((task.as_str(), at), from..next, |records, first| {
+            cluster.report_deleted((&task, at), from..next, |records, first| {
                 let cause = format!(
                     "up to {records} records, starting at offset {first}, were deleted from \
                      {partition} before the sink read them"

@@ -202,7 +202,8 @@ struct WaitingInput {
 impl WaitingInput {
     fn of(worker: &Worker) -> Self {
         let subject = task_subject(&worker.connector, worker.id);
-        Self { slot: worker.io.cluster.problems().slot(Code::BytesWaiting, &subject), subject, is_listed: false }
+        let slot = worker.io.cluster.problems().slot(Code::BytesWaiting, subject.clone());
+        Self { subject: subject.to_string(), slot, is_listed: false }
     }
 
     fn update(&mut self, reported: Option<[String; 2]>) {

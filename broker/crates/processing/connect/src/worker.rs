@@ -13,7 +13,7 @@ use millrace_cluster::ProposeError;
 use millrace_connector_config::{ConnectorSettings, Resolved};
 use millrace_metadata::{Command, Connector, ConnectorChange, Image, RunId, RunState, THROTTLED};
 use millrace_metrics::{ConnectorMetrics, Metrics};
-use millrace_model::LogLimiter;
+use millrace_model::{LogLimiter, ProblemSubject};
 use millrace_plugin_host::connector::Failure;
 use millrace_plugins::{Plugins, connector_subject};
 use millrace_problems::names_full_disk;
@@ -104,8 +104,8 @@ pub(crate) struct Worker {
 }
 
 /// Returns the subject of a task in the list of problems.
-pub(crate) fn task_subject(connector: &Connector, id: RunId) -> String {
-    format!("connector {}, task {}", connector.name, id.task.unwrap_or(0))
+pub(crate) fn task_subject(connector: &Connector, id: RunId) -> ProblemSubject {
+    ProblemSubject::Task { connector: connector.name.clone(), task: id.task.unwrap_or(0) }
 }
 
 /// Returns true if a task that has been failing since a time tries again. A full disk says nothing about the connector,
@@ -127,7 +127,7 @@ impl Worker {
         let metrics = connectors.metrics.connectors.of(&connector, connector_subject(&connector.name), id.task);
         let owner = Arc::new(Owner::new(&io, &connector.spec));
         Self {
-            account: Account::new(&io, vec![owner.caller.clone()], format!("connector {}", connector.name)),
+            account: Account::new(&io, vec![owner.caller.clone()], ProblemSubject::connector(&connector.name)),
             owner,
             io,
             plugins: connectors.plugins.clone(),

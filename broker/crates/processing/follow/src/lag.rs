@@ -50,7 +50,7 @@ pub(crate) fn report(task: &Arc<Task>) -> (Arc<PartitionLag>, Arc<LagWatch>) {
 pub(crate) async fn report_skipped(task: &Task, (topic, at): (&str, TopicPartition), offsets: Range<Offset>) {
     let subject = task.subject();
     let partition = task.keys.main.partition;
-    task.io.cluster.report_deleted((subject.as_str(), at), offsets, |records, start| {
+    task.io.cluster.report_deleted((&subject, at), offsets, |records, start| {
         tracing::warn!(topic, partition, offset = %start, records, "the next records of a plugin at the follow stage were deleted");
         let cause = format!(
             "up to {records} records, starting at offset {start}, were deleted from partition \
@@ -134,7 +134,8 @@ impl LagWatch {
         if let Some((marked, stop)) = steps.find_map(|it| image.stop_of(&self.task.keys.main.topic, &it.attachment)) {
             return stop.next_step(marked);
         }
-        let (topic, name, _) = self.task.names();
+        let name = self.task.step_name();
+        let topic = name.topic();
         let action = match self.task.chain.main.query_input() {
             _ if names_full_disk(reason) => "delete a topic, lower the retention of a topic, or add disk space",
             None => "fix the cause, or change the plugin's config or its `on-fault` policy in the topic file",
@@ -175,7 +176,8 @@ impl LagWatch {
 
     /// Reports an offset that has not moved since the last check, although records wait.
     fn report_standstill(&self, seen: &mut Seen, offset: Offset, end: Offset) {
-        let (topic, name, partition) = self.task.names();
+        let (topic, _, partition) = self.task.names();
+        let name = self.task.step_name();
         let stood = seen.since.0.elapsed();
         if stood >= STANDSTILL.0 {
             let failure = seen.failure.as_ref().map(|(error, _)| error.clone());

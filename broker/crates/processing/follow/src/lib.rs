@@ -346,9 +346,9 @@ impl FollowStage {
         };
         let node = Caller::Node(self.io.cluster.node_id());
         let owners = chain.steps.iter().rev().map(|it| it.attachment.owner.as_ref().map_or(node.clone(), Caller::from));
-        let (known_topic, name) = chain.main.follow.known_as(&topic.name);
+        let subject = chain.main.attachment.step_name(&topic.name).subject();
         let task = Arc::new(Task {
-            account: Account::new(&self.io, owners.collect(), task::subject(known_topic, name)),
+            account: Account::new(&self.io, owners.collect(), subject),
             io: Arc::clone(&self.io),
             plugins: self.plugins.clone(),
             chain,

@@ -19,7 +19,7 @@ use millrace_client::{CoordinatorKind, Producer};
 use millrace_metadata::{Command, Image, QueryBuild, QueryChange, Topic};
 use millrace_model::record::NewRecord;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Compression, LeaderEpoch, PartitionId, Timestamp};
+use millrace_model::{Compression, LeaderEpoch, PartitionId, ProblemSubject, Timestamp};
 use millrace_partition::{PartitionHandle, Waiter};
 use millrace_plugins::RoutePartition;
 use millrace_problems::Code;
@@ -80,7 +80,7 @@ struct OldRows {
 
 impl OldRows {
     async fn run(self) {
-        let halted = self.io.cluster.problems().slot(Code::PluginHalted, format!("topic {}", self.topic.name));
+        let halted = self.io.cluster.problems().slot(Code::PluginHalted, ProblemSubject::topic(&self.topic.name));
         let mut backoff = Backoff::new();
         loop {
             let began = Instant::now();
@@ -158,7 +158,7 @@ impl OldRows {
         let mut producer = Producer::transactional(&self.io.client, &id).await?;
         // The tasks of the query pay for the tombstones. These do not wait, because they let compaction free space.
         let owners = self.build.query.owner.iter().map(Into::into).collect();
-        producer.set_meter(millrace_topic_io::Account::new(&self.io, owners, format!("topic {}", self.topic.name)));
+        producer.set_meter(millrace_topic_io::Account::new(&self.io, owners, ProblemSubject::topic(&self.topic.name)));
         self.io.cluster.propose(Command::BARRIER).await?;
         let image = self.io.cluster.image();
         let (topic, partition) = image.partition(self.topic.at(index)).ok_or(TopicError::Deleted)?;

@@ -318,13 +318,16 @@ impl<'a> Goal<'a> {
                 ),
             ));
         };
-        let (state, next_step) = if source.control(name).paused {
-            ("is paused", format!("run `millrace plugin resume {topic} --name {name}`"))
+        let is_paused = source.control(name).paused;
+        let name = image.step_name(topic, name);
+        let (state, next_step) = if is_paused {
+            ("is paused", format!("run `{}`", name.resume_command()))
         } else if stands {
             (
                 "is not processing its records",
                 format!(
-                    "fix the listed problems of {name}; `millrace plugin refusals {topic}` shows why it has stopped"
+                    "fix the listed problems of {name}; `millrace plugin refusals {}` shows why it has stopped",
+                    name.topic()
                 ),
             )
         } else {

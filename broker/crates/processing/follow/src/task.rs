@@ -20,9 +20,9 @@ use crate::timekeeper::Timekeeper;
 use crate::{FollowError, lag};
 use compacted::Stop;
 use millrace_client::{OffsetSpec, Producer};
-use millrace_metadata::{FollowControl, is_merged, topic_of_file};
+use millrace_metadata::{FollowControl, StepName, is_merged, topic_of_file};
 use millrace_metrics::RecordBalance;
-use millrace_model::{Compression, Offset, TopicPartition};
+use millrace_model::{Compression, Offset, ProblemSubject, TopicPartition};
 use millrace_partition::{PartitionHandle, RecordOffsets, StageContext};
 use millrace_plugin_types::Effect;
 use millrace_plugins::{Plugins, Stores};
@@ -77,11 +77,6 @@ pub(crate) struct Task {
     pub copy: Arc<tokio::sync::Mutex<StateCopy>>,
 }
 
-/// Returns the subject of a plugin's tasks in the list of problems.
-pub(crate) fn subject(topic: &str, name: &str) -> String {
-    format!("topic {topic}, plugin {name}")
-}
-
 impl Task {
     /// Runs until it is dropped. Calls `started` when the offset has been committed, so that later records are seen.
     pub async fn run(self: Arc<Self>, started: impl Fn()) {
@@ -126,10 +121,14 @@ impl Task {
         (topic, name, self.keys.main.partition)
     }
 
+    /// Returns the name of its main step in the list of problems.
+    pub fn step_name(&self) -> StepName<'_> {
+        self.chain.main.attachment.step_name(&self.keys.main.topic)
+    }
+
     /// Returns its subject in the list of problems.
-    pub fn subject(&self) -> String {
-        let (topic, name, _) = self.names();
-        subject(topic, name)
+    pub fn subject(&self) -> ProblemSubject {
+        self.step_name().subject()
     }
 
     /// Returns the text of an error, with the full disks that can have caused it.

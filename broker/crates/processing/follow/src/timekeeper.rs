@@ -551,7 +551,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_release_of_an_aborted_transaction_holds_only_when_its_records_are_scanned_again() {
         let (problems, clock) = (Problems::default(), Arc::new(SystemClock::default()));
-        let mut keeper = Timekeeper::without_windows(clock, |code| problems.slot(code, "p"));
+        let mut keeper =
+            Timekeeper::without_windows(clock, |code| problems.slot(code, millrace_model::ProblemSubject::other("p")));
         let (end, upstream) = (Offset::new(5), survey(&[(100, Activity::Reading, 0)]));
         let allowed = |keeper: &Timekeeper| (keeper.released_before(), keeper.stream_time(Offset::ZERO));
         for attempt in 0..2 {

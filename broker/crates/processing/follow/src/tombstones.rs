@@ -22,7 +22,7 @@ use millrace_metadata::Topic;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{NewRecord, RecordView};
-use millrace_model::{Batch, BatchError, Offset, PartitionId, SharedSort as _, Timestamp, TopicId};
+use millrace_model::{Batch, BatchError, Offset, PartitionId, ProblemSubject, SharedSort as _, Timestamp, TopicId};
 use millrace_partition::{AppendCondition, AppendError, Origin, PartitionHandle, ReadRequest};
 use millrace_problems::{Code, Slot};
 use millrace_schema::{Part, wire};
@@ -106,7 +106,7 @@ pub fn check_tombstones(io: Arc<TopicIo>) -> BoxFuture<'static, ()> {
                     has_succeeded: false,
                     failures: 0,
                     rests_until: Instant::now(),
-                    hidden_rows: io.cluster.problems().slot(Code::RowsNotErased, format!("topic {}", topic.name)),
+                    hidden_rows: io.cluster.problems().slot(Code::RowsNotErased, ProblemSubject::topic(&topic.name)),
                 });
                 table.check_if_due(&io, topic, replicas).await;
             }

@@ -111,23 +111,24 @@ impl Survey {
 
     /// Returns the cause and the next step if a partition that is not idle has long kept the time behind that of the others, or behind
     /// the timestamp `read`.
-    fn holder(&self, idle: Duration, read: i64, standstill: Duration) -> Option<(String, String)> {
+    fn holder(&self, image: &Image, idle: Duration, read: i64, standstill: Duration) -> Option<(String, String)> {
         let slowest = self.slowest(idle).0?;
         let latest = self.latest().max(read);
         let mut holders = self.partitions.iter().filter(|(_, it)| it.progress.time == slowest && slowest < latest);
         holders.find_map(|((topic, name, partition), it)| {
+            let name = image.step_name(topic, name);
             let stands = it.activity != Activity::CaughtUp && it.unchanged_since.elapsed() >= standstill;
             let (state, next_step) = match it.activity {
                 _ if it.time_since.elapsed() < if stands { standstill } else { HELD.1 } => return None,
                 Activity::CaughtUp if it.unchanged_since.elapsed() >= idle => return None,
-                Activity::Paused => ("is paused".into(), format!("run `millrace plugin resume {topic} --name {name}`")),
+                Activity::Paused => ("is paused".into(), format!("run `{}`", name.resume_command())),
                 Activity::Leaderless => (
                     "has no leader".into(),
                     format!("start a node that has a replica of partition {partition} of {topic}"),
                 ),
                 Activity::Waiting if it.progress.has_open_windows => (
                     "has open windows and receives no records that close them".into(),
-                    format!("set `idle-timeout` for {name} in the topic file of {topic}"),
+                    format!("set `idle-timeout` {}", name.place_of_options()),
                 ),
                 Activity::Waiting => (
                     format!("is waiting for the plugins that write to {topic}"),
@@ -136,8 +137,9 @@ impl Survey {
                 Activity::Reading if stands => (
                     "is not processing its records".into(),
                     format!(
-                        "end any open transaction in {topic}, or run `millrace plugin refusals {topic}` to see why \
-                         {name} has stopped"
+                        "end any open transaction in {topic}, or run `millrace plugin refusals {}` to see why \
+                         {name} has stopped",
+                        name.topic()
                     ),
                 ),
                 Activity::CaughtUp if it.unchanged_since.elapsed() >= HELD.0 => (
@@ -236,7 +238,7 @@ async fn run(
             Ok(()) => {
                 succeeded = Instant::now();
                 let holder = survey
-                    .holder(lineage.upstream_idle, read.load(Ordering::Relaxed), standstill(io))
+                    .holder(&image, lineage.upstream_idle, read.load(Ordering::Relaxed), standstill(io))
                     .filter(|_| lineage.is_mixed);
                 let is_direct = survey.shows_cause(lineage.upstream_idle);
                 surveys.send_replace(Some(Arc::new(survey)));
@@ -336,7 +338,7 @@ pub(crate) mod tests {
     fn only_a_partition_that_stands_behind_the_others_is_a_problem() {
         let cause = |slow| {
             let survey = survey(&[(900, Activity::CaughtUp, 0), slow]);
-            survey.holder(Duration::from_secs(2), 0, HELD.0).map(|(cause, _)| cause)
+            survey.holder(&Image::default(), Duration::from_secs(2), 0, HELD.0).map(|(cause, _)| cause)
         };
         let paused = "windows cannot close, because an upstream plugin holds back the stream time: p in partition 1 \
              of in is paused, and its stream time is 800 ms behind the newest record";

@@ -5,6 +5,7 @@ use super::CONNECTOR_SUBJECT;
 use super::pipeline::Pipeline;
 use itertools::Itertools as _;
 use millrace_metadata::Attachment;
+use millrace_model::ProblemSubject;
 use millrace_problems::{Code, Problems, Slot};
 use std::sync::Arc;
 
@@ -18,11 +19,9 @@ pub(super) struct AbsentFields(Vec<(Slot, bool)>);
 impl AbsentFields {
     pub fn new(problems: &Problems, topic: &str, attachments: &[Attachment]) -> Arc<Self> {
         let slot = |attachment: &Attachment| {
-            let plugin = attachment.plugin.name.as_str();
-            let (topic, name) = attachment.follow.as_ref().map_or((topic, plugin), |follow| follow.known_as(topic));
             let subject = match topic.strip_prefix(CONNECTOR_SUBJECT) {
-                Some(connector) => format!("connector {connector}"),
-                None => format!("topic {topic}, plugin {name}"),
+                Some(connector) => ProblemSubject::connector(connector),
+                None => attachment.step_name(topic).subject(),
             };
             (problems.slot(Code::FieldNotFound, subject), millrace_secrets::is_query_step(&attachment.config))
         };

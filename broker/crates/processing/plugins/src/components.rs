@@ -12,7 +12,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, ready};
 use millrace_cluster::ClusterHandle;
 use millrace_config::builtin::Builtin;
-use millrace_model::{Clock, ContentHash, lock};
+use millrace_model::{Clock, ContentHash, ProblemSubject, lock};
 use millrace_plugin_host::{CancelToken, GuestThreads, Lane, LoadError, Plugin, Runtime};
 use millrace_plugin_types::MAX_COMPONENT;
 use millrace_problems::{Problems, Repaired, quotes_full_disk};
@@ -317,7 +317,8 @@ impl Components {
     }
 
     fn report_repair(&self, path: &Path, cause: &str) {
-        self.problems.report_repair(Repaired::DerivedFile, format!("file {}", path.display()), cause.to_owned());
+        let subject = ProblemSubject::other(format!("file {}", path.display()));
+        self.problems.report_repair(Repaired::DerivedFile, subject, cause.to_owned());
     }
 
     fn on_guest_thread<T: Send + 'static>(

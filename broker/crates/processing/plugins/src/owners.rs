@@ -4,6 +4,7 @@
 use crate::{NodeAccess, Options, Plugins};
 use millrace_access::{Caller, KeptDecision, Operation, Right, rights};
 use millrace_metadata::{Attachment, Image};
+use millrace_model::ProblemSubject;
 use millrace_problems::{Code, Probe, Slot};
 use millrace_shares::Tenant;
 use std::sync::Arc;
@@ -27,9 +28,10 @@ impl Owners {
     pub fn new(options: &Options, topic: &str, all: &[Attachment]) -> Option<Arc<Self>> {
         let attachments: Vec<_> =
             all.iter().filter(|it| it.owner.is_some() || uses_other_topics(it)).cloned().collect();
-        let subject = match &attachments.first()?.follow {
-            Some(follow) if follow.query.is_none() => format!("topic {topic}, plugin {}", follow.name),
-            _ => format!("topic {topic}"),
+        let first = attachments.first()?;
+        let subject = match &first.follow {
+            Some(follow) if follow.query.is_none() => first.step_name(topic).subject(),
+            _ => ProblemSubject::topic(topic),
         };
         let owners = Arc::new(Self {
             node: options.node.clone(),

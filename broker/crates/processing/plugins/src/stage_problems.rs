@@ -2,6 +2,7 @@
 
 use super::error::AttachmentError;
 use millrace_metadata::{PluginReference, Stage};
+use millrace_model::ProblemSubject;
 use millrace_partition::StageContext;
 use millrace_problems::{Code, Problems, Slot};
 use std::sync::Arc;
@@ -27,8 +28,8 @@ impl StageProblems {
     /// Returns `None` at the follow stage, whose tasks report their own problems.
     pub fn new(problems: &Problems, topic: &str, stage: Stage) -> Option<Arc<Self>> {
         let stage = Some(stage).filter(|stage| *stage != Stage::Follow)?;
-        let [start, batches] = [(); 2].map(|()| problems.slot(Code::PluginHalted, format!("topic {topic}")));
-        let dropped = problems.slot(Code::RecordsDropped, format!("topic {topic}"));
+        let [start, batches] = [(); 2].map(|()| problems.slot(Code::PluginHalted, ProblemSubject::topic(topic)));
+        let dropped = problems.slot(Code::RecordsDropped, ProblemSubject::topic(topic));
         Some(Arc::new(Self { topic: topic.into(), is_view: stage == Stage::Fetch, start, batches, dropped }))
     }
 

@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_access::quotas::Limit;
 use millrace_client::{Admission, Meter};
-use millrace_model::lock;
+use millrace_model::{ProblemSubject, lock};
 use millrace_problems::{Code, Slot, owner_subject};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -174,7 +174,7 @@ pub struct OverQuota(Duration);
 
 impl Account {
     /// Opens the account of a task. A node among the owners stands for none. `subject` is that of the task's problems.
-    pub fn new(io: &Arc<TopicIo>, owners: Vec<Caller>, subject: String) -> Arc<Self> {
+    pub fn new(io: &Arc<TopicIo>, owners: Vec<Caller>, subject: ProblemSubject) -> Arc<Self> {
         let subjects = owners.iter().map(|it| owner_subject(it.client().map(|it| &*it.principal))).collect();
         let throttled = io.cluster.problems().slot(Code::TaskThrottled, subject);
         Arc::new(Self { io: Arc::clone(io), owners, subjects, throttled, state: Mutex::default() })

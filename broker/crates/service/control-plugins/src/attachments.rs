@@ -6,7 +6,7 @@ use millrace_api::{AttachmentFilter, AttachmentInfo, AttachmentStatus, Page, Pag
 use millrace_control::stats::{halts, usage_of};
 use millrace_metadata::{Attachment, Topic};
 use millrace_metrics::PluginUsage;
-use millrace_model::SharedSort as _;
+use millrace_model::{ProblemSubject, SharedSort as _};
 use millrace_problems::Problem;
 use std::collections::BTreeMap;
 
@@ -31,15 +31,19 @@ fn name_of(attachment: &Attachment) -> &str {
 }
 
 /// Returns the problems of an attachment, out of all problems by their subjects.
-fn problems_of<'a>(topic: &Topic, attachment: &Attachment, all: &BTreeMap<&str, Vec<&'a Problem>>) -> Vec<&'a Problem> {
+fn problems_of<'a>(
+    topic: &Topic,
+    attachment: &Attachment,
+    all: &BTreeMap<&ProblemSubject, Vec<&'a Problem>>,
+) -> Vec<&'a Problem> {
     let (name, mut own) = (name_of(attachment), Vec::new());
-    let with_subject = |subject: String| -> Vec<&'a Problem> { all.get(subject.as_str()).cloned().unwrap_or_default() };
+    let with_subject = |subject: ProblemSubject| -> Vec<&'a Problem> { all.get(&subject).cloned().unwrap_or_default() };
     if attachment.follow.is_none() || attachment.query_mark().is_some() {
-        own.extend(with_subject(format!("topic {}", topic.name)).into_iter().filter(|problem| halts(problem)));
+        own.extend(with_subject(ProblemSubject::topic(&topic.name)).into_iter().filter(|problem| halts(problem)));
     }
     let names_a_follower = topic.attachments.iter().any(|other| other.follow.is_some() && name_of(other) == name);
     if attachment.follow.is_some() || !names_a_follower {
-        own.extend(with_subject(format!("topic {}, plugin {name}", topic.name)));
+        own.extend(with_subject(ProblemSubject::plugin(&topic.name, name)));
     }
     own
 }
@@ -81,9 +85,11 @@ impl PluginService {
         problems: Vec<Problem>,
     ) -> Page<AttachmentStatus> {
         let (image, problems) = (self.metadata.image(), self.guard.visible_problems(caller, problems));
-        let mut by_subject: BTreeMap<&str, Vec<&Problem>> = BTreeMap::new();
+        let mut by_subject: BTreeMap<&ProblemSubject, Vec<&Problem>> = BTreeMap::new();
         for problem in &problems {
-            by_subject.entry(problem.subject.as_str()).or_default().push(problem);
+            if let Some(subject) = &problem.about {
+                by_subject.entry(subject).or_default().push(problem);
+            }
         }
         let mut by_topic: BTreeMap<&str, Vec<&PluginUsage>> = BTreeMap::new();
         for figures in usage {

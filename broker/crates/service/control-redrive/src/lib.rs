@@ -47,7 +47,7 @@ use millrace_connect::{Connectors, TaskError};
 use millrace_control::requests::{RETRY, refusal, retried, unknown_topic};
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, required};
 use millrace_metadata::{Command, Topic, redrive_group};
-use millrace_model::Offset;
+use millrace_model::{Offset, ProblemSubject};
 use millrace_share::Queues;
 use millrace_shares::Tenant;
 use millrace_topic_io::{Account, NamedLocks, TopicError, TopicIo};
@@ -188,7 +188,7 @@ async fn run(
 ) -> Result<RedriveReport, RedriveError> {
     let (id, mut report, mut retries) = (redrive_group(&topic.name), RedriveReport::default(), None);
     let io = &handles.io;
-    let account = Account::new(io, vec![request.0.clone()], format!("topic {}, redrive", topic.name));
+    let account = Account::new(io, vec![request.0.clone()], ProblemSubject::topic_part(&topic.name, "redrive"));
     let outcome = loop {
         let attempt = async {
             let mut producer = Producer::transactional(&io.client, &id).await?;

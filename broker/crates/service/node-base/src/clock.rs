@@ -13,7 +13,7 @@ use super::Seams;
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
-use millrace_model::{Clock, SharedSort as _, Timestamp};
+use millrace_model::{Clock, ProblemSubject, SharedSort as _, Timestamp};
 use millrace_problems::Code;
 use std::sync::Arc;
 use std::time::Duration;
@@ -176,7 +176,7 @@ pub fn guard(seams: Seams, cluster: &ClusterHandle) -> (Seams, Option<Arc<Guarde
 /// Compares the clocks, and lists that of this node if it is wrong. Runs until it is dropped.
 pub fn watch(clock: Arc<GuardedClock>, cluster: ClusterHandle) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let slot = cluster.problems().slot(Code::ClockSkewed, format!("node {}", cluster.node_id()));
+        let slot = cluster.problems().slot(Code::ClockSkewed, ProblemSubject::node(cluster.node_id()));
         let mut was_skewed = false;
         loop {
             let skew = clock.compare_in(&cluster);

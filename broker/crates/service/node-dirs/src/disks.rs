@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_files::NodeOptions;
 use millrace_metadata::{CONSUMER_OFFSETS, Command, SHARE_GROUP_STATE, TRANSACTION_STATE};
-use millrace_model::{IntoOrdered as _, NodeId};
+use millrace_model::{IntoOrdered as _, NodeId, ProblemSubject};
 use millrace_node_base::{CLUSTER_DIR, PLUGINS_DIR};
 use millrace_partition::{Directory, PartitionHandle, Partitions};
 use millrace_problems::{Code, Repaired, Slot};
@@ -65,9 +65,9 @@ fn priority(path: &Path) -> Option<Priority> {
 }
 
 /// Returns the subject of the problems of a data directory.
-pub(super) fn subject(node: NodeId, directory: &Path) -> String {
+pub(super) fn subject(node: NodeId, directory: &Path) -> ProblemSubject {
     let path = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
-    format!("node {node}, directory {}", path.display())
+    ProblemSubject::NodePart { node, part: format!("directory {}", path.display()) }
 }
 
 /// Restores the reserves, and lists the directories that are full or have failed, the owners that must wait for space,
@@ -76,7 +76,7 @@ pub fn watch(cluster: ClusterHandle, partitions: Partitions) -> BoxFuture<'stati
     Box::pin(async move {
         let node = cluster.node_id();
         let problems = cluster.problems();
-        let mut listed = BTreeMap::<(Code, String), Slot>::new();
+        let mut listed = BTreeMap::<(Code, ProblemSubject), Slot>::new();
         loop {
             let mut before = std::mem::take(&mut listed);
             let directories = partitions.directories().await;
@@ -85,23 +85,28 @@ pub fn watch(cluster: ClusterHandle, partitions: Partitions) -> BoxFuture<'stati
                 let own =
                     own.map(|(code, cause, next_step)| ((code, subject(node, &directory.path)), cause, next_step));
                 let waiting = waiting_owners(&cluster, directory, &partitions).into_iter();
-                let waiting = waiting.map(|(owner, cause)| ((Code::DiskLow, owner), cause, space::NEXT_STEP));
+                let waiting = waiting
+                    .map(|(owner, cause)| ((Code::DiskLow, ProblemSubject::other(owner)), cause, space::NEXT_STEP));
                 for (key, cause, next_step) in own.into_iter().chain(waiting) {
                     let slot = before.remove(&key).or_else(|| listed.remove(&key)).unwrap_or_else(|| {
                         let directory = directory.path.display();
                         tracing::error!(%directory, cause, next_step, "a data directory needs attention");
-                        problems.slot(key.0, &key.1)
+                        problems.slot(key.0, key.1.clone())
                     });
                     slot.report(cause, next_step);
                     listed.insert(key, slot);
                 }
             }
             let is_full = directories.iter().any(|it| it.condition == Condition::Full);
-            let waiting = listed.keys().filter(|(code, _)| *code == Code::DiskLow).map(|(_, owner)| owner.clone());
+            let waiting = listed.keys().filter(|(code, _)| *code == Code::DiskLow).map(|(_, owner)| owner.to_string());
             let room = directories.iter().filter_map(|it| it.space).map(space::room).min();
             problems.disks().set_here(node, is_full, waiting.into_set(), room.unwrap_or(u64::MAX));
             for (code, subject) in before.into_keys() {
-                tracing::info!(problem = code.name(), subject, "a problem of a data directory has ended");
+                tracing::info!(
+                    problem = code.name(),
+                    subject = subject.to_string(),
+                    "a problem of a data directory has ended"
+                );
             }
             for Repair { path, description } in partitions.take_repaired_files() {
                 let cause = format!("the file {} {description}", path.file_name().unwrap_or_default().display());

@@ -5,7 +5,7 @@
 
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::Partition;
-use millrace_model::NodeId;
+use millrace_model::{NodeId, ProblemSubject};
 use millrace_problems::Code;
 use millrace_storage::StorageError;
 use millrace_storage::data_dir::DataDirs;
@@ -52,7 +52,7 @@ pub(super) fn hold_lost_partitions(
         let cause = format!("the lost disk had the only complete replica of {}, now offline", listed(&held_names));
         let next_step = "stop the node, mount the former disk, and start the node; or accept the loss as \
             operating/recovery.md describes";
-        cluster.report_loss_at_start(Code::RecordsLost, format!("node {node}"), cause, next_step);
+        cluster.report_loss_at_start(Code::RecordsLost, ProblemSubject::node(node), cause, next_step);
     }
     if !archived_names.is_empty() {
         let cause = format!(
@@ -63,7 +63,7 @@ pub(super) fn hold_lost_partitions(
         let next_step = "produce those records again, and give the topics more replicas";
         cluster.report_loss_at_start(
             Code::RecordsLost,
-            format!("node {node}, partitions in the bucket"),
+            ProblemSubject::NodePart { node, part: "partitions in the bucket".to_owned() },
             cause,
             next_step,
         );

@@ -5,6 +5,7 @@
 
 use super::disks;
 use millrace_cluster::ClusterHandle;
+use millrace_model::ProblemSubject;
 use millrace_partition::{Partitions, StallDetector, StalledOperation};
 use millrace_problems::Code;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +43,8 @@ impl Drop for Watchdog {
 fn watch(cluster: &ClusterHandle, mut detector: StallDetector, stopped: &Receiver<()>) {
     let (mut known, mut was_stuck) = (BTreeSet::new(), false);
     let mut listed = BTreeMap::new();
-    let metadata = cluster.problems().slot(Code::DiskFailed, format!("node {}, metadata log", cluster.node_id()));
+    let subject = ProblemSubject::NodePart { node: cluster.node_id(), part: "metadata log".to_owned() };
+    let metadata = cluster.problems().slot(Code::DiskFailed, subject);
     while stopped.recv_timeout(detector.interval()) == Err(RecvTimeoutError::Timeout) {
         let stalled = detector.sample();
         // A stalled write also stops the fetcher or the coordinator that makes it, so it is not enough to take one directory offline.

@@ -4,7 +4,7 @@
 //! counts when two reads in a row agree, because a file that is being written can be valid and incomplete.
 
 use millrace_config::kafka_keys::TlsSettings;
-use millrace_model::{NodeId, Offload};
+use millrace_model::{NodeId, Offload, ProblemSubject};
 use millrace_node_base::StartError;
 use millrace_problems::{Code, Problems};
 use millrace_tls::{Endpoint, Material, Role, TlsError, date};
@@ -60,9 +60,10 @@ impl Certificates {
 
     /// Starts the task that keeps the list of problems up to date.
     pub fn report_to(&self, problems: &Problems, node: NodeId) -> JoinHandle<()> {
-        let (this, subject) = (self.clone(), format!("{} of node {node}", self.port));
+        let this = self.clone();
+        let subject = ProblemSubject::other(format!("{} of node {node}", self.port));
         let [unusable, expiring] =
-            [Code::CertificateUnusable, Code::CertificateExpiring].map(|code| problems.slot(code, &subject));
+            [Code::CertificateUnusable, Code::CertificateExpiring].map(|code| problems.slot(code, subject.clone()));
         tokio::spawn(async move {
             loop {
                 match &*this.failure.borrow() {

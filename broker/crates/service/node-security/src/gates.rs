@@ -6,6 +6,7 @@ use millrace_cluster::Late;
 use millrace_config::kafka_keys::{ClientAuth, Mechanism, SaslSettings};
 use millrace_config::listeners::{Port, Protocol};
 use millrace_files::NodeOptions;
+use millrace_model::ProblemSubject;
 use millrace_node_base::{Seams, StartError};
 use millrace_peer::{Dial, Handshake, NodeDial, NodePassword};
 use millrace_problems::{Code, Problems};
@@ -111,7 +112,7 @@ impl Gates {
     pub fn report_to(&self, problems: &Problems, options: &NodeOptions) -> Vec<JoinHandle<()>> {
         let mut tasks: Vec<_> = self.certificates.iter().map(|it| it.report_to(problems, options.node_id)).collect();
         if self.nodes.as_ref().is_some_and(|(_, handshake)| handshake.allows_plaintext) {
-            let slot = problems.slot(Code::PlaintextAllowed, format!("node {}", options.node_id));
+            let slot = problems.slot(Code::PlaintextAllowed, ProblemSubject::node(options.node_id));
             slot.report(
                 format!(
                     "the config {ALLOW_PLAINTEXT} is set, so anyone who can reach the cluster \

@@ -9,7 +9,7 @@ use millrace_files::NodeOptions;
 use millrace_login::{CodeFlow, Connections, Environment, Login, ProviderResponse};
 use millrace_metadata::Command;
 use millrace_metadata::security::SecurityChange;
-use millrace_model::{Clock, IntoOrdered as _, Offload};
+use millrace_model::{Clock, IntoOrdered as _, Offload, ProblemSubject};
 use millrace_node_base::Seams;
 use millrace_node_base::tasks::keep_running;
 use millrace_problems::Code;
@@ -82,7 +82,7 @@ fn code_flow(client: OidcClient, login: Arc<Login>, offload: Arc<dyn Offload>) -
 async fn keep_keys_current((name, login, cluster, offload): (String, Arc<Login>, ClusterHandle, Arc<dyn Offload>)) {
     let Some(provider) = login.provider() else { return };
     let fetch = || async { jwks::fetch(provider.settings(), &*offload).await.map_err(|it| it.to_string()) };
-    let problem = cluster.problems().slot(Code::ProviderUnavailable, format!("listener {name}"));
+    let problem = cluster.problems().slot(Code::ProviderUnavailable, ProblemSubject::other(format!("listener {name}")));
     provider.keep_current(fetch, problem).await;
 }
 

@@ -17,7 +17,7 @@ use super::upload::{self, PATIENCE, Stored};
 use crate::damage::{Content, Damage};
 use millrace_bucket::{ArchiveRef, BuiltPart, Head, Manifest, Page, Part, PartBuilder, keys};
 use millrace_metadata::ManifestRef;
-use millrace_model::Offset;
+use millrace_model::{Offset, ProblemSubject};
 use millrace_problems::Repaired;
 use millrace_storage::LogState;
 use millrace_storage::io::bulk;
@@ -61,7 +61,7 @@ pub(super) async fn run(job: &Job) -> Result<Option<Stored>, JobError> {
 pub(super) fn report(job: &Job, Range { start, end }: Range<Offset>, reason: &str) {
     let name = job.handle.name();
     let cause = format!("the offsets {start} to {} of {name} were uploaded again: {reason}", end.plus(-1));
-    job.context().cluster.problems().report_repair(Repaired::Object, format!("topic {}", job.handle.topic()), cause);
+    job.context().cluster.problems().report_repair(Repaired::Object, ProblemSubject::topic(job.handle.topic()), cause);
 }
 
 struct Repair<'a> {

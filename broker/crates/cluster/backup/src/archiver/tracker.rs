@@ -10,7 +10,7 @@ use super::upload::{self, Stored};
 use super::{TICK, offsets_of};
 use crate::{Context, catch_up};
 use millrace_metadata::ArchiveStep;
-use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, Timestamp, duration_of};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, ProblemSubject, Timestamp, duration_of};
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -397,7 +397,7 @@ impl Tracker {
         let listed = self.problem.take().filter(|(listed, _)| *listed == code).map(|(_, slot)| slot);
         let slot = listed.unwrap_or_else(|| {
             tracing::warn!(topic = %handle.topic(), %cause, "a partition has a problem with the bucket");
-            context.cluster.problems().slot(code, format!("topic {}", handle.topic()))
+            context.cluster.problems().slot(code, ProblemSubject::topic(handle.topic()))
         });
         slot.report(cause, next_step);
         self.problem = Some((code, slot));

@@ -8,7 +8,7 @@ use crate::load_head;
 use crate::packed::{PackCache, Tail, from_offset};
 use millrace_config::units::timestamp_text;
 use millrace_metadata::{ArchiveStep, Recovery};
-use millrace_model::{BatchHeader, LeaderEpoch, Offset};
+use millrace_model::{BatchHeader, LeaderEpoch, Offset, ProblemSubject};
 use millrace_partition::PartitionHandle;
 use millrace_problems::{Code, Repaired};
 use millrace_storage::LogState;
@@ -119,7 +119,7 @@ fn report(job: &Job, tail: Option<&Tail>, cause: Recovery, has_taken: bool) {
         format!("records from offset {end} on that were acknowledged{} are lost, if any", after.unwrap_or_default());
     if has_taken {
         let cause = format!("{name} has taken its records up to offset {end} from the bucket; {possible_loss}");
-        problems.report_repair(Repaired::Records, format!("partition {name}"), cause);
+        problems.report_repair(Repaired::Records, ProblemSubject::other(format!("partition {name}")), cause);
     }
     // A topic that is left out of the backup has only its end in the point.
     let known_end = tail.map(|tail| tail.state).filter(|it| it.start < it.end && it.end > end).map(|it| it.end);
@@ -147,7 +147,7 @@ fn report_lost_packs(job: &Job) {
 
 fn report_loss(job: &Job, records: u64, loss: String) {
     let problems = job.context().cluster.problems();
-    let subject = format!("partition {}", job.handle.name());
+    let subject = ProblemSubject::other(format!("partition {}", job.handle.name()));
     let end = job.handle.log_end();
     let next_step = format!(
         "produce these records again; new records get their offsets, so move the groups that are beyond offset {end} back, \

@@ -16,7 +16,7 @@ use crate::damage::{Audit, DamagedRecords, objects_of};
 use crate::expiry::sweep_interval;
 use millrace_bucket::keys::Key;
 use millrace_bucket::{Point, PointRef};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, ProblemSubject};
 use millrace_problems::Repaired;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -146,7 +146,7 @@ impl Points {
         let needed = objects_of(&reference, &point);
         for damage in damaged.extract_if(.., |it| it.records.is_none() && !needed.contains_key(&it.key)) {
             let cause = format!("restore point {} has a new copy of an object: {}", reference.number, damage.reason);
-            self.context.cluster.problems().report_repair(Repaired::Object, "bucket".to_owned(), cause);
+            self.context.cluster.problems().report_repair(Repaired::Object, ProblemSubject::Bucket, cause);
         }
         self.context.status.set_damaged(damaged);
     }

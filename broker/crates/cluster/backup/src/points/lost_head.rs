@@ -11,7 +11,7 @@ use crate::restore::open_image;
 use millrace_bucket::keys::{self, Key};
 use millrace_bucket::{BucketError, Head, PointRef, Version, section};
 use millrace_metadata::Image;
-use millrace_model::lock;
+use millrace_model::{ProblemSubject, lock};
 use millrace_problems::Repaired;
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ impl Points {
         };
         head.store(bucket, replaced).await?;
         let cause = format!("the head was written again, and lists {} restore points: {fault}", head.points.len());
-        self.context.cluster.problems().report_repair(Repaired::Object, "bucket".to_owned(), cause);
+        self.context.cluster.problems().report_repair(Repaired::Object, ProblemSubject::Bucket, cause);
         load_head(bucket, &image).await
     }
 

@@ -5,7 +5,7 @@
 
 use super::{ReadReplicas, SourceBucket};
 use millrace_config::units::{show_age, timestamp_text};
-use millrace_model::millis;
+use millrace_model::{ProblemSubject, millis};
 use millrace_problems::Code;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -18,7 +18,7 @@ const NEXT_STEP: &str = "check `millrace bucket status` in the other cluster; if
 impl ReadReplicas {
     /// Keeps the metric and the problem of each replica of a bucket up to date. Never returns.
     pub(super) async fn show_ages(&self, source: &SourceBucket) {
-        let slot = |name: &String| self.cluster.problems().slot(Code::ReadReplicaOld, format!("topic {name}"));
+        let slot = |name: &String| self.cluster.problems().slot(Code::ReadReplicaOld, ProblemSubject::topic(name));
         let replicas: Vec<_> = source.options.topics.keys().map(|name| (name, slot(name))).collect();
         let max_age = millis(source.options.max_age);
         loop {

@@ -19,7 +19,7 @@ use attempt::{Attempt, Hole, Search};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
-use millrace_model::{Offset, TopicPartition};
+use millrace_model::{Offset, ProblemSubject, TopicPartition};
 use millrace_partition::{AppendError, PartitionHandle, Partitions};
 use millrace_problems::{Code, Repaired, Slot};
 use std::collections::BTreeMap;
@@ -279,6 +279,6 @@ impl Repair {
     }
 }
 
-fn subject(handle: &PartitionHandle) -> String {
-    format!("topic {}", handle.topic())
+fn subject(handle: &PartitionHandle) -> ProblemSubject {
+    ProblemSubject::topic(handle.topic())
 }

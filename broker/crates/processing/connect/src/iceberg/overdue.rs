@@ -9,7 +9,7 @@ use millrace_config::units::show_age;
 use millrace_iceberg_catalog::LoadedTable;
 use millrace_iceberg_records::Mode;
 use millrace_metadata::{Connector, RunState};
-use millrace_model::{Timestamp, lock, millis};
+use millrace_model::{ProblemSubject, Timestamp, lock, millis};
 use millrace_problems::{Code, Probe, Slot};
 use millrace_topic_io::TopicIo;
 use std::sync::{Arc, Mutex};
@@ -45,7 +45,7 @@ pub(super) fn probe(Worker { io, lake, connector, latest, .. }: &Worker) -> Opti
         search: Mutex::default(),
         last_running: Mutex::new(io.clock.now()),
         spare_ms: millis(slack) / 4,
-        problem: io.cluster.problems().slot(Code::MaintenanceFailed, format!("connector {}", connector.name)),
+        problem: io.cluster.problems().slot(Code::MaintenanceFailed, ProblemSubject::connector(&connector.name)),
     }))
 }
 

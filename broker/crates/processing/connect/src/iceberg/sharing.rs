@@ -14,6 +14,7 @@ use itertools::Itertools as _;
 use millrace_connector_config::Resolved;
 use millrace_iceberg_catalog::{FreshMark, has_mark, lasting_mark};
 use millrace_metadata::{Connector, Settings};
+use millrace_model::ProblemSubject;
 use millrace_plugin_host::connector::Failure;
 use millrace_problems::{Code, Slot};
 use millrace_secrets::without;
@@ -130,8 +131,9 @@ impl Connectors {
                 for connector in &connectors {
                     let Ok(config) = resolve(&self.io, &self.plugins, &connector.spec.settings).await else { continue };
                     let Some(cause) = unseen(&self.io, &self.lake, connector, &config).await else { continue };
-                    let new =
-                        || cluster.problems().slot(Code::WarehouseNotShared, format!("connector {}", connector.name));
+                    let new = || {
+                        cluster.problems().slot(Code::WarehouseNotShared, ProblemSubject::connector(&connector.name))
+                    };
                     let slot = before.remove(&connector.name).unwrap_or_else(new);
                     slot.report(cause, next_step());
                     listed.insert(connector.name.clone(), slot);

@@ -16,7 +16,9 @@ use millrace_iceberg_catalog::TableName;
 use millrace_iceberg_records::{Mapper, with_notes_of};
 use millrace_metadata::{Connector, Image};
 use millrace_metrics::{IcebergMetrics, Metrics, SnapshotSample};
-use millrace_model::{Clock, IntoOrdered as _, LeaderEpoch, Offset, Timestamp, TopicPartition, duration_of};
+use millrace_model::{
+    Clock, IntoOrdered as _, LeaderEpoch, Offset, ProblemSubject, Timestamp, TopicPartition, duration_of,
+};
 use millrace_plugin_host::connector::Failure;
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
@@ -206,7 +208,7 @@ impl OpenTable {
         let opened = Table::open(Arc::clone(environment), Arc::clone(&catalog.catalog), ways_on.table.clone(), layout);
         let mut writer = opened.await.map_err(|error| ways_on.failure(&error, None))?;
         writer.restore_comments(with_notes_of);
-        let subject = format!("connector {}", connector.name);
+        let subject = ProblemSubject::connector(&connector.name);
         Ok(Self {
             committed: writer.progress().cloned(),
             mapper: None,

@@ -3,7 +3,7 @@
 //! A block that is replaced or freed is not overwritten at once, so an erased row would otherwise stay readable. The tag of
 //! each block also shows any damage.
 
-use millrace_model::Random;
+use millrace_model::{ProblemSubject, Random};
 use millrace_problems::{Problems, Repaired};
 use millrace_storage::io::{Disk, DiskFile, Open, is_full};
 use ring::aead::{AES_128_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -81,7 +81,7 @@ impl SealedFile {
     }
 
     fn damaged_at(&self, offset: u64) -> io::Error {
-        let subject = format!("file {}", self.path.display());
+        let subject = ProblemSubject::other(format!("file {}", self.path.display()));
         let cause = "a file with a state or a table was damaged, and is built again from its topic";
         self.problems.report_repair(Repaired::DerivedFile, subject, cause.to_owned());
         io::Error::new(io::ErrorKind::InvalidData, format!("{} is damaged at byte {offset}", self.path.display()))

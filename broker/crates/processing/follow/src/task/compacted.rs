@@ -172,7 +172,7 @@ impl Task {
         let subject = self.subject();
         let source = &self.keys.main.topic;
         let (topic, _, partition) = self.names();
-        self.io.cluster.report_deleted((subject.as_str(), self.at), offset..end, |_, start| {
+        self.io.cluster.report_deleted((&subject, self.at), offset..end, |_, start| {
             let cause = format!(
                 "compaction may have removed records from offset {start} of partition {partition} of {source} before the \
                  query read them. If tombstones were among them, the results still include the deleted rows"

@@ -5,7 +5,7 @@
 
 use super::{Activity, HELD, Survey, add};
 use crate::lineage::Feeder;
-use millrace_metadata::{Image, topic_of_file};
+use millrace_metadata::{Image, StepName, topic_of_file};
 use millrace_model::{SharedSort as _, TopicId, lock};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
@@ -60,20 +60,22 @@ fn standing(survey: &Survey, image: &Image) -> Option<(String, String)> {
     all.shared_sort_by_key(|(_, it)| it.progress.time);
     all.into_iter().find_map(|((topic, name, _), it)| {
         let chain = image.topic(topic)?.chain_of(name);
-        let mut steps = chain.iter().filter_map(|step| step.follow.as_ref());
-        let main = steps.clone().find(|step| step.state_bytes.is_some()).or(steps.next_back())?;
-        let (file, name) = main.known_as(topic_of_file(topic));
-        let is_query = main.query.is_some();
+        let mut steps = chain.iter().filter_map(|step| Some((*step, step.follow.as_ref()?)));
+        let (attachment, main) = steps.clone().find(|(_, follow)| follow.state_bytes.is_some()).or(steps.next_back())?;
+        let name = attachment.step_name(topic_of_file(topic));
         let (state, next_step) = match it.activity {
-            Activity::Paused => ("is paused", format!("run `millrace plugin resume {file} --name {name}`")),
+            Activity::Paused => ("is paused", format!("run `{}`", name.resume_command())),
             Activity::Waiting if it.progress.has_open_windows && main.time.idle_timeout_ms.is_none() => {
-                let place = if is_query { "under [query]".to_owned() } else { format!("for {name}") };
-                let next_step = format!("set `idle-timeout` {place} in the topic file of {file}");
+                let next_step = format!("set `idle-timeout` {}", name.place_of_options());
                 ("has open windows and receives no records that close them", next_step)
             }
             _ => return None,
         };
-        let holder = if is_query { format!("the query of {file}") } else { format!("the plugin {name} of {file}") };
+        let holder = match name {
+            StepName::Plugin { topic, name } => format!("the plugin {name} of {topic}"),
+            StepName::Query { topic, .. } => format!("the query of {topic}"),
+            StepName::Feed { .. } => name.to_string(),
+        };
         Some((format!("windows cannot close, because they wait for the results of {holder}, which {state}"), next_step))
     })
 }

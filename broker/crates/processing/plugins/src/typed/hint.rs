@@ -2,6 +2,7 @@
 //! the tags that a plugin selects.
 
 use millrace_metadata::{Attachment, Property};
+use millrace_model::ProblemSubject;
 use millrace_model::record::{RecordView, Records};
 use millrace_problems::{Code, Problems, Slot};
 use millrace_schema::{Part, SchemaId, wire};
@@ -37,10 +38,10 @@ pub(crate) struct TypingProblems {
 impl TypingProblems {
     pub fn new(problems: &Problems, topic: &str, attachments: &[Attachment], uses_tags: bool) -> Self {
         let plugin = attachments.first().filter(|it| it.has(Property::ReadsJson)).map(|it| it.plugin.name.clone());
-        let slot = |plugin: &str| problems.slot(Code::FormatNotSet, format!("topic {topic}, plugin {plugin}"));
+        let slot = |plugin: &str| problems.slot(Code::FormatNotSet, ProblemSubject::plugin(topic, plugin));
         Self {
             reads_json: plugin.map(|plugin| (plugin.clone(), slot(&plugin))),
-            untagged: uses_tags.then(|| problems.slot(Code::FieldNotFound, format!("topic {topic}"))),
+            untagged: uses_tags.then(|| problems.slot(Code::FieldNotFound, ProblemSubject::topic(topic))),
         }
     }
 

@@ -4,7 +4,7 @@ use super::{Network, OutsideCatalog, Rest};
 use futures::future::BoxFuture;
 use itertools::Itertools as _;
 use millrace_config::registries::{BUILT_IN, Registries, RegistrySettings};
-use millrace_model::{IntoOrdered as _, Offload, join_all};
+use millrace_model::{IntoOrdered as _, Offload, ProblemSubject, join_all};
 use millrace_peer::TcpDial;
 use millrace_problems::{Code, Problems};
 use millrace_schema::CatalogError;
@@ -29,7 +29,8 @@ impl OutsideRegistries {
         let open = |(name, settings): (&String, &RegistrySettings)| {
             let rest =
                 Rest::new(Arc::new(Network::new(settings.clone(), Arc::new(TcpDial), Some(Arc::clone(offload)))));
-            let problem = problems.slot(Code::RegistryUnavailable, format!("schema registry {name}"));
+            let problem =
+                problems.slot(Code::RegistryUnavailable, ProblemSubject::other(format!("schema registry {name}")));
             let catalog = OutsideCatalog::new(Arc::new(rest.clone()), Some(Arc::clone(offload)), Some(problem));
             (name.clone(), (rest, catalog))
         };

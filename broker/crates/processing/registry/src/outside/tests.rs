@@ -2,7 +2,7 @@
 
 use super::*;
 use millrace_config::registries::{RegistrySettings, URL};
-use millrace_model::{Timestamp, lock};
+use millrace_model::{ProblemSubject, Timestamp, lock};
 use millrace_peer::TcpDial;
 use millrace_problems::{Code, Problems};
 use millrace_schema::{Cached, Catalog, CatalogError, Fetch, Query, SchemaId};
@@ -56,7 +56,11 @@ impl Fixed {
 fn start() -> (Arc<Fixed>, OutsideCatalog, Problems) {
     let (registry, problems) = (Arc::<Fixed>::default(), Problems::default());
     let rest = Arc::new(Rest::new(Arc::<Fixed>::clone(&registry)));
-    (registry, OutsideCatalog::new(rest, None, Some(problems.slot(Code::RegistryUnavailable, "it"))), problems)
+    (
+        registry,
+        OutsideCatalog::new(rest, None, Some(problems.slot(Code::RegistryUnavailable, ProblemSubject::other("it")))),
+        problems,
+    )
 }
 
 fn of_id(id: i32) -> Query {

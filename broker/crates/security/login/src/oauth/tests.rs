@@ -1,7 +1,7 @@
 use super::*;
 use crate::Refused;
 use millrace_config::kafka_keys::{KeySource, ProviderAccess, TlsSettings};
-use millrace_model::{Timestamp, lock};
+use millrace_model::{ProblemSubject, Timestamp, lock};
 use millrace_problems::{Code, Problems};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
@@ -57,7 +57,9 @@ impl Rig {
                 own.fetches.fetch_add(1, Ordering::Relaxed);
                 std::future::ready(lock(&own.served).clone())
             };
-            own.provider.keep_current(fetch, own.problems.slot(Code::ProviderUnavailable, "listener")).await;
+            own.provider
+                .keep_current(fetch, own.problems.slot(Code::ProviderUnavailable, ProblemSubject::other("listener")))
+                .await;
         });
         rig
     }

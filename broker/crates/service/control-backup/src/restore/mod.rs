@@ -29,7 +29,7 @@ use millrace_control_plan::FileGuard;
 use millrace_coordinator::share_state::ShareStates;
 use millrace_files::follow::StateLimits;
 use millrace_metadata::{Command, Image, RestoreChange};
-use millrace_model::{IntoOrdered as _, NodeId, PartitionId, Random, Timestamp, TopicId, lock};
+use millrace_model::{IntoOrdered as _, NodeId, PartitionId, ProblemSubject, Random, Timestamp, TopicId, lock};
 use millrace_topic_io::{Account, TopicIo};
 use readers::Readers;
 use std::collections::{BTreeMap, BTreeSet};
@@ -327,7 +327,8 @@ impl RestoreService {
         self.provide_components(&stored, &definition).await?;
         // The replicas fetch the records as soon as the topic exists. Other restores do not wait for this caller's quota.
         drop(turn);
-        let account = Account::new(required(&self.io)?, vec![caller.clone()], format!("topic {name}, restore"));
+        let account =
+            Account::new(required(&self.io)?, vec![caller.clone()], ProblemSubject::topic_part(&name, "restore"));
         account.pay_in_advance(copied.load(Ordering::Relaxed)).await;
 
         // Offsets go by the name. If a client has created that topic during the copy, it must not get them.

@@ -9,6 +9,7 @@ use millrace_metadata::{
     Attachment, Connector, ConnectorKind, Image, REPARTITION_PREFIX, TargetState, Topic, query_of_internal,
 };
 use millrace_metrics::{PluginUsage, RecordBalance, TopicTraffic};
+use millrace_model::ProblemSubject;
 use millrace_plugins::connector_subject;
 use millrace_problems::{Code, Problem};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,8 +38,9 @@ struct Builder<'a> {
     image: &'a Image,
     graph: Graph,
     topics: BTreeMap<&'a str, TopicParts>,
-    /// The other parts by the subjects of their problems.
-    subjects: BTreeMap<String, usize>,
+    /// The plugins and the connectors by the subjects of their problems.
+    subjects: BTreeMap<ProblemSubject, usize>,
+    groups: BTreeMap<String, usize>,
     /// What the plugins and connectors have done, by their topics and subjects.
     usage: &'a BTreeMap<String, Vec<PluginUsage>>,
     /// What the tasks of each connector have read or written.
@@ -104,8 +106,16 @@ pub(super) fn build(
     for total in UsageAnswer::total(image, plugins, reports.unanswered).attachments {
         usage.entry(total.topic.clone()).or_default().push(total);
     }
-    let (graph, topics, subjects) = (Graph::default(), BTreeMap::new(), BTreeMap::new());
-    let mut builder = Builder { image, graph, topics, subjects, usage: &usage, traffic, time_ms: reports.time_ms };
+    let mut builder = Builder {
+        image,
+        graph: Graph::default(),
+        topics: BTreeMap::new(),
+        subjects: BTreeMap::new(),
+        groups: BTreeMap::new(),
+        usage: &usage,
+        traffic,
+        time_ms: reports.time_ms,
+    };
     let is_between_plugins = |name: &str| name.starts_with(REPARTITION_PREFIX) && query_of_internal(name).is_none();
     let shown = || image.topics().filter(move |it| !is_topic_of_brokers(&it.name) || is_between_plugins(&it.name));
     shown().for_each(|topic| builder.add_topic(topic));
@@ -181,14 +191,14 @@ impl<'a> Builder<'a> {
         let (own, mut entry) = (self.add(part(format!("topic {}", topic.name), kind, &topic.name), None), None);
         for (at, Attachment { plugin, stage, follow, .. }) in topic.attachments.iter().enumerate() {
             let name = follow.as_ref().map_or(&plugin.name, |follow| &follow.name);
-            let subject = format!("topic {}, plugin {name}", topic.name);
+            let subject = ProblemSubject::plugin(&topic.name, name);
             let shown = FlowPart {
                 state: paused_if(follow.is_some() && topic.control(name).paused),
                 topic: Some(topic.name.clone()),
                 stage: Some(*stage),
                 plugin: Some(plugin.to_string()),
                 ..part(
-                    if follow.is_some() { subject.clone() } else { format!("{subject} #{at}") },
+                    if follow.is_some() { subject.to_string() } else { format!("{subject} #{at}") },
                     PartKind::Plugin,
                     name,
                 )
@@ -244,14 +254,14 @@ impl<'a> Builder<'a> {
         let mut titles = topic.query().map(millrace_api::titles_of_query).unwrap_or_default();
         for (at, (input, step, follow)) in self.image.query_steps(topic).into_iter().enumerate() {
             let (_, name) = follow.known_as(&input.name);
-            let subject = format!("topic {}, plugin {name}", topic.name);
+            let subject = ProblemSubject::plugin(&topic.name, name);
             let shown = FlowPart {
                 title: titles.remove(name),
                 state: paused_if(input.control(&follow.name).paused),
                 topic: Some(topic.name.clone()),
                 stage: Some(step.stage),
                 plugin: Some(step.plugin.to_string()),
-                ..part(subject.clone(), PartKind::Plugin, name)
+                ..part(subject.to_string(), PartKind::Plugin, name)
             };
             let (own, figures) = (self.add(shown, None), self.usage.get(&topic.name).into_iter().flatten());
             self.subjects.insert(subject, own);
@@ -289,9 +299,8 @@ impl<'a> Builder<'a> {
         let Connector { name, spec, topics, .. } = connector;
         let kind = if spec.kind == ConnectorKind::Source { PartKind::Source } else { PartKind::Sink };
         let (id, state) = (format!("connector {name}"), paused_if(connector.target != TargetState::Running));
-        let own =
-            self.add(FlowPart { state, plugin: Some(spec.plugin.to_string()), ..part(id.clone(), kind, name) }, None);
-        self.subjects.insert(id, own);
+        let own = self.add(FlowPart { state, plugin: Some(spec.plugin.to_string()), ..part(id, kind, name) }, None);
+        self.subjects.insert(ProblemSubject::connector(name), own);
         let mut balance = RecordBalance::default();
         let tasks = self.usage.get(&connector_subject(name)).into_iter().flatten().filter(|it| it.task.is_some());
         tasks.for_each(|task| balance += task.balance);
@@ -332,8 +341,8 @@ impl<'a> Builder<'a> {
                 true => (PartKind::Queue, format!("share group {name}")),
                 false => (PartKind::Group, format!("group {name}")),
             };
-            let own = self.add(part(id.clone(), kind, name), None);
-            self.subjects.insert(id, own);
+            let own = self.add(part(id, kind, name), None);
+            self.groups.insert(name.clone(), own);
             let waiting = if kind == PartKind::Queue { unfinished_jobs } else { backlog };
             for topic in accounts.topics_of(name) {
                 if let Some(edge) = self.link(self.topic(topic), Some(own), EdgeKind::Records, passed.of(name, topic)) {
@@ -380,13 +389,22 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Marks the part that has a problem. A subject such as `connector shop, task 0` goes from the whole to its details.
+    /// Returns the part that is the subject of a problem, or else the one to which the subject belongs.
+    fn part_of(&self, subject: &ProblemSubject) -> Option<usize> {
+        match subject {
+            ProblemSubject::Group { group, .. } | ProblemSubject::Queue { group, .. } => {
+                self.groups.get(group).copied()
+            }
+            ProblemSubject::Task { connector, .. } | ProblemSubject::Sink { connector, .. } => {
+                self.subjects.get(&ProblemSubject::connector(connector)).copied()
+            }
+            _ => self.subjects.get(subject).copied().or_else(|| self.topic(subject.topic_name()?)),
+        }
+    }
+
+    /// Marks the part that has a problem.
     fn mark(&mut self, problem: Problem) {
-        let subject = problem.subject.as_str();
-        let fronts = subject.rmatch_indices(", ").filter_map(|(at, _)| subject.get(..at));
-        let find =
-            |subject: &str| self.subjects.get(subject).copied().or_else(|| self.topic(subject.strip_prefix("topic ")?));
-        let found = std::iter::once(subject).chain(fronts).find_map(find);
+        let found = problem.about.as_ref().and_then(|subject| self.part_of(subject));
         let state =
             if HALTING.iter().any(|it| it.name() == problem.code) { PartState::Halted } else { PartState::Warning };
         if let Some(part) = found.and_then(|it| self.graph.parts.get_mut(it)).filter(|it| it.shown.state < state) {

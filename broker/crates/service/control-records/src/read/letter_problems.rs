@@ -6,7 +6,7 @@ use crate::RecordService;
 use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_cluster::ClusterHandle;
-use millrace_model::{Offset, PartitionId, TopicPartition, lock};
+use millrace_model::{Offset, PartitionId, ProblemSubject, TopicPartition, lock};
 use millrace_problems::{Code, Problems, Slot};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ struct WatchedTopic {
 
 impl WatchedTopic {
     fn new(problems: &Problems, name: &str) -> Self {
-        let pending = problems.slot(Code::RedrivePending, format!("topic {name}"));
+        let pending = problems.slot(Code::RedrivePending, ProblemSubject::topic(name));
         Self { pending, starts: BTreeMap::new(), waiting: 0 }
     }
 
@@ -41,7 +41,7 @@ impl WatchedTopic {
         let deleted = deleted.min(std::mem::replace(&mut self.waiting, count));
         if deleted > 0 {
             problems.report_loss(
-                (Code::RecordsSkipped, format!("topic {name}")),
+                (Code::RecordsSkipped, ProblemSubject::topic(name)),
                 deleted,
                 format!("up to {deleted} dead letters were deleted, for example by retention, before a redrive"),
                 "raise retention.ms or retention.bytes of the dead-letter topic, or send dead letters back sooner"

@@ -141,7 +141,7 @@ fn report(io: &TopicIo, image: &Image, loss: &SuspectedLoss<'_>, first: i64) {
     let (topic, partition) = (loss.topic, loss.at.partition);
     let Some((subject, _)) = describe(image, loss.group, topic, &Backlog::NONE) else { return };
     let offsets = Offset::new(first)..Offset::new(loss.offsets.end);
-    io.cluster.report_deleted((subject.as_str(), loss.at), offsets, |records, first| {
+    io.cluster.report_deleted((&subject, loss.at), offsets, |records, first| {
         let cause = format!(
             "up to {records} records, starting at offset {first}, were deleted from partition {partition} of {topic} \
              before the reader committed them"

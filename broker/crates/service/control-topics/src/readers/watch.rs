@@ -12,7 +12,7 @@ use millrace_control::stats::{AccountScope, Accounts, ClusterStats, brokers, kin
 use millrace_group_reader as read;
 use millrace_metadata::Image;
 use millrace_metrics::ReaderSample;
-use millrace_model::{PartitionId, lock};
+use millrace_model::{PartitionId, ProblemSubject, lock};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ const END_TRANSACTION: &str = "let the producer commit or abort the transaction,
 
 /// A reader in one topic.
 struct WatchedReader {
-    subject: String,
+    subject: ProblemSubject,
     progress: ReaderProgress,
     growing: Slot,
     stalled: Slot,
@@ -107,7 +107,7 @@ async fn check_readers(
             if !(is_partial && expiring.is_empty()) {
                 reader.report_expiring(&expiring, &next_step);
             }
-            reader.report(trouble, &backlog, next_step);
+            reader.report(trouble, &backlog, &next_step);
             watched.insert(key, reader);
         }
     }
@@ -144,22 +144,22 @@ impl WatchedReader {
         self.expiring.report(cause, format!("raise the retention of the topic to gain time; {next_step}"));
     }
 
-    fn report(&self, trouble: Option<ReaderTrouble>, backlog: &Backlog, next_step: String) {
+    fn report(&self, trouble: Option<ReaderTrouble>, backlog: &Backlog, next_step: &str) {
         match &trouble {
             Some(ReaderTrouble::Stalled(all)) if !all.is_empty() => {
-                let cause =
-                    format!("the reader has finished no record of {} for several minutes: {backlog}", named(all));
-                self.stalled.report(cause, next_step.clone());
+                let summary = format!("the reader has finished no record of {} for several minutes", named(all));
+                self.stalled.report_with_details(&summary, backlog, next_step);
             }
             Some(ReaderTrouble::BehindTransaction(all)) => {
-                let cause = format!("the reader waits for an open transaction in {}: {backlog}", named(all));
-                self.stalled.report(cause, END_TRANSACTION);
+                let summary = format!("the reader waits for an open transaction in {}", named(all));
+                self.stalled.report_with_details(&summary, backlog, END_TRANSACTION);
             }
             _ => self.stalled.clear(),
         }
         match trouble {
             Some(ReaderTrouble::Growing(lag)) => {
-                self.growing.report(format!("the lag keeps growing, and is now {lag} offsets: {backlog}"), next_step);
+                let summary = format!("the lag keeps growing, and is now {lag} offsets");
+                self.growing.report_with_details(&summary, backlog, next_step);
             }
             _ => self.growing.clear(),
         }
@@ -189,25 +189,29 @@ async fn expected_to_read(
 }
 
 /// Returns the subject of a reader's problems, and their next step. The steps of a chain have one offset, so only its main step has problems.
-pub(super) fn describe(image: &Image, group: &GroupReport, topic: &str, backlog: &Backlog) -> Option<(String, String)> {
+pub(super) fn describe(
+    image: &Image,
+    group: &GroupReport,
+    topic: &str,
+    backlog: &Backlog,
+) -> Option<(ProblemSubject, String)> {
     let (name, is_paused) = (&group.group.name, backlog.holds.contains(&Hold::Paused));
     let (subject, next_step) = match owner_of_group(image, name) {
         Some(GroupOwner::Plugin { .. }) => {
             let (owner, name) = step_of_group(image, name)?;
             let chain = owner.chain_of(name);
             let with_state = chain.iter().find(|step| step.follow.as_ref().is_some_and(|it| it.state_bytes.is_some()));
-            let main = with_state.or(chain.last())?.follow.as_ref().filter(|main| main.name == name)?;
-            let (topic, name) = main.known_as(&owner.name);
+            let main = with_state.or(chain.last()).filter(|main| main.is_step(name))?.step_name(&owner.name);
             let next_step = match is_paused {
-                true => format!("resume the plugin with `millrace plugin resume {topic} --name {name}`"),
+                true => format!("resume the plugin with `{}`", main.resume_command()),
                 false => "raise the plugin's `rate` limit if it has one, or add partitions to the topic; \
                     `millrace plugin top` shows how much processor time the plugin uses"
                     .to_owned(),
             };
-            (format!("topic {topic}, plugin {name}"), next_step)
+            (main.subject(), next_step)
         }
         Some(GroupOwner::Connector { name }) => (
-            format!("connector {name}, topic {topic}"),
+            ProblemSubject::Sink { connector: name.clone(), topic: topic.to_owned() },
             format!(
                 "check with `millrace connector status {name}` that the connector is running; if it is, raise \
                  tasks.max in its config, or speed up the target system"
@@ -223,8 +227,8 @@ pub(super) fn describe(image: &Image, group: &GroupReport, topic: &str, backlog:
                     more consumers; `millrace group describe` shows each partition"
                 }
             };
-            let noun = if group.group.is_share() { "share group" } else { "group" };
-            (format!("{noun} {name}, topic {topic}"), next_step.to_owned())
+            let is_share = group.group.is_share();
+            (ProblemSubject::Group { group: name.clone(), topic: topic.to_owned(), is_share }, next_step.to_owned())
         }
     };
     let of_hold = backlog.holds.iter().find_map(|hold| match hold {
@@ -255,12 +259,10 @@ async fn check_transactions(stats: &ClusterStats, io: &TopicIo, slots: &mut BTre
         if partition.is_none_or(|it| it.leader != node) || !is_long(open.age_ms) {
             continue;
         }
-        let new = || io.cluster.problems().slot(Code::TransactionOpen, format!("topic {}", open.topic));
+        let new = || io.cluster.problems().slot(Code::TransactionOpen, ProblemSubject::topic(&open.topic));
         let slot = before.remove(&key).unwrap_or_else(new);
-        slot.report(
-            format!("an open transaction holds back plugins, sinks and consumers with read_committed: {open}"),
-            END_TRANSACTION,
-        );
+        let summary = "an open transaction holds back plugins, sinks and consumers with read_committed";
+        slot.report_with_details(summary, &open, END_TRANSACTION);
         slots.insert(key, slot);
     }
 }

@@ -1,7 +1,6 @@
 //! The one place at which every operation meets its caller. `broker/docs/reference/rights.md` lists the rights.
 
 mod definitions;
-mod feeds;
 mod visible;
 
 pub use visible::WITHHELD;

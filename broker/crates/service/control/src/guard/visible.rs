@@ -1,17 +1,37 @@
 //! The parts of lists and descriptions that a caller may see.
 
-use super::{Guard, feeds};
+use super::Guard;
 use millrace_access::{Caller, Operation, Resource, rights};
 use millrace_api::{Backlog, Hold, OpenTransaction, PluginInfo, Revision, TopicInfo, UsageAnswer};
 use millrace_connect::only_waits_for_right;
 use millrace_metadata::security::Owner;
 use millrace_metadata::{Connector, ConnectorKind, Image, Plugin, Topic};
+use millrace_model::ProblemSubject;
 use millrace_plugins::connector_subject;
 use millrace_problems::{Code, Problem};
 use millrace_secrets::HIDDEN;
 
 /// What is shown in place of a text that can have parts of records.
 pub const WITHHELD: &str = "(hidden, because it can show records that the caller may not read)";
+
+/// The problems whose causes can quote records.
+const QUOTING: [Code; 6] = [
+    Code::PluginHalted,
+    Code::TaskFailed,
+    Code::BytesWaiting,
+    Code::FieldNotFound,
+    Code::LettersWaiting,
+    Code::WritesStalled,
+];
+
+/// What a caller may know about the subject of a problem, apart from its rights on the cluster.
+#[derive(Clone, Copy, Debug, Default)]
+struct SubjectRights {
+    /// Whether it may see the problem.
+    is_visible: bool,
+    /// Whether it may see the records of the subject.
+    is_readable: bool,
+}
 
 fn is_owner(caller: &Caller, owner: Option<&Owner>) -> bool {
     owner.zip(caller.client()).is_some_and(|(owner, client)| owner.principal == client.principal)
@@ -100,64 +120,67 @@ impl Guard {
         backlog
     }
 
-    /// Leaves out the problems that a caller may not see, and hides the causes that can quote records.
+    /// Leaves out the problems that a caller may not see, and hides the causes that can quote records or name clients.
     pub fn visible_problems(&self, caller: &Caller, mut problems: Vec<Problem>) -> Vec<Problem> {
-        let (image, sees_all) = (self.metadata.image(), self.may(caller, Operation::Describe, Resource::CLUSTER));
+        let image = self.metadata.image();
+        let sees_all = self.may(caller, Operation::Describe, Resource::CLUSTER);
         let sees_records = self.may(caller, Operation::Alter, Resource::CLUSTER);
         problems.retain_mut(|problem| {
-            let (is_visible, is_readable) = self.visibility_of(caller, &image, &problem.subject).unwrap_or_default();
-            let quoting = [
-                Code::PluginHalted,
-                Code::TaskFailed,
-                Code::BytesWaiting,
-                Code::FieldNotFound,
-                Code::LettersWaiting,
-                Code::WritesStalled,
-            ]
-            .map(Code::name);
-            if quoting.contains(&problem.code.as_str()) && !is_readable && !sees_records {
-                WITHHELD.clone_into(&mut problem.cause);
+            // A problem whose subject is only a text needs the rights on the cluster.
+            let rights = problem.about.as_ref().map(|subject| self.rights_on(caller, &image, subject));
+            let SubjectRights { is_visible, is_readable } = rights.unwrap_or_default();
+            let can_quote = QUOTING.iter().any(|code| code.name() == problem.code);
+            if let Some(summary) = problem.summary.take().filter(|_| !sees_all) {
+                problem.cause = summary;
             }
-            // These causes can name a transaction and its client, and their subject can be a topic. The details follow a colon.
-            let naming = [Code::TransactionOpen, Code::ReaderStalled, Code::LagGrowing].map(Code::name);
-            if !sees_all && naming.contains(&problem.code.as_str()) {
-                let general = problem.cause.split(':').next().unwrap_or_default().len();
-                problem.cause.truncate(general);
+            if can_quote && !is_readable && !sees_records {
+                WITHHELD.clone_into(&mut problem.cause);
             }
             sees_all || is_visible
         });
-        feeds::name_aggregates(&image, &mut problems);
         // Whoever may describe the cluster gets the problems of all topics, and their metrics.
+        if sees_all {
+            return problems;
+        }
         let hidden = self.authorizer.hidden_topics(&image, caller, "");
-        for Problem { subject, cause, next_step, .. } in problems.iter_mut().filter(|_| !sees_all) {
-            [subject, cause, next_step].into_iter().for_each(|text| *text = hidden.hide(text));
+        for Problem { subject, about, cause, next_step, .. } in &mut problems {
+            let names = about.iter_mut().flat_map(ProblemSubject::names_mut);
+            for text in names.chain([subject, cause, next_step]) {
+                *text = hidden.hide(text);
+            }
         }
         problems
     }
 
-    /// Returns whether the caller may see the topic or the connector in the subject of a problem, and whether it may see its records.
-    fn visibility_of(&self, caller: &Caller, image: &Image, subject: &str) -> Option<(bool, bool)> {
-        if let Some(rest) = subject.strip_prefix("connector ") {
-            // The name of a connector may end like the subject of a task.
-            let of_task = rest.rsplit_once(", task ").and_then(|(name, _)| image.connector(name));
-            let both = || image.connector(rest).into_iter().chain(of_task);
-            both().next()?;
-            let is_visible = both().all(|it| self.may(caller, Operation::Describe, Resource::connector(&it.name)));
-            return Some((is_visible, both().all(|it| self.may_see_errors(caller, it))));
+    fn rights_on(&self, caller: &Caller, image: &Image, subject: &ProblemSubject) -> SubjectRights {
+        if let Some(topic) = subject.topic_name() {
+            return self.rights_on_topic(caller, image, topic);
         }
-        if let Some(rest) = subject.strip_prefix("share group ") {
-            let (topic, _) = rest.rsplit_once(", ")?.1.rsplit_once('-')?;
-            return Some((false, self.may(caller, Operation::Read, Resource::topic(topic))));
+        match subject {
+            ProblemSubject::Connector { connector: name } | ProblemSubject::Task { connector: name, .. } => {
+                let Some(connector) = image.connector(name) else { return SubjectRights::default() };
+                SubjectRights {
+                    is_visible: self.may(caller, Operation::Describe, Resource::connector(name)),
+                    is_readable: self.may_see_errors(caller, connector),
+                }
+            }
+            ProblemSubject::Queue { topic, .. } => SubjectRights {
+                is_visible: false,
+                is_readable: self.may(caller, Operation::Read, Resource::topic(topic)),
+            },
+            _ => SubjectRights::default(),
         }
-        let name = subject.strip_prefix("topic ")?.split([',', ' ']).next()?;
+    }
+
+    fn rights_on_topic(&self, caller: &Caller, image: &Image, name: &str) -> SubjectRights {
         // The problem of a view that was deleted with its source outlasts it.
         let Some(topic) = image.topic(name) else {
-            return Some((self.may_topic(caller, Operation::Describe, name), false));
+            return SubjectRights { is_visible: self.may_topic(caller, Operation::Describe, name), is_readable: false };
         };
         let names = [&topic.name, &image.source(topic).name];
         let is_visible = names.iter().all(|name| self.may_topic(caller, Operation::Describe, name))
             || topic.query().is_some_and(|query| is_owner(caller, query.owner.as_ref()))
             || topic.attachments.iter().any(|attachment| is_owner(caller, attachment.owner.as_ref()));
-        Some((is_visible, self.has(caller, &rights::to_see_plugins(image, &topic.name))))
+        SubjectRights { is_visible, is_readable: self.has(caller, &rights::to_see_plugins(image, &topic.name)) }
     }
 }

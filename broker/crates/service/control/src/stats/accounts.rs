@@ -17,7 +17,7 @@ use millrace_api::{Backlog, GroupOwner, Hold, OpenTransaction, UnansweredBroker}
 use millrace_dead_letter_format::Progress;
 use millrace_group_reader::lag_in;
 use millrace_metadata::{Image, TargetState, Topic};
-use millrace_model::{NodeId, Offset, PartitionId, SharedSort as _, TopicId, join_all};
+use millrace_model::{NodeId, Offset, PartitionId, ProblemSubject, SharedSort as _, TopicId, join_all};
 use millrace_problems::Code;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -145,7 +145,7 @@ pub(super) struct ReaderPosition<'a> {
 struct LeaderFacts {
     backlogs: BTreeMap<BacklogQuery, BacklogReport>,
     /// The code of the first stopping problem of each subject. Those of a connector's tasks are under the connector.
-    problems: BTreeMap<String, String>,
+    problems: BTreeMap<ProblemSubject, String>,
     throttled: Vec<ConsumerReport>,
 }
 
@@ -156,8 +156,13 @@ impl LeaderFacts {
         report.problems.retain(|it| rank(&it.code).is_some());
         report.problems.shared_sort_by_key(|it| rank(&it.code));
         for problem in report.problems {
-            let connector = problem.subject.rsplit_once(", task ").filter(|_| problem.code == Code::TaskFailed.name());
-            let subject = connector.map_or(problem.subject.as_str(), |(connector, _)| connector).to_owned();
+            let subject = match problem.about {
+                Some(ProblemSubject::Task { connector, .. }) if problem.code == Code::TaskFailed.name() => {
+                    ProblemSubject::Connector { connector }
+                }
+                Some(subject) => subject,
+                None => continue,
+            };
             self.problems.entry(subject).or_insert(problem.code);
         }
         self.throttled = report.throttled;
@@ -407,23 +412,23 @@ impl ReaderPosition<'_> {
     /// Returns what holds the reader back, apart from transactions.
     fn holds(&self, image: &Image, facts: &LeaderFacts) -> Vec<Hold> {
         let (name, topic, mut holds) = (&self.group.group.name, &self.topic.name, Vec::new());
-        let mut subjects = Vec::from_iter(self.topic.view_of.map(|_| format!("topic {topic}")));
+        let mut subjects = Vec::from_iter(self.topic.view_of.map(|_| ProblemSubject::topic(topic)));
         let mut rate = None;
         match owner_of_group(image, name) {
             Some(GroupOwner::Plugin { .. }) => {
                 if let Some((owner, step)) = step_of_group(image, name) {
                     holds.extend(owner.control(step).paused.then_some(Hold::Paused));
-                    let steps = Vec::from_iter(owner.chain_of(step).into_iter().filter_map(|it| it.follow.as_ref()));
-                    let names = steps.iter().map(|it| it.known_as(&owner.name));
-                    subjects.extend(names.map(|(topic, name)| format!("topic {topic}, plugin {name}")));
+                    let steps = owner.chain_of(step);
+                    subjects.extend(steps.iter().map(|step| step.step_name(&owner.name).subject()));
                     // A rate holds a plugin back if it needs more than a second for its lag.
-                    rate = steps.iter().filter_map(|it| it.rate).min().filter(|it| self.lag > i64::from(*it));
+                    let least = steps.iter().filter_map(|step| step.follow.as_ref()?.rate).min();
+                    rate = least.filter(|rate| self.lag > i64::from(*rate));
                 }
             }
             Some(GroupOwner::Connector { name }) => {
                 let is_paused = image.connector(&name).is_some_and(|it| it.target != TargetState::Running);
                 holds.extend(is_paused.then_some(Hold::Paused));
-                subjects.push(format!("connector {name}"));
+                subjects.push(ProblemSubject::connector(&name));
             }
             Some(GroupOwner::Redrive { .. }) => {}
             // A worker of the HTTP port can hold a lock for longer than it stays a member.
@@ -432,7 +437,7 @@ impl ReaderPosition<'_> {
         }
         match self.queue {
             Some(queue) if queue.is_full => holds.push(Hold::QueueFull),
-            Some(queue) => subjects.push(format!("share group {name:.250}, {topic}-{}", queue.partition)),
+            Some(queue) => subjects.push(ProblemSubject::queue(name, topic, Some(PartitionId::new(queue.partition)))),
             None => {}
         }
         let problem = subjects.iter().filter_map(|subject| facts.problems.get(subject)).min_by_key(|code| rank(code));

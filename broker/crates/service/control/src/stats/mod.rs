@@ -30,6 +30,7 @@ use millrace_api::reports::{ReplicaReport, Report, ReportRequest};
 use millrace_cluster::Reporter;
 use millrace_metadata::{CONSUMER_OFFSETS, Image, Topic, topic_of_file};
 use millrace_model::{IntoOrdered as _, NodeId, TopicId, join_all};
+use millrace_problems::Problem;
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -197,9 +198,8 @@ impl ClusterStats {
             let Reports { of_nodes, unanswered, time_ms } = self.reports(nodes, request).await;
             let mut logs = Logs { unanswered, time_ms, ..Logs::default() };
             for (node, report) in of_nodes {
-                let subjects =
-                    report.problems.iter().filter(|it| halts(it)).filter_map(|it| it.subject.strip_prefix("topic "));
-                logs.halted.extend(subjects.filter_map(|rest| Some(topic_of_file(rest.split(',').next()?).to_owned())));
+                let halted = report.problems.iter().filter(|problem| halts(problem)).filter_map(Problem::topic);
+                logs.halted.extend(halted.map(|topic| topic_of_file(topic).to_owned()));
                 for log in report.logs {
                     let (bytes_in, bytes_out) = logs.traffic.entry(log.topic).or_default();
                     (*bytes_in, *bytes_out) = (*bytes_in + log.bytes_in, *bytes_out + log.bytes_out);

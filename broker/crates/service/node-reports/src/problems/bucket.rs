@@ -7,13 +7,12 @@ use millrace_bucket::{BucketError, StalePartition, StoreError};
 use millrace_cluster::ClusterHandle;
 use millrace_config::units::show_age;
 use millrace_metadata::{BucketAccess, ClusterBucket, Image};
-use millrace_model::{NodeId, millis};
+use millrace_model::{NodeId, ProblemSubject, millis};
 use millrace_node_bucket::RunningBucket;
 use millrace_problems::{Code, Problem};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const SUBJECT: &str = "bucket";
 /// Requests must fail for this long, or for two intervals if that is shorter. A store that throttles then causes no entry.
 const LONGEST_PATIENCE: Duration = Duration::from_secs(10);
 /// A restore point is old after two intervals and this time.
@@ -82,10 +81,10 @@ fn some_of(texts: &[String], separator: &str) -> String {
 
 /// Returns one entry for each topic with damaged parts, and one for the other objects.
 fn damaged_objects(image: &Image, damaged: &[Damage]) -> Vec<Finding> {
-    let mut causes = BTreeMap::<(Code, String), Vec<String>>::new();
+    let mut causes = BTreeMap::<(Code, ProblemSubject), Vec<String>>::new();
     for Damage { reason, records, .. } in damaged {
         let Some(DamagedRecords { at, start, end }) = *records else {
-            causes.entry((Code::BackupDamaged, SUBJECT.to_owned())).or_default().push(reason.clone());
+            causes.entry((Code::BackupDamaged, ProblemSubject::Bucket)).or_default().push(reason.clone());
             continue;
         };
         let archive = image.archive(at);
@@ -93,9 +92,9 @@ fn damaged_objects(image: &Image, damaged: &[Damage]) -> Vec<Finding> {
         let code = if archive.has_history { Code::HistoryDamaged } else { Code::BackupDamaged };
         let offsets = format!("the offsets {} to {}", start.max(archive.start), end.plus(-1));
         let cause = format!("{offsets} of {}-{}: {reason}", topic.name, at.partition);
-        causes.entry((code, format!("topic {}", topic.name))).or_default().push(cause);
+        causes.entry((code, ProblemSubject::topic(&topic.name))).or_default().push(cause);
     }
-    let finding = |((code, subject), causes): ((Code, String), Vec<String>)| Finding {
+    let finding = |((code, subject), causes): ((Code, ProblemSubject), Vec<String>)| Finding {
         code,
         subject,
         cause: format!("the newest restore point cannot be restored completely: {}", some_of(&causes, "; ")),
@@ -113,7 +112,7 @@ fn stale_partitions(stale: &[StalePartition]) -> Option<Finding> {
     let whole = whole.map(|number| format!("; they have last taken part in point {number}")).unwrap_or_default();
     (!stale.is_empty()).then(|| Finding {
         code: Code::RestorePointOld,
-        subject: "partitions".to_owned(),
+        subject: ProblemSubject::other("partitions"),
         cause: format!(
             "the restore points repeat an older state of {}, so a restore can tear transactions that touch them{whole}",
             some_of(&named, ", ")
@@ -176,7 +175,7 @@ fn because(obstacle: Option<&str>) -> String {
 fn missing(node: NodeId, known: &ClusterBucket) -> Finding {
     Finding {
         code: Code::BucketDiffers,
-        subject: format!("node {node}"),
+        subject: ProblemSubject::node(node),
         cause: format!(
             "the cluster has the bucket {}, but the node file has no [bucket] table, so no restore points are made, and the \
              node cannot read the records that are only in the bucket",
@@ -192,7 +191,7 @@ fn missing(node: NodeId, known: &ClusterBucket) -> Finding {
 fn other(node: NodeId, url: &str, known: &ClusterBucket, obstacle: Option<&str>) -> Finding {
     Finding {
         code: Code::BucketDiffers,
-        subject: format!("node {node}"),
+        subject: ProblemSubject::node(node),
         cause: format!(
             "the cluster has the bucket {}, but the node file has {url}, so no restore points are made{}",
             known.url,
@@ -214,7 +213,7 @@ fn unavailable(error: &BucketError) -> Finding {
     };
     Finding {
         code: Code::BucketUnavailable,
-        subject: SUBJECT.to_owned(),
+        subject: ProblemSubject::Bucket,
         cause: format!(
             "requests to the bucket fail, so restore points and the readers of history wait, and the disks keep the new \
              records of tiered topics: {error}"
@@ -226,7 +225,7 @@ fn unavailable(error: &BucketError) -> Finding {
 fn lost(url: &str) -> Finding {
     Finding {
         code: Code::BucketMissing,
-        subject: SUBJECT.to_owned(),
+        subject: ProblemSubject::Bucket,
         cause: format!(
             "the cluster has used {url}, but the object `head` is missing there, so nothing is written to the bucket, and \
              the disks keep the new records of tiered topics"
@@ -242,7 +241,7 @@ fn lost(url: &str) -> Finding {
 fn fenced(url: &str, obstacle: Option<&str>) -> Finding {
     Finding {
         code: Code::BucketFenced,
-        subject: SUBJECT.to_owned(),
+        subject: ProblemSubject::Bucket,
         cause: format!("this cluster no longer writes to {url}, so it has no backup{}", because(obstacle)),
         next_step:
             "if a restored cluster has taken the bucket over, move the clients there and stop this one; if objects \
@@ -263,7 +262,7 @@ fn old_point((age, exists): (Duration, bool), obstacle: Option<&str>) -> Finding
     };
     Finding {
         code: Code::RestorePointOld,
-        subject: SUBJECT.to_owned(),
+        subject: ProblemSubject::Bucket,
         cause: format!("{state}{}", because(obstacle)),
         next_step: next_step.to_owned(),
     }
@@ -318,14 +317,8 @@ mod tests {
     }
 
     fn problem(code: Code, node: i32) -> Problem {
-        Problem {
-            code: code.name().to_owned(),
-            subject: format!("topic t{node}"),
-            since: 0,
-            cause: String::new(),
-            next_step: String::new(),
-            nodes: vec![NodeId::new(node)],
-        }
+        let subject = ProblemSubject::topic(&format!("t{node}"));
+        Problem { nodes: vec![NodeId::new(node)], ..Problem::new(code, subject, 0, String::new(), String::new()) }
     }
 
     #[test]

@@ -4,6 +4,7 @@ use millrace_config::HostPort;
 use millrace_config::kafka_keys::{ClientAuth, Enforcement};
 use millrace_config::listeners::Port;
 use millrace_files::NodeOptions;
+use millrace_model::ProblemSubject;
 use millrace_problems::{Code, Problems, Slot};
 
 const NEXT_STEP: &str = "secure the node with `millrace security init`. If everyone on this network is allowed to use \
@@ -11,7 +12,7 @@ const NEXT_STEP: &str = "secure the node with `millrace security init`. If every
 
 /// Logs and lists the open ports of the node. The problem ends with the slot.
 pub fn report_exposure(options: &NodeOptions, problems: &Problems) -> Slot {
-    let slot = problems.slot(Code::Unauthenticated, format!("node {}", options.node_id));
+    let slot = problems.slot(Code::Unauthenticated, ProblemSubject::node(options.node_id));
     let open = open_ports(options).join(", ");
     if !open.is_empty() && !options.trusted_network {
         let cause = format!("other machines can connect without authentication to {open}");

@@ -6,7 +6,7 @@
 
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::{Command, FURTHER_LOSSES, Image, Loss, MOST_LOSSES, MetadataVersion};
-use millrace_model::{Clock, IntoOrdered as _, Timestamp};
+use millrace_model::{Clock, IntoOrdered as _, ProblemSubject, Timestamp};
 use millrace_problems::{Problem, UnstoredLoss, cause_of_loss};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,8 +24,10 @@ pub(super) fn stored(image: &Image, now: Timestamp) -> Vec<Problem> {
     let problem = |loss: &Loss| Problem {
         code: loss.code.clone(),
         subject: loss.subject.clone(),
+        about: loss.about.clone(),
         since: loss.since,
         cause: cause_of_loss(&loss.cause, loss.earlier),
+        summary: None,
         next_step: loss.next_step.clone(),
         nodes: Vec::new(),
     };
@@ -78,14 +80,16 @@ fn keys(image: &Image, now: Timestamp) -> BTreeSet<(&str, &str)> {
 }
 
 fn is_among(keys: &BTreeSet<(&str, &str)>, loss: &UnstoredLoss) -> bool {
-    keys.contains(&(loss.code.name(), loss.subject.as_str()))
+    let subject = loss.subject.to_string();
+    keys.contains(&(loss.code.name(), subject.as_str()))
 }
 
 fn entry(loss: &UnstoredLoss, now: Timestamp) -> Loss {
     let (since, until) = loss.period(now);
     Loss {
         code: loss.code.name().to_owned(),
-        subject: loss.subject.clone(),
+        subject: loss.subject.to_string(),
+        about: Some(loss.subject.clone()),
         since,
         until,
         records: loss.records,
@@ -103,9 +107,10 @@ fn summaries(losses: &[&UnstoredLoss], now: Timestamp) -> Vec<Loss> {
         by_code.entry(loss.code).or_default().push(loss);
     }
     let summary = |same: Vec<&UnstoredLoss>| {
-        let named = Vec::from_iter(same.iter().take(MAX_NAMED).map(|loss| loss.subject.as_str())).join(", ");
+        let named = Vec::from_iter(same.iter().take(MAX_NAMED).map(|loss| loss.subject.to_string())).join(", ");
         Some(Loss {
             subject: FURTHER_LOSSES.to_owned(),
+            about: Some(ProblemSubject::other(FURTHER_LOSSES)),
             records: same.len() as u64,
             earlier: 0,
             cause: format!("the metadata has no room for the losses of {} subjects, such as {named}", same.len()),

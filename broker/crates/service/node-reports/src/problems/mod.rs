@@ -14,7 +14,7 @@ pub use writes::watch_writes;
 use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::InternalFactors;
-use millrace_model::{Clock, NodeId, lock};
+use millrace_model::{Clock, NodeId, ProblemSubject, lock};
 use millrace_node_bucket::RunningBucket;
 use millrace_problems::{Code, Problem, Problems, Slot};
 use of_image::Finding;
@@ -38,7 +38,7 @@ pub struct Monitor {
     of_bucket: Mutex<Slots>,
 }
 
-type Slots = BTreeMap<(Code, String), Slot>;
+type Slots = BTreeMap<(Code, ProblemSubject), Slot>;
 
 /// The problems of the image with an index.
 #[derive(Debug, Default)]
@@ -106,21 +106,14 @@ impl Monitor {
             let others = answers.into_iter().map(|(node, answer)| match answer {
                 Ok(problems) => (Some(node), problems),
                 Err(reason) => {
-                    let subject = format!("node {node}");
-                    let since = own.iter().filter(|it| it.subject == subject).map(|it| it.since).min().unwrap_or(now);
-                    let problem = Problem {
-                        code: Code::NodeUnreachable.name().to_owned(),
-                        subject,
-                        since,
-                        cause: format!(
-                            "the node does not answer, so its own problems are missing from this list: {reason}"
-                        ),
-                        next_step:
-                            "start the node; if it is running, check the network connection to the address in the \
-                        [cluster] table of its node file"
-                                .to_owned(),
-                        nodes: Vec::new(),
-                    };
+                    let subject = ProblemSubject::node(node);
+                    let of_node = own.iter().filter(|problem| problem.about.as_ref() == Some(&subject));
+                    let since = of_node.map(|problem| problem.since).min().unwrap_or(now);
+                    let cause =
+                        format!("the node does not answer, so its own problems are missing from this list: {reason}");
+                    let next_step = "start the node; if it is running, check the network connection to the address in \
+                        the [cluster] table of its node file";
+                    let problem = Problem::new(Code::NodeUnreachable, subject, since, cause, next_step.to_owned());
                     (Some(self.cluster.node_id()), vec![problem])
                 }
             });

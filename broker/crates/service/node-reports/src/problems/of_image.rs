@@ -6,7 +6,7 @@ use millrace_metadata::{
     Connector, ConnectorKind, DependentPart, Image, InternalFactors, NO_LEADER, Partition, RunState, Stop, TargetState,
     Topic, topic_of_file,
 };
-use millrace_model::NodeId;
+use millrace_model::{NodeId, ProblemSubject};
 use millrace_problems::{Code, PARTLY_STOPPED};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -20,7 +20,7 @@ const MOST_NAMED: usize = 10;
 #[derive(Debug)]
 pub(super) struct Finding {
     pub code: Code,
-    pub subject: String,
+    pub subject: ProblemSubject,
     pub cause: String,
     pub next_step: String,
 }
@@ -43,7 +43,7 @@ fn bounded(mut findings: impl Iterator<Item = Finding>) -> Vec<Finding> {
     let mut kept: Vec<_> = findings.by_ref().take(MOST_TOPICS).collect();
     if let Some(next) = findings.next() {
         let cause = format!("{} more topics have the same problem", findings.count() + 1);
-        kept.push(Finding { subject: "topics".to_owned(), cause, ..next });
+        kept.push(Finding { subject: ProblemSubject::Topics, cause, ..next });
     }
     kept
 }
@@ -61,7 +61,7 @@ fn named<T: Display>(items: impl IntoIterator<Item = T>) -> String {
 fn fenced(node: NodeId) -> Finding {
     Finding {
         code: Code::BrokerFenced,
-        subject: format!("node {node}"),
+        subject: ProblemSubject::node(node),
         cause: "the broker is fenced and leads no partitions, because it is down, is still \
              starting, cannot be reached, or cannot write to its disk"
             .into(),
@@ -95,7 +95,7 @@ fn offline(topic: &Topic) -> Option<Finding> {
          out-of-sync replica, which can lose records";
     Some(Finding {
         code: Code::PartitionOffline,
-        subject: format!("topic {}", topic.name),
+        subject: ProblemSubject::topic(&topic.name),
         cause: format!(
             "these partitions have no leader, so clients can neither produce \
              to them nor consume from them: {partitions}"
@@ -116,7 +116,7 @@ fn under_min_isr(topic: &Topic, image: &Image) -> Option<Finding> {
     let (partitions, nodes) = affected(topic, is_short, |it, node| !it.isr.contains(node))?;
     Some(Finding {
         code: Code::UnderMinIsr,
-        subject: format!("topic {}", topic.name),
+        subject: ProblemSubject::topic(&topic.name),
         cause: format!(
             "these partitions have fewer in-sync replicas than min.insync.replicas, so \
              they reject producers that use acks=all: {partitions}"
@@ -141,7 +141,7 @@ fn under_replicated(image: &Image) -> impl Iterator<Item = Finding> {
         names.extend((replicas.len() > MOST_NAMED).then(|| format!("{} more", replicas.len() - MOST_NAMED)));
         Finding {
             code: Code::UnderReplicated,
-            subject: format!("node {node}"),
+            subject: ProblemSubject::node(node),
             cause: format!("the replicas of these partitions on this node are not in sync: {}", names.join(", ")),
             next_step: "start the node if it is down; otherwise check with `millrace \
                  cluster status` that the replicas are catching up"
@@ -156,7 +156,7 @@ fn too_few_replicas(topic: &Topic, factor: usize, image: &Image) -> Option<Findi
         topic.partitions.iter().map(|partition| partition.replicas.len()).min().filter(|least| *least < wanted)?;
     Some(Finding {
         code: Code::TooFewReplicas,
-        subject: format!("topic {}", topic.name),
+        subject: ProblemSubject::topic(&topic.name),
         cause: format!(
             "some partitions of this internal topic have only {least} of {wanted} replicas, so the \
              loss of one node can stop the features that depend on the topic"
@@ -174,7 +174,7 @@ fn not_regained(image: &Image) -> Option<Finding> {
     let topics = named(image.lacking_replicas().map(|(topic, _)| &topic.name));
     Some(Finding {
         code: Code::TooFewReplicas,
-        subject: "restored topics".to_owned(),
+        subject: ProblemSubject::other("restored topics"),
         cause: format!("these topics have fewer replicas than before the cluster was restored: {topics}"),
         next_step: format!(
             "start nodes until the cluster has {brokers} brokers, and run `millrace cluster rebalance` if it does not add \
@@ -186,9 +186,11 @@ fn not_regained(image: &Image) -> Option<Finding> {
 fn stopped(topic: &Topic, stop: &Stop) -> Finding {
     let file = topic_of_file(&topic.name);
     let (subject, part) = match &stop.part {
-        DependentPart::Step(name) => (format!("topic {file}, plugin {name}"), "the plugin".to_owned()),
-        DependentPart::Pipeline(stage) => (format!("topic {file}, {stage} stage"), format!("the {stage} stage")),
-        DependentPart::Query | DependentPart::View => (format!("topic {file}"), "the query".to_owned()),
+        DependentPart::Step(name) => (ProblemSubject::plugin(file, name), "the plugin".to_owned()),
+        DependentPart::Pipeline(stage) => {
+            (ProblemSubject::topic_part(file, &format!("{stage} stage")), format!("the {stage} stage"))
+        }
+        DependentPart::Query | DependentPart::View => (ProblemSubject::topic(file), "the query".to_owned()),
     };
     let cause = format!("{part} has stopped, because {}", stop.cause);
     Finding { code: Code::DependentStopped, subject, cause, next_step: stop.next_step(&topic.name) }
@@ -214,8 +216,10 @@ fn failed_runs(connector: &Connector) -> Vec<Finding> {
             ),
             _ => return None,
         };
-        let subject =
-            id.task.map_or_else(|| format!("connector {name}"), |task| format!("connector {name}, task {task}"));
+        let subject = match id.task {
+            Some(task) => ProblemSubject::Task { connector: name.clone(), task },
+            None => ProblemSubject::connector(name),
+        };
         Some(Finding { code: Code::TaskFailed, subject, cause, next_step })
     });
     findings.collect()
@@ -245,7 +249,7 @@ fn missing_topics(sink: &Connector, image: &Image) -> Option<Finding> {
     };
     Some(Finding {
         code: Code::TopicMissing,
-        subject: format!("connector {}", sink.name),
+        subject: ProblemSubject::connector(&sink.name),
         cause,
         next_step: format!("correct `{key}` in the config of the connector, or create the topic, which it then reads"),
     })

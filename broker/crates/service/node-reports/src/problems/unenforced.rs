@@ -3,12 +3,13 @@
 use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::security::Acls;
+use millrace_model::ProblemSubject;
 use millrace_problems::Code;
 
 /// Lists the problem while the cluster has ACLs.
 pub fn watch_unenforced_acls(cluster: ClusterHandle) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let slot = cluster.problems().slot(Code::AclsNotEnforced, format!("node {}", cluster.node_id()));
+        let slot = cluster.problems().slot(Code::AclsNotEnforced, ProblemSubject::node(cluster.node_id()));
         let mut images = cluster.watch();
         loop {
             if images.borrow_and_update().security().acls == Acls::default() {

@@ -2,6 +2,7 @@
 
 use super::INTERVAL;
 use futures::future::BoxFuture;
+use millrace_model::ProblemSubject;
 use millrace_problems::Code;
 use millrace_server::Context;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 /// clients choose their ids.
 pub fn watch_writes(context: Arc<Context>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let slot = context.cluster.problems().slot(Code::WritesStalled, format!("node {}", context.node));
+        let slot = context.cluster.problems().slot(Code::WritesStalled, ProblemSubject::node(context.node));
         loop {
             tokio::time::sleep(INTERVAL).await;
             match context.stalled_writes.check() {

@@ -4,6 +4,7 @@ use super::member::Member;
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_files::NodeOptions;
+use millrace_model::ProblemSubject;
 use millrace_node_base::{Seams, StartError};
 use millrace_node_bucket::{OpenBucket, SourceBuckets};
 use millrace_node_dirs::{adopt, directories};
@@ -104,7 +105,7 @@ fn list_lost_end(cluster: &ClusterHandle, dirs: &DataDirs, replica: &PartitionHa
             replica.index(),
             replica.log_end(),
         );
-        cluster.problems().report_repair(Repaired::Records, format!("topic {topic}"), cause);
+        cluster.problems().report_repair(Repaired::Records, ProblemSubject::topic(topic), cause);
     }
 }
 

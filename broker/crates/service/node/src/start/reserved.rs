@@ -4,7 +4,7 @@ use super::Tasks;
 use super::member::Member;
 use millrace_cluster::ClusterHandle;
 use millrace_files::reserved::ReservingFiles;
-use millrace_model::Offload;
+use millrace_model::{Offload, ProblemSubject};
 use millrace_node_base::tasks::keep_running;
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeMap;
@@ -65,7 +65,7 @@ fn list_missing(cluster: &ClusterHandle, files: &ReservingFiles, slots: &mut BTr
     let image = cluster.image();
     let mut listed = std::mem::take(slots);
     for (name, reason, file) in files.topics().filter(|(name, ..)| image.topic(name).is_none()) {
-        let new = || cluster.problems().slot(Code::FileNotApplied, format!("topic {name}"));
+        let new = || cluster.problems().slot(Code::FileNotApplied, ProblemSubject::topic(name));
         let slot = listed.remove(name).unwrap_or_else(new);
         let file = file.display();
         slot.report(

@@ -9,6 +9,7 @@ use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::{SubjectName, TopicSchemas};
 use millrace_files::query::Definition;
 use millrace_metadata::{Image, Topic};
+use millrace_model::ProblemSubject;
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,7 +75,7 @@ impl SchemaChecks {
     /// Keeps the problems `schema-conflict` of this node up to date. Runs until the node stops.
     pub fn watch_schemas(self: Arc<Self>, cluster: ClusterHandle) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (mut images, mut slots) = (cluster.watch(), BTreeMap::<String, Slot>::new());
+            let (mut images, mut slots) = (cluster.watch(), BTreeMap::<ProblemSubject, Slot>::new());
             let mut checked = Inputs(Vec::new());
             let mut due = None;
             loop {
@@ -86,7 +87,7 @@ impl SchemaChecks {
                     for ((subject, next_step), cause) in self.conflicts(&image, &inputs).await {
                         let slot = slots
                             .remove(&subject)
-                            .unwrap_or_else(|| cluster.problems().slot(Code::SchemaConflict, &subject));
+                            .unwrap_or_else(|| cluster.problems().slot(Code::SchemaConflict, subject.clone()));
                         slot.report(cause, next_step);
                         listed.insert(subject, slot);
                     }
@@ -124,26 +125,27 @@ impl SchemaChecks {
     }
 
     /// Returns the causes by their subjects and next steps.
-    async fn conflicts(&self, image: &Image, inputs: &Inputs) -> BTreeMap<(String, &'static str), String> {
+    async fn conflicts(&self, image: &Image, inputs: &Inputs) -> BTreeMap<(ProblemSubject, &'static str), String> {
         let mut found = BTreeMap::<_, Vec<String>>::new();
         for topic in Vec::from_iter(inputs.with_plugins()) {
             for (at, attachment) in topic.attachments.iter().enumerate() {
                 let findings = self.findings(image, topic, at).await.0;
                 let name = attachment.follow.as_ref().map_or(&attachment.plugin.name, |follow| &follow.name);
                 for cause in findings.refusals.into_iter().chain(findings.conflicts) {
-                    found.entry((format!("topic {}, plugin {name}", topic.name), NEXT_STEP)).or_default().push(cause);
+                    found.entry((ProblemSubject::plugin(&topic.name, name), NEXT_STEP)).or_default().push(cause);
                 }
             }
             for query in StoredTypes::of_topic(topic) {
                 for cause in self.conflicts_of_query(image, &query).await {
-                    found.entry((format!("topic {}, query", topic.name), NEXT_STEP_OF_QUERY)).or_default().push(cause);
+                    let subject = ProblemSubject::topic_part(&topic.name, "query");
+                    found.entry((subject, NEXT_STEP_OF_QUERY)).or_default().push(cause);
                 }
             }
             tokio::task::yield_now().await;
         }
         let more = found.len().saturating_sub(MAX_PLUGINS);
         let rest = (more > 0)
-            .then(|| (("topics".to_owned(), NEXT_STEP), format!("{more} more plugins have the same problem")));
+            .then(|| ((ProblemSubject::Topics, NEXT_STEP), format!("{more} more plugins have the same problem")));
         let cause = |all: Vec<String>| all.into_iter().take(MAX_FINDINGS).join(". ");
         found.into_iter().take(MAX_PLUGINS).map(|(subject, all)| (subject, cause(all))).chain(rest).collect()
     }

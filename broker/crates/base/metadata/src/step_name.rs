@@ -1,0 +1,103 @@
+//! Names an attachment in a problem as its topic file does. The broker makes up the names of feeds and of the steps of
+//! queries, and no command takes them.
+
+use crate::{Attachment, Image};
+use millrace_model::ProblemSubject;
+use std::fmt;
+
+/// An attachment as people know it. Its text can be the subject of a sentence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the text of each variant describes its fields")]
+pub enum StepName<'a> {
+    /// The plugin `name` of `topic`.
+    Plugin { topic: &'a str, name: &'a str },
+    /// A step of the query that defines `topic`.
+    Query { topic: &'a str, step: &'a str },
+    /// The feed that copies `topic` for an aggregate of the topic `file`.
+    Feed { topic: &'a str, aggregate: &'a str, file: &'a str },
+}
+
+impl<'a> StepName<'a> {
+    /// Returns the topic under which its refusals and its logs are kept.
+    pub const fn topic(self) -> &'a str {
+        match self {
+            Self::Plugin { topic, .. } | Self::Query { topic, .. } | Self::Feed { topic, .. } => topic,
+        }
+    }
+
+    /// Returns the subject of its problems.
+    pub fn subject(self) -> ProblemSubject {
+        match self {
+            Self::Plugin { topic, name } => ProblemSubject::plugin(topic, name),
+            Self::Query { topic, step } => ProblemSubject::plugin(topic, step),
+            Self::Feed { topic, aggregate, file } => ProblemSubject::PluginInput {
+                topic: topic.to_owned(),
+                plugin: aggregate.to_owned(),
+                file: file.to_owned(),
+            },
+        }
+    }
+
+    /// Returns the command that resumes it. A query resumes as a whole, and a feed with its aggregate.
+    pub fn resume_command(self) -> String {
+        match self {
+            Self::Plugin { topic, name } => format!("millrace plugin resume {topic} --name {name}"),
+            Self::Query { topic, .. } => format!("millrace plugin resume {topic}"),
+            Self::Feed { aggregate, file, .. } => format!("millrace plugin resume {file} --name {aggregate}"),
+        }
+    }
+
+    /// Returns the place at which its options are written.
+    pub fn place_of_options(self) -> String {
+        match self {
+            Self::Plugin { topic, name } => format!("for {name} in the topic file of {topic}"),
+            Self::Query { topic, .. } => format!("under [query] in the topic file of {topic}"),
+            Self::Feed { aggregate, file, .. } => format!("for {aggregate} in the topic file of {file}"),
+        }
+    }
+}
+
+impl fmt::Display for StepName<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Plugin { name, .. } => f.write_str(name),
+            Self::Query { topic, step } => write!(f, "the step {step} of the query of {topic}"),
+            Self::Feed { aggregate, file, .. } => write!(f, "the input of the plugin {aggregate} of {file}"),
+        }
+    }
+}
+
+impl Attachment {
+    /// Returns the name of this attachment to a topic.
+    pub fn step_name<'a>(&'a self, topic: &'a str) -> StepName<'a> {
+        if let Some((file, aggregate)) = self.fed_aggregate() {
+            return StepName::Feed { topic, aggregate, file };
+        }
+        if let Some(mark) = self.query_mark() {
+            return StepName::Query { topic: &mark.topic, step: &mark.step };
+        }
+        let name = self.follow.as_ref().map_or(&self.plugin.name, |follow| &follow.name);
+        StepName::Plugin { topic, name }
+    }
+}
+
+impl Image {
+    /// Returns the name of the attachment that follows a topic as `name`. One that was removed counts as a plugin.
+    pub fn step_name<'a>(&'a self, topic: &'a str, name: &'a str) -> StepName<'a> {
+        let found = self.topic(topic).and_then(|topic| topic.followers().find(|(_, follow)| follow.name == name));
+        found.map_or(StepName::Plugin { topic, name }, |(attachment, _)| attachment.step_name(topic))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_feed_is_named_after_its_aggregate_and_resumes_with_it() {
+        let feed = StepName::Feed { topic: "pay", aggregate: "join", file: "ord" };
+        assert_eq!(feed.to_string(), "the input of the plugin join of ord");
+        assert_eq!(feed.subject().to_string(), "topic pay, input of the plugin join of ord");
+        assert_eq!(feed.resume_command(), "millrace plugin resume ord --name join");
+    }
+}
