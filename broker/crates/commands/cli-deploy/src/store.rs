@@ -132,11 +132,10 @@ pub fn delete_plugin(options: &DeletePluginOptions, output: &mut Output) -> Resu
         path = format!("{path}?expect={}", stored.revision);
     }
     client.order("DELETE", &path, None).map_err(|error| {
-        let topics = stored.as_ref().map(|stored| stored.topics.join(", ")).unwrap_or_default();
         // Those that are part of Millrace can never be deleted.
-        if topics.is_empty() || error.error.contains("part of Millrace") {
-            return error;
-        }
+        let attached = stored.as_ref().filter(|stored| !stored.built_in && !stored.topics.is_empty());
+        let Some(attached) = attached else { return error };
+        let topics = attached.topics.join(", ");
         error.next(format!("remove its [[plugin]] from the topic file and apply it; it is attached to: {topics}"))
     })?;
     output.result(options.connection.json, &serde_json::json!({"deleted": plugin}), format!("deleted {plugin}"))

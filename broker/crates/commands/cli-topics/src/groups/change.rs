@@ -1,6 +1,6 @@
 //! `millrace group seek`, `cancel` and `delete`.
 
-use crate::topics::point;
+use crate::topics::{POINTS, point};
 use clap::{ArgGroup, Args};
 use millrace_api::{
     ChosenPartitions, GroupPosition, JobPosition, PreviewRequest, SeekAnswer, SeekRequest, SeekTarget, TrimPoint,
@@ -73,7 +73,7 @@ fn target(text: &str) -> Result<SeekTarget, String> {
         (_, Ok(TrimPoint::End)) => Ok(SeekTarget::End),
         (_, Ok(TrimPoint::Offset(offset))) => Ok(SeekTarget::Offset(offset)),
         (_, Ok(TrimPoint::Time(time))) => Ok(SeekTarget::Time(time)),
-        (_, Err(advice)) => Err(advice.replacen("end", "start, end", 1)),
+        (_, Err(_)) => Err(format!("write start, {POINTS}")),
     }
 }
 

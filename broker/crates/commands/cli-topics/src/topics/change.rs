@@ -79,15 +79,16 @@ pub struct TrimOptions {
     connection: Connection,
 }
 
+/// What [`point`] reads, as advice.
+pub const POINTS: &str =
+    "end, an offset, 15m for 15 minutes ago, or a date such as 2026-12-17 or 2026-12-17T08:30 in UTC";
+
 /// Reads the end, an offset, an age or a date.
 pub fn point(text: &str) -> Result<TrimPoint, String> {
     match (text, text.parse()) {
         ("end", _) => Ok(TrimPoint::End),
         (_, Ok(offset @ 0..)) => Ok(TrimPoint::Offset(offset)),
-        _ => moment(text).map(TrimPoint::Time).ok_or_else(|| {
-            "write end, an offset, 15m for 15 minutes ago, or a date such as 2026-12-17 or 2026-12-17T08:30 in UTC"
-                .into()
-        }),
+        _ => moment(text).map(TrimPoint::Time).ok_or_else(|| format!("write {POINTS}")),
     }
 }
 

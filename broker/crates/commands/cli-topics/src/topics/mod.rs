@@ -7,7 +7,7 @@ mod list;
 
 pub use list::list;
 
-pub(crate) use change::point;
+pub(crate) use change::{POINTS, point};
 
 use crate::produce::pair;
 use clap::{Args, Subcommand};
