@@ -49,11 +49,6 @@ const FAILURES: u32 = 3;
 const ORPHAN_CHECK: Duration = Duration::from_secs(5);
 /// The time between two attempts while a partition is on its way to its first restore point.
 const FIRST_STEPS: Duration = Duration::from_millis(100);
-const KEEP_TRYING: &str = "check the bucket and the table [[read-replica]]; the node keeps trying";
-const START_ANEW: &str = "save the records that only the replica has, if you need them; then delete it with `millrace topic \
-    delete`, and the cluster creates it again from the bucket";
-const SEPARATE_SCHEMAS: &str = "if they conflict with those of this cluster, set a new `schema-context` in [[read-replica]] and \
-    restart the nodes, or delete what is here permanently; the node keeps trying";
 
 /// Copies schemas into the registry of this cluster.
 pub trait SchemaImport: Send + Sync {
@@ -65,19 +60,47 @@ pub trait SchemaImport: Send + Sync {
 #[derive(Clone, Debug)]
 struct Stoppage {
     cause: String,
-    next_step: &'static str,
+    remedy: Remedy,
+}
+
+/// What an operator can do about a [`Stoppage`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Remedy {
+    KeepTrying,
+    StartAnew,
+    SeparateSchemas,
+    FreeName,
+    GiveKey,
+}
+
+impl Remedy {
+    const fn next_step(self) -> &'static str {
+        match self {
+            Self::KeepTrying => "check the bucket and the table [[read-replica]]; the node keeps trying",
+            Self::StartAnew => {
+                "save the records that only the replica has, if you need them; then delete it with `millrace topic \
+                 delete`, and the cluster creates it again from the bucket"
+            }
+            Self::SeparateSchemas => {
+                "if they conflict with those of this cluster, set a new `schema-context` in [[read-replica]] and \
+                 restart the nodes, or delete what is here permanently; the node keeps trying"
+            }
+            Self::FreeName => "delete that topic, or set a `prefix` in [[read-replica]]",
+            Self::GiveKey => "give it the key of the other cluster, and restart the node",
+        }
+    }
 }
 
 impl Stoppage {
     /// Returns that of a replica which has records that its original lacks.
     const fn diverged(cause: String) -> Self {
-        Self { cause, next_step: START_ANEW }
+        Self { cause, remedy: Remedy::StartAnew }
     }
 }
 
 impl From<String> for Stoppage {
     fn from(cause: String) -> Self {
-        Self { cause, next_step: KEEP_TRYING }
+        Self { cause, remedy: Remedy::KeepTrying }
     }
 }
 
@@ -198,14 +221,16 @@ impl ReadReplicas {
                 if outcome.is_ok() && self.led(replica.name).iter().any(PartitionHandle::is_catching_up) {
                     pause = pause.min(FIRST_STEPS);
                 }
-                if outcome.as_ref().is_err_and(|stoppage| stoppage.next_step == START_ANEW) {
+                if outcome.as_ref().is_err_and(|stoppage| stoppage.remedy == Remedy::StartAnew) {
                     self.serve_as_it_is(replica.name);
                 }
                 match outcome {
                     Ok(()) => replica.problem.clear(),
-                    Err(Stoppage { cause, next_step }) if replica.failures >= FAILURES => {
+                    Err(Stoppage { cause, remedy }) if replica.failures >= FAILURES => {
                         let (original, url) = (replica.original, source.bucket.url());
-                        replica.problem.report(format!("it does not follow {original} in {url}: {cause}"), next_step);
+                        replica
+                            .problem
+                            .report(format!("it does not follow {original} in {url}: {cause}"), remedy.next_step());
                     }
                     Err(_) => {}
                 }
@@ -240,7 +265,7 @@ impl ReadReplicas {
             let both = [image.schemas().clone(), self.cluster.image().schemas().clone()];
             if imported.as_ref() != Some(&both) {
                 let outcome = self.schemas.import(image.schemas(), &source.options).await;
-                outcome.map_err(|cause| Stoppage { cause, next_step: SEPARATE_SCHEMAS })?;
+                outcome.map_err(|cause| Stoppage { cause, remedy: Remedy::SeparateSchemas })?;
             }
             *imported = Some(both);
         }
@@ -365,7 +390,7 @@ fn check_original(known: Option<&MirrorSource>, found: &MirrorSource) -> Result<
     match known.filter(|known| known.cluster == found.cluster && known.topic == found.topic) {
         None => {
             let cause = "another topic has its name".to_owned();
-            Err(Stoppage { cause, next_step: "delete that topic, or set a `prefix` in [[read-replica]]" })
+            Err(Stoppage { cause, remedy: Remedy::FreeName })
         }
         Some(known) if known.id != found.id => {
             Err(Stoppage::diverged("the original was deleted and created again".to_owned()))
@@ -385,7 +410,7 @@ mod tests {
         let known = MirrorSource { cluster, topic, id, promoted: false, incarnation: Some(1) };
         assert!(check_original(Some(&known), &MirrorSource { incarnation: Some(2), ..known.clone() }).is_ok());
         let stoppage = check_original(Some(&known), &MirrorSource { id: TopicId::NIL, ..known.clone() }).unwrap_err();
-        assert!(stoppage.cause.contains("deleted and created") && stoppage.next_step == START_ANEW);
+        assert!(stoppage.cause.contains("deleted and created") && stoppage.remedy == Remedy::StartAnew);
         assert!(check_original(None, &known).unwrap_err().cause.contains("another topic"));
     }
 }

@@ -1,6 +1,6 @@
 //! Reads the newest restore point of another cluster, and its metadata if the node has the key.
 
-use super::{SourceBucket, Stoppage, text};
+use super::{Remedy, SourceBucket, Stoppage, text};
 use crate::restore::open_image;
 use millrace_bucket::{Head, Point, PointRef};
 use millrace_metadata::{Image, MirrorSource};
@@ -72,7 +72,7 @@ pub(super) async fn load(
     {
         if !seal.matches(&head.key_check) {
             let cause = "the `key` in [[read-replica]] is not the one with which the bucket was written".to_owned();
-            return Err(Stoppage { cause, next_step: "give it the key of the other cluster, and restart the node" });
+            return Err(Stoppage { cause, remedy: Remedy::GiveKey });
         }
         let sealed = text(source.bucket.get(&reference.image).await)?.bytes;
         let (seal, key) = (seal.clone(), reference.image.clone());
