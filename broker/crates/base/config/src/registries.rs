@@ -41,13 +41,45 @@ pub struct RegistrySettings {
     pub tls: TlsSettings,
 }
 
+/// The reason why properties do not describe a registry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RegistrySettingsError {
+    /// A key is wrong or missing.
+    Invalid(FieldProblem),
+    /// The credentials would go to this address without TLS.
+    Unencrypted(String),
+}
+
+impl RegistrySettingsError {
+    /// Returns the key and the reason. `permission` says how the caller's kind of file allows plaintext.
+    pub fn into_problem(self, permission: &str) -> FieldProblem {
+        match self {
+            Self::Invalid(problem) => problem,
+            Self::Unencrypted(url) => {
+                problem(URL, format!("the credentials would go to {url} unencrypted; use https, or {permission}"))
+            }
+        }
+    }
+
+    /// Like [`Self::into_problem`], for properties whose keys begin with a prefix.
+    pub fn into_problem_of_properties(self, prefix: &str) -> FieldProblem {
+        self.into_problem(&format!("set {prefix}{ALLOW_PLAINTEXT}=true"))
+    }
+}
+
+impl From<FieldProblem> for RegistrySettingsError {
+    fn from(problem: FieldProblem) -> Self {
+        Self::Invalid(problem)
+    }
+}
+
 impl RegistrySettings {
     /// Reads the properties of Confluent's clients, in which the references to secrets are resolved. Each key can begin with `schema.registry.`,
     /// and those of TLS must, because the others are meant for Kafka. No file is opened.
     ///
     /// # Errors
     /// Fails with the first key that is wrong or missing.
-    pub fn read(properties: &Settings) -> Result<Self, FieldProblem> {
+    pub fn read(properties: &Settings) -> Result<Self, RegistrySettingsError> {
         let get = |key: &str| {
             let found = properties.get(&format!("{PREFIX}{key}")).or_else(|| properties.get(key));
             found.map(|text| text.trim()).filter(|text| !text.is_empty())
@@ -56,9 +88,7 @@ impl RegistrySettings {
         let login = login(&get)?;
         let is_exposed = |url: &&HttpUrl| login.is_some() && !url.has_tls && !url.address.is_loopback();
         if let Some(url) = urls.iter().find(is_exposed).filter(|_| get(ALLOW_PLAINTEXT) != Some("true")) {
-            let reason =
-                format!("the credentials would go to {url} unencrypted; use https, or set {ALLOW_PLAINTEXT}=true");
-            return Err(problem(URL, reason));
+            return Err(RegistrySettingsError::Unencrypted(url.to_string()));
         }
         let own =
             properties.iter().filter_map(|(key, text)| Some((key.strip_prefix(PREFIX)?.to_owned(), text.clone())));

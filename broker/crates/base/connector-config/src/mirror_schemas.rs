@@ -95,9 +95,10 @@ impl CopiedSchemas {
         }
         let own = resolved.iter().filter(|(key, _)| key.starts_with(REGISTRY));
         let own = own.filter_map(|(key, text)| Some((key.strip_prefix(SOURCE)?.to_owned(), text.clone())));
-        let settings = RegistrySettings::read(&own.collect()).map_err(|FieldProblem { field, reason }| {
+        let settings = RegistrySettings::read(&own.collect()).map_err(|error| {
+            let FieldProblem { field, reason } = error.into_problem_of_properties(REGISTRY);
             let field = format!("{REGISTRY}{}", field.trim_start_matches("schema.registry."));
-            FieldProblem { field, reason: reason.replace("set millrace.", &format!("set {REGISTRY}millrace.")) }
+            FieldProblem { field, reason }
         })?;
         check_files(stored, settings.tls.files())?;
         settings.urls.iter().try_for_each(|url| check_network(stored, &url.address, "the schema registry"))?;

@@ -184,6 +184,7 @@ impl Reader<'_> {
             }
         }
         let registry = self.text(&key(registries::URL)).map(|_| RegistrySettings::read(&self.below(&key(""))));
+        let registry = registry.map(|read| read.map_err(|error| error.into_problem_of_properties("")));
         let registry = registry.and_then(|read| read.map_err(|it| self.complain(&key(&it.field), it.reason)).ok());
         // Confluent's default of -1 chooses no schema.
         let id = self.integer(&key("use.schema.id"), -1, i32::MAX.into()).filter(|id| *id >= 0);

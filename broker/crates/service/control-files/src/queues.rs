@@ -292,7 +292,7 @@ fn weakness(topic: &Topic, source: &Topic, keys: &BrokerKeys) -> Option<String> 
 
 /// Adds the configs of the broker that determine a range.
 fn with_hint(error: &KeyError) -> String {
-    match error.key().strip_prefix("share.").filter(|_| error.to_string().contains("in the range")) {
+    match error.key().strip_prefix("share.").filter(|_| matches!(error, KeyError::OutOfRange { .. })) {
         Some(rest) => {
             format!("{error} The broker's group.share.min.{rest} and group.share.max.{rest} change that range")
         }

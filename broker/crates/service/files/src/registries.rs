@@ -14,7 +14,9 @@ use crate::client::ClientFile;
 use crate::document::{Located, Section};
 use crate::node::{referenced_secret, with_secrets};
 use millrace_config::client::{ALLOW_PLAINTEXT, SECRET_KEYS, is_security_key, refusal};
-use millrace_config::registries::{BUILT_IN, PREFIX, Registries, RegistrySettings, TOKEN, URL, USER_INFO};
+use millrace_config::registries::{
+    BUILT_IN, PREFIX, Registries, RegistrySettings, RegistrySettingsError, TOKEN, URL, USER_INFO,
+};
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_metadata::Settings;
 use millrace_model::IntoOrdered as _;
@@ -40,7 +42,8 @@ pub fn read_properties(url: &str, file: Option<&Path>) -> Result<RegistrySetting
         settings.insert(key.clone(), text.map_err(|reason| properties.place(key).problem(reason))?);
     }
     settings.insert(URL.to_owned(), url.to_owned());
-    RegistrySettings::read(&settings).map_err(|FieldProblem { field, reason }| {
+    RegistrySettings::read(&settings).map_err(|error| {
+        let FieldProblem { field, reason } = error.into_problem_of_properties("");
         let prefixed = Some(format!("{PREFIX}{field}")).filter(|key| settings.contains_key(key));
         let place =
             if field == URL { FileLocation::option("URL") } else { properties.place(&prefixed.unwrap_or(field)) };
@@ -85,9 +88,8 @@ pub(crate) fn add_confluent(all: &mut Registries, keys: &BTreeMap<String, Locate
     let Some(first) = own.get(URL).or(own.values().next()) else { return Ok(()) };
     let prefixed = |key: &str| format!("{PREFIX}{}", key.trim_start_matches(PREFIX));
     let properties = own.iter().map(|(key, text)| (prefixed(key), text.value.clone())).into_map();
-    let settings = RegistrySettings::read(&properties).map_err(|FieldProblem { field, reason }| {
-        let reason =
-            reason.replace(&format!("set {ALLOW_PLAINTEXT}=true"), "a table [[schema-registry]] with allow-plaintext");
+    let settings = RegistrySettings::read(&properties).map_err(|error| {
+        let FieldProblem { field, reason } = error.into_problem("a table [[schema-registry]] with allow-plaintext");
         match own.get(field.as_str()).or(own.get(field.trim_start_matches(PREFIX))) {
             Some(text) => text.place.problem(reason),
             None => first.place.problem(format!("{CONFLUENT}.{field}: {reason}")),
@@ -131,9 +133,10 @@ fn table(section: &Section<'_, '_>) -> Option<RegistrySettings> {
         }
     }
     properties.insert(URL.to_owned(), urls?.value.join(","));
-    let complain = |FieldProblem { field, reason }| {
+    let complain = |error: RegistrySettingsError| {
+        let FieldProblem { field, reason } = error.into_problem("set allow-plaintext = true");
         let key = [(URL, "url"), (TOKEN, "token")].into_iter().find(|(key, _)| *key == field).map_or("tls", |it| it.1);
-        section.complain(key, reason.replace(&format!("{ALLOW_PLAINTEXT}=true"), "allow-plaintext = true"));
+        section.complain(key, reason);
     };
     RegistrySettings::read(&properties).map_err(complain).ok()
 }

@@ -273,14 +273,15 @@ fn bounded(name: &str, number: i64, broker: &BrokerKeys) -> Result<(), KeyError>
         Some(key) => broker.value(key),
         None => Ok(None),
     };
-    let rule = match (bound("min")?, bound("max")?) {
+    match (bound("min")?, bound("max")?) {
         (Some(Value::Int(low)), Some(Value::Int(high))) if !(low..=high).contains(&number) => {
-            format!("in the range {low} to {high} inclusive.")
+            Err(KeyError::OutOfRange { name: name.to_owned(), low, high })
         }
-        (_, Some(Value::Int(high))) if number > high => format!("less than or equal to {high}"),
-        _ => return Ok(()),
-    };
-    Err(conflict_of(name, &format!("must be {rule}")))
+        (_, Some(Value::Int(high))) if number > high => {
+            Err(conflict_of(name, &format!("must be less than or equal to {high}")))
+        }
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]

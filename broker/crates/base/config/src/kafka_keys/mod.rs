@@ -118,6 +118,16 @@ pub enum KeyError {
         /// The key.
         name: String,
     },
+    /// The value of a group's config is outside of the range that the configs of the broker allow.
+    #[error("{name} must be in the range {low} to {high} inclusive.")]
+    OutOfRange {
+        /// The key.
+        name: String,
+        /// The least value.
+        low: i64,
+        /// The greatest value.
+        high: i64,
+    },
     /// Two keys contradict each other.
     #[error("{reason}")]
     Conflict {
@@ -137,6 +147,7 @@ impl KeyError {
             | Self::UnknownGroupKey { name }
             | Self::Invalid { name, .. }
             | Self::TooLong { name }
+            | Self::OutOfRange { name, .. }
             | Self::Conflict { name, .. } => name,
             Self::Null { names } => names,
         }
