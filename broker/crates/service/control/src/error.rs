@@ -12,25 +12,27 @@ use millrace_plugins::ComponentError;
 use millrace_registry::RegistryError;
 use thiserror::Error;
 
+const INVALID_FILES: &str = "the files are invalid; nothing has changed";
+const NOT_IN_FORCE: &str =
+    "the files are applied, but not in force on every broker; a topic whose plugins do not run refuses records";
+const CONNECTORS_DO_NOT_RUN: &str =
+    "the files are applied, but not all connectors run; `millrace connector status NAME` shows their state";
+
 /// The reason why an operation failed.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each other variant describes it")]
 pub enum ControlError {
     #[error("{0}; {next_step}", next_step = .0.next_step)]
     Forbidden(#[from] Denied),
-    #[error("the files are invalid; nothing has changed\n{0}")]
+    #[error("{INVALID_FILES}\n{0}")]
     TopicFiles(#[from] Problems),
     /// An ad hoc query is wrong.
     #[error("{0}")]
     Query(Problem),
     /// A broker has not confirmed the files, or cannot run the plugins of a topic.
-    #[error(
-        "the files are applied, but not in force on every broker; a topic whose plugins do not run refuses records\n{0}"
-    )]
+    #[error("{NOT_IN_FORCE}\n{0}")]
     NotInForce(Problems),
-    #[error(
-        "the files are applied, but not all connectors run; `millrace connector status NAME` shows their state\n{0}"
-    )]
+    #[error("{CONNECTORS_DO_NOT_RUN}\n{0}")]
     ConnectorsDoNotRun(Problems),
     #[error("the change was made, but is not in force on every broker yet: {0}")]
     Unconfirmed(PluginError),
@@ -157,45 +159,40 @@ impl ControlError {
 
 impl From<ControlError> for ErrorAnswer {
     fn from(error: ControlError) -> Self {
-        let mut answer = Self::new(error.kind(), error.to_string());
+        let kind = error.kind();
+        let with_problems = |heading: &str, problems: Vec<Problem>| Self { problems, ..Self::new(kind, heading) };
+        let answer = Self::new(kind, error.to_string());
         match error {
-            ControlError::TopicFiles(problems)
-            | ControlError::NotInForce(problems)
-            | ControlError::ConnectorsDoNotRun(problems) => {
-                // The lines after the first one are the problems, which the response has as data.
-                answer.error = answer.error.lines().next().unwrap_or_default().to_owned();
-                answer.problems = problems.into_vec();
-            }
+            ControlError::TopicFiles(problems) => with_problems(INVALID_FILES, problems.into_vec()),
+            ControlError::NotInForce(problems) => with_problems(NOT_IN_FORCE, problems.into_vec()),
+            ControlError::ConnectorsDoNotRun(problems) => with_problems(CONNECTORS_DO_NOT_RUN, problems.into_vec()),
+            ControlError::Query(problem) => with_problems("the query is invalid", vec![problem]),
             ControlError::Cluster(ProposeError::NotController { controller }) => {
-                answer.controller = controller.map(millrace_model::NodeId::get);
+                Self { controller: controller.map(millrace_model::NodeId::get), ..answer }
             }
-            ControlError::Query(problem) => {
-                (answer.error, answer.problems) = ("the query is invalid".to_owned(), vec![problem])
-            }
-            ControlError::IndexBuilding { progress, .. } => answer.progress = Some(progress),
-            _ => {}
+            ControlError::IndexBuilding { progress, .. } => Self { progress: Some(progress), ..answer },
+            _ => answer,
         }
-        answer
     }
 }
 
-/// The reason why records were not acknowledged.
+/// The reason why records were not acknowledged. Its route adds whether they may be stored.
 #[derive(Debug, Error)]
 pub enum IngestError {
     /// There is no such topic or partition, or nothing can be written to it.
-    #[error("{0}; nothing is stored")]
+    #[error("{0}")]
     NotFound(String),
     /// The topic refuses them for this reason, because of these records.
     #[error("{0}")]
     Refused(String, Vec<RecordRejection>),
     /// The topic accepts no records from clients until somebody changes it. The text says how.
-    #[error("{0}; nothing is stored")]
+    #[error("{0}")]
     Closed(String),
     /// They cannot be stored now, and none is.
-    #[error("{0}; try again later; nothing is stored")]
+    #[error("{0}; try again later")]
     NotNow(String),
     /// They were not acknowledged, but may be stored nevertheless.
-    #[error("{0}; the records may be stored")]
+    #[error("{0}")]
     Unavailable(String),
 }
 

@@ -79,14 +79,22 @@ fn invalid_path(rejection: PathRejection) -> Response {
 enum Failure {
     /// The topic refuses a batch: the error, and the lines at fault with their reasons.
     Refused(String, Vec<RefusedLine>),
+    /// No record of the batch is stored.
+    Unstored(ApiError),
+    /// The batch may be stored, although it was not acknowledged.
+    Unknown(ApiError),
+    /// The error is not about a batch.
     Other(ApiError),
 }
 
 impl Failure {
     /// Returns the failure for an error about the records of these lines.
     fn new(error: ControlError, lines: &[usize]) -> Self {
-        let ControlError::Ingest(IngestError::Refused(reason, records)) = error else {
-            return Self::Other(error.into());
+        let (reason, records) = match error {
+            ControlError::Ingest(IngestError::Refused(reason, records)) => (reason, records),
+            ControlError::Ingest(IngestError::Unavailable(_)) => return Self::Unknown(error.into()),
+            ControlError::Ingest(_) => return Self::Unstored(error.into()),
+            _ => return Self::Other(error.into()),
         };
         let line = |index: i32| lines.get(usize::try_from(index).ok()?);
         let records = records
@@ -98,23 +106,27 @@ impl Failure {
 
     /// `stored` has the records that the request has stored before, and the line of the last one.
     fn response(self, stored: Option<(IngestAnswer, usize)>) -> Response {
+        let (ending, others) = match self {
+            Self::Refused(..) | Self::Unstored(_) => (UNSTORED, "no others"),
+            Self::Unknown(_) => (UNKNOWN, "the next batch may be stored, too"),
+            Self::Other(_) => ("", "no others"),
+        };
         let (kind, error, refused) = match self {
-            Self::Other(ApiError(answer)) => (answer.kind, answer.error, None),
+            Self::Unstored(ApiError(answer)) | Self::Unknown(ApiError(answer)) | Self::Other(ApiError(answer)) => {
+                (answer.kind, answer.error, None)
+            }
             Self::Refused(reason, records) => {
                 let advice = match (records.is_empty(), &stored) {
                     (true, _) => "",
                     (false, None) => "; correct or remove the refused lines, and post all again",
                     (false, Some(_)) => "; correct or remove the refused lines",
                 };
-                (ErrorKind::Refused, format!("{reason}{advice}{UNSTORED}"), Some(records))
+                (ErrorKind::Refused, format!("{reason}{advice}"), Some(records))
             }
         };
-        let mut answer = IngestFailure { error, kind, next_line: None, refused, stored: None };
+        let mut answer =
+            IngestFailure { error: format!("{error}{ending}"), kind, next_line: None, refused, stored: None };
         if let Some((stored, line)) = stored {
-            let (error, others) = match answer.error.strip_suffix(UNKNOWN) {
-                Some(error) => (error, "the next batch may be stored, too"),
-                None => (answer.error.trim_end_matches(UNSTORED), "no others"),
-            };
             let next = line + 1;
             answer.error = format!("{error}; the lines up to {line} are stored, and {others}; continue at line {next}");
             (answer.stored, answer.next_line) = (Some(stored), Some(next));
@@ -125,7 +137,7 @@ impl Failure {
 
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
-        Self::Other(unstored(error))
+        Self::Unstored(error)
     }
 }
 
