@@ -90,6 +90,7 @@ impl From<RegistryError> for CatalogError {
     fn from(error: RegistryError) -> Self {
         match error {
             RegistryError::Unavailable(reason) => Self::Unavailable(reason),
+            RegistryError::Incompatible(conflict) => Self::Incompatible(conflict.to_string()),
             error => Self::Refused(error.to_string()),
         }
     }

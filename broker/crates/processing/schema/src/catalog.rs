@@ -62,9 +62,12 @@ pub enum CatalogError {
     /// It may answer later.
     #[error("{0}")]
     Unavailable(String),
-    /// It refuses the request: a right is missing, or the schema is invalid or incompatible.
+    /// It refuses the request: a right is missing, or the schema is invalid.
     #[error("{0}")]
     Refused(String),
+    /// It refuses a schema that does not agree with the earlier versions of its subject.
+    #[error("{0}")]
+    Incompatible(String),
 }
 
 /// The ids of the versions that can describe the fields of a record.

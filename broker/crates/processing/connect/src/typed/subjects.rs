@@ -125,7 +125,7 @@ impl Converters {
 
     /// Only an incompatible schema needs a decision. A right, a mode or a registry may come back.
     fn refusal(&self, subject: &str, error: &CatalogError, changes: &[String]) -> TaskError {
-        if !matches!(error, CatalogError::Refused(reason) if reason.to_lowercase().contains("incompatible")) {
+        if !matches!(error, CatalogError::Incompatible(_)) {
             return self.registries.wait(format!("the schema for the subject {subject} cannot be registered: {error}"));
         }
         // A change event has each column twice.

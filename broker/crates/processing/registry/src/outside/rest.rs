@@ -149,6 +149,7 @@ impl Rest {
                 unavailable(format!("does not have the path {path:.300}; check its URL"))
             }
             408 | 429 | 500.. => unavailable(format!("answers {status}{message}")),
+            409 => Err(CatalogError::Incompatible(format!("{self} answers 409{message}"))),
             _ => Err(CatalogError::Refused(format!("{self} answers {status}{message}"))),
         }
     }
