@@ -9,11 +9,10 @@ use millrace_cli_base::runtime::wait_for;
 use millrace_cli_topics::schema::catalog_of_topic;
 use millrace_config::Problems;
 use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
-use millrace_control_query_plan::{TopicColumns, Versions, plan_topic};
+use millrace_control_query_plan::{Planned, TopicColumns, Versions, plan_topic};
 use millrace_files::topic::{SourceFile, TopicFile, named_topic, parse_all, read_files};
 use millrace_model::IntoOrdered as _;
 use millrace_schema::{Catalog, Query};
-use millrace_sql::Plan;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -49,7 +48,7 @@ impl NearbyFiles {
         let configs = file.configs();
         let mut columns = TopicColumns::plain(&configs);
         if file.query.is_some() {
-            let (plan, _) = self.plan(file)?;
+            let (Planned { plan, .. }, _) = self.plan(file)?;
             columns.source.is_table |= plan.is_updating;
             columns.source.columns = Some(plan.columns).filter(|all| !plan.is_open && !all.is_empty());
         } else if TopicSchemas::of(name, &configs).is_typed() {
@@ -86,7 +85,7 @@ impl NearbyFiles {
     }
 
     /// Plans the query of a topic, and returns its inputs, too.
-    pub fn plan(&mut self, file: &TopicFile) -> Result<(Plan, BTreeMap<String, SampleTopic>), CliError> {
+    pub fn plan(&mut self, file: &TopicFile) -> Result<(Planned, BTreeMap<String, SampleTopic>), CliError> {
         let mut inputs = BTreeMap::new();
         // The plan reports a wrong text, with its place.
         for topic in file.query.iter().flat_map(|it| millrace_sql::topics(&it.query.text.value).unwrap_or_default()) {

@@ -17,6 +17,7 @@ use millrace_cli_base::output::Output;
 use millrace_cli_deploy::oci::read_bundle;
 use millrace_config::Problems;
 use millrace_config::builtin::Builtin;
+use millrace_control_query_plan::Planned;
 use millrace_files::directory::is_toml;
 use millrace_files::topic::{Component, PluginUse, TopicFile, read_files};
 use millrace_metadata::Stage;
@@ -112,8 +113,10 @@ impl QueryTest {
         let mut nearby = NearbyFiles::read(&file.dir)?;
         let mut stored_input = None;
         let query = if file.topic.query.is_some() {
-            let (plan, inputs) = nearby.plan(&file.topic)?;
-            plan.warnings.iter().for_each(|warning| output.note(format!("warning: {warning}")));
+            let (Planned { plan, warnings, .. }, inputs) = nearby.plan(&file.topic)?;
+            for warning in plan.warnings.iter().map(ToString::to_string).chain(warnings) {
+                output.note(format!("warning: {warning}"));
+            }
             nearby.notes.extend(file.topic.plugins.first().map(|_| "the plugins of the file do not run".to_owned()));
             TestedQuery::OfTopic(Box::new(LocalTopicQuery::new(&file.topic, &bundle, plan, inputs, builtins)?))
         } else {

@@ -1,6 +1,6 @@
 //! A planned query: chains of plugins, and the internal topics between them.
 
-use crate::Column;
+use crate::{Column, SqlError};
 use sql_plan::StepConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub struct Plan {
     /// A plan can continue with the offsets, states and internal topics of another one if they agree in this.
     pub state_id: String,
     /// What the author should know, although the query is valid.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<SqlError>,
 }
 
 /// The form of the keys of results.

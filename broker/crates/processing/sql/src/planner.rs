@@ -42,7 +42,7 @@ pub(crate) struct Planner<'a> {
     pub topics: BTreeMap<usize, String>,
     /// The undeclared fields and the parts of the caller that are read, by another column of their scan and their name.
     pub further_parts: BTreeMap<(Id, String), Id>,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<SqlError>,
     /// The sizes that count against [`MAX_EXPRESSIONS`] and [`MAX_TERMS`].
     expressions: usize,
     terms: usize,
@@ -87,8 +87,8 @@ impl<'a> Planner<'a> {
     /// Adds a warning, unless the plan has the same message for another place, or too many warnings.
     pub fn warn(&mut self, span: Span, message: String) {
         let warning = SqlError::at(span, message);
-        if self.warnings.len() < MAX_WARNINGS && !self.warnings.iter().any(|other| other.ends_with(&warning.message)) {
-            self.warnings.push(warning.to_string());
+        if self.warnings.len() < MAX_WARNINGS && !self.warnings.iter().any(|other| other.message == warning.message) {
+            self.warnings.push(warning);
         }
     }
 

@@ -122,7 +122,7 @@ impl ParsedRequest {
     }
 
     fn warnings(&self, plan: &Plan) -> Result<Vec<String>, ControlError> {
-        let mut warnings = plan.warnings.clone();
+        let mut warnings: Vec<String> = plan.warnings.iter().map(ToString::to_string).collect();
         let request = &self.request;
         for (topic, columns) in &self.sources {
             warnings.extend(columns.check(topic, plan).map_err(invalid)?);

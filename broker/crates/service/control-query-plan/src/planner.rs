@@ -26,7 +26,7 @@ pub struct Planned {
     pub plugins: Vec<PluginUse>,
     /// The derived schemas, each after its subject.
     pub schemas: Vec<(String, String)>,
-    /// The warnings, without their place in the file.
+    /// The warnings about the query as a whole. The plan has those about a place in its SQL.
     pub warnings: Vec<String>,
 }
 
@@ -104,7 +104,7 @@ impl<'a> Planner<'a> {
         };
         let request = Request { text: &text.value, place, settings: &self.settings, catalog: &catalog };
         let plan = millrace_sql::plan(request).map_err(|error| located(text, error))?;
-        let mut warnings = plan.warnings.clone();
+        let mut warnings = Vec::new();
         for (topic, columns) in &self.sources {
             warnings.extend(columns.check(topic, &plan).map_err(|reason| text.place.problem(reason))?);
         }
@@ -151,14 +151,11 @@ impl Planned {
         self.definition.types = serde_json::to_value(types).unwrap_or_default();
     }
 
-    /// Returns its warnings with their places in the file. Those of the planner can begin with a place in the SQL.
+    /// Returns its warnings with their places in the file.
     pub fn located_warnings(&self) -> Vec<String> {
-        let within = |warning: &str| {
-            let (place, reason) = warning.strip_prefix("line ")?.split_once(": ")?;
-            let (line, column) = place.split_once(", column ")?;
-            Some(self.text.problem_at(line.parse().ok()?, column.parse().ok()?, reason))
-        };
-        self.warnings.iter().map(|it| within(it).unwrap_or_else(|| self.place.problem(it)).to_string()).collect()
+        let within = self.plan.warnings.iter().map(|warning| located(&self.text, warning.clone()));
+        let of_whole = self.warnings.iter().map(|warning| self.place.problem(warning));
+        within.chain(of_whole).map(|problem| problem.to_string()).collect()
     }
 
     /// Returns what `plan` shows of it, apart from what it changes.

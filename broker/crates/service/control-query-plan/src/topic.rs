@@ -36,12 +36,11 @@ pub struct Surroundings {
 ///
 /// # Errors
 /// Fails if the file has no such query, or a wrong one.
-pub fn plan_topic(file: &TopicFile, sources: &BTreeMap<String, TopicColumns>) -> Result<Plan, Problem> {
+pub fn plan_topic(file: &TopicFile, sources: &BTreeMap<String, TopicColumns>) -> Result<Planned, Problem> {
     let query = query_of(file)?;
     let named = millrace_sql::topics(&query.query.text.value).map_err(|error| located(&query.query.text, error))?;
     let sources = named.iter().map(|it| (it.name.clone(), sources.get(&it.name).cloned().unwrap_or_default()));
-    let Planned { plan, warnings, .. } = planner(file, query, sources.collect())?.plan(&Place::Topic)?;
-    Ok(Plan { warnings, ..plan })
+    planner(file, query, sources.collect())?.plan(&Place::Topic)
 }
 
 /// Plans the query of a topic file, and adds the configs that its results need to the file.
