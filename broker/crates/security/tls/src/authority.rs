@@ -76,7 +76,7 @@ impl Authority {
     pub fn from_pem(certificate: &str, key: &str) -> Result<Self, TlsError> {
         let unusable = |reason: String| TlsError::of_setting("the authority", reason);
         let entries = crate::store::parse(format!("{certificate}\n{key}").as_bytes(), &[], "no password on its key");
-        let entries = entries.map_err(unusable)?;
+        let entries = entries.map_err(|error| unusable(error.to_string()))?;
         let pair = key_pair::KeyPair::find(&entries.keys, &entries.certificates).map_err(unusable)?;
         let own = pair.chain.first().filter(|own| own.is_authority);
         let own: &Certificate = own.ok_or_else(|| unusable("its certificate may not issue others".to_owned()))?;

@@ -9,6 +9,7 @@
 //! Numbers are big-endian and have four bytes, and a time has eight. An alias and a type follow a length of two bytes, and a key and DER one
 //! of four. A password is hashed as UTF-16. Source: OpenJDK's `JavaKeyStore` and `KeyProtector`.
 
+use crate::store_error::KeyStoreError;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
 
 /// The first bytes of a store.
@@ -28,18 +29,17 @@ pub(crate) struct JavaKeyStore<'a> {
 }
 
 impl<'a> JavaKeyStore<'a> {
-    /// Reads a store. As in Java, its checksum is not verified if there is no password. Fails with the reason.
-    pub(crate) fn parse(content: &'a [u8], passwords: &[String], password_key: &str) -> Result<Self, String> {
-        let damaged = || "it is a JKS store that is damaged or incomplete; copy it again, as a binary file".to_owned();
+    /// Reads a store. As in Java, its checksum is not verified if there is no password.
+    pub(crate) fn parse(content: &'a [u8], passwords: &[String], password_key: &str) -> Result<Self, KeyStoreError> {
         let hashes: Vec<_> = passwords.iter().map(|password| hash_of_password(password)).collect();
         let mut reader = Reader(content);
-        let store = Self::read(&mut reader, &hashes).ok_or_else(damaged)?;
+        let store = Self::read(&mut reader, &hashes).ok_or(KeyStoreError::DamagedJks)?;
         let (body, _) = content.split_at(content.len() - reader.0.len());
-        let checksum = reader.take(SHA1_OUTPUT_LEN).ok_or_else(damaged)?;
+        let checksum = reader.take(SHA1_OUTPUT_LEN).ok_or(KeyStoreError::DamagedJks)?;
         if hashes.is_empty() || hashes.iter().any(|hash| digest(hash, &[b"Mighty Aphrodite", body]) == checksum) {
             Ok(store)
         } else {
-            Err(format!("the password is wrong, or it is damaged; check {password_key}"))
+            Err(KeyStoreError::WrongPasswordOrDamaged { key: password_key.to_owned() })
         }
     }
 

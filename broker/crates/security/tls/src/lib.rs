@@ -38,6 +38,7 @@ mod revocations;
 mod server;
 mod socket;
 mod store;
+mod store_error;
 #[cfg(test)]
 mod tests;
 mod trust;
@@ -53,4 +54,5 @@ pub use refusals::RefusalLog;
 pub use server::Server;
 pub use socket::Socket;
 pub use store::parse as parse_store;
+pub use store_error::{ConvertibleFormat, KeyStoreError};
 pub use tokio_rustls::rustls;

@@ -124,8 +124,8 @@ fn name(suite: &SupportedCipherSuite) -> String {
 }
 
 fn entries(store: &Store, content: &[u8]) -> Result<Entries, TlsError> {
-    store::parse(content, store.passwords(), store.password_key()).map_err(|reason| {
-        let file = store.path().map_or_else(|| "FILE".to_owned(), |path| path.display().to_string());
-        TlsError::of_store(store, reason.replace("FILE", &file))
+    store::parse(content, store.passwords(), store.password_key()).map_err(|error| {
+        let reason = store.path().map_or_else(|| error.to_string(), |path| error.text_for(&path.display().to_string()));
+        TlsError::of_store(store, reason)
     })
 }

@@ -2,31 +2,30 @@
 //!
 //! Text around the blocks is skipped, such as OpenSSL's bag attributes. Line breaks do not matter, because a properties file joins the lines.
 
+use crate::store_error::{ConvertibleFormat, KeyStoreError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::borrow::Cow;
 
-/// Returns the label and the content of each block. Fails with the reason.
-pub(crate) fn blocks(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
+/// Returns the label and the content of each block.
+pub(crate) fn blocks(text: &str) -> Result<Vec<(&str, Vec<u8>)>, KeyStoreError> {
     let mut blocks = Vec::new();
     for block in text.split("-----BEGIN ").skip(1) {
         let is_label = |label: &str| {
             label.len() <= 40 && label.chars().all(|c| c.is_ascii_uppercase() || " 0123456789#.".contains(c))
         };
-        let cut = || "a line with -----BEGIN is incomplete".to_owned();
-        let (label, rest) = block.split_once("-----").filter(|(label, _)| is_label(label)).ok_or_else(cut)?;
+        let (label, rest) =
+            block.split_once("-----").filter(|(label, _)| is_label(label)).ok_or(KeyStoreError::IncompleteLabel)?;
         let (body, _) = rest
             .split_once(&format!("-----END {label}-----"))
-            .ok_or_else(|| format!("a {label} has no line -----END {label}-----, so the text is incomplete"))?;
+            .ok_or_else(|| KeyStoreError::IncompleteBlock { label: label.to_owned() })?;
         if body.contains("Proc-Type:") {
-            return Err("the key has OpenSSL's legacy encryption (Proc-Type); convert it with: \
-                        openssl pkcs8 -topk8 -v2 aes-256-cbc -in FILE -out NEW.pem"
-                .to_owned());
+            return Err(KeyStoreError::NeedsConversion(ConvertibleFormat::LegacyEncryption));
         }
         // A variable of the environment often has the two characters \n for a line break.
         let mut digits = body.replace("\\n", "").replace("\\r", "");
         digits.retain(|c| !c.is_whitespace());
-        let content = STANDARD.decode(digits).map_err(|_| format!("a {label} is damaged: it is not Base64"))?;
+        let content = STANDARD.decode(digits).map_err(|_| KeyStoreError::DamagedBlock { label: label.to_owned() })?;
         blocks.push((label, content));
     }
     Ok(blocks)

@@ -64,7 +64,7 @@ impl Revocations {
     /// Reads lists in PEM, or one in DER. Fails with the reason.
     pub(crate) fn parse(content: &[u8], trusted: &[Certificate]) -> Result<Self, String> {
         let text = pem::text(content);
-        let mut encoded = pem::blocks(&text)?;
+        let mut encoded = pem::blocks(&text).map_err(|error| error.to_string())?;
         encoded.retain(|(label, _)| *label == "X509 CRL");
         if encoded.is_empty() && content.first() == Some(&0x30) {
             encoded.push(("", content.to_vec()));

@@ -4,6 +4,7 @@ use crate::certificate::Certificate;
 use crate::jks::{self, JavaKeyStore};
 use crate::pem::{self, element};
 use crate::rustls::pki_types::PrivateKeyDer;
+use crate::store_error::{ConvertibleFormat, KeyStoreError};
 use p12_keystore::error::Error as Pkcs12Error;
 use p12_keystore::{Pkcs12Archive, Pkcs12Limits};
 use std::cell::Cell;
@@ -33,8 +34,8 @@ impl Entries {
 /// Reads a store. `password_key` is the name of the setting for the passwords.
 ///
 /// # Errors
-/// Fails with the cause and the next step, in which FILE stands for the store.
-pub fn parse(content: &[u8], passwords: &[String], password_key: &str) -> Result<Entries, String> {
+/// Fails with the cause and the next step.
+pub fn parse(content: &[u8], passwords: &[String], password_key: &str) -> Result<Entries, KeyStoreError> {
     read(content, (passwords, password_key), |archive| {
         decrypt(archive, passwords, password_key, &Pkcs12Limits::default())
     })
@@ -42,10 +43,14 @@ pub fn parse(content: &[u8], passwords: &[String], password_key: &str) -> Result
 
 /// Reads the store of a guest, whose limits cannot interrupt the host. So the work of decryption is limited to about a second, and
 /// scrypt, which may take a gigabyte, is refused.
-pub(crate) fn parse_of_guest(content: &[u8], passwords: &[String], password_key: &str) -> Result<Entries, String> {
+pub(crate) fn parse_of_guest(
+    content: &[u8],
+    passwords: &[String],
+    password_key: &str,
+) -> Result<Entries, KeyStoreError> {
     let (limits, is_second) = (Pkcs12Limits::default().max_kdf_cost(3_000_000).allow_scrypt(false), Cell::new(false));
     read(content, (passwords, password_key), |archive| match is_second.replace(true) {
-        true => Err("it has several encrypted keys; keep only the one that is used".to_owned()),
+        true => Err(KeyStoreError::SeveralEncryptedKeys),
         false => decrypt(archive, passwords, password_key, &limits),
     })
 }
@@ -53,26 +58,24 @@ pub(crate) fn parse_of_guest(content: &[u8], passwords: &[String], password_key:
 fn read(
     content: &[u8],
     (passwords, password_key): (&[String], &str),
-    open: impl Fn(&[u8]) -> Result<Pkcs12Archive, String>,
-) -> Result<Entries, String> {
+    open: impl Fn(&[u8]) -> Result<Pkcs12Archive, KeyStoreError>,
+) -> Result<Entries, KeyStoreError> {
     let text = pem::text(content);
     match content {
         _ if content.starts_with(&jks::MAGIC) => of_jks(JavaKeyStore::parse(content, passwords, password_key)?),
-        [0xce, 0xce, 0xce, 0xce, ..] => Err("it is a JCEKS store; convert it with: \
-                 keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12"
-            .to_owned()),
+        [0xce, 0xce, 0xce, 0xce, ..] => Err(KeyStoreError::NeedsConversion(ConvertibleFormat::Jceks)),
         _ if text.contains("-----BEGIN ") => of_pem(&text, open),
         [0x30, ..] => match Certificate::parse(content) {
             Some(certificate) => Ok(Entries { certificates: vec![certificate], ..Entries::default() }),
             None => of_der(content, open),
         },
-        _ if text.trim().is_empty() => Err("it is empty".to_owned()),
-        _ => Err("it is neither PEM (with lines like -----BEGIN CERTIFICATE-----) nor PKCS#12 nor JKS".to_owned()),
+        _ if text.trim().is_empty() => Err(KeyStoreError::Empty),
+        _ => Err(KeyStoreError::UnknownFormat),
     }
 }
 
 /// Reads a key or a PKCS#12 store. The first element of the sequence tells them apart.
-fn of_der(der: &[u8], open: impl Fn(&[u8]) -> Result<Pkcs12Archive, String>) -> Result<Entries, String> {
+fn of_der(der: &[u8], open: impl Fn(&[u8]) -> Result<Pkcs12Archive, KeyStoreError>) -> Result<Entries, KeyStoreError> {
     let length_bytes = der.get(1).map_or(0, |first| first.saturating_sub(0x80));
     match (der.get(2 + usize::from(length_bytes)..), PrivateKeyDer::try_from(der)) {
         // The version of a key. That of a store is 3.
@@ -83,7 +86,7 @@ fn of_der(der: &[u8], open: impl Fn(&[u8]) -> Result<Pkcs12Archive, String>) -> 
     }
 }
 
-fn of_pem(text: &str, open: impl Fn(&[u8]) -> Result<Pkcs12Archive, String>) -> Result<Entries, String> {
+fn of_pem(text: &str, open: impl Fn(&[u8]) -> Result<Pkcs12Archive, KeyStoreError>) -> Result<Entries, KeyStoreError> {
     let mut entries = Entries::default();
     for (label, der) in pem::blocks(text)? {
         match label {
@@ -92,16 +95,12 @@ fn of_pem(text: &str, open: impl Fn(&[u8]) -> Result<Pkcs12Archive, String>) -> 
             "RSA PRIVATE KEY" => entries.keys.push(PrivateKeyDer::Pkcs1(der.into())),
             "EC PRIVATE KEY" => entries.keys.push(PrivateKeyDer::Sec1(der.into())),
             "ENCRYPTED PRIVATE KEY" => entries.keys.extend(of_archive(&open(&archive_of_key(&der))?)?.keys),
-            "PKCS7" => return Err("it is PKCS#7; convert it with: openssl pkcs7 -print_certs -in FILE".to_owned()),
+            "PKCS7" => return Err(KeyStoreError::NeedsConversion(ConvertibleFormat::Pkcs7)),
             "TRUSTED CERTIFICATE" => {
-                return Err("it has OpenSSL's trust settings; remove them with: openssl x509 -in FILE".to_owned());
+                return Err(KeyStoreError::NeedsConversion(ConvertibleFormat::TrustSettings));
             }
             "X509 CRL" => {
-                return Err(
-                    "it has a revocation list, which would not be checked; remove that (a node takes such lists \
-                            in ssl.crl.location)"
-                        .to_owned(),
-                );
+                return Err(KeyStoreError::HasRevocationList);
             }
             // Such as EC PARAMETERS and CERTIFICATE REQUEST.
             _ => {}
@@ -110,7 +109,7 @@ fn of_pem(text: &str, open: impl Fn(&[u8]) -> Result<Pkcs12Archive, String>) -> 
     Ok(entries)
 }
 
-fn of_archive(archive: &Pkcs12Archive) -> Result<Entries, String> {
+fn of_archive(archive: &Pkcs12Archive) -> Result<Entries, KeyStoreError> {
     let keys = archive.keys.iter().map(|bag| PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into()));
     let mut entries = Entries { keys: keys.collect(), ..Entries::default() };
     for bag in &archive.certs {
@@ -121,7 +120,7 @@ fn of_archive(archive: &Pkcs12Archive) -> Result<Entries, String> {
     Ok(entries)
 }
 
-fn of_jks(store: JavaKeyStore<'_>) -> Result<Entries, String> {
+fn of_jks(store: JavaKeyStore<'_>) -> Result<Entries, KeyStoreError> {
     Ok(Entries {
         certificates: store.trusted.into_iter().map(certificate).collect::<Result<_, _>>()?,
         chains: store.issuers.into_iter().map(certificate).collect::<Result<_, _>>()?,
@@ -130,8 +129,8 @@ fn of_jks(store: JavaKeyStore<'_>) -> Result<Entries, String> {
     })
 }
 
-fn certificate(der: &[u8]) -> Result<Certificate, String> {
-    Certificate::parse(der).ok_or_else(|| "a certificate in it is damaged".to_owned())
+fn certificate(der: &[u8]) -> Result<Certificate, KeyStoreError> {
+    Certificate::parse(der).ok_or(KeyStoreError::DamagedCertificate)
 }
 
 fn decrypt(
@@ -139,7 +138,7 @@ fn decrypt(
     passwords: &[String],
     password_key: &str,
     limits: &Pkcs12Limits,
-) -> Result<Pkcs12Archive, String> {
+) -> Result<Pkcs12Archive, KeyStoreError> {
     let mut first = None;
     for password in passwords.iter().map(String::as_str).chain([""]) {
         match Pkcs12Archive::from_pkcs12_with_limits(archive, password, limits) {
@@ -147,18 +146,16 @@ fn decrypt(
             Err(error) => first = first.or(Some(error)),
         }
     }
+    let key = password_key.to_owned();
     Err(match first {
         Some(Pkcs12Error::UnsupportedEncryptionScheme | Pkcs12Error::UnsupportedMacAlgorithm) => {
-            "its encryption is not supported; export it again with AES-256, the default of OpenSSL 3".to_owned()
+            KeyStoreError::UnsupportedEncryption
         }
-        Some(Pkcs12Error::InvalidParameters) => {
-            "its encryption takes too much work; export it again with AES-256 and PBKDF2, the default of OpenSSL 3"
-                .to_owned()
-        }
+        Some(Pkcs12Error::InvalidParameters) => KeyStoreError::ExpensiveEncryption,
         // A wrong password gives any of the other errors, because it decrypts to arbitrary bytes.
-        _ if passwords.is_empty() => format!("it is encrypted or damaged; set {password_key}"),
-        Some(Pkcs12Error::MacError(_)) => format!("the password is wrong; check {password_key}"),
-        _ => format!("the password is wrong, or it is damaged; check {password_key}"),
+        _ if passwords.is_empty() => KeyStoreError::NoPassword { key },
+        Some(Pkcs12Error::MacError(_)) => KeyStoreError::WrongPassword { key },
+        _ => KeyStoreError::WrongPasswordOrDamaged { key },
     })
 }
 
