@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use thiserror::Error;
 
 /// Says how to make a key.
 pub const KEY_ADVICE: &str = "make one with `openssl rand -base64 32 > bucket.key`, give it to all nodes as \
@@ -74,15 +75,20 @@ pub struct ReadReplicaOptions {
     pub cache_bytes: u64,
 }
 
+/// A key of a bucket that is plainly not random.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("the key is too weak: it needs at least 32 random characters; {KEY_ADVICE}")]
+pub struct WeakKey;
+
 /// Refuses a key that is plainly not random. Whoever can read the bucket can try keys at full speed.
 ///
 /// # Errors
-/// Fails with the reason and [`KEY_ADVICE`].
-pub fn check_key(key: &Hidden) -> Result<(), String> {
+/// Fails if the key is short, or has few different characters.
+pub fn check_key(key: &Hidden) -> Result<(), WeakKey> {
     if key.0.len() >= 32 && key.0.iter().into_set().len() >= 8 {
         return Ok(());
     }
-    Err(format!("the key is too weak: it needs at least 32 random characters; {KEY_ADVICE}"))
+    Err(WeakKey)
 }
 
 /// Where a bucket is.
@@ -285,7 +291,7 @@ mod tests {
         let check = |key: &str| check_key(&Hidden(key.into()));
         assert_eq!(check("0123456789abcdef0123456789abcdef"), Ok(()));
         for key in ["", "0123456789abcdef0123456789abcde", &"hunter2".repeat(9)] {
-            assert!(check(key).unwrap_err().contains("openssl rand"), "{key}");
+            assert!(check(key).unwrap_err().to_string().contains("openssl rand"), "{key}");
         }
     }
 }

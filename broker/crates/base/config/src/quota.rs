@@ -3,6 +3,7 @@
 use crate::units;
 use millrace_metadata::security::{Quota, QuotaEntity, QuotaName};
 use std::net::IpAddr;
+use thiserror::Error;
 
 /// The quotas: the key in a file or the option of a command, and Kafka's key.
 pub const KEYS: [(&str, &str); 6] = [
@@ -18,21 +19,33 @@ const OF_ADDRESS: &str = "connection_creation_rate";
 /// The quota that a client id cannot have.
 pub const OF_USER: &str = "share_percentage";
 
+/// The reason why names are no entity of a quota.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum EntityError {
+    #[error("a name is empty; \"*\" is the default for all")]
+    EmptyName,
+    #[error("a quota is that of a user, of a client-id, of both together, or of an ip")]
+    Combination,
+    #[error("{start:?} is not an IP address or \"*\"")]
+    Address { start: String },
+}
+
 /// Returns the entity with these names, of which `*` is the default.
 ///
 /// # Errors
 /// Fails if Kafka has no such entity.
-pub fn entity(user: Option<&str>, client_id: Option<&str>, ip: Option<&str>) -> Result<QuotaEntity, String> {
+pub fn entity(user: Option<&str>, client_id: Option<&str>, ip: Option<&str>) -> Result<QuotaEntity, EntityError> {
     if [user, client_id, ip].contains(&Some("")) {
-        return Err("a name is empty; \"*\" is the default for all".to_owned());
+        return Err(EntityError::EmptyName);
     }
     if user.or(client_id).is_some() == ip.is_some() {
-        return Err("a quota is that of a user, of a client-id, of both together, or of an ip".to_owned());
+        return Err(EntityError::Combination);
     }
     let ip = ip.map(|text| match text.parse::<IpAddr>() {
         Ok(address) => Ok(address.to_canonical().to_string()),
         Err(_) if text == "*" => Ok(text.to_owned()),
-        Err(_) => Err(format!("{:?} is not an IP address or \"*\"", format!("{text:.100}"))),
+        Err(_) => Err(EntityError::Address { start: format!("{text:.100}") }),
     });
     let name = |text: &str| if text == "*" { QuotaName::Default } else { QuotaName::Named(text.to_owned()) };
     Ok(QuotaEntity { user: user.map(name), client_id: client_id.map(name), ip: ip.transpose()?.as_deref().map(name) })

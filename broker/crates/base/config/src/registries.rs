@@ -7,6 +7,7 @@ use millrace_metadata::security::Hidden;
 use millrace_model::IntoOrdered as _;
 use millrace_plugin_types::FieldProblem;
 use std::collections::BTreeMap;
+use thiserror::Error;
 
 /// The value of `millrace.schema.registry` that means the registry of the cluster.
 pub const BUILT_IN: &str = "built-in";
@@ -98,20 +99,23 @@ impl RegistrySettings {
     }
 }
 
+/// A text that cannot be the name of a context.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("must have letters, digits, '.', '_' and '-', and be neither default nor begin with __")]
+pub struct InvalidContext;
+
 /// Returns the name of a context with its dot, such as `.east`.
 ///
 /// # Errors
 /// Fails with the rules for names.
-pub fn context_named(text: &str) -> Result<String, String> {
+pub fn context_named(text: &str) -> Result<String, InvalidContext> {
     let name = text.trim_matches(':').trim_start_matches('.');
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    match (1..=200).contains(&name.len()) && name.bytes().all(is_legal) && name != "default" && !name.starts_with("__")
-    {
-        true => Ok(format!(".{name}")),
-        false => {
-            Err("must have letters, digits, '.', '_' and '-', and be neither default nor begin with __".to_owned())
-        }
+    let is_reserved = name == "default" || name.starts_with("__");
+    if is_reserved || !(1..=200).contains(&name.len()) || !name.bytes().all(is_legal) {
+        return Err(InvalidContext);
     }
+    Ok(format!(".{name}"))
 }
 
 fn urls(text: &str) -> Result<Vec<HttpUrl>, &'static str> {

@@ -4,7 +4,7 @@ use super::fields::{Definition, field};
 use super::mirror_security::{check_files, check_network, check_real_files};
 use super::{Reader, Resolved};
 use millrace_config::client::{SECRET_KEYS, refusal};
-use millrace_config::registries::{RegistrySettings, SECRETS};
+use millrace_config::registries::{RegistrySettings, SECRETS, context_named};
 use millrace_metadata::Settings;
 use millrace_plugin_types::FieldType::{Boolean, Integer, Password, Text, Texts};
 use millrace_plugin_types::{Field, FieldProblem};
@@ -75,7 +75,7 @@ impl CopiedSchemas {
         }
         Some(Self {
             interval: reader.seconds(INTERVAL),
-            context: reader.parsed(CONTEXT, millrace_config::registries::context_named),
+            context: reader.parsed(CONTEXT, |text| context_named(text).map_err(|error| error.to_string())),
         })
     }
 

@@ -35,7 +35,7 @@ impl Seal {
     /// Fails if the key is weak.
     pub fn new(options: &BucketOptions) -> Result<Self, OpenError> {
         let failed = |reason: String| OpenError::new(&options.store, reason);
-        check_key(&options.key).map_err(failed)?;
+        check_key(&options.key).map_err(|error| failed(error.to_string()))?;
         let secret = Salt::new(HKDF_SHA256, SALT).extract(&options.key.0);
         let key = secret.expand(PURPOSE, &AES_256_GCM).map_err(|error| failed(error.to_string()))?;
         Ok(Self(Arc::new(LessSafeKey::new(UnboundKey::from(key)))))

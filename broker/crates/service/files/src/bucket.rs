@@ -119,7 +119,8 @@ fn hidden(text: String) -> Hidden {
 
 fn bucket_key(text: &str) -> Result<Hidden, String> {
     let key = Hidden(text.into());
-    check_key(&key).map(|()| key)
+    check_key(&key).map_err(|error| error.to_string())?;
+    Ok(key)
 }
 
 /// Refuses what cannot be in a header.
@@ -202,7 +203,8 @@ impl Table<'_, '_, '_> {
         let cache = self.section.quantity("cache", units::bytes, ["16MiB", "65536GiB"]);
         let interval = interval.map_or(Duration::from_secs(1), |it| it.value);
         let key = self.secret("key", bucket_key);
-        let schema_context = self.section.parsed("schema-context", context_named).map(|it| it.value);
+        let context = |text: &str| context_named(text).map_err(|error| error.to_string());
+        let schema_context = self.section.parsed("schema-context", context).map(|context| context.value);
         if schema_context.is_some() && !self.section.has("key") {
             self.section
                 .complain("schema-context", "has no effect without `key`, which decrypts the schemas; add that");

@@ -4,9 +4,18 @@ use super::{BrokerKeys, list_items};
 use millrace_metadata::Image;
 use millrace_model::NodeId;
 use std::path::Path;
+use thiserror::Error;
 
 /// The name of the config.
 pub const CORDONED_DIRS: &str = "cordoned.log.dirs";
+
+/// An entry of the config that is no data directory of the broker.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("Invalid entry in {CORDONED_DIRS}: {entry:.1000}. It must be * alone, or entries of log.dirs.")]
+pub struct UnknownDirectory {
+    /// The entry.
+    pub entry: String,
+}
 
 /// The cordoned directories of a broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,13 +41,11 @@ impl Cordon {
     /// Checks that it names all directories with `*`, or some of them by their paths.
     ///
     /// # Errors
-    /// Fails with the message for the user.
-    pub fn check(&self, dirs: &[&Path]) -> Result<(), String> {
+    /// Fails with the first entry that is neither.
+    pub fn check(&self, dirs: &[&Path]) -> Result<(), UnknownDirectory> {
         match self.0.iter().find(|entry| self.0 != ["*"] && !dirs.iter().any(|dir| is_same(entry, dir))) {
             None => Ok(()),
-            Some(entry) => Err(format!(
-                "Invalid entry in {CORDONED_DIRS}: {entry:.1000}. It must be * alone, or entries of log.dirs."
-            )),
+            Some(entry) => Err(UnknownDirectory { entry: entry.clone() }),
         }
     }
 }

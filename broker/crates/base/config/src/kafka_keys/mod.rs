@@ -38,7 +38,7 @@ mod value;
 
 pub use audit::{AUDITED_TOPICS, AuditSettings, is_audited};
 pub use authorizer::{AuthorizerSettings, Enforcement, STANDARD_AUTHORIZER};
-pub use cordon::{CORDONED_DIRS, Cordon};
+pub use cordon::{CORDONED_DIRS, Cordon, UnknownDirectory};
 pub use delegation::DelegationSettings;
 pub use describe::{
     Entry, Synonym, describe_broker, describe_cluster, describe_group, describe_subscription, describe_topic,

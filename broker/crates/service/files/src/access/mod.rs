@@ -156,7 +156,7 @@ fn read_quota(section: &Section<'_, '_>) -> Option<AccessFile> {
     let [user, client_id, ip] = ["user", "client-id", "ip"].map(|key| section.text(key).map(|name| name.value));
     let quotas = read_quotas(section, ip.is_some());
     let entity: Result<QuotaEntity, _> = quota::entity(user.as_deref(), client_id.as_deref(), ip.as_deref());
-    let subject = entity.and_then(|entity| match Subject::of_entity(&entity) {
+    let subject = entity.map_err(|error| error.to_string()).and_then(|entity| match Subject::of_entity(&entity) {
         _ if entity.client_id.is_some() && quotas.contains_key(quota::OF_USER) => {
             Err("share-percentage applies to a user, and not to a client-id".to_owned())
         }
@@ -182,7 +182,7 @@ fn read_password(section: &Section<'_, '_>) -> Option<Located<Password>> {
         _ => None,
     };
     let parsed = match texts.filter(|texts| texts.iter().all(|text| text.starts_with("SCRAM-"))) {
-        Some(texts) => credential::parse_all(&texts),
+        Some(texts) => credential::parse_all(&texts).map_err(|error| error.to_string()),
         None => Err("a file has no password in clear; write a reference such as \"${env:NAME}\" or \
                      \"${file:/path}\", or the credentials that `millrace user hash` prints"
             .to_owned()),

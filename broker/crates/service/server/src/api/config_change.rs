@@ -317,7 +317,7 @@ fn cordon(context: &Context, image: &Image, altered: &Altered) -> Result<Option<
     let cordon = Cordon::new(text.unwrap_or_default());
     let cordoned = dirs.iter().all(|dir| cordon.has(dir));
     if altered.set.get(CORDONED_DIRS).is_some_and(Option::is_some) {
-        cordon.check(&dirs).or_else(refuse)?;
+        cordon.check(&dirs).or_else(|error| refuse(error.to_string()))?;
     }
     let changes = image.broker(context.node).is_some_and(|broker| broker.cordoned != cordoned);
     Ok(changes.then_some(Command::SetCordoned { id: context.node, cordoned }))
