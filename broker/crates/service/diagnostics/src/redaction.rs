@@ -191,8 +191,10 @@ mod tests {
         let problem = |code: &str| Problem {
             code: code.to_owned(),
             subject: "topic orders".to_owned(),
+            about: None,
             since: 1,
             cause: "TEXT".to_owned(),
+            summary: None,
             next_step: "TEXT".to_owned(),
             nodes: Vec::new(),
         };
