@@ -6,7 +6,7 @@ use super::{Plugins, connector_subject};
 use futures::future::BoxFuture;
 use millrace_config::builtin::first_party;
 use millrace_config::component::numbers;
-use millrace_connector_config::{DEFAULT_LIMITS, Resolved, Translation, for_plugin};
+use millrace_connector_config::{ConnectorTraits, DEFAULT_LIMITS, Resolved, Translation, for_plugin};
 use millrace_metadata::{ContentHash, PluginReference, connector_reads_json};
 use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Description, Failure, Need};
 use millrace_plugin_types::{ConnectorLimits, FieldProblem, FieldType, Grants};

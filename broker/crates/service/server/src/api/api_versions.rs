@@ -69,8 +69,8 @@ pub(super) fn handle(cx: RequestContext, request: ApiVersionsRequest) -> ApiVers
     };
     let switched = Feature::ALL.map(|feature| (feature.name(), 0, feature.highest()));
     let levels = Feature::ALL.map(|feature| (feature.name(), 0, image.level(feature)));
-    let levels = |version: MetadataVersion| (METADATA_VERSION, MetadataVersion::OLDEST.level(), version.level());
-    let [known, in_force] = [cluster.max_version(), image.version()].map(levels);
+    let range = |version: MetadataVersion| (METADATA_VERSION, MetadataVersion::OLDEST.level(), version.level());
+    let [known, in_force] = [cluster.max_version(), image.version()].map(range);
     let epoch = i64::try_from(image.index()).unwrap_or(0);
     response
         .with_supported_features(
