@@ -1,11 +1,10 @@
 //! The Java classes of Kafka Connect and Debezium, and the plugins that stand for them.
 
-use super::CLASS;
 use millrace_config::builtin::{
     BUILTIN_SUFFIX, JAVA_CONNECTORS, JAVA_TRANSFORMS, OPTIONAL_CLASSES, OPTIONAL_TRANSFORMS, SIMILAR_PLUGINS,
 };
 use millrace_config::component;
-use millrace_metadata::{ICEBERG, Image, MIRROR, Plugin, PluginReference, Settings};
+use millrace_metadata::{ICEBERG, Image, MIRROR, Plugin, PluginReference};
 
 /// Returns the plugin that stands for the class of a Java connector.
 fn plugin_for_connector(class: &str) -> Option<&'static str> {

@@ -10,7 +10,7 @@ use super::quorum::Quorum;
 use super::types::Member;
 use futures::FutureExt as _;
 use futures::stream::{FuturesOrdered, StreamExt as _};
-use millrace_metadata::{BrokerEpoch, MetadataVersion};
+use millrace_metadata::BrokerEpoch;
 use millrace_model::{NodeId, lock};
 use millrace_peer::{PeerError, SharedConnection};
 use std::sync::atomic::Ordering;

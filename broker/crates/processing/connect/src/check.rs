@@ -196,7 +196,7 @@ impl Connectors {
             let mut spec =
                 ConnectorSpec { kind, plugin, settings: stored, transforms, passwords, node: common.node, owner };
             if before != Some(&spec) {
-                spec.owner = self.io.authorizer.owner(image, caller);
+                spec.owner = self.io.authorizer.owner(caller);
             }
             Ok(Checked { spec, fields, problems, unknown, missing_grants })
         })

@@ -173,7 +173,7 @@ fn add_rounds(
         let writer = Writer { name: follow.name.clone(), group: follow.group(&source.name), since };
         round.push(Condition { topic: source.id, writer: Some(writer), source: None });
     }
-    let sources: Vec<_> = image.connectors().filter(|connector| is_filled_by(image, &topic.name, connector)).collect();
+    let sources: Vec<_> = image.connectors().filter(|connector| is_filled_by(&topic.name, connector)).collect();
     for source in sources.iter().filter(|source| source.run_behind().is_some()) {
         round.push(Condition { topic: topic.id, writer: None, source: Some(source.name.clone()) });
     }
@@ -184,7 +184,7 @@ fn add_rounds(
 }
 
 /// Returns true if a source has written to a topic, or if it has not caught up and its config lets it write there.
-fn is_filled_by(image: &Image, topic: &str, connector: &Connector) -> bool {
+fn is_filled_by(topic: &str, connector: &Connector) -> bool {
     let spec = &connector.spec;
     if spec.kind != ConnectorKind::Source || spec.plugin.is_mirror() {
         return false;

@@ -60,7 +60,7 @@ impl Authorizer {
         let mut needed = of_dead_letters(topic, declared_topics(configs).filter(|name| copies && is_new(name)));
         needed.retain(|right| before.is_none() || right.operation == Operation::Read);
         self.require(image, caller, &needed)?;
-        let owner = self.owner(image, caller);
+        let owner = self.owner(caller);
         let is_taken_over = before.is_none() && owner.as_ref() != image.queue_owner(group);
         Ok(is_taken_over.then(|| Command::Queue { group: group.to_owned(), change: QueueChange::SetOwner(owner) }))
     }

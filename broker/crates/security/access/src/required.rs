@@ -80,7 +80,7 @@ impl Authorizer {
     }
 
     /// Returns the owner of what the caller adds or changes. `None` stands for the node.
-    pub fn owner(&self, image: &Image, caller: &Caller) -> Option<Owner> {
+    pub fn owner(&self, caller: &Caller) -> Option<Owner> {
         let Identity { principal, groups, host, proof } = caller.client()?;
         // While a cluster is being secured, its administrators are anonymous. Their plugins must not stop when the ACLs are enforced.
         let has_owners = self.is_enforced() || self.is_on() && !proof.is_anonymous();

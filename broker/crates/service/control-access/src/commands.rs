@@ -54,7 +54,7 @@ impl AccessService {
         // This node may not know yet what the request is about.
         self.metadata.propose(Command::BARRIER).await?;
         let mut attempts = 1..ATTEMPTS;
-        let mut plan = loop {
+        let plan = loop {
             let image = self.metadata.image();
             // The command holds only for this state of the security metadata, so no other change can come between.
             check_revision(request, expected, image.security())?;

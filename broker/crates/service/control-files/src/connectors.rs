@@ -94,7 +94,7 @@ impl FileService {
         // A config that is in force was checked when it was stored.
         let same = before.filter(|before| before.settings == settings);
         let named = file.owner.as_ref().filter(|named| same.is_none_or(|same| !named.describes(same.owner.as_ref())));
-        let owner = named.map(|named| FileGuard(&self.guard).named_owner(caller, image, named)).transpose()?;
+        let owner = named.map(|named| FileGuard(&self.guard).named_owner(caller, named)).transpose()?;
         if same.is_some_and(|same| owner.as_ref().is_none_or(|owner| *owner == same.owner)) {
             return Ok(());
         }

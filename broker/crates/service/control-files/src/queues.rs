@@ -249,7 +249,7 @@ impl Planner<'_> {
         let Some(named) = queue.owner.as_ref().filter(|named| !named.describes(present.as_ref())) else {
             return Ok(());
         };
-        let owner = FileGuard(guard).named_owner(caller, self.before, named)?;
+        let owner = FileGuard(guard).named_owner(caller, named)?;
         if owner == present {
             return Ok(());
         }

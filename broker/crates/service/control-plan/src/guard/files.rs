@@ -86,7 +86,7 @@ impl FileGuard<'_> {
                 Some(at) => present.remove(at).owner.clone(),
                 None => {
                     new.extend(rights::of_attachment(image, topic, input, attachment));
-                    self.authorizer().owner(image, caller)
+                    self.authorizer().owner(caller)
                 }
             };
         }
@@ -96,7 +96,7 @@ impl FileGuard<'_> {
         let steps: Vec<_> = changed.flatten().filter_map(|step| Some(step.follow.as_ref()?.name.clone())).collect();
         for step in attachments.iter_mut().filter(|it| steps.iter().any(|name| it.is_step(name))) {
             new.extend(rights::of_attachment(image, topic, input, step));
-            step.owner = self.authorizer().owner(image, caller);
+            step.owner = self.authorizer().owner(caller);
         }
         if existing.is_some_and(|existing| existing.attachments != attachments) {
             self.authorize_topic(caller, Operation::AlterConfigs, topic)?;

@@ -20,7 +20,7 @@ impl FileGuard<'_> {
             if is_kept && named.describes(attachment.owner.as_ref()) {
                 continue;
             }
-            let owner = self.named_owner(caller, image, named)?;
+            let owner = self.named_owner(caller, named)?;
             if is_kept && owner != attachment.owner {
                 // Another owner is a change of the plugin like any other.
                 self.authorize_topic(caller, Operation::AlterConfigs, name)?;
@@ -33,15 +33,10 @@ impl FileGuard<'_> {
     }
 
     /// Returns the owner of something that is new or changed, or whose owner changes. `None` stands for the node.
-    pub fn named_owner(
-        &self,
-        caller: &Caller,
-        image: &Image,
-        named: &NamedOwner,
-    ) -> Result<Option<Owner>, ControlError> {
+    pub fn named_owner(&self, caller: &Caller, named: &NamedOwner) -> Result<Option<Owner>, ControlError> {
         // Users who name themselves get the groups and the address that they have now, as they would without the key.
         if is_caller(named, caller) && !self.may(caller, Operation::Alter, Resource::CLUSTER) {
-            return Ok(self.authorizer().owner(image, caller));
+            return Ok(self.authorizer().owner(caller));
         }
         let purpose = "naming another owner; without the key `owner`, whoever changes something owns it";
         self.require(caller, &[Right::new(Operation::Alter, Resource::CLUSTER).needed_for(purpose)])?;

@@ -27,8 +27,8 @@ impl FileGuard<'_> {
             {
                 self.require(caller, &rights::of_query(name, query))?;
                 query.owner = match named {
-                    Some(named) => self.named_owner(caller, image, named)?,
-                    None => self.authorizer().owner(image, caller),
+                    Some(named) => self.named_owner(caller, named)?,
+                    None => self.authorizer().owner(caller),
                 };
             }
         }

@@ -1,8 +1,6 @@
 //! Tests of the plans for chains and for aggregates with several inputs.
 
-use super::{
-    after, cluster, cluster_with, count, dedupe, follower, plan_of, plan_of_plugins, problems, problems_at, topic,
-};
+use super::{after, cluster, cluster_with, count, dedupe, follower, plan_of, plan_of_plugins, problems, topic};
 use millrace_export::{Owners, topic_file};
 use millrace_metadata::{Command, Image, Predecessor};
 
