@@ -173,7 +173,7 @@ impl ClusterHandle {
     }
 
     /// Returns the other running brokers that do not see the file with which this node has marked a directory. Those that
-    /// do not answer, or are of an earlier release, are not among them.
+    /// do not answer are not among them.
     pub fn brokers_without_mark<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, Vec<NodeId>> {
         Box::pin(async move {
             let request = NodeRequest::Plugins(PluginRequest::HasMark { path: path.to_owned() });

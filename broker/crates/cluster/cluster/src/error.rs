@@ -224,15 +224,13 @@ pub enum JoinError {
         /// This node.
         node: NodeId,
     },
-    /// The data directory belongs to a member of the cluster, but the metadata log is missing, and the other nodes have an earlier release.
+    /// A member of the cluster is older than the nodes that this one can run beside.
     #[error(
-        "the data directory belongs to node {node} of the cluster {cluster}, but its metadata in cluster/ is missing or damaged, and the \
-         other nodes run an earlier release: upgrade them, or start with an empty data directory and a node-id that was never used in the cluster"
+        "node {node} runs a release that is too old to run beside this one; stop all nodes, and then start each with \
+         this release"
     )]
-    LostJournal {
-        /// The cluster.
-        cluster: String,
-        /// This node.
+    OldNode {
+        /// The other node.
         node: NodeId,
     },
 }

@@ -244,11 +244,8 @@ impl Quorum {
 
     fn take_response(&self, from: NodeId, target: &Target, response: HeartbeatResponse, sent: Instant) {
         match response {
-            // An earlier release grants no lease, and does not probe.
-            HeartbeatResponse::Controller => {
-                self.hear_controller(from, true);
-                self.lease.extend(sent + self.pace.session_at(Duration::ZERO), 0);
-            }
+            // The start must get as far as the migration, which names the node that is too old.
+            HeartbeatResponse::Controller => self.hear_controller(from, true),
             HeartbeatResponse::Lease(grant) => {
                 self.hear_controller(from, grant.is_reached);
                 self.marks.note(from, grant.mark);
@@ -335,10 +332,6 @@ impl Quorum {
             return HeartbeatResponse::OldCopy(address);
         }
         self.links.claim(from, &heartbeat.member.addr);
-        // The clock of an earlier release is not in the responses to probes.
-        if let (Some(time_ms), None) = (heartbeat.time_ms, heartbeat.process) {
-            self.links.read_clock(from, time_ms, 0, Instant::now());
-        }
         let minutes = heartbeat.time_ms.map_or(0, |time| time.abs_diff(self.clock.now().get()) / 60_000);
         if minutes >= CLOCK_TOLERANCE_MINUTES {
             let fault = format!(
@@ -369,11 +362,10 @@ impl Quorum {
             // An older image may not know yet that the node id is reserved.
             self.add_learner(from, heartbeat.member);
         }
-        match heartbeat.process {
-            _ if !self.has_authority() => HeartbeatResponse::NotController(None),
-            Some(_) => HeartbeatResponse::Lease(self.grant(from, sender == Sender::Reached)),
-            None => HeartbeatResponse::Controller,
+        if !self.has_authority() {
+            return HeartbeatResponse::NotController(None);
         }
+        HeartbeatResponse::Lease(self.grant(from, sender == Sender::Reached))
     }
 
     /// Adds a node to the Raft group, without a vote. If this fails, the next heartbeat tries again.

@@ -200,6 +200,10 @@ fn join(
     if let Some(former) = me.former_cluster.as_deref().filter(|former| differs(former)) {
         return Err(other("the data directory of this node", former, first, cluster));
     }
+    // Every member that this node can run beside states its standing.
+    if let Some((_, old)) = known.iter().find(|(_, status)| !status.members.is_empty() && status.standing.is_none()) {
+        return Err(JoinError::OldNode { node: old.node });
+    }
     // The node with the longest log knows the members best.
     let informed = known.iter().rev().map(|(_, status)| *status).filter(|status| !status.members.is_empty());
     let Some(newest) = informed.max_by_key(|status| complete_standing(status).and_then(|it| it.confirmed.last)) else {
@@ -217,7 +221,7 @@ fn join(
     }
     let Some(member) = newest.members.get(&id) else {
         // Old metadata may lack a voter that has lost its disk. A new node needs a controller anyway.
-        if newest.standing.is_some() && !has_controller_answered(me.node, &statuses) {
+        if !has_controller_answered(me.node, &statuses) {
             let reason = format!(
                 "the cluster {cluster} must have a controller, for which a majority of its voters must run, and this \
                  node must reach it"
@@ -233,13 +237,11 @@ fn join(
     let cluster = cluster.to_owned();
     // A retired node returns like a member, because a node with old metadata may still count it as a voter.
     let takes_retired = *member != Member::lost();
-    match &newest.standing {
-        None if !has_new_disk => Err(JoinError::LostJournal { cluster, node: me.node }),
-        Some(standing) if !has_new_disk || standing.addresses.contains_key(&me.node) || takes_retired => {
-            come_back(newcomer, cluster, &statuses, is_early)
-        }
-        _ => Err(JoinError::OtherDirectory { cluster, node: me.node }),
+    let has_address = newest.standing.as_ref().is_some_and(|standing| standing.addresses.contains_key(&me.node));
+    if has_new_disk && !has_address && !takes_retired {
+        return Err(JoinError::OtherDirectory { cluster, node: me.node });
     }
+    come_back(newcomer, cluster, &statuses, is_early)
 }
 
 /// Returns true if the controller is among the nodes that have answered. A follower may lag behind it.
@@ -250,7 +252,7 @@ pub(super) fn has_controller_answered(me: NodeId, statuses: &[&NodeStatus]) -> b
     };
     statuses.iter().filter(|status| status.node != me).any(|status| match status.standing {
         Some(_) => controller_of(status) == Some(status.node),
-        // A controller of an earlier release does not say that it is one.
+        // No recovery may begin beside a controller, also if that is too old to state its standing.
         None => !status.members.is_empty() && statuses.iter().any(|other| controller_of(other) == Some(status.node)),
     })
 }
@@ -322,6 +324,7 @@ fn form(me: &NodeStatus, address: &str, known: &[(&String, &NodeStatus)]) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::Vote;
     use uuid::Uuid;
 
     const SEEDS: [&str; 3] = ["a:1", "b:1", "c:1"];
@@ -358,8 +361,20 @@ mod tests {
         (node, Member { addr: SEEDS[0].into(), directory: Some(Uuid::from_u128(directory)), ..Member::default() })
     }
 
+    /// Returns the status of a member of a cluster whose only voter and controller is node 1.
     fn member_of(cluster: &str, node: i32, members: Vec<(u64, Member)>) -> NodeStatus {
-        NodeStatus { cluster: Some(cluster.to_owned()), members: members.into_iter().collect(), ..status(node) }
+        let standing = Standing {
+            confirmed: Confirmed { cluster: None, vote: Some(Vote::new_committed(1, 1)), last: None },
+            voters: vec![vec![NodeId::new(1)]],
+            addresses: BTreeMap::new(),
+            running: [].into(),
+            has_controller: true,
+            version: 13,
+            lacks_entries: false,
+            offers_recovery: false,
+        };
+        let members = members.into_iter().collect();
+        NodeStatus { cluster: Some(cluster.to_owned()), members, standing: Some(standing), ..status(node) }
     }
 
     #[test]
@@ -435,16 +450,21 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_belongs_elsewhere_or_has_lost_its_votes_among_nodes_of_an_earlier_release_is_refused() {
-        let cluster = || Ok(member_of("x", 1, vec![member(1, 1), member(3, 3)]));
+    fn no_node_joins_a_member_that_is_too_old() {
+        let old = NodeStatus { standing: None, ..member_of("x", 1, vec![member(1, 1), member(3, 3)]) };
+        for me in [status(3), status(9)] {
+            let decision = with(&me, [Ok(old.clone()), Err("it is down".to_owned())]);
+            assert_eq!(decision, Err(JoinError::OldNode { node: NodeId::new(1) }));
+        }
+    }
+
+    #[test]
+    fn a_voter_that_belongs_elsewhere_or_was_given_up_is_refused() {
+        let cluster = || Ok(member_of("x", 1, vec![member(1, 1), (3, Member::lost())]));
         let down = || Err("it is down".to_owned());
         let replaced = NodeStatus { directory: Uuid::from_u128(99), ..status(3) };
         let error = with(&replaced, [cluster(), down()]).unwrap_err();
         assert!(matches!(error, JoinError::OtherDirectory { .. }), "{error}");
-        let answers = [("b:1".to_owned(), cluster())].into();
-        let emptied = Newcomer { was_member: true, ..newcomer(&status(3), "c:1") };
-        let error = decide(&emptied, &answers, false).unwrap_err();
-        assert!(matches!(error, JoinError::LostJournal { .. }), "{error}");
         let stranger = NodeStatus { former_cluster: Some("y".into()), ..status(3) };
         let error = with(&stranger, [cluster(), down()]).unwrap_err();
         assert_eq!(error.to_string(), "the data directory of this node belongs to the cluster y, but b:1 belongs to x");

@@ -43,21 +43,14 @@ impl Quorum {
         if !self.is_controller() {
             return;
         }
-        // A controller of an earlier release would fence after the configured session.
-        let adapts = |answer: Answer| answer.response.is_some_and(|response| response.round_trip.is_some());
-        let all_adapt = self.voters().into_iter().filter_map(|voter| self.links.answer(voter)).all(adapts);
-        let session_at = |round_trip| self.pace.session_at(if all_adapt { round_trip } else { Duration::ZERO });
         let end_of_session = |voter: &NodeId| {
             if *voter == self.me {
-                return Some(Instant::now() + session_at(self.measure_round_trip()));
+                return Some(Instant::now() + self.pace.session_at(self.measure_round_trip()));
             }
             let Answer { sent, response, .. } = self.links.answer(*voter)?;
-            // An earlier release does not say whom it follows.
-            let Some(response) = response else {
-                return self.has_majority().then(|| sent + session_at(Duration::ZERO));
-            };
+            let response = response?;
             let (_, silent_ms) = response.controller.filter(|(controller, _)| *controller == self.me)?;
-            Some(sent.checked_sub(Duration::from_millis(silent_ms))? + session_at(measured_by(&response)))
+            Some(sent.checked_sub(Duration::from_millis(silent_ms))? + self.pace.session_at(measured_by(&response)))
         };
         let of_majority = |voters: Vec<NodeId>| {
             let mut times: Vec<_> = voters.iter().map(end_of_session).collect();

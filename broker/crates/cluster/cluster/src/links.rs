@@ -81,7 +81,7 @@ pub(super) struct Answer {
     pub(super) sent: Instant,
     /// The time from then until the answer.
     pub(super) took: Duration,
-    /// `None` if the node has a release without probes.
+    /// `None` if the node has refused the probe.
     pub(super) response: Option<Box<ProbeResponse>>,
 }
 

@@ -1,7 +1,7 @@
 //! The requests between nodes for which Kafka has none, and their responses, as JSON.
 //!
 //! Nodes of different versions talk to each other during an upgrade: a new field needs a default, and a new request gets
-//! [`RequestError::Invalid`] from an older node.
+//! [`RequestError::Invalid`] from a node that does not know it.
 
 use super::marks::Mark;
 use super::types::{LogId, Member, SnapshotMeta, Types, Vote};
@@ -160,7 +160,7 @@ impl RequestError {
 /// The version of this program.
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// Returns the newest version that a node accepts. The releases that know only the first one do not state it.
+/// Returns the newest version that a node accepts. A status or a stored member that states none stands for the first.
 pub(super) fn max_level(stated: Option<i16>) -> i16 {
     stated.unwrap_or(MetadataVersion::default().level())
 }
@@ -197,7 +197,7 @@ pub(super) struct NodeStatus {
     /// The members of the Raft group, as far as the node knows them.
     #[serde(default)]
     pub(super) members: BTreeMap<u64, Member>,
-    /// `None` if the node has not joined, or has a release before metadata version 13.
+    /// `None` if the node has not joined. A member without it is too old to run beside this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) standing: Option<Standing>,
 }
@@ -298,11 +298,10 @@ pub(super) struct Heartbeat {
     /// Its wall clock, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) time_ms: Option<i64>,
-    /// The random id of its process. A node that states it knows [`HeartbeatResponse::Lease`] and [`HeartbeatResponse::Duplicate`].
+    /// The random id of its process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) process: Option<u64>,
-    /// The last index of the metadata log that a broker has found at its start, until it can serve. A node that states it knows
-    /// [`HeartbeatResponse::OldCopy`].
+    /// The last index of the metadata log that a broker has found at its start, until it can serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) stored: Option<u64>,
 }
@@ -351,7 +350,7 @@ pub(super) struct ProbeResponse {
     /// The last mark that it has seen of the node that asks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) seen: Option<Mark>,
-    /// `None` if it has a release whose timeouts do not adapt.
+    /// Its round trip to the other nodes. `None` counts as zero.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) round_trip: Option<RoundTrip>,
 }
@@ -369,9 +368,9 @@ pub(super) struct RoundTrip {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum HeartbeatResponse {
-    /// The node is the controller and hears from a majority of the voters.
+    /// The node is the controller, and too old to run beside this one. This node never sends it.
     Controller,
-    /// The same, for a sender that has stated its process.
+    /// The node is the controller and hears from a majority of the voters.
     Lease(Grant),
     /// Another process is the node with the sender's id.
     Duplicate {

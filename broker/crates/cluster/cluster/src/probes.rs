@@ -188,7 +188,7 @@ impl Prober {
         let limit = self.quorum.pace.request() + peers.allowance(address, 0);
         let sent = Instant::now();
         let response = match ask_over::<ProbeResponse>(connection, address, &NodeRequest::Probe, limit).await {
-            // An earlier release does not know the request.
+            // A node that refuses the probe is still reached, for example one that does not admit this node.
             Err(CallError::Refused { error: RequestError::Invalid { .. }, .. }) => None,
             response => Some(response?),
         };

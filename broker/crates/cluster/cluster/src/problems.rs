@@ -1,8 +1,7 @@
 //! The problems that the other nodes have, and the losses that they have counted.
 
 use super::handle::ClusterHandle;
-use super::messages::{NodeRequest, RequestError};
-use super::network::CallError;
+use super::messages::NodeRequest;
 use futures::future::BoxFuture;
 use millrace_model::{IntoOrdered as _, NodeId, Offset, ProblemSubject, TopicPartition, join_all, lock};
 use millrace_problems::{Code, Disks, Problem};
@@ -81,10 +80,6 @@ impl ClusterHandle {
 
     async fn problems_of(&self, node: NodeId) -> Result<Vec<Problem>, String> {
         let (quorum, address) = self.route_to(node)?;
-        match quorum.proposals.ask((node, &address), &NodeRequest::Problems, LIMIT).await {
-            // A node of an earlier release has no list.
-            Err(CallError::Refused { error: RequestError::Invalid { .. }, .. }) => Ok(Vec::new()),
-            answer => answer.map_err(|error| error.to_string()),
-        }
+        quorum.proposals.ask((node, &address), &NodeRequest::Problems, LIMIT).await.map_err(|error| error.to_string())
     }
 }

@@ -91,9 +91,6 @@ impl ClusterHandle {
             Channel::RestorePoints => (&quorum.points, NodeRequest::RestorePoint(request)),
         };
         client.ask((node, &address), &request, limit).await.map_err(|error| match error {
-            CallError::Refused { error: RequestError::Invalid { .. }, .. } => {
-                "it does not know the request; it may be of an earlier release".to_owned()
-            }
             CallError::Refused { error: RequestError::NotJoined, .. } if channel == Channel::RestorePoints => {
                 "it is still starting, or its node file has no [bucket] table".to_owned()
             }

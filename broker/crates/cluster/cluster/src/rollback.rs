@@ -53,13 +53,12 @@ pub(super) async fn run(quorum: Arc<Quorum>, is_lacking: bool) {
 }
 
 /// Returns an upper bound of what the node `me` can have confirmed, or the reason why it must wait. Returns `None` if
-/// waiting would not help: the node is the only voter, or a member has a release that cannot tell.
+/// the node is the only voter, because waiting would not help.
 fn bound(me: NodeId, own: &Standing, statuses: &[NodeStatus], is_early: bool) -> Result<Option<Confirmed>, String> {
     let standings = statuses.iter().filter_map(|status| status.standing.as_ref()).chain([own]);
     let newest = standings.filter(|it| !it.voters.is_empty()).max_by_key(|it| it.confirmed.last);
     let is_only_voter = newest.is_some_and(|it| it.voters == [vec![me]]);
-    let has_earlier_release = statuses.iter().any(|status| status.standing.is_none() && !status.members.is_empty());
-    if is_only_voter || has_earlier_release {
+    if is_only_voter {
         return Ok(None);
     }
     let statuses: Vec<&NodeStatus> = statuses.iter().collect();
