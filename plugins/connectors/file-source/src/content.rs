@@ -32,7 +32,7 @@ impl Digest {
     }
 }
 
-/// The part of an offset that belongs to the content. Offsets of the first releases, and those of operators, lack it.
+/// The part of an offset that belongs to the content. A stored offset can lack it, and those of operators do.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Saved {

@@ -88,7 +88,7 @@ fn beginning(chunk: &Chunk<'_>, text: &Text, start: u64, saved: &Saved) -> (usiz
     let width = text.form.width();
     match chunk.position.checked_sub(start) {
         None | Some(0) => (usize::try_from(start - chunk.position).unwrap_or(usize::MAX), false),
-        // The first releases split UTF-16 within its line feeds.
+        // A stored offset can be within a line feed of UTF-16.
         Some(read) if read % width as u64 != 0 => (1, false),
         _ if text.ends_with(chunk.before, b'\r') => (width * usize::from(text.is(chunk.bytes, 0, b'\n')), false),
         _ => (0, !text.ends_with(chunk.before, b'\n') && !saved.skipping),

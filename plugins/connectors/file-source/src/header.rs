@@ -94,7 +94,7 @@ pub fn find(mut head: Head<'_>, options: &Options, position: u64) -> Result<Foun
             .or_else(|| doubt_units(below))
             .or_else(|| doubt_title(header, below)),
     };
-    // The first releases took the first row for the header. A file that they have begun goes on as before.
+    // If a stored offset is past the first row, that row was taken for the header, and remains the header.
     match doubt {
         Some(doubt) if position <= first.end.0 => return Err(doubt),
         Some(doubt) if searches && (!is_certain || rival.is_some()) => {

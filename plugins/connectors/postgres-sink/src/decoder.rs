@@ -185,7 +185,7 @@ impl<'d, 'a> Decoder<'d, 'a> {
         Reading {
             dialect: table.dialect,
             may_round: config.rounding_enabled,
-            // Earlier releases have not marked the columns whose types they inferred.
+            // An existing column whose type the sink has inferred can lack the mark for that.
             may_unpad: config.rounding_enabled || !(config.auto_create || config.auto_evolve),
             has_empty_nulls: !parsed.is_event && !table.dialect.is_debezium(),
         }

@@ -53,7 +53,7 @@ impl Lines {
         let mut form = form.unwrap_or_default();
         // The end of the first line decides about the later ones.
         form.line(&head, false);
-        // The first releases split UTF-16 within its line feeds.
+        // A stored offset can be within a line feed of UTF-16.
         self.position = self.position.next_multiple_of(form.width() as u64);
         self.cursor = self.position;
         if self.position == 0 {

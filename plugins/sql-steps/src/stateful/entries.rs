@@ -8,7 +8,7 @@
 //! | `t KEY` | with an expiry, the time of the key's last row |
 //! | `x TIME KEY` | nothing. The key had a row at this time, so it is checked one expiry later |
 //! | `e HASH` | the time of the last row of a key that has expired, for one further expiry |
-//! | `b` | the stream time from which it has `l`. The state of an earlier release lacks those before |
+//! | `b` | the stream time from which it has `l`. A stored state can lack those before |
 //! | `l HASH` | for a day or an expiry, the latest time of a key's rows that have ended their wait, by which a late row is found to be in order |
 //! | `u KEY DUE TIME` | nothing. A row of the key with this time waits until the watermark reaches `DUE` |
 //! | `n` | the last number that was given to a waiting row |

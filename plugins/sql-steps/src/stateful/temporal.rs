@@ -160,7 +160,7 @@ impl StatefulOperator for TemporalJoiner {
             context.tick_if_behind(entry, rows::millis(&change.row[self.join.time])?);
             return self.look_up(change.row, time, context);
         }
-        // The entries of earlier releases have no time in their order.
+        // A stored entry can lack the time in its order.
         if let [BY_TIME, own_time @ .., _] = entry.order() {
             context.note_latest(&change.row[..self.join.keys], entry.time, rows::read_number(&mut &*own_time)?)?;
         }
