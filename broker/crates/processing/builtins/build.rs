@@ -11,7 +11,7 @@ use std::{env, fs, io};
 
 /// The variable with the directory of the optional plugins that the binary is to contain.
 const BUNDLE: &str = "MILLRACE_BUNDLE_PLUGINS";
-/// The optional plugins whose names no release has left to users. The versions of the others end with `+builtin`.
+/// The optional plugins whose names no user's stored plugin can have. The versions of the others end with `+builtin`.
 const RESERVED: [&str; 5] = ["convert-schema", "jq", "object-sink", "object-source", "validate-schema"];
 
 fn main() {

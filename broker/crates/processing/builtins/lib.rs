@@ -5,7 +5,7 @@ use millrace_config::builtin::Builtin;
 use millrace_model::ContentHash;
 use std::sync::LazyLock;
 
-/// The version of a plugin whose name an earlier release has left to users. Every new plugin must have it.
+/// The version of a plugin whose name a user's stored plugin can have, too. Every new plugin must have it.
 const UNRESERVED: &str = concat!(env!("PLUGINS_VERSION"), "+builtin");
 
 macro_rules! builtin {

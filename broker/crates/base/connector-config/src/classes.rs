@@ -89,7 +89,7 @@ pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, String
         None if name == ICEBERG && version.is_some_and(|it| it == PluginReference::iceberg().version) => {
             Ok(PluginReference::iceberg())
         }
-        // Earlier releases did not have this connector, so a user's plugin keeps the name.
+        // The plugin store can have a user's plugin with this name, which takes precedence.
         None if name == ICEBERG && version.is_none() => {
             Ok(component::newest(image, name, None).map_or_else(|_| PluginReference::iceberg(), Plugin::reference))
         }

@@ -1,7 +1,8 @@
 //! The keys of Kafka Connect and its Java connectors that are neither the broker's nor a plugin's own.
 //!
-//! A plugin translates those of the Java connectors that it stands for (`wit/describe-connector.wit`). The stored config stays as it
-//! was sent. Only a config that is about to be stored is refused, so one that an earlier release has stored keeps running.
+//! A plugin translates those of the Java connectors that it stands for (`wit/describe-connector.wit`). The stored
+//! config stays as it was sent. Only a config that is about to be stored is refused, so one that is already stored
+//! keeps running.
 
 use super::fields::is_of_broker;
 use super::{CLASS, Reader, Resolved};

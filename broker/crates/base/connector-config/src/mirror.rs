@@ -241,8 +241,8 @@ impl MirrorSettings {
         self.aliases.as_ref().map(|Aliases { source, separator, .. }| format!("{source}{separator}"))
     }
 
-    /// Returns the problem of a new outbound mirror that asks for ACLs or quotas. Earlier releases have stored such configs, so it
-    /// is not among those of [`Self::read`].
+    /// Returns the problem of a new outbound mirror that asks for ACLs or quotas. A stored config can ask for them, so
+    /// the problem is not among those of [`Self::read`].
     pub fn outbound_access(&self) -> Option<FieldProblem> {
         let field = [(ACLS, self.access.acls), (QUOTAS, self.access.quotas)].into_iter().find(|(_, is_on)| *is_on)?.0;
         let reason = "ACLs and quotas can only be copied to the cluster that runs the mirror".to_owned();

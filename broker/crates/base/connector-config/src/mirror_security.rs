@@ -111,7 +111,7 @@ pub(super) fn check_network(stored: &Settings, address: &HostPort, server: &str)
 }
 
 /// Like [`mirror_security`], for a task that starts on this node, where links may lead out of the grants. It blocks.
-/// Returns `None` for the protocol PLAINTEXT, with which earlier releases have stored any other keys.
+/// Returns `None` for the protocol PLAINTEXT, with which a stored config can have any other keys.
 ///
 /// # Errors
 /// Fails with the first problem, without secrets.

@@ -13,10 +13,10 @@ use millrace_model::{Offset, PartitionId, Timestamp};
 #[derive(Debug)]
 #[expect(missing_docs, reason = "the fields need no explanation")]
 pub enum Sender {
-    /// A plugin at the produce stage. The dead letters of earlier releases have no mark.
+    /// A plugin at the produce stage. A stored dead letter can lack the mark.
     Produce(Option<BatchMark>),
-    /// A plugin at the follow stage, with the name and the hash of its component. The dead letters of earlier releases
-    /// have no mark.
+    /// A plugin at the follow stage, with the name and the hash of its component. A stored dead letter can lack the
+    /// mark.
     Follow { mark: Option<AttachmentMark>, plugin: String, component: String },
     /// The sink with this name, or one of its transforms.
     Sink(String),

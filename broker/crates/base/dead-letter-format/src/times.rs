@@ -38,7 +38,7 @@ impl Timestamps {
     pub fn renew(&self, mut dead_letter: OwnedRecord) -> OwnedRecord {
         let (before, headers) = (dead_letter.timestamp, &mut dead_letter.headers);
         let (added, timestamp) = (last_first_header(headers).unwrap_or(headers.len()), self.for_record(Some(before)));
-        // Earlier releases have left the delivery time in the dead letters of plugins and connectors.
+        // A stored dead letter of a plugin or a connector can have the delivery time under its original name.
         for (name, _) in headers.iter_mut() {
             *name = name_in_dead_letter(name).to_vec();
         }

@@ -1,8 +1,8 @@
-//! What the broker knows about the plugins of earlier releases, which do not describe themselves: the first-party ones by their
-//! names, and all of them by some keys of their configs.
+//! What the broker knows about stored plugins that do not describe themselves: the first-party ones by their names, and
+//! all of them by some keys of their configs.
 //!
-//! The table also serves a cluster below metadata version 13, which cannot store a description. It is closed: a new plugin, or a new
-//! option of one, says what it does through `wit/describe.wit`.
+//! The table also serves stored attachments without traits. It is closed: a new plugin, or a new option of one, says
+//! what it does through `wit/describe.wit`.
 
 use crate::Property::{
     AllowsInKey, Decrypts, DropsDeletions, IgnoresOrder, JoinsTables, KeepsKeys, KeepsTypes, KeepsValues,

@@ -1,8 +1,8 @@
 //! The topics that the brokers keep for themselves, and the one rule for what clients may change about them.
 //!
-//! A client can tune such a topic, but cannot make it lose or refuse the broker's records: it can add no partition, delete no record,
-//! set no config beyond its [`ConfigLimit`], and not delete the topic while it is in use. The limits also hold for the defaults that the
-//! topic inherits from the brokers, and for configs that an earlier release has accepted.
+//! A client can tune such a topic, but cannot make it lose or refuse the broker's records: it can add no partition,
+//! delete no record, set no config beyond its [`ConfigLimit`], and not delete the topic while it is in use. The limits
+//! also hold for the defaults that the topic inherits from the brokers, and for stored configs that exceed them.
 
 use crate::names::{
     AUDIT_TOPIC, CHANGELOGS, CONNECTOR_OFFSETS, CONSUMER_OFFSETS, INBOXES, PLUGIN_LOGS, REPARTITION_PREFIX,

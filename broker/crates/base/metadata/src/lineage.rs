@@ -181,7 +181,8 @@ impl Image {
         of_state.into_iter().chain(self.topics_of_file(topic_of_file(name)))
     }
 
-    /// Returns the links of a topic. Those of its previous plugins are all that a cluster before version 12 knows of the past.
+    /// Returns the links of a topic. Those of its previous plugins count, because a stored image can lack the links
+    /// that have ended.
     pub(crate) fn links_of_topic(&self, topic: &Topic) -> BTreeSet<Link> {
         let source = topic.view_of.map(|_| (Relation::SourceOf(topic.name.clone()), self.source(topic).name.clone()));
         let attachments = topic.attachments.iter().chain(&topic.previous_attachments);

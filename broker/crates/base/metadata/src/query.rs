@@ -54,7 +54,8 @@ pub struct Query {
     pub owner: Option<Owner>,
     /// Its tasks. Each comes after all that write to it or to its tables.
     pub tasks: Vec<QueryTask>,
-    /// It is there if the results depend on the stream time, unless the query was planned before metadata version 13.
+    /// It is there if the results depend on the stream time, unless the query was stored without it, and not applied
+    /// since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<QueryTime>,
 }

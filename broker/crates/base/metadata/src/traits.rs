@@ -114,8 +114,8 @@ impl Traits {
 
 /// The traits that a plugin has declared, if it has.
 ///
-/// They follow from its component and its config, so they take no part in comparisons: an attachment from before metadata
-/// version 13 equals the same one with traits.
+/// They follow from its component and its config, so they take no part in comparisons: a stored attachment without
+/// traits equals the same one with them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Declared(Option<Arc<Traits>>);
@@ -140,7 +140,7 @@ impl Declared {
         self.0.is_none()
     }
 
-    /// Returns the declared traits, or else those that a plugin with this name, version and config had in earlier releases.
+    /// Returns the declared traits, or else those that `earlier_plugins` has for this name, version and config.
     pub fn or_earlier(&self, name: &str, version: &str, config: &str) -> Arc<Traits> {
         self.0.clone().unwrap_or_else(|| Arc::new(earlier_plugins::traits(name, version, config)))
     }

@@ -111,7 +111,7 @@ pub fn request_seeds() -> Vec<Vec<u8>> {
     [first_request_seeds(), vec![check_seed()]].concat()
 }
 
-/// Returns the request that came with metadata version 6.
+/// Returns the request of the fixture `requests-3.txt`.
 fn check_seed() -> Vec<u8> {
     let attachment = Box::new(Attachment {
         plugin: PluginReference { name: "p".into(), version: "1.0.0".into(), hash: ContentHash::of(b"") },
@@ -131,7 +131,7 @@ fn check_seed() -> Vec<u8> {
     serde_json::to_vec(&NodeRequest::Plugins(PluginRequest::Check { topic: "a".into(), attachment })).unwrap()
 }
 
-/// Returns the requests and responses of the first release.
+/// Returns the requests and responses of the fixture `requests-1.txt`.
 fn first_request_seeds() -> Vec<Vec<u8>> {
     let (vote, id) = (Vote::new_committed(3, 1), |index| LogId::new(CommittedLeaderId::new(3, 1), index));
     let entry = |index| Entry { log_id: id(index), payload: EntryPayload::Blank };

@@ -48,8 +48,8 @@ pub(super) struct Salvage {
     pub(super) relies_on_witness: bool,
 }
 
-/// A journal without a witness, as earlier releases leave it. A start takes it for sound, because a crash can cause each
-/// of these states. Only the rest of the data directory can show that it has lost entries.
+/// A journal without a witness. A start takes it for sound, because a crash can cause each of these states. Only the
+/// rest of the data directory can show that it has lost entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnwitnessedJournal {
     /// It is missing or has no records, and there is no snapshot.

@@ -1,7 +1,8 @@
 //! Keeps nodes that do not know the metadata version out of the cluster.
 //!
-//! A new cluster gets the newest version that all its voters know. An upgrade needs the answers of all nodes. A node that comes later with an older
-//! release learns the version from the response to its first heartbeat, and ends its start.
+//! A new cluster gets the newest version that all its voters know. An upgrade needs the answers of all nodes. A node
+//! that comes later and does not accept the version learns it from the response to its first heartbeat, and ends its
+//! start.
 
 use super::error::ClusterError;
 use super::handle::ClusterHandle;

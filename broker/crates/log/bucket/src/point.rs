@@ -60,7 +60,7 @@ pub struct Point {
     /// The partitions that have an older state than the others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stale: Vec<StalePartition>,
-    /// What the head has about it. Earlier releases neither write nor read this.
+    /// What the head has about it. A stored point without it is found only through the head.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Box<PointOrigin>>,
 }

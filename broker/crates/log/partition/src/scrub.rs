@@ -1,7 +1,7 @@
 //! Reads all logs in the background, so that damage is found while the other copies are still intact.
 //!
-//! It reads at most `log.scrub.bytes.per.second`. After a pass it rests ten times as long as the pass took, so a node with
-//! little data stays nearly idle. It also writes the summaries that the segments of Kafka and of earlier releases lack.
+//! It reads at most `log.scrub.bytes.per.second`. After a pass it rests ten times as long as the pass took, so a node
+//! with little data stays nearly idle. It also writes the summaries of segments that have none, such as Kafka's.
 
 use super::error::AppendError;
 use super::handle::PartitionHandle;

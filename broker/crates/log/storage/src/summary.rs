@@ -102,7 +102,7 @@ pub(crate) struct Summary {
     pub(crate) size: u64,
     /// The offset after its last batch, or the base offset of the next segment if Kafka's cleaner has left a gap before that.
     pub(crate) end: Offset,
-    /// `None` if Kafka or an earlier release wrote the segment, and it has not been read since.
+    /// `None` if the segment was written without a summary, and has not been read since.
     pub(crate) content: Option<Content>,
     pub(crate) newest_epoch: LeaderEpoch,
     pub(crate) max: Option<MaxTimestamp>,

@@ -42,7 +42,7 @@ pub struct Checked {
     pub missing_grants: Vec<MissingGrant>,
 }
 
-/// Refuses the references to config providers that no node has. One that is stored stays, because earlier releases took it for a text.
+/// Refuses the references to config providers that no node has. One that is stored stays, and counts as text.
 fn unknown_providers(settings: &Settings, before: Option<&ConnectorSpec>) -> Vec<FieldProblem> {
     let is_stored = |key: &String, text: &String| before.is_some_and(|spec| spec.settings.get(key) == Some(text));
     let new = settings.iter().filter(|(key, text)| has_unknown_provider(text) && !is_stored(key, text));

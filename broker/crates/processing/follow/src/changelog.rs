@@ -63,7 +63,7 @@ struct Checkpoint {
     position: i64,
     /// The stream time.
     time: i64,
-    /// The size of the state, as it counts towards its limit. Earlier releases did not write it.
+    /// The size of the state, as it counts towards its limit. A stored record can lack it.
     #[serde(default)]
     bytes: Option<u64>,
 }

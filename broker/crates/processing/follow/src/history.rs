@@ -46,7 +46,7 @@ impl VersionHistory {
     pub fn reads(&self, start: StartAt, offset: Offset) -> bool {
         match start {
             _ if !self.is_empty() => self.at(offset).is_some(),
-            // Before metadata version 8, the offset metadata does not say where a plugin has begun.
+            // The metadata of a stored offset can lack the history, and then does not say where the plugin has begun.
             StartAt::Beginning => true,
             StartAt::Offset(first) => first <= offset.get(),
             StartAt::Now | StartAt::Time(_) => false,

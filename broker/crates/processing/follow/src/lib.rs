@@ -72,7 +72,7 @@
 //!
 //! Unlike in Flink, watermarks are not records in the log. Such a record would go from every upstream partition to
 //! every downstream one, and the consumers of an ordinary output would see it. Offsets are committed with the outputs
-//! anyway, and reading ahead also works for records that earlier releases wrote.
+//! anyway, and reading ahead also works for records that were stored before the aggregate was added.
 //!
 //! The host keeps windows in the state, so that guests in any language only have to merge values
 //! (`plugin-host/windows/`). The Rust SDK has the same windows in the guest, where they also run in unit tests. A test

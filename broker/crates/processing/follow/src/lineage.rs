@@ -152,7 +152,7 @@ pub(crate) fn writers<'a>(image: &'a Image, to: &'a Topic) -> impl Iterator<Item
     })
 }
 
-/// Returns the attachments whose records reach a topic. Earlier releases could store a cycle.
+/// Returns the attachments whose records reach a topic. Stored attachments can form a cycle.
 fn ancestors<'a>(image: &'a Image, of: &'a Topic) -> Vec<(&'a Topic, &'a Follow)> {
     let mut found = Vec::new();
     let mut seen = BTreeSet::from([of.id]);

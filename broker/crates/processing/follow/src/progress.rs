@@ -105,9 +105,9 @@ impl Progress {
         self.written.max(oldest).min(input).min(first_result)
     }
 
-    /// Returns true if the results of open windows are expected to have times inside these windows. Components of earlier
-    /// releases give them the time at which they close, so nothing has to wait for those. Only the results tell the two
-    /// kinds apart, unless the plugin has declared it.
+    /// Returns true if the results of open windows are expected to have times inside these windows. Some stored
+    /// components give them the time at which they close, so nothing has to wait for those. Only the results tell the
+    /// two kinds apart, unless the plugin has declared it.
     pub const fn owes_window_times(&self, is_declared: bool) -> bool {
         let emits_updates = self.written == self.read;
         self.sets_times || self.stamps_windows || is_declared && !emits_updates

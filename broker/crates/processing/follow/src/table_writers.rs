@@ -155,7 +155,7 @@ impl TableWriters {
     }
 }
 
-/// Adds the rounds after which a topic is complete for the attachment `reader`. Earlier releases could store a cycle.
+/// Adds the rounds after which a topic is complete for the attachment `reader`. Stored attachments can form a cycle.
 fn add_rounds(
     image: &Image,
     topic: &Topic,

@@ -47,7 +47,7 @@ impl Default for WantedTypes {
     }
 }
 
-/// The types that a component of an earlier release wants, as it logs them in JSON.
+/// The types that a component without a description wants, as it logs them in JSON.
 #[derive(serde::Deserialize)]
 #[serde(remote = "WantedTypes", default = "WantedTypes::default")]
 pub(crate) struct LoggedTypes {

@@ -34,7 +34,8 @@ pub(crate) struct SharedLog {
 }
 
 impl SharedLog {
-    /// Returns true if a line of the level `trace` is a declaration as earlier releases had them, and keeps it.
+    /// Returns true if a line of the level `trace` is the declaration of a component without a description, and keeps
+    /// it.
     pub(crate) fn note_declaration(&self, line: &str) -> bool {
         match line.split_once(": ").filter(|_| line.len() <= DECLARATION) {
             Some(("types wanted", json)) => {

@@ -1,6 +1,6 @@
 //! Lets a connector translate and describe its config (`wit/describe-connector.wit`).
 //!
-//! The built-in connectors of earlier releases cannot do that. The version in this binary does it for them.
+//! A stored version of a built-in connector can lack that interface. The version in this binary then answers for it.
 
 use super::{Plugins, connector_subject};
 use futures::future::BoxFuture;

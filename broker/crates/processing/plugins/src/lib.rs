@@ -560,7 +560,8 @@ impl PluginsInner {
         let runtime = self.runtime.clone();
         let grants = attachment.grants.clone();
         let policy = Arc::clone(&self.options.policy);
-        // The configs from before metadata version 7 have no references, and those in the transforms of a connector are already resolved.
+        // The configs of stored attachments without `host_grants` have no references, and those in the transforms of a
+        // connector are already resolved.
         let may_refer = attachment.host_grants.is_some();
         let start = move |cancel: &_| -> Result<_, AttachmentFault> {
             if may_refer {

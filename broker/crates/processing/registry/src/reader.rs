@@ -266,7 +266,8 @@ impl<'a> Reader<'a> {
         };
         let given = candidate.definition.clone();
         Ok(find(&mut candidate).or_else(|| {
-            // A serializer that only looks its schema up must still find what an earlier release or Confluent's registry has made of it.
+            // A serializer that only looks its schema up must still find a stored text in the normal form of
+            // Confluent's registry.
             let text = request.normalizes(schemas, subject).then(|| candidate.schema.normalized_like_confluent())??;
             candidate.definition = Definition { text, ..given };
             find(&mut candidate)

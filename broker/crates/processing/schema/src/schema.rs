@@ -186,8 +186,8 @@ impl Schema {
         self.codec().normalized()
     }
 
-    /// Returns the normal form of a Protobuf schema in Confluent's registry and in earlier releases. It has the same values, but can have other
-    /// defaults and options.
+    /// Returns the normal form of a Protobuf schema in Confluent's registry, which a stored schema can have, too. It
+    /// has the same values, but can have other defaults and options.
     pub fn normalized_like_confluent(&self) -> Option<String> {
         if let Parsed::Protobuf(schema) = &self.0 { Some(schema.normalized_like_confluent()) } else { None }
     }

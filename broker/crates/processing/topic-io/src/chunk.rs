@@ -146,7 +146,7 @@ fn timestamp(header: &BatchHeader, record: &RecordView<'_>) -> Timestamp {
     let own = header.base_timestamp.plus_ms(record.timestamp_delta());
     match header.attributes.is_log_append_time() {
         true => header.max_timestamp,
-        // Some old producers did not set it, and earlier releases stored their batches as they were.
+        // Some old producers do not set it, and a stored batch can be as they have sent it.
         false if header.max_timestamp < header.base_timestamp => own,
         false => own.min(header.max_timestamp),
     }

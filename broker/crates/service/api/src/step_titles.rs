@@ -1,6 +1,6 @@
 //! Titles for the steps of a query, such as "join orders with customers".
 //!
-//! They are made of the names, the summaries and the graph of the steps, which every release has stored. Nothing else
+//! They are made of the names, the summaries and the graph of the steps, which every stored query has. Nothing else
 //! depends on them, so their wording can change.
 
 use millrace_metadata::{Image, Query, QueryOutput, Topic, inbox_name};

@@ -159,7 +159,7 @@ pub struct AttachmentInfo {
     /// The topic in which it looks up keys, at the stages produce and fetch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<LookupTable>,
-    /// Whether the plugin may read the clock and random numbers. Before metadata version 7, it may read both.
+    /// Whether the plugin may read the clock and random numbers. If this is missing, it may read both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_grants: Option<HostGrants>,
     /// The principal with whose rights it acts, unless it belongs to the node.

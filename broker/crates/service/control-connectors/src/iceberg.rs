@@ -123,7 +123,7 @@ impl CatalogService {
         known.retain(|(_, table)| {
             table.name.namespace() == namespace && [table.name.name(), table.new_name.name()].contains(&name)
         });
-        // An earlier release can have created two tables whose names differ only in case.
+        // Stored connectors can have two tables whose names differ only in case.
         if known.iter().any(|(_, table)| table.name.name() == name) {
             known.retain(|(_, table)| table.name.name() == name);
         }

@@ -127,7 +127,8 @@ impl<'a> Differences<'a> {
         }
     }
 
-    /// Adds the difference of a query whose file is the same. Its sources have other columns, or another release has planned it.
+    /// Adds the difference of a query whose file is the same. Its sources have other columns, or the planner chooses
+    /// other steps than the stored ones.
     fn new_steps(&mut self, key: &str) {
         self.push(
             format!("{key}.steps"),

@@ -98,7 +98,7 @@ pub fn resolved(
         return Ok((attachment, register));
     }
     withheld::restore(&mut attachment, earlier, present).map_err(|it| plugin.config.place.problem(it))?;
-    // Earlier releases took such a reference for a text, so a stored one stays.
+    // A stored reference stays, and counts as text.
     if millrace_secrets::has_unknown_provider(&attachment.config)
         && present.iter().all(|it| it.config != attachment.config)
     {
@@ -107,7 +107,7 @@ pub fn resolved(
     Ok((attachment, register))
 }
 
-/// Returns the built-in plugin that has replaced a version of an earlier release, which the exports of that release name.
+/// Returns the built-in plugin that has replaced a lower patch version, which an exported file can name.
 fn successor<'i>(image: &'i Image, builtins: &[Builtin], name: &str, wanted: Option<&str>) -> Option<&'i Plugin> {
     let present = first_party(builtins, name, wanted?)?.version;
     let [(series, patch), (own_series, own_patch)] = [wanted?.rsplit_once('.')?, present.rsplit_once('.')?];

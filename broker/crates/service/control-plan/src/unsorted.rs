@@ -64,7 +64,7 @@ fn unsorted_sources<'a>(image: &'a Image, topic: &'a Topic) -> BTreeSet<&'a str>
 
 /// Returns the nearest topic, from this one upstream, in which a partition can get the records of several upstream partitions.
 fn first_unsorted<'a>(image: &'a Image, mut topic: &'a Topic) -> Option<&'a str> {
-    // Earlier releases could store a cycle.
+    // Stored attachments can form a cycle.
     let mut seen = BTreeSet::new();
     while !is_merged(&topic.name) && seen.insert(topic.id) {
         let mut all = writers(image, &topic.name);

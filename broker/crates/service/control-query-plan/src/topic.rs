@@ -91,7 +91,8 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
     Ok(planned)
 }
 
-/// Plans as an earlier release did, if that keeps the state of the present query. Returns the same as [`keep_trusting`].
+/// Plans in the simpler form that a stored query can have, if that keeps the state of the present query. Returns the
+/// same as [`keep_trusting`].
 fn keep_earlier_plan(planner: &mut Planner<'_>, present: &Query) -> Vec<String> {
     let steps = Vec::from_iter(present.tasks.iter().flat_map(|task| task.steps.iter().cloned()));
     let partitioned = Vec::from_iter(planner.sources.values().map(|it| it.source.has_partitions));
@@ -108,8 +109,8 @@ fn keep_earlier_plan(planner: &mut Planner<'_>, present: &Query) -> Vec<String> 
     trusted
 }
 
-/// Lets a query of an earlier release go on with its state in the partitions of its sources, because a rebuild can repeat
-/// results or lack old records. Returns these sources. A query that is rebuilt anyway has none.
+/// Lets a stored query go on with its state in the partitions of its sources, because a rebuild can repeat results or
+/// lack old records. Returns these sources. A query that is rebuilt anyway has none.
 fn keep_trusting(planner: &mut Planner<'_>, present: &Query) -> Vec<String> {
     let in_place = present.tasks.iter().filter(|task| task.steps.iter().any(|step| step.state.is_some()));
     let has_partitions = |name: &&str| planner.sources.get(*name).is_some_and(|it| it.source.has_partitions);

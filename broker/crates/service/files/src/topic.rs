@@ -190,7 +190,7 @@ impl PluginUse {
         self.declared.or_earlier(self.registered_name(), "", &self.config.value).has(property)
     }
 
-    /// Returns true if the releases without descriptions also knew that the plugin has this property.
+    /// Returns true if the plugin has this property, and also has it in a stored attachment without traits.
     pub(super) fn always_had(&self, property: Property) -> bool {
         self.has(property)
             && Declared::default().or_earlier(self.registered_name(), "", &self.config.value).has(property)

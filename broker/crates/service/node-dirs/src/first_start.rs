@@ -1,5 +1,5 @@
-//! The checks before a node uses its data directories. Only a new node must pass all of them.
-//! A node that has run before starts with the settings that an earlier release accepted.
+//! The checks before a node uses its data directories. Only a new node must pass all of them. A node that has run
+//! before also starts with settings that a new one may not have.
 
 use millrace_files::NodeOptions;
 use millrace_node_base::{RESTORE_MARKER, StartError};

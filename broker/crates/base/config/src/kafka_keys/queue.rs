@@ -45,7 +45,7 @@ pub fn is_queue(configs: &BTreeMap<String, String>) -> bool {
 
 /// Returns the configs of a group. If it is a queue, those that it lacks get the values with which it keeps its jobs.
 ///
-/// These defaults are not stored, so they also hold for the queues that earlier releases have stored.
+/// These defaults are not stored, so they also hold for every stored queue that lacks the keys.
 pub(super) fn with_queue_defaults(group: &str, configs: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut all = configs.clone();
     if !is_queue(configs) {

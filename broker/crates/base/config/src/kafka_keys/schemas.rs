@@ -100,7 +100,7 @@ pub struct TopicSchemas {
 impl TopicSchemas {
     /// Reads the valid configs of a topic.
     pub fn of(topic: &str, configs: &BTreeMap<String, String>) -> Self {
-        // The broker's own records have no schemas, whatever an earlier release has let a client set.
+        // The broker's own records have no schemas, whatever the stored configs of their topic say.
         let has_schemas = InternalTopic::of(topic).is_none_or(|it| it == InternalTopic::Repartition);
         let get = |key: &str| configs.get(key).map(|it| it.trim()).filter(|it| has_schemas && !it.is_empty());
         let name = get("confluent.schema.validation.context.name").filter(|name| *name != "default");

@@ -75,7 +75,7 @@ impl Points {
             return Ok(None);
         }
 
-        // A point of an earlier release has neither its time nor the key of its image.
+        // A point without an origin has neither its time nor the key of its image.
         let time = context.clock.now();
         let reference = PointRef { number, random, incarnation, time, image: image_key, precedes_deletion: false };
         let newest = match reference.load(&context.bucket).await {

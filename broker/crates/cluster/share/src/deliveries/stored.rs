@@ -15,8 +15,8 @@ use millrace_protocol::queues::{Progress, StateBatch};
 use rangemap::{RangeMap, RangeSet};
 use std::ops::Range;
 
-/// As the `due` of a batch that is being archived, it says that the records have expired. As that of an archived one, it
-/// says that they were cancelled. Kafka and earlier releases write 0 there.
+/// As the `due` of a batch that is being archived, it says that the records have expired. As that of an archived one,
+/// it says that they were cancelled. A stored batch without this mark, such as Kafka's, has 0 there.
 const ENDED_EARLY: i64 = 1;
 
 /// What the share coordinator does not have yet.

@@ -42,7 +42,7 @@ impl KafkaConnection {
                     return Ok(Box::pin(async move { Kafka::over_http(port, security).await.map_err(CliError::from) }));
                 }
                 Err(error) if error.kind != Some(ErrorKind::NotFound) => return Err(error),
-                // The Kafka ports know the user by other credentials, or the node is of a release without the route.
+                // The Kafka ports know the user by other credentials, or the HTTP port does not have the route.
                 _ => addresses.push(reported_address(&client)?),
             }
         }

@@ -1,8 +1,8 @@
 //! Keeps `meta.properties`, without which a directory cannot be used, from being lost or changed.
 //!
-//! The first line of the file is a comment with the checksum of the others. Once the node has served from the directory,
-//! `meta.properties.copy` has the same text. The copy replaces a file that fails its checksum or lacks an id. A complete
-//! file without a checksum is believed, because Kafka, an earlier release or an operator has written it.
+//! The first line of the file is a comment with the checksum of the others. Once the node has served from the
+//! directory, `meta.properties.copy` has the same text. The copy replaces a file that fails its checksum or lacks an
+//! id. A complete file without a checksum is believed, because Kafka and operators write none.
 
 use super::checkpoints::read_text;
 use super::repairs::Repairs;

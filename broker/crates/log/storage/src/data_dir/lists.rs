@@ -8,8 +8,8 @@
 //! orders 0 1500
 //! ```
 //!
-//! Kafka and earlier releases take the two additional lines for entries of a topic that they do not have. The files that
-//! they write lack these lines, and are believed.
+//! Kafka takes the two additional lines for entries of a topic that it does not have. A file without these lines is
+//! believed.
 //!
 //! Invariant: the copy is written first, and removed if a write fails. So an intact copy is never older than the file,
 //! and it shows that the file was replaced by an older version.
@@ -63,7 +63,7 @@ impl ListFile {
         with_suffix(&self.path, ".copy")
     }
 
-    /// Returns true if Kafka or an earlier release has written the file after this release. Damage cannot remove both
+    /// Returns true if a writer without checksums, such as Kafka, has replaced the file. Damage cannot remove both
     /// lines with the key and leave the right number of entries.
     pub(super) fn has_other_writer(&self, disk: &dyn Disk) -> bool {
         let Ok(Some(text)) = read_text(disk, &self.path, LIMIT) else { return false };
@@ -98,7 +98,7 @@ impl ListFile {
                 return Ok(Loaded::Intact(copy));
             }
             match sequence {
-                // Kafka or an earlier release has written the file since.
+                // A writer without checksums, such as Kafka, has written the file since.
                 Some(0) if copy_text.is_some() => self.remove_copy(disk),
                 Some(1..) => self.write_copy(disk, text.as_deref().unwrap_or_default()),
                 _ => {}

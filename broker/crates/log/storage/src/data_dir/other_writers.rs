@@ -1,7 +1,7 @@
-//! A directory that Kafka or an earlier release has used since this release did.
+//! A directory whose last writer keeps no summaries: Kafka, or a node whose `boot-id` names no mount.
 //!
-//! They change segments, and leave the files `OFFSET.summary` and `starts-at-OFFSET` as they are. These would then
-//! make intact logs look damaged.
+//! Such a writer changes segments, and leaves the files `OFFSET.summary` and `starts-at-OFFSET` as they are. These
+//! would then make intact logs look damaged.
 //!
 //! Invariant: the files are removed before any sign of the other writer is, so an interrupted start removes the rest.
 
@@ -25,7 +25,7 @@ pub(super) fn remove_outdated(disk: &dyn Disk, dir: &Path, boot: Option<&str>) -
     Ok(())
 }
 
-/// Returns true for the `boot-id` of an earlier release, which has only the UUID of the boot.
+/// Returns true for a `boot-id` that has only the UUID of the boot.
 fn lacks_mount(boot: &str) -> bool {
     boot.strip_suffix('\n').is_some_and(|id| uuid::Uuid::try_parse(id).is_ok())
 }

@@ -118,7 +118,8 @@ impl Names {
         if self.companions.iter().any(|(_, kind)| *kind == Kind::Summary) {
             return true;
         }
-        // Earlier releases have only the checkpoint, which follows a deletion later. The renamed files stay about as long.
+        // A log without summaries has only the checkpoint, which follows a deletion later. The renamed files stay about
+        // as long.
         let Some(start) = context.log_start.filter(|_| !context.foreign) else { return false };
         let is_deleting = self.leftovers.iter().any(|name| name.ends_with(".deleted"));
         // If a replica is wrong about it, it learns the start from the others.

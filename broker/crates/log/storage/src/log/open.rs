@@ -641,7 +641,7 @@ fn tidy(dir: &Arc<Dir>, config: &LogConfig, context: &mut OpenContext) -> Result
     }
     names.remove_leftovers(dir);
     if let Some(first) = names.segments.first().filter(|first| marker < Some(**first)) {
-        // Kafka or an earlier release may have deleted the segments before it.
+        // A writer without start markers, such as Kafka, may have deleted the segments before it.
         start_marker::set_without_sync(dir, *first)?;
     }
     // Only Kafka writes messages of old formats. A log with a recovery point has been opened before, unless Kafka wrote it.

@@ -158,7 +158,8 @@ impl Examination {
         is_unchanged && self.shared.segments.load().iter().any(|segment| Arc::ptr_eq(segment, &self.segment))
     }
 
-    /// Returns true if the segment is closed and intact, and Kafka or an earlier release has written it. Call it after the last step.
+    /// Returns true if the segment is closed and intact, and was written without a summary. Call it after the last
+    /// step.
     pub fn lacks_only_summary(&self) -> bool {
         self.known.summary.content.is_none() && !self.is_of_active() && self.finding() == Finding::Intact
     }

@@ -48,9 +48,9 @@ impl Checks {
 pub(crate) enum Evidence {
     /// The writer has made it, or it was read from its file.
     Recorded,
-    /// Its file is damaged, so this release has written the segment.
+    /// Its file is damaged, so the segment was written with a summary.
     Lost,
-    /// It has no file: Kafka or an earlier release has written the segment.
+    /// It has no file: the segment was written without a summary, as Kafka's are.
     Absent,
 }
 

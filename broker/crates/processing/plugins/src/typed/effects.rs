@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 /// The effects of a plugin with its config. It has none that it does not declare, except that it may move and copy fields unless `in_place` is set.
 ///
-/// Components of earlier releases log them as JSON.
+/// Components without a description log them as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Effects {

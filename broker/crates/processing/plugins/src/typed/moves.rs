@@ -1,6 +1,6 @@
 //! Finds the records in which a plugin has taken a tagged field away from its path, before a later plugin hides that path.
 //!
-//! `plan` refuses such a pipeline. It still exists if an earlier release has attached it, or if a field gets its tag later.
+//! `plan` refuses such a pipeline. It still exists if it is already stored, or if a field gets its tag later.
 
 use super::Effects;
 use json_scan::tags::{self, TaggedPaths, occurrences};

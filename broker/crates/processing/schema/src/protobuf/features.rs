@@ -13,10 +13,11 @@ pub struct Features {
     pub is_edition: bool,
     /// That of a field without a label.
     pub presence: Presence,
-    /// Whether an enum has only the numbers of its constants. Those of proto2 do not count as closed, because releases have accepted any number.
+    /// Whether an enum has only the numbers of its constants. Those of proto2 do not count as closed, because stored
+    /// records can have any number.
     pub is_closed: bool,
     pub is_packed: bool,
-    /// Whether a string can have any bytes. Those of proto2 cannot, because plugins get them as JSON since the first release.
+    /// Whether a string can have any bytes. Those of proto2 cannot, because plugins get them as JSON.
     pub skips_utf8: bool,
     /// Whether a message is encoded as a group.
     pub is_delimited: bool,

@@ -23,7 +23,7 @@ pub(super) fn remove_names(operator: &mut Operator) {
     }
 }
 
-/// Resets the details of each cast that not all releases have in their plans, so that state ids agree among them.
+/// Resets the details of each cast that a stored plan can lack, so that its state id stays the same.
 fn reset_casts(expr: &mut Expr) {
     let Expr::Call(operation, operands) = expr else { return };
     if let Operation::Cast(cast) = operation {

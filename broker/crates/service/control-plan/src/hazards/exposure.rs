@@ -33,7 +33,7 @@ fn routes<'a>(image: &'a Image, file: &str) -> Vec<Route<'a>> {
     let inline: Vec<_> = topic.attachments.iter().filter(|plugin| plugin.follow.is_none()).collect();
     let mut routes = vec![Route { to: &topic.name, steps: inline.clone() }];
     let mut waiting = vec![(topic, inline)];
-    // Earlier releases could store a cycle.
+    // Stored attachments can form a cycle.
     let mut seen = BTreeSet::from([topic.name.as_str()]);
     while let Some((topic, earlier)) = waiting.pop() {
         for chain in topic.chains() {

@@ -336,8 +336,8 @@ fn stranger(partition: &PartitionDir, image: &Image) -> Option<&'static str> {
     }
 }
 
-/// Writes the topic id of a directory that has lost it, and that has no other sign of its owner. A power loss soon after
-/// Kafka or an earlier release has created the partition can cause that.
+/// Writes the topic id of a directory that has lost it, and that has no other sign of its owner. A power loss soon
+/// after its creation can cause that if it has no file `topic-id-ID`, which Kafka does not write.
 fn name(dir: &DataDir, partition: &PartitionDir, image: &Image) -> Result<(), StorageError> {
     let Some(topic) = image.topic(&partition.topic) else { return Ok(()) };
     tracing::warn!(directory = %partition.path.display(), topic = %topic.name, "the topic id of a directory was lost and is written again");

@@ -23,7 +23,8 @@ pub enum Rules {
     Text,
     /// The meaning of a descriptor. The serializers that register one always count the entries of maps, so those before a message stay.
     Descriptor,
-    /// What Confluent's registry keeps, as earlier releases did. It rounds numbers, sorts all constants, and drops the repeated values of options.
+    /// What Confluent's registry keeps, and what a stored schema can have. It rounds numbers, sorts all constants, and
+    /// drops the repeated values of options.
     Confluent,
 }
 

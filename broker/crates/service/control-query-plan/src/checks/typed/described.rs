@@ -16,7 +16,7 @@ pub(super) struct Described<'a> {
     pub name: &'a str,
     pub traits: Arc<Traits>,
     pub description: Option<Arc<Description>>,
-    /// False for a first-party component of an earlier release, which may not know the types of fields.
+    /// False for a stored component without a description of its own, which may not know the types of fields.
     pub is_current: bool,
 }
 
