@@ -251,17 +251,16 @@ impl PartitionHandle {
     /// Appends several batches of one caller with one write if possible. The effect is that of one [`Self::append_for`] after the
     /// other.
     pub fn append_together(&self, caller: Option<&Arc<Identity>>, batches: Vec<Batch>) -> Vec<Append> {
-        let checked = batches
-            .into_iter()
-            .map(|batch| Candidate::check(&self.0, batch, Origin::Client, caller.cloned(), AppendCondition::default()));
-        let (mut candidates, mut refused) = (Vec::new(), Vec::new());
-        for (place, checked) in checked.enumerate() {
-            match checked {
+        let count = batches.len();
+        let mut candidates = Vec::new();
+        let mut refused = Vec::new();
+        for (position, batch) in batches.into_iter().enumerate() {
+            match Candidate::check(&self.0, batch, Origin::Client, caller.cloned(), AppendCondition::default()) {
                 Ok(candidate) => candidates.push(candidate),
-                Err(error) => refused.push((place, error)),
+                Err(error) => refused.push((position, error)),
             }
         }
-        let count = candidates.len() + refused.len();
+        // The turn is released before the fallback, in which each batch takes its own.
         let written = self.0.try_turn().and_then(|_turn| self.0.lock().write_together(&self.0, &candidates));
         let appends: Vec<_> = match written {
             Some(written) => written.into_iter().map(|written| self.written(written)).collect(),
@@ -270,26 +269,36 @@ impl PartitionHandle {
         if refused.is_empty() {
             return appends;
         }
-        let (mut appends, mut refused) = (appends.into_iter(), refused.into_iter().peekable());
-        let each = (0..count).filter_map(|place| match refused.next_if(|(at, _)| *at == place) {
-            Some((_, error)) => Some(Append::failed(error)),
-            None => appends.next(),
-        });
-        each.collect()
+        // The results must be in the order of the batches, so the errors return to their positions.
+        let mut appends = appends.into_iter();
+        let mut refused = refused.into_iter().peekable();
+        let mut results = Vec::with_capacity(count);
+        for position in 0..count {
+            match refused.next_if(|(refused_position, _)| *refused_position == position) {
+                Some((_, error)) => results.push(Append::failed(error)),
+                None => results.extend(appends.next()),
+            }
+        }
+        results
     }
 
     /// Appends a batch like [`Self::append`], if the condition holds.
     pub fn append_with(&self, batch: Batch, origin: Origin, condition: AppendCondition) -> Append {
-        Candidate::check(&self.0, batch, origin, None, condition)
-            .map_or_else(Append::failed, |it| self.append_checked(it))
+        match Candidate::check(&self.0, batch, origin, None, condition) {
+            Ok(candidate) => self.append_checked(candidate),
+            Err(error) => Append::failed(error),
+        }
     }
 
     /// Appends a producer's batch like [`Self::append_with`], and names its caller to the produce stage.
     pub fn append_for(&self, caller: Option<&Arc<Identity>>, batch: Batch, condition: AppendCondition) -> Append {
-        Candidate::check(&self.0, batch, Origin::Client, caller.cloned(), condition)
-            .map_or_else(Append::failed, |it| self.append_checked(it))
+        match Candidate::check(&self.0, batch, Origin::Client, caller.cloned(), condition) {
+            Ok(candidate) => self.append_checked(candidate),
+            Err(error) => Append::failed(error),
+        }
     }
 
+    /// Writes a batch at once if nothing has to be awaited, and queues it otherwise.
     fn append_checked(&self, candidate: Candidate) -> Append {
         let written = match candidate.origin() {
             // Coordinators, and above all transaction markers, do not wait for producers' batches.
@@ -309,7 +318,9 @@ impl PartitionHandle {
                 Append::Done(future::ready(Ok(written.appended)))
             }
             Ok(Attempt::Written(written)) => self.written(written),
-            Ok(_) => self.queue(Arc::clone(&self.0).append_in_order(candidate)),
+            Ok(Attempt::RulesChanged | Attempt::NeedsStage(..)) => {
+                self.queue(Arc::clone(&self.0).append_in_order(candidate))
+            }
             Err(error) => {
                 candidate.refused(&self.0, &error);
                 Append::failed(error)
@@ -344,6 +355,7 @@ impl Partition {
     pub(super) fn lock(&self) -> MutexGuard<'_, Writer> {
         let mut writer = handover::lock(&self.log);
         self.mark_active();
+        // A change of the metadata that found the log locked is applied before anything else is written.
         let next = millrace_model::lock(&self.next).take();
         if let Some((rules, assignment)) = next.map(|next| *next) {
             self.change(&mut writer, rules, assignment);
@@ -359,7 +371,9 @@ impl Partition {
     /// Returns the right to write a producer's batch at once. Both parts are fair, so there is none while other batches
     /// wait for this partition or for its disk.
     fn try_turn(&self) -> Option<(tokio::sync::MutexGuard<'_, ()>, SemaphorePermit<'_>)> {
-        Some((self.order.try_lock().ok()?, self.lanes().appends.try_acquire().ok()?))
+        let order = self.order.try_lock().ok()?;
+        let permit = self.lanes().appends.try_acquire().ok()?;
+        Some((order, permit))
     }
 
     /// Returns true if the log was removed from the partition. Does not wait for its lock.
@@ -458,6 +472,7 @@ impl Partition {
             Err(error) => Err(error),
         };
         let written = written.inspect_err(|error| candidate.refused(&self, error))?;
+        // The batch has its offsets, so the next one need not wait for its flush.
         drop(order);
         if written.rolled {
             self.flush_behind();
@@ -516,6 +531,7 @@ impl Partition {
             StageOutcome::Outgrown { message } => return Err(AppendError::Outgrown { message }),
             StageOutcome::Unavailable { message } => return Err(AppendError::StageUnavailable { message }),
         };
+        // A small result is checked on this thread, and a large one on another.
         if candidate.finish_stage(self, generation, replaced.as_ref(), validate::SMALL)? {
             return Ok(());
         }
@@ -531,7 +547,8 @@ impl Partition {
         candidate: &mut Candidate,
         step: impl FnOnce(&mut Candidate, &PartitionState) -> Result<bool, AppendError> + Send + 'static,
     ) -> Result<(), AppendError> {
-        let (partition, mut copy) = (Arc::clone(self), candidate.clone());
+        let partition = Arc::clone(self);
+        let mut copy = candidate.clone();
         let job = move || {
             let done = step(&mut copy, &partition);
             (copy, done)
@@ -578,6 +595,7 @@ impl Partition {
         }
     }
 
+    /// Waits for the flush that a written batch needs, if any.
     async fn finish(self: Arc<Self>, written: Written) -> Result<Appended, AppendError> {
         if let Some(upto) = written.flush_upto {
             self.flush_to(upto).await?;

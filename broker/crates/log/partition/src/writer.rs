@@ -25,8 +25,8 @@ use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, Timestamp};
 use millrace_storage::{Log, ProducerError, SequenceCheck, StorageError};
 use std::sync::Arc;
 
-/// The most batches that are appended with one write. Each is compared with those before it.
-const MOST_TOGETHER: usize = 64;
+/// Maximum number of batches that are appended with one write. Each is compared with those before it.
+const MAX_BATCHES_PER_WRITE: usize = 64;
 
 /// A batch that is being appended.
 #[derive(Clone)]
@@ -42,7 +42,7 @@ pub(super) struct Candidate {
     /// The largest timestamp, if that in the header is wrong.
     restamp: Option<Timestamp>,
     /// The version of the topic's rules under which the fields above were computed.
-    rules: u64,
+    rules_version: u64,
     origin: Origin,
     /// The client that has produced it.
     caller: Option<Arc<Identity>>,
@@ -67,7 +67,7 @@ impl Candidate {
             is_checked: true,
             needs_stage: false,
             restamp: None,
-            rules: 0,
+            rules_version: 0,
             origin,
             caller,
             condition,
@@ -92,17 +92,20 @@ impl Candidate {
         rules: &TopicRules,
         limit: usize,
     ) -> Result<bool, AppendError> {
-        let (settings, batch) = (&rules.settings, &self.produced);
-        self.rules = rules.version;
-        self.needs_stage = rules.stage.as_ref().is_some_and(|it| !it.accepts_at_once(batch, validate::SMALL));
-        let checked =
-            validate::produced(batch, partition, settings, self.needs_stage, self.now, limit).and_then(|restamp| {
-                let rewritten = match self.needs_stage {
-                    true => None,
-                    false => validate::as_stored(batch, restamp, settings, self.now, false, limit)?,
-                };
-                Ok((restamp, rewritten))
-            });
+        let settings = &rules.settings;
+        let batch = &self.produced;
+        self.rules_version = rules.version;
+        self.needs_stage = rules.stage.as_ref().is_some_and(|stage| !stage.accepts_at_once(batch, validate::SMALL));
+        let validated = validate::produced(batch, partition, settings, self.needs_stage, self.now, limit);
+        let checked = validated.and_then(|restamp| {
+            // The stored form of a batch that plugins process is computed from their result.
+            let rewritten = if self.needs_stage {
+                None
+            } else {
+                validate::as_stored(batch, restamp, settings, self.now, false, limit)?
+            };
+            Ok((restamp, rewritten))
+        });
         let checked =
             validate::within(limit, checked).inspect_err(|error| partition.report_refused(error, self.now))?;
         self.is_checked = checked.is_some();
@@ -142,17 +145,14 @@ impl Candidate {
 
     /// Step 3: runs the stage on the batch as produced.
     pub(super) fn run(&self, partition: &PartitionState, stage: &dyn BatchStage) -> BoxFuture<'static, StageOutcome> {
-        let (topic, offsets) = (Arc::clone(&partition.topic), super::RecordOffsets::None);
-        stage.run(
-            self.produced.clone(),
-            StageContext {
-                topic,
-                partition: partition.id.partition,
-                now: self.now,
-                offsets,
-                caller: self.caller.clone(),
-            },
-        )
+        let context = StageContext {
+            topic: Arc::clone(&partition.topic),
+            partition: partition.id.partition,
+            now: self.now,
+            offsets: super::RecordOffsets::None,
+            caller: self.caller.clone(),
+        };
+        stage.run(self.produced.clone(), context)
     }
 
     /// Step 3: applies the result of the stage of this generation, `None` if it did not change the batch. If another generation is in
@@ -169,16 +169,20 @@ impl Candidate {
         if rules.generation.number != generation {
             return Ok(true);
         }
-        if (rules.version != self.rules || !self.is_checked) && !self.check_under(partition, &rules, limit)? {
+        // The configs of the topic can have changed while the stage ran.
+        let needs_check = rules.version != self.rules_version || !self.is_checked;
+        if needs_check && !self.check_under(partition, &rules, limit)? {
             return Ok(false);
         }
         // The stage has computed the largest timestamp from the new records.
         let restamp = self.restamp.filter(|_| replaced.is_none());
         let batch = replaced.unwrap_or(&self.produced);
         let is_processed = replaced.is_some();
-        let checked = match is_processed || rules.settings.compact {
-            true => validate::processed(batch, partition, &rules.settings, self.now, limit),
-            false => Ok(()),
+        // A compacted topic requires keys. That check was put off, because a plugin may add them.
+        let checked = if is_processed || rules.settings.compact {
+            validate::processed(batch, partition, &rules.settings, self.now, limit)
+        } else {
+            Ok(())
         };
         let stored =
             checked.and_then(|()| validate::as_stored(batch, restamp, &rules.settings, self.now, is_processed, limit));
@@ -201,11 +205,9 @@ impl Candidate {
     /// Returns true if the batch follows its producer's last one among `before`, or `None` if there is no batch of the producer.
     fn follows(&self, before: &[Self]) -> Option<bool> {
         let header = self.header();
-        let last = before.iter().rev().map(Self::header).find(|it| it.producer_id == header.producer_id)?;
-        Some(
-            last.producer_epoch == header.producer_epoch
-                && add_sequence(last.last_sequence(), 1) == header.base_sequence,
-        )
+        let last = before.iter().rev().map(Self::header).find(|earlier| earlier.producer_id == header.producer_id)?;
+        let next_sequence = add_sequence(last.last_sequence(), 1);
+        Some(last.producer_epoch == header.producer_epoch && next_sequence == header.base_sequence)
     }
 }
 
@@ -246,18 +248,20 @@ impl Writer {
         partition: &PartitionState,
         candidate: &Candidate,
     ) -> Result<Attempt, AppendError> {
+        // A closed partition fails before any other check.
         self.log()?;
         // After another leader, the log can contain records that the producer or the coordinator does not know.
         let has_grown = candidate.condition.log_end.is_some_and(|end| end != partition.log_end());
         if !partition.appends_at(candidate.leader_epoch) || has_grown {
             return Err(AppendError::NotLeader);
         }
+        // A retry gets the result of its first attempt, so the plugins do not run again.
         if let Some(duplicate) = self.check_producer(partition, candidate)? {
             return Ok(Attempt::Written(duplicate));
         }
         let rules = partition.rules();
         if candidate.origin == Origin::Client {
-            if candidate.rules != rules.version || !candidate.is_checked {
+            if candidate.rules_version != rules.version || !candidate.is_checked {
                 return Ok(Attempt::RulesChanged);
             }
             if candidate.needs_stage
@@ -276,7 +280,7 @@ impl Writer {
         partition: &PartitionState,
         candidates: &[Candidate],
     ) -> Option<Vec<Written>> {
-        if candidates.len() > MOST_TOGETHER {
+        if candidates.len() > MAX_BATCHES_PER_WRITE {
             return None;
         }
         let rules = partition.rules();
@@ -286,16 +290,18 @@ impl Writer {
         if !partition.appends_at(leader_epoch) || !has_generation {
             return None;
         }
+
         let mut batches = Vec::with_capacity(candidates.len());
-        for (at, candidate) in candidates.iter().enumerate() {
+        for (position, candidate) in candidates.iter().enumerate() {
             let header = candidate.header();
-            let is_current = candidate.rules == rules.version && candidate.leader_epoch == leader_epoch;
+            let is_current = candidate.rules_version == rules.version && candidate.leader_epoch == leader_epoch;
             // A transactional batch depends on the open transactions.
             if !is_current || !candidate.is_ready() || header.attributes.is_transactional() {
                 return None;
             }
             check_postponed(partition, log, candidate).ok()?;
-            let before = candidates.get(..at).unwrap_or_default();
+            // The log does not know the earlier batches of this write yet. It checks only the first of each producer.
+            let before = candidates.get(..position).unwrap_or_default();
             let in_order = !header.producer_id.is_some()
                 || candidate
                     .follows(before)
@@ -305,25 +311,32 @@ impl Writer {
             }
             batches.push(candidate.stored().clone());
         }
+
         // A failed append leaves the log unchanged.
         let appended = log.append(&batches, leader_epoch).ok()?;
         let end = appended.last_offset.next();
         partition.appended(log);
-        candidates.iter().for_each(|candidate| partition.gate.appended(candidate.header().producer_id));
-        partition.options.counts.appended(batches.len() as u64, batches.iter().map(records).sum(), appended.bytes);
+        for candidate in candidates {
+            partition.gate.appended(candidate.header().producer_id);
+        }
+        partition.options.counts.appended(batches.len() as u64, batches.iter().map(record_count).sum(), appended.bytes);
         let flush_upto = must_flush(partition, &rules.settings, end).then_some(end);
-        let (log_start, stamps) = (partition.log_start(), stamps(&rules.settings));
+        let log_start = partition.log_start();
+        let has_append_time = uses_append_time(&rules.settings);
+
+        // Each batch gets its own result, with its part of the offsets.
+        let mut written = Vec::with_capacity(candidates.len());
         let mut base_offset = appended.base_offset;
-        let written = candidates.iter().enumerate().map(|(at, candidate)| {
+        for (position, candidate) in candidates.iter().enumerate() {
             let last_offset = base_offset.plus(candidate.header().last_offset_delta.into());
-            let log_append_time = stamps.then_some(candidate.now);
-            let rolled = at == 0 && appended.rolled;
+            let log_append_time = has_append_time.then_some(candidate.now);
+            let rolled = position == 0 && appended.rolled;
             let appended =
                 Appended { base_offset, last_offset, log_append_time, log_start, leader_epoch, duplicate: false };
+            written.push(Written { appended, flush_upto, rolled });
             base_offset = last_offset.next();
-            Written { appended, flush_upto, rolled }
-        });
-        Some(written.collect())
+        }
+        Some(written)
     }
 
     /// Step 2. Returns the result of the first append if the batch is already in the log.
@@ -343,6 +356,7 @@ impl Writer {
             return Ok(None);
         }
         let checked = log.check_producer(header);
+        // A batch must not overtake an earlier one that its producer is about to send again.
         if matches!(checked, Ok(SequenceCheck::New) | Err(ProducerError::OutOfOrder { .. })) {
             check_postponed(partition, log, candidate)?;
         }
@@ -372,10 +386,14 @@ impl Writer {
         candidate: &Candidate,
         rules: &TopicRules,
     ) -> Result<Written, AppendError> {
-        let (batch, settings) = (candidate.stored(), &rules.settings);
+        let batch = candidate.stored();
+        let settings = &rules.settings;
         let log = self.log()?;
         let failed = |error: &StorageError| partition.report(Incident::DiskFailure, error, candidate.now);
-        let (generation, plugins) = (rules.generation.number, &rules.generation.plugins);
+
+        // The log names each generation of plugins in a control record before its first batch.
+        let generation = rules.generation.number;
+        let plugins = &rules.generation.plugins;
         let note = match candidate.origin {
             Origin::Client => log.begin_generation(generation, plugins, candidate.leader_epoch).inspect_err(failed)?,
             Origin::Coordinator => None,
@@ -384,9 +402,11 @@ impl Writer {
             tracing::info!(partition = %partition.name, generation, %plugins, "another generation of plugins");
             partition.appended(log);
         }
+
         let appended = log.append(std::slice::from_ref(batch), candidate.leader_epoch).inspect_err(failed)?;
         let header = batch.header();
-        partition.options.counts.appended(1, records(batch), appended.bytes);
+        partition.options.counts.appended(1, record_count(batch), appended.bytes);
+        // The gate tracks open transactions, so that only their first batches need the coordinator.
         if header.attributes.is_control() {
             partition.gate.ended(header.producer_id, header.producer_epoch, candidate.condition.strict);
         } else if header.attributes.is_transactional() && header.producer_id.is_some() {
@@ -394,7 +414,9 @@ impl Writer {
         } else {
             partition.gate.appended(header.producer_id);
         }
-        let (size, limit) = (batch.bytes().len(), validate::max_message_bytes(settings));
+        // Plugins can enlarge a batch beyond the limit of the topic. It is stored, and the operator is told.
+        let size = batch.bytes().len();
+        let limit = validate::max_message_bytes(settings);
         if size > limit && candidate.origin == Origin::Client {
             partition.report(Incident::Grown, &AppendError::TooLarge { size, limit }, candidate.now);
         }
@@ -404,7 +426,7 @@ impl Writer {
             appended: Appended {
                 base_offset: appended.last_offset.plus(-i64::from(header.last_offset_delta)),
                 last_offset: appended.last_offset,
-                log_append_time: stamps(settings).then_some(candidate.now),
+                log_append_time: uses_append_time(settings).then_some(candidate.now),
                 log_start: partition.log_start(),
                 leader_epoch: candidate.leader_epoch,
                 duplicate: false,
@@ -419,19 +441,29 @@ impl Writer {
 /// Otherwise it is a retriable one, because after an error about the sequence librdkafka numbers all batches anew, also those of other
 /// partitions that may be in their logs.
 fn check_postponed(partition: &PartitionState, log: &Log, candidate: &Candidate) -> Result<(), AppendError> {
-    let header = candidate.header();
-    let (id, epoch, got) = (header.producer_id, header.producer_epoch, header.base_sequence);
-    let postponed = || partition.gate.postponed(id, epoch, partition.options.clock.monotonic());
-    let Some(expected) = partition.gate.has_postponed().then(postponed).flatten().filter(|expected| got > *expected)
-    else {
-        return Ok(());
-    };
-    if log.producers().any(|it| it.id == id && it.epoch == epoch && it.last_sequence >= expected) {
+    if !partition.gate.has_postponed() {
         return Ok(());
     }
-    match header.attributes.is_transactional() {
-        true => Err(ProducerError::OutOfOrder { id, epoch, expected, got }.into()),
-        false => Err(AppendError::Overtaking { id, expected, got }),
+    let header = candidate.header();
+    let id = header.producer_id;
+    let epoch = header.producer_epoch;
+    let got = header.base_sequence;
+    let now = partition.options.clock.monotonic();
+    let Some(expected) = partition.gate.postponed(id, epoch, now) else { return Ok(()) };
+    if got <= expected {
+        return Ok(());
+    }
+    // The log can already have the postponed batch.
+    if log
+        .producers()
+        .any(|producer| producer.id == id && producer.epoch == epoch && producer.last_sequence >= expected)
+    {
+        return Ok(());
+    }
+    if header.attributes.is_transactional() {
+        Err(ProducerError::OutOfOrder { id, epoch, expected, got }.into())
+    } else {
+        Err(AppendError::Overtaking { id, expected, got })
     }
 }
 
@@ -445,26 +477,32 @@ fn check_transaction(partition: &PartitionState, candidate: &Candidate) -> Resul
     if !partition.settings().verifies_transactions {
         return Ok(());
     }
-    let (id, epoch) = (header.producer_id, header.producer_epoch);
-    let is_former = || candidate.condition.guard.is_some_and(|guard| partition.gate.is_former(guard));
-    match partition.gate.admits(id, epoch, candidate.condition.guard) {
-        true => Ok(()),
-        // The end of a move raises the leader epoch, also if the leader stays. A coordinator would take this error for the end of its own leadership.
-        false if candidate.origin == Origin::Client && is_former() => Err(AppendError::NotLeader),
-        false => Err(AppendError::NotInTransaction { id, epoch }),
+    let id = header.producer_id;
+    let epoch = header.producer_epoch;
+    let guard = candidate.condition.guard;
+    if partition.gate.admits(id, epoch, guard) {
+        return Ok(());
     }
+    // The end of a move raises the leader epoch, also if the leader stays. A coordinator would take this error for
+    // the end of its own leadership, so only clients get it.
+    if candidate.origin == Origin::Client && guard.is_some_and(|guard| partition.gate.is_former(guard)) {
+        return Err(AppendError::NotLeader);
+    }
+    Err(AppendError::NotInTransaction { id, epoch })
 }
 
 /// Returns true if the log must be flushed before the records up to `end` are acknowledged.
 pub(super) fn must_flush(partition: &PartitionState, settings: &TopicSettings, end: Offset) -> bool {
-    let every = if syncs_each_record(settings, &partition.assignment()) { Some(1) } else { settings.flush_messages };
-    every.is_some_and(|every| end.since(partition.flushed()) >= i64::try_from(every).unwrap_or(i64::MAX))
+    let interval = if syncs_each_record(settings, &partition.assignment()) { Some(1) } else { settings.flush_messages };
+    let Some(interval) = interval else { return false };
+    let unflushed = end.since(partition.flushed());
+    unflushed >= i64::try_from(interval).unwrap_or(i64::MAX)
 }
 
-fn records(batch: &Batch) -> u64 {
+fn record_count(batch: &Batch) -> u64 {
     u64::try_from(batch.header().records_count).unwrap_or(0)
 }
 
-fn stamps(settings: &TopicSettings) -> bool {
+fn uses_append_time(settings: &TopicSettings) -> bool {
     settings.timestamp_type == TimestampType::LogAppendTime
 }

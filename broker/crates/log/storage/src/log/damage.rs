@@ -28,7 +28,7 @@ impl Log {
         // Further writes must not go to files that were deleted or replaced.
         self.active.segment.close_files();
         // This fails if the file is missing, and the roll would fail with it.
-        drop(self.give_back());
+        drop(self.release_unused_space());
         self.active.is_preallocated = false;
         if self.active.size == 0 {
             self.active.has_file = false;

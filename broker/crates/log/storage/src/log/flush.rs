@@ -222,7 +222,7 @@ impl Log {
         self.note_missed_flush();
         self.shared.check_not_failed()?;
         self.write_index()?;
-        let cut = self.give_back()?;
+        let cut = self.release_unused_space()?;
         if is_one_of_many && self.is_quick_to_replay() {
             self.write_needed_checkpoints()?;
         } else if self.end > self.start_offset() || self.checkpoints_changed || self.producers().next().is_some() {

@@ -224,7 +224,7 @@ impl Log {
     pub fn retain_locally(&mut self, rule: &LocalRetention, now: Timestamp) -> Result<Option<StartTask>, StorageError> {
         if self.active.size > 0 {
             // This reads the first timestamp.
-            self.waited(now);
+            self.active_age(now);
         }
         if self.outlives(rule, now) {
             self.shared.check_not_failed()?;

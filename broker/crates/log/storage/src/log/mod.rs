@@ -118,14 +118,14 @@ struct Active {
     created: Timestamp,
     /// Selects the part of `segment.jitter.ms` for this segment. It differs between partitions and segments, so that they do not
     /// all roll at the same time, and is the same after a restart.
-    drawn: u32,
+    jitter_seed: u32,
 }
 
 impl Active {
     fn new(segment: Arc<Segment>, interval: u32, now: Timestamp) -> Self {
         let index = IndexBuilder::new(segment.base, interval);
         segment.set_indexed(0, 0);
-        let drawn = segment.draw();
+        let jitter_seed = segment.draw();
         Self {
             segment,
             has_file: false,
@@ -138,7 +138,7 @@ impl Active {
             since_index: 0,
             first_timestamp: None,
             created: now,
-            drawn,
+            jitter_seed,
         }
     }
 
@@ -211,9 +211,8 @@ impl Log {
 
     /// Replaces the configs.
     pub fn set_config(&mut self, config: LogConfig) {
-        if std::mem::replace(&mut self.active.index.interval, config.index_interval_bytes)
-            != config.index_interval_bytes
-        {
+        if self.active.index.interval != config.index_interval_bytes {
+            self.active.index.interval = config.index_interval_bytes;
             self.active.segment.change_summary(|summary| summary.index_interval = 0);
         }
         self.shared.dir.allow_gaps(config.cleanup.compact);
@@ -241,6 +240,7 @@ impl Log {
     /// If the producer is fenced or the batch does not follow its last one.
     pub fn check_producer(&self, header: &BatchHeader) -> Result<SequenceCheck, ProducerError> {
         self.producers.check(header).or_else(|error| {
+            // Plugins may have added records to the first attempt, so a retry is also compared in that form.
             let added = self.producers.added_to(header).filter(|_| !self.generations.is_empty()).ok_or(error)?;
             self.producers.check(&millrace_model::rewrite::widened(header, added))
         })
@@ -341,16 +341,17 @@ impl Log {
     ) -> Result<Appended, StorageError> {
         let mut bytes = 0_u64;
         let mut last_offset = base_offset.plus(-1);
-        let mut largest = Timestamp::NONE;
+        let mut max_timestamp = Timestamp::NONE;
         for batch in batches {
             let header = batch.header();
             bytes += batch.bytes().len() as u64;
             last_offset = last_offset.next().plus(header.last_offset_delta.into());
-            largest = largest.max(header.max_timestamp);
+            max_timestamp = max_timestamp.max(header.max_timestamp);
         }
         if batches.is_empty() {
             return Err(BatchError::Short { have: 0, need: millrace_model::batch::HEADER_LEN }.into());
         }
+
         self.finish_cut()?;
         self.shared.check_not_failed()?;
         let segment_bytes = self.config.segment_bytes.into();
@@ -360,19 +361,22 @@ impl Log {
         if self.epochs.assign(epoch, base_offset) {
             self.show_epochs();
         }
-        let rolled = self.must_roll(bytes, largest, last_offset);
+        let rolled = self.must_roll(bytes, max_timestamp, last_offset);
         if rolled {
             // The new segment begins where the last one ends. A gap between segments would look like a power loss that removed the end of one.
             self.roll().inspect_err(|error| self.active.segment.suspect_after(error))?;
         }
+        // An index has 32 bits for a relative offset, so a larger gap needs a segment that begins after it.
         if last_offset.since(self.active.base()) > i32::MAX.into() {
             self.skip_to(base_offset)?;
             // No batch begins at the border before the gap.
             self.shared.tail.reset(self.shared.tail.end());
         }
-        let end = std::mem::replace(&mut self.end, base_offset);
+
+        // The write assigns offsets from the end of the log on.
+        let previous_end = std::mem::replace(&mut self.end, base_offset);
         if let Err(error) = self.write(batches, bytes) {
-            self.end = end;
+            self.end = previous_end;
             self.active.segment.suspect_after(&error);
             return Err(error);
         }
@@ -433,24 +437,31 @@ impl Log {
         batches: &[Batch],
         epoch_of: impl Fn(&BatchHeader) -> LeaderEpoch,
     ) -> Result<bool, StorageError> {
-        let (mut rest, mut rolled) = (batches, false);
+        let mut rest = batches;
+        let mut rolled = false;
         while let Some(first) = rest.first().map(Batch::header) {
-            let (base, epoch) = (first.base_offset, epoch_of(first));
+            let base = first.base_offset;
+            let epoch = epoch_of(first);
             if base < self.end || epoch < self.epochs.latest() {
                 return Err(StorageError::NotNext { offset: base, epoch, end: self.end, latest: self.epochs.latest() });
             }
             // Batches of one epoch without gaps are written together if they fit into a segment.
-            let (mut next, mut bytes) = (base, 0);
-            let follows = |batch: &&Batch| {
+            let mut next = base;
+            let mut bytes = 0_u64;
+            let mut count = 0_usize;
+            for batch in rest {
                 let header = batch.header();
                 let is_next = header.base_offset == next && epoch_of(header) == epoch;
                 next = header.next_offset();
                 bytes += batch.bytes().len() as u64;
                 let fits = bytes <= self.config.segment_bytes.into() && next.since(base) <= i32::MAX.into();
-                is_next && fits && !header.attributes.is_control()
-            };
-            let count = rest.iter().take_while(follows).count().max(1);
-            let (run, after) = rest.split_at_checked(count).unwrap_or((rest, &[]));
+                if !is_next || !fits || header.attributes.is_control() {
+                    break;
+                }
+                count += 1;
+            }
+            // A control batch, or one that is larger than a segment, is written alone.
+            let (run, after) = rest.split_at_checked(count.max(1)).unwrap_or((rest, &[]));
             rolled |= self.append_at(base, run, epoch)?.rolled;
             rest = after;
         }
@@ -466,6 +477,8 @@ impl Log {
         if let Some(aborted) = &aborted {
             self.write_aborted(aborted)?;
         }
+
+        // The batches are not copied. The write takes the fields that the broker assigns from separate slices.
         let position = self.active.size;
         let written = if batches.len() <= ON_STACK {
             let mut assigned = [[0; ASSIGNED_LEN]; ON_STACK];
@@ -486,10 +499,12 @@ impl Log {
             }
             return Err(StorageError::io("write", self.active.segment.path(Kind::Log))(error));
         }
+
+        // The bytes are in the file, so the append cannot fail any more.
         self.summarize(batches);
-        let control = batches.first().filter(|batch| batch.header().attributes.is_control());
-        if let Some(generations) =
-            control.and_then(|it| Generations::read(it.header(), &it.records_section(), self.end))
+        if let Some(first) = batches.first()
+            && first.header().attributes.is_control()
+            && let Some(generations) = Generations::read(first.header(), &first.records_section(), self.end)
         {
             self.generations = generations;
             self.show_generations();
@@ -497,20 +512,22 @@ impl Log {
         self.note_written(batches, marker.as_ref());
         self.active.since_index += bytes;
         self.since_snapshot += bytes;
-        self.batches_since_snapshot =
-            self.batches_since_snapshot.saturating_add(u32::try_from(batches.len()).unwrap_or(u32::MAX));
+        let batch_count = u32::try_from(batches.len()).unwrap_or(u32::MAX);
+        self.batches_since_snapshot = self.batches_since_snapshot.saturating_add(batch_count);
         if self.active.since_index >= INDEX_EVERY || self.active.index.index.len() >= INDEX_WAITING {
             // The entries are written later. Until then lookups only read more batches.
             if let Err(error) = self.write_index() {
                 tracing::warn!(%error, "index entries cannot be written; they are tried again later");
             }
         }
+        // A replicated log stores its summary with each append, so that it can notice the loss of its last batch.
         if self.is_replicated || self.active.since_index == 0 {
             self.store_summary();
         }
         Ok(())
     }
 
+    /// Adds written batches to the index and to the state of their producers, and makes them visible to readers.
     fn note_written(&mut self, batches: &[Batch], marker: Option<&Marker>) {
         let now = self.clock.monotonic();
         let active = &mut self.active;
@@ -527,6 +544,7 @@ impl Log {
         active.segment.set_max_timestamp(active.index.max);
     }
 
+    /// Truncates the file to its length before a failed write.
     fn cut_failed_write(&mut self, file: &dyn DiskFile) {
         if let Err(error) = file.set_len(self.active.size) {
             let path = self.active.segment.path(Kind::Log);
@@ -583,7 +601,7 @@ impl Log {
     }
 
     /// Removes the preallocated bytes of the active segment that were not used. Returns true if there were any.
-    fn give_back(&mut self) -> Result<bool, StorageError> {
+    fn release_unused_space(&mut self) -> Result<bool, StorageError> {
         let is_ahead = self.active.allocated_end > self.active.size;
         if !self.active.is_preallocated && !is_ahead {
             return Ok(false);
@@ -591,7 +609,7 @@ impl Log {
         let path = self.active.segment.path(Kind::Log);
         let file = self.active_file()?;
         let len = file.len().map_err(StorageError::io("stat", &path))?;
-        let has_unused = len > self.active.size || is_ahead && len == self.active.size;
+        let has_unused = len > self.active.size || (is_ahead && len == self.active.size);
         if !has_unused {
             return Ok(false);
         }
@@ -602,38 +620,45 @@ impl Log {
     }
 
     /// Returns true if the active segment must roll, by Kafka's rules: size, age, full index, or a relative offset that is too large.
-    fn must_roll(&mut self, bytes: u64, largest: Timestamp, last_offset: Offset) -> bool {
+    fn must_roll(&mut self, bytes: u64, max_timestamp: Timestamp, last_offset: Offset) -> bool {
         if self.active.size == 0 {
             return false;
         }
-        self.active.size + bytes > self.config.segment_bytes.into()
-            || self.waited(largest) > self.roll_age()
-            || u64::from(self.active.index.index_entries) >= u64::from(self.config.segment_index_bytes) / INDEX_ENTRY
-            || u64::from(self.active.index.time_entries) + 1 >= u64::from(self.config.segment_index_bytes) / TIME_ENTRY
-            || last_offset.since(self.active.base()) > i32::MAX.into()
+        if self.active.size + bytes > self.config.segment_bytes.into() {
+            return true;
+        }
+        if self.active_age(max_timestamp) > self.roll_age() {
+            return true;
+        }
+        let max_index_bytes = u64::from(self.config.segment_index_bytes);
+        let is_index_full = u64::from(self.active.index.index_entries) >= max_index_bytes / INDEX_ENTRY;
+        // The time index keeps room for the entry that is added when the segment is closed.
+        let is_time_index_full = u64::from(self.active.index.time_entries) + 1 >= max_index_bytes / TIME_ENTRY;
+        is_index_full || is_time_index_full || last_offset.since(self.active.base()) > i32::MAX.into()
     }
 
     /// Returns the age at which the active segment rolls.
     fn roll_age(&self) -> i64 {
-        let most = self.config.segment_jitter_ms.min(self.config.segment_ms);
-        let taken_off = i64::from(self.active.drawn).checked_rem(most).unwrap_or(0);
-        self.config.segment_ms - if most > 0 { taken_off } else { 0 }
+        let max_jitter = self.config.segment_jitter_ms.min(self.config.segment_ms);
+        let jitter = if max_jitter > 0 { i64::from(self.active.jitter_seed) % max_jitter } else { 0 };
+        self.config.segment_ms - jitter
     }
 
     /// Returns the age of the active segment, by the timestamps of its records if they have any.
-    fn waited(&mut self, largest: Timestamp) -> i64 {
+    fn active_age(&mut self, max_timestamp: Timestamp) -> i64 {
         if self.active.first_timestamp.is_none() {
             self.active.first_timestamp = Some(self.first_timestamp().unwrap_or(Timestamp::NONE));
         }
         match self.active.first_timestamp {
-            Some(first) if first >= Timestamp::new(0) => largest.since(first),
+            Some(first) if first >= Timestamp::new(0) => max_timestamp.since(first),
             _ => self.clock.now().since(self.active.created),
         }
     }
 
     fn first_timestamp(&self) -> Option<Timestamp> {
         let segment = self.active.has_file.then_some(&self.active.segment)?;
-        let (file, path) = (segment.open(Kind::Log, Open::Write).ok()?, segment.path(Kind::Log));
+        let file = segment.open(Kind::Log, Open::Write).ok()?;
+        let path = segment.path(Kind::Log);
         let mut walk = Walk::new(&*file, &path, 0, self.active.size, self.active.base(), HEADER_ONLY, false);
         walk.next_batch().ok()?.map(|(_, header)| header.max_timestamp)
     }
@@ -642,7 +667,7 @@ impl Log {
     fn roll(&mut self) -> Result<(), StorageError> {
         if self.active.size > 0 {
             self.finish_index()?;
-            self.give_back()?;
+            self.release_unused_space()?;
             self.try_snapshot();
             let sealed = Arc::clone(&self.active.segment);
             sealed.change_summary(|summary| summary.state = SegmentState::Closed);
@@ -684,8 +709,10 @@ impl Log {
         Ok(())
     }
 
+    /// Writes the index entries that wait in memory, those of the time index first.
     fn write_index(&mut self) -> Result<(), StorageError> {
-        let (segment, index) = (&self.active.segment, &mut self.active.index);
+        let segment = &self.active.segment;
+        let index = &mut self.active.index;
         for (kind, entries, len, waiting) in [
             (Kind::TimeIndex, index.time_entries, TIME_ENTRY, &mut index.time),
             (Kind::Index, index.index_entries, INDEX_ENTRY, &mut index.index),

@@ -140,7 +140,7 @@ impl Log {
     ) -> Result<(), StorageError> {
         self.shared.check_not_failed()?;
         self.finish_snapshot();
-        self.give_back()?;
+        self.release_unused_space()?;
         copy.complete()?;
         let (disk, parent) = (&self.shared.dir.disk, to.parent().unwrap_or(&to));
         disk.rename(&copy.path, &to).map_err(StorageError::io("rename", &copy.path))?;

@@ -11,14 +11,16 @@ use std::sync::Arc;
 /// Returns true if the request names no transactional id, so that no coordinator has to be asked, and wants a response, so
 /// that an error does not close the connection before the requests behind it.
 pub(in crate::api) fn can_batch(call: &Call) -> bool {
-    let no_id: &[u8] = if call.header.version >= 9 { &[0] } else { &[0xff; 2] };
-    let acks = call.body.strip_prefix(no_id).and_then(|rest| rest.first_chunk());
+    // The body begins with the transactional id, followed by acks. From version 9 on, the id is a compact string.
+    let null_id: &[u8] = if call.header.version >= 9 { &[0] } else { &[0xff; 2] };
+    let acks = call.body.strip_prefix(null_id).and_then(|rest| rest.first_chunk());
     acks.is_some_and(|acks| i16::from_be_bytes(*acks) != 0)
 }
 
 /// Handles requests in order, up to the first that cannot be decoded.
 pub(in crate::api) fn handle_batch(context: &Arc<Context>, calls: Vec<Call>) -> Vec<Answer> {
-    let (mut productions, mut refused) = (Vec::with_capacity(calls.len()), None);
+    let mut productions = Vec::with_capacity(calls.len());
+    let mut refused = None;
     for call in calls {
         match request::read(context, call) {
             Ok((production, _)) => productions.push(production),
@@ -32,7 +34,10 @@ pub(in crate::api) fn handle_batch(context: &Arc<Context>, calls: Vec<Call>) -> 
     let mut ready: Vec<_> = all.filter(|(_, batch)| matches!(batch, BatchState::Ready(..))).collect();
     // The sort is stable: the batches of one partition stay in order.
     ready.sort_by_key(|(_, batch)| partition(batch));
-    for batches in ready.chunk_by_mut(|one, other| partition(one.1) == partition(other.1) && one.0 == other.0) {
+    let groups = ready.chunk_by_mut(|(caller, batch), (next_caller, next_batch)| {
+        partition(batch) == partition(next_batch) && caller == next_caller
+    });
+    for batches in groups {
         append_all(batches);
     }
     productions.into_iter().map(Production::answer).chain(refused).collect()
@@ -54,9 +59,9 @@ fn append_all(ready: &mut [(Option<&Arc<Identity>>, &mut BatchState)]) {
     if let [(caller, batch)] = ready {
         return batch.append(*caller);
     }
-    let Some((caller, Some(handle))) = ready.first().map(|(caller, first)| (*caller, handle(first).cloned())) else {
-        return;
-    };
+    let Some((caller, first)) = ready.first() else { return };
+    let caller = *caller;
+    let Some(handle) = handle(first).cloned() else { return };
     let batches = ready.iter().filter_map(|(_, state)| match state {
         BatchState::Ready(batch, _) => Some(batch.clone()),
         _ => None,

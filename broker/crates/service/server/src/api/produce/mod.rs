@@ -47,7 +47,7 @@ pub(super) use combine::{can_batch, handle_batch};
 const ADDS_PARTITIONS: i16 = 12;
 
 /// The value of `acks` that waits for all in-sync replicas.
-const ALL: i16 = -1;
+const ACKS_ALL: i16 = -1;
 
 /// A decoded request and the state of its batches.
 struct Production {
@@ -90,7 +90,7 @@ struct Unverified {
     guard: Guard,
     handle: PartitionHandle,
     /// The topic is internal and the client may not write to it.
-    is_closed: bool,
+    is_forbidden: bool,
 }
 
 /// Why a batch was not appended, as the response says it.
@@ -110,7 +110,9 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
         Ok(read) => read,
         Err(refused) => return refused,
     };
-    production.batches_with_caller().for_each(|(caller, batch)| batch.append(caller));
+    for (caller, batch) in production.batches_with_caller() {
+        batch.append(caller);
+    }
     if let Some(id) = transaction
         && production.any(|batch| matches!(batch, BatchState::Unverified(_)))
     {
@@ -133,26 +135,27 @@ impl Production {
         self.topics.iter_mut().flat_map(|topic| &mut topic.partitions).map(move |(_, batch)| (caller, batch))
     }
 
-    fn any(&self, is: impl Fn(&BatchState) -> bool) -> bool {
-        self.topics.iter().flat_map(|topic| &topic.partitions).any(|(_, batch)| is(batch))
+    fn any(&self, predicate: impl Fn(&BatchState) -> bool) -> bool {
+        self.topics.iter().flat_map(|topic| &topic.partitions).any(|(_, batch)| predicate(batch))
     }
 
     /// Answers at once if no outcome has to be awaited.
     fn answer(self) -> Answer {
         let must_wait = |batch: &BatchState| match batch {
             BatchState::Appending(..) => true,
-            BatchState::Uncommitted(_, handle) => self.acks == ALL || self.acks != 0 && handle.is_sole_replica(),
+            BatchState::Uncommitted(_, handle) => self.acks == ACKS_ALL || (self.acks != 0 && handle.is_sole_replica()),
             _ => false,
         };
         let waits = self.any(must_wait);
         let is_large = self.size >= gathering::MIN_REQUEST_BYTES;
-        self.connection.gathering.set_wanted(waits && is_large && !self.any(BatchState::may_wait_for_more_than_disk));
+        let should_gather = waits && is_large && !self.any(BatchState::may_wait_for_more_than_disk);
+        self.connection.gathering.set_wanted(should_gather);
         if waits { Answer::Later(Box::pin(self.finish())) } else { Answer::Now(response::encode(self)) }
     }
 
     /// Awaits the outcomes, then answers.
     async fn finish(mut self) -> Outcome {
-        let commit_within = (self.acks == ALL).then_some(self.timeout);
+        let commit_within = (self.acks == ACKS_ALL).then_some(self.timeout);
         let writes = Writes::of(&self.context, &self.connection);
         join_all(batches_of(&mut self.topics).map(|batch| batch.complete(writes, commit_within))).await;
         response::encode(self)
@@ -174,11 +177,12 @@ impl BatchState {
     /// Appends the batch if it is ready.
     fn append(&mut self, caller: Option<&Arc<Identity>>) {
         if let Self::Ready(batch, handle) = self {
-            *self =
-                Self::appending(handle.append_for(caller, batch.clone(), AppendCondition::default()), handle.clone());
+            let append = handle.append_for(caller, batch.clone(), AppendCondition::default());
+            *self = Self::appending(append, handle.clone());
         }
     }
 
+    /// Returns the state of a batch that its partition has accepted for an append.
     fn appending(append: Append, handle: PartitionHandle) -> Self {
         match append.now() {
             Ok(outcome) => Self::appended(outcome, handle),
@@ -186,6 +190,7 @@ impl BatchState {
         }
     }
 
+    /// Returns the state of a batch whose append has completed.
     fn appended(outcome: Result<Appended, AppendError>, handle: PartitionHandle) -> Self {
         match outcome {
             Ok(appended) if !handle.is_committed(appended.last_offset.next(), appended.leader_epoch) => {
@@ -201,13 +206,16 @@ impl BatchState {
             let outcome = writes.watch(append, || obstacles::of_append(writes.context, handle)).await;
             *self = Self::appended(outcome, handle.clone());
         }
-        if let (Self::Uncommitted(appended, handle), Some(limit)) = (&self, commit_within) {
+        if let Self::Uncommitted(appended, handle) = &*self
+            && let Some(limit) = commit_within
+        {
             let committed = handle.committed(appended.last_offset.next(), appended.leader_epoch);
-            *self = Self::Done(match writes.watch_within(limit, committed, || obstacles::of_commit(handle)).await {
+            let outcome = match writes.watch_within(limit, committed, || obstacles::of_commit(handle)).await {
                 Ok(Ok(())) => Ok(*appended),
                 Ok(Err(error)) => Err(Failure::of(error, handle.log_start())),
                 Err(_) => Err(Failure::new(ErrorCode::RequestTimedOut, None)),
-            });
+            };
+            *self = Self::Done(outcome);
         }
         if let Self::Uncommitted(appended, handle) = self {
             handle.await_pause(appended).await;
@@ -220,6 +228,7 @@ impl Failure {
         Self { error, records: Vec::new(), message: message.map(str::to_owned), log_start: None, source: None }
     }
 
+    /// Converts the error of an append. `log_start` is kept only for the errors with which Kafka reports it.
     fn of(error: AppendError, log_start: Offset) -> Self {
         let code = errors::append(&error);
         let log_start = match error {

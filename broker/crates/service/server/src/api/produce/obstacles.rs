@@ -33,15 +33,16 @@ pub(super) fn note_outcome(production: &Production) {
 pub(super) fn of_append(context: &Context, handle: &PartitionHandle) -> Obstacle {
     let image = context.cluster.image();
     let topic = image.topic_by_id(handle.id().topic);
-    let has_plugins = topic.is_some_and(|topic| topic.attachments.iter().any(|it| it.stage == Stage::Produce));
-    let (hindrance, reason) = match has_plugins {
-        true => (
-            Hindrance::Plugins,
-            "the batch waits for the topic's plugins, which may not have started yet, or for the disk",
-        ),
-        false => (Hindrance::Disk, "the batch waits for the disk, or for the check of its records"),
+    let has_plugins =
+        topic.is_some_and(|topic| topic.attachments.iter().any(|attachment| attachment.stage == Stage::Produce));
+    let obstacle = if has_plugins {
+        let reason = "the batch waits for the topic's plugins, which may not have started yet, or for the disk";
+        Obstacle::new(ApiKey::Produce, Hindrance::Plugins, reason)
+    } else {
+        let reason = "the batch waits for the disk, or for the check of its records";
+        Obstacle::new(ApiKey::Produce, Hindrance::Disk, reason)
     };
-    Obstacle::new(ApiKey::Produce, hindrance, reason).at(handle.topic(), handle.index())
+    obstacle.at(handle.topic(), handle.index())
 }
 
 /// Describes a batch that is appended, but not committed.

@@ -1,6 +1,6 @@
 //! From the request to batches that can be appended, and the checks that need no log.
 
-use super::{ADDS_PARTITIONS, ALL, BatchState, Failure, Production, TopicBatches, Unverified};
+use super::{ACKS_ALL, ADDS_PARTITIONS, BatchState, Failure, Production, TopicBatches, Unverified};
 use crate::api::{Context, errors, refuse};
 use crate::service::{Answer, Call};
 use bytes::Bytes;
@@ -14,6 +14,8 @@ use millrace_protocol::node::MIRROR_END_TAG;
 use millrace_protocol::{ErrorCode, decode};
 use std::sync::Arc;
 
+/// From this version on the request identifies topics by id.
+const TOPIC_IDS: i16 = 13;
 /// The number of zstd among the compression codecs.
 const ZSTD: i16 = 4;
 /// The position of the magic byte in a batch.
@@ -53,32 +55,38 @@ pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Op
     let has_transactional_id = request.transactional_id.is_some();
     let is_admin = header.client_id.as_deref() == Some(ADMIN_CLIENT)
         && context.would_allow(&caller, Operation::ClusterAction, Resource::CLUSTER);
-    let (is_node, is_sent_away) = (caller.node().is_some(), context.sends_away(&caller));
+    let is_node = caller.node().is_some();
+    let is_sent_away = context.sends_away(&caller);
     let writes_results = is_node && request.transactional_id.as_ref().is_some_and(|id| may_write_results(id));
     let acks = request.acks;
     let facts = RequestFacts { version, acks, has_transactional_id, is_admin, is_node, writes_results, is_sent_away };
-    let batches = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
-    let mut batches = batches.filter_map(|data| data.records.as_deref());
-    let refused_id = request.transactional_id.as_ref().filter(|id| {
+
+    // Some errors refuse all batches of the request, so they are looked for first.
+    let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+    let mut batches = partitions.filter_map(|data| data.records.as_deref());
+    let is_id_refused = request.transactional_id.as_ref().is_some_and(|id| {
         context.authorizer.is_on() && batches.clone().any(is_transactional) && !context.may_transact(&caller, id)
     });
-    let fatal = match refused_id {
-        Some(_) => Some(FatalError::transaction("the client may not write with the transactional id of the request")),
-        None => batches.find_map(|batch| fatal_error(batch, has_transactional_id)),
+    let fatal = if is_id_refused {
+        Some(FatalError::transaction("the client may not write with the transactional id of the request"))
+    } else {
+        batches.find_map(|batch| fatal_error(batch, has_transactional_id))
     };
+
     let topics = request.topic_data.into_iter().map(|data| {
-        let topic = match version >= 13 {
-            true => context.partitions.topic(TopicId::new(data.topic_id)),
-            false => context.partitions.topic_named(&data.name),
-        };
-        let name = (version < 13).then_some(data.name.as_str());
         let id = TopicId::new(data.topic_id);
+        let name = (version < TOPIC_IDS).then_some(data.name.as_str());
+        let topic = if version >= TOPIC_IDS {
+            context.partitions.topic(id)
+        } else {
+            context.partitions.topic_named(&data.name)
+        };
         let refusal = context.refuses_records((&connection, &caller), Operation::Write, topic.as_deref(), (id, name));
         match (&fatal, refusal) {
             (None, None) => read_topic(context, facts, topic.as_deref(), data),
             (None, Some(code)) => {
-                let partitions = data.partition_data.iter();
-                let partitions = partitions.map(|it| (PartitionId::new(it.index), BatchState::refused(code)));
+                let indexes = data.partition_data.iter().map(|partition| PartitionId::new(partition.index));
+                let partitions = indexes.map(|index| (index, BatchState::refused(code)));
                 TopicBatches { id, partitions: partitions.collect(), name: data.name }
             }
             // A client without the right leaves no trace in the topic's list of refusals.
@@ -98,11 +106,14 @@ pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Op
         timeout: duration_of(request.timeout_ms),
     };
     super::closed::refuse(&mut production);
+
     // Plugins and connectors have counters of their own.
     if let Some(client) = caller.client().filter(|client| client.proof != Proof::Owner) {
         let client_id = header.client_id.as_deref().unwrap_or_default();
         let client_id = if client_id.starts_with(FORWARDED) { IN_PROCESS } else { client_id };
-        production.topics.iter().for_each(|topic| count(context, topic, client_id, &client.principal));
+        for topic in &production.topics {
+            count(context, topic, client_id, &client.principal);
+        }
         if has_transactional_id && let Some(producer) = producer_id(&production) {
             context.clients.note_producer(producer, &caller, std::str::from_utf8(client_id).unwrap_or_default());
         }
@@ -121,7 +132,9 @@ fn producer_id(production: &Production) -> Option<i64> {
 
 /// Counts the batches of a topic that have passed the checks of the request. Its plugins may still refuse them.
 fn count(context: &Context, topic: &TopicBatches, client_id: &[u8], principal: &str) {
-    let (mut id, mut records, mut bytes) = (None, 0, 0);
+    let mut id = None;
+    let mut records = 0;
+    let mut bytes = 0;
     for (_, state) in &topic.partitions {
         let (batch, handle) = match state {
             BatchState::Ready(batch, handle) => (batch, handle),
@@ -146,8 +159,11 @@ struct FatalError {
 
 impl FatalError {
     fn transaction(cause: &str) -> Self {
-        let (code, reason) = (ErrorCode::TransactionalIdAuthorizationFailed, RefusalReason::Transaction);
-        Self { code, reason, cause: cause.to_owned() }
+        Self {
+            code: ErrorCode::TransactionalIdAuthorizationFailed,
+            reason: RefusalReason::Transaction,
+            cause: cause.to_owned(),
+        }
     }
 }
 
@@ -155,6 +171,7 @@ fn is_transactional(batch: &[u8]) -> bool {
     batch.get(MAGIC_AT) == Some(&2) && batch.get(ATTRIBUTES_AT).is_some_and(|bits| bits & TRANSACTIONAL != 0)
 }
 
+/// Returns the error if the bytes of this batch make the whole request invalid.
 fn fatal_error(batch: &[u8], has_transactional_id: bool) -> Option<FatalError> {
     match batch.get(MAGIC_AT).map(|byte| i8::from_be_bytes([*byte])) {
         Some(2) if !has_transactional_id && is_transactional(batch) => Some(FatalError::transaction(
@@ -182,6 +199,7 @@ fn refuse_topic(error: &FatalError, topic: Option<&TopicPartitions>, data: Topic
     TopicBatches { partitions: partitions.collect(), id: TopicId::new(data.topic_id), name: data.name }
 }
 
+/// Checks the batches of a topic to which the client may write.
 fn read_topic(
     context: &Context,
     facts: RequestFacts,
@@ -194,9 +212,10 @@ fn read_topic(
         let batch = if topic.is_some() && !matches!(facts.acks, -1..=1) {
             BatchState::refused(ErrorCode::InvalidRequiredAcks)
         } else if let Some(end) = partition.unknown_tagged_fields.get(&MIRROR_END_TAG).filter(|_| facts.is_node) {
-            let handle = topic.and_then(|topic| topic.get(index));
-            handle
-                .map_or(BatchState::refused(ErrorCode::NotLeaderOrFollower), |it| mirrored(it, end, partition.records))
+            match topic.and_then(|topic| topic.get(index)) {
+                Some(handle) => mirrored(handle, end, partition.records),
+                None => BatchState::refused(ErrorCode::NotLeaderOrFollower),
+            }
         } else {
             read_partition(context, facts, id, topic, index, partition.records)
         };
@@ -205,6 +224,7 @@ fn read_topic(
     TopicBatches { id, name: data.name, partitions: partitions.collect() }
 }
 
+/// Checks the batch of one partition, and returns it as ready, unverified or refused.
 fn read_partition(
     context: &Context,
     facts: RequestFacts,
@@ -213,14 +233,8 @@ fn read_partition(
     index: PartitionId,
     records: Option<Bytes>,
 ) -> BatchState {
-    // With acks=1 no follower confirms that this node still leads, and a successor would not have the records.
-    let leads = |handle: &&PartitionHandle| {
-        let cluster = &context.cluster;
-        let is_unreplaced =
-            || cluster.image().partition(handle.id()).is_some_and(|(_, it)| cluster.is_unreplaced(&it.replicas));
-        !facts.is_sent_away && (facts.acks != 1 || cluster.has_lease() || is_unreplaced())
-    };
-    let Some(handle) = topic.and_then(|topic| topic.get(index)).filter(leads) else {
+    let handle = topic.and_then(|topic| topic.get(index));
+    let Some(handle) = handle.filter(|handle| may_lead(context, facts, handle)) else {
         // This node may be about to lead the partition.
         if let Some(replica) = topic.and_then(|topic| topic.replica(index))
             && let Ok(batch) = single_batch(facts.version, records.unwrap_or_default())
@@ -240,9 +254,13 @@ fn read_partition(
         // Not retriable for any client.
         return BatchState::Done(Err(Failure::new(ErrorCode::InvalidRequest, Some(&reason))));
     }
-    let is_closed = InternalTopic::of(handle.topic())
-        .is_some_and(|it| !if it.is_only_for_nodes() { facts.is_node } else { facts.is_admin });
-    if !is_closed && facts.acks == ALL && !handle.has_enough_in_sync() {
+    // The refusal of an internal topic comes last, after the coordinator has been asked about a transaction.
+    let is_forbidden = match InternalTopic::of(handle.topic()) {
+        Some(internal) if internal.is_only_for_nodes() => !facts.is_node,
+        Some(_) => !facts.is_admin,
+        None => false,
+    };
+    if !is_forbidden && facts.acks == ACKS_ALL && !handle.has_enough_in_sync() {
         handle.expect_again(batch.header());
         let failure = Failure::new(ErrorCode::NotEnoughReplicas, None);
         return BatchState::Done(Err(Failure { log_start: Some(handle.log_start()), ..failure }));
@@ -256,25 +274,43 @@ fn read_partition(
         && (facts.version >= ADDS_PARTITIONS || handle.settings().verifies_transactions)
         && let Admission::Verify(guard) = handle.admission(header.producer_id, header.producer_epoch)
     {
-        return BatchState::Unverified(Box::new(Unverified { batch, guard, handle: handle.clone(), is_closed }));
+        return BatchState::Unverified(Box::new(Unverified { batch, guard, handle: handle.clone(), is_forbidden }));
     }
-    if is_closed {
+    if is_forbidden {
         return BatchState::refused(ErrorCode::InvalidTopicException);
     }
     BatchState::Ready(batch, handle.clone())
+}
+
+/// Returns true if this node may act as the leader of a partition for this request.
+fn may_lead(context: &Context, facts: RequestFacts, handle: &PartitionHandle) -> bool {
+    if facts.is_sent_away {
+        return false;
+    }
+    let cluster = &context.cluster;
+    if facts.acks != 1 || cluster.has_lease() {
+        return true;
+    }
+    // With acks=1 no follower confirms that this node still leads, and a successor would not have the records.
+    let image = cluster.image();
+    image.partition(handle.id()).is_some_and(|(_, partition)| cluster.is_unreplaced(&partition.replicas))
 }
 
 /// Returns the reason if the topic of a partition gets its records only from its original, or from its query.
 fn why_read_only(context: &Context, facts: RequestFacts, handle: &PartitionHandle) -> Option<String> {
     let topic = handle.topic();
     if handle.is_mirror() {
-        return Some(match handle.is_read_replica() {
-            true => format!("{topic} is a read replica; produce to its original"),
-            false => format!("{topic} is a read-only mirror topic; `millrace topic promote {topic}` makes it writable"),
+        return Some(if handle.is_read_replica() {
+            format!("{topic} is a read replica; produce to its original")
+        } else {
+            format!("{topic} is a read-only mirror topic; `millrace topic promote {topic}` makes it writable")
         });
     }
-    let is_closed = !facts.writes_results && context.cluster.image().topic_by_id(handle.id().topic)?.build.is_some();
-    is_closed.then(|| format!("only its query writes to {topic}; produce to a source of that query"))
+    if facts.writes_results {
+        return None;
+    }
+    let has_query = context.cluster.image().topic_by_id(handle.id().topic)?.build.is_some();
+    has_query.then(|| format!("only its query writes to {topic}; produce to a source of that query"))
 }
 
 /// Appends the batches of the connector `mirror` at once. They have their place in the order by their offsets.
@@ -298,14 +334,17 @@ fn missing_partition(
     index: PartitionId,
 ) -> Failure {
     let image = context.cluster.image();
-    let known = topic.map(TopicPartitions::id).or((version >= 13).then_some(id));
-    let unknown = if version >= 13 { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
+    let has_id = version >= TOPIC_IDS;
+    let known = topic.map(TopicPartitions::id).or(has_id.then_some(id));
+    let unknown = if has_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
     let Some(topic) = known.and_then(|id| image.topic_by_id(id)) else { return Failure::new(unknown, None) };
     if topic.view_of.is_some() {
         // Not retriable for any client.
-        let reason = match context.authorizer.is_on() {
-            true => format!("{} is a view and stores nothing", topic.name),
-            false => format!("{} is a view of {} and stores nothing", topic.name, image.source(topic).name),
+        let reason = if context.authorizer.is_on() {
+            // The client may have no right to know the source.
+            format!("{} is a view and stores nothing", topic.name)
+        } else {
+            format!("{} is a view of {} and stores nothing", topic.name, image.source(topic).name)
         };
         return Failure::new(ErrorCode::InvalidRequest, Some(&reason));
     }
@@ -319,17 +358,17 @@ fn single_batch(version: i16, mut records: Bytes) -> Result<Batch, (ErrorCode, S
     if !records.is_empty() {
         return Err((ErrorCode::InvalidRecord, "the request has more than one batch for the partition".to_owned()));
     }
-    let error = match batch.header().attributes.codec() {
-        _ if version >= 7 => return Ok(batch),
+    if version >= 7 {
+        return Ok(batch);
+    }
+    let codec = batch.header().attributes.codec();
+    let error = match codec {
         ZSTD => ErrorCode::UnsupportedCompressionType,
         // Kafka fails on an unknown codec while it looks for zstd.
         5.. => ErrorCode::UnknownServerError,
         _ => return Ok(batch),
     };
-    Err((
-        error,
-        format!("compression codec {} is not allowed in Produce version {version}", batch.header().attributes.codec()),
-    ))
+    Err((error, format!("compression codec {codec} is not allowed in Produce version {version}")))
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ use millrace_partition::RecordRejection;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::produce_response::{ProduceResponse, Produced};
 
-/// The bytes of reasons that a response lists. A small batch can have a million records that are refused.
-const MOST_REASONS: usize = 128 << 10;
+/// Maximum number of bytes of reasons that a response lists. A small batch can have a million records that are refused.
+const MAX_REASON_BYTES: usize = 128 << 10;
 
 /// Encodes the outcomes. None of them may have to be awaited any more.
 pub(super) fn encode(mut production: Production) -> Outcome {
@@ -25,11 +25,12 @@ pub(super) fn encode(mut production: Production) -> Outcome {
     }
     let Production { context, connection, out, version, correlation, topics, .. } = production;
     let mut response = ProduceResponse::begin(out, version, correlation, topics.len());
-    let (mut leaders, mut room) = (CurrentLeaders::new(&context, connection.listener()), MOST_REASONS);
+    let mut leaders = CurrentLeaders::new(&context, connection.listener());
+    let mut room = MAX_REASON_BYTES;
     for topic in &topics {
         response.topic(topic.id, &topic.name, topic.partitions.len());
         for (index, batch) in &topic.partitions {
-            partition(&context, &mut response, topic, *index, batch, &mut leaders, &mut room);
+            encode_partition(&context, &mut response, topic, *index, batch, &mut leaders, &mut room);
         }
         response.end_topic();
     }
@@ -50,15 +51,21 @@ fn hide_topics(production: &mut Production) {
 
 /// Returns the first refused records whose reasons fit into the room, and reduces it.
 fn listed<'a>(records: &'a [RecordRejection], room: &mut usize) -> Vec<(i32, &'a str)> {
-    let fits = |record: &&RecordRejection| {
-        let left = room.checked_sub(record.reason.len() + size_of::<i32>());
-        *room = left.unwrap_or(0);
-        left.is_some()
-    };
-    records.iter().take_while(fits).map(|record| (record.index, record.reason.as_str())).collect()
+    let mut listed = Vec::new();
+    for record in records {
+        let size = record.reason.len() + size_of::<i32>();
+        if size > *room {
+            *room = 0;
+            break;
+        }
+        *room -= size;
+        listed.push((record.index, record.reason.as_str()));
+    }
+    listed
 }
 
-fn partition(
+/// Encodes the outcome of one batch. `room` is the number of bytes that remain for reasons.
+fn encode_partition(
     context: &Context,
     response: &mut ProduceResponse,
     topic: &TopicBatches,
@@ -85,12 +92,14 @@ fn partition(
                 ..Produced::error(index, failure.error)
             });
         }
+        // The caller has awaited all batches, so these states do not occur.
         BatchState::Ready(..) | BatchState::Appending(..) | BatchState::Unverified(_) => {
             response.partition(&Produced::error(index, ErrorCode::UnknownServerError));
         }
     }
 }
 
+/// Returns the outcome of a request with acks=0. Its client can notice an error only if the connection closes.
 fn without_response(production: Production) -> Outcome {
     let mut batches = production.topics.iter().flat_map(|topic| &topic.partitions);
     let failed = batches.find_map(|(index, batch)| match batch {
@@ -111,9 +120,9 @@ mod tests {
     fn the_reasons_of_all_refused_records_of_a_request_have_a_limit() {
         let refused = |index| RecordRejection { index, reason: "x".repeat(100) };
         let records: Vec<_> = (0..10_000).map(refused).collect();
-        let mut room = MOST_REASONS;
+        let mut room = MAX_REASON_BYTES;
         assert_eq!(listed(&records[..2], &mut room).len(), 2);
         let listed_later = (0..3).map(|_| listed(&records, &mut room).len()).sum::<usize>();
-        assert_eq!(listed_later, MOST_REASONS / 104 - 2);
+        assert_eq!(listed_later, MAX_REASON_BYTES / 104 - 2);
     }
 }

@@ -19,57 +19,67 @@ type Verdicts = BTreeMap<(ProducerId, Arc<str>, i32), Option<TxnError>>;
 /// Asks the coordinator about the unverified batches and appends those for which it agrees. From version 12 on the question
 /// itself adds the partitions to the transaction.
 pub(super) async fn verify(production: &mut Production, transactional_id: &str) {
-    let (version, context) = (production.version, Arc::clone(&production.context));
-    let retries = Retries::new(&context, version >= ADDS_PARTITIONS);
+    let version = production.version;
+    let context = Arc::clone(&production.context);
+    let adds_partitions = version >= ADDS_PARTITIONS;
+    let retries = Retries::new(&context, adds_partitions);
     let verdicts = loop {
-        let asked = ask(&context, questions(production), transactional_id, version >= ADDS_PARTITIONS);
+        let asked = ask(&context, questions(production), transactional_id, adds_partitions);
         let writes = Writes::of(&context, &production.connection);
         let verdicts = writes.watch(asked, || txn_wire::unanswered(ApiKey::Produce)).await;
+        // The coordinator answers `Concurrent` while the producer's last transaction is still ending.
         let concurrent = verdicts.values().flatten().copied().find(|error| *error == TxnError::Concurrent);
         if !retries.again(concurrent).await {
             break verdicts;
         }
         for batch in batches_of(&mut production.topics) {
-            if let BatchState::Unverified(it) = batch {
-                it.renew_guard();
+            if let BatchState::Unverified(unverified) = batch {
+                unverified.renew_guard();
             }
         }
     };
     for (caller, batch) in production.batches_with_caller() {
-        let BatchState::Unverified(it) = batch else { continue };
-        let key = (it.batch.header().producer_id, Arc::clone(it.handle.topic()), it.handle.index().get());
+        let BatchState::Unverified(unverified) = batch else { continue };
+        let key = (
+            unverified.batch.header().producer_id,
+            Arc::clone(unverified.handle.topic()),
+            unverified.handle.index().get(),
+        );
         let verdict = verdicts.get(&key).copied().unwrap_or(Some(TxnError::Unknown));
-        *batch = it.conclude(verdict, version, caller);
+        *batch = unverified.conclude(verdict, version, caller);
     }
 }
 
 /// Returns the partitions of the unverified batches by producer.
 fn questions(production: &Production) -> BTreeMap<(ProducerId, ProducerEpoch), BTreeSet<TxnPartition>> {
     let batches = production.topics.iter().flat_map(|topic| &topic.partitions);
-    let unverified = batches.filter_map(|(_, batch)| match batch {
-        BatchState::Unverified(it) => Some(&**it),
+    let unverified_batches = batches.filter_map(|(_, batch)| match batch {
+        BatchState::Unverified(unverified) => Some(&**unverified),
         _ => None,
     });
     let mut producers: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    for it in unverified {
-        let header = it.batch.header();
+    for unverified in unverified_batches {
+        let header = unverified.batch.header();
         let partitions = producers.entry((header.producer_id, header.producer_epoch)).or_default();
-        partitions.insert((Arc::clone(it.handle.topic()), it.handle.index().get()));
+        partitions.insert((Arc::clone(unverified.handle.topic()), unverified.handle.index().get()));
     }
     producers
 }
 
+/// Asks the coordinator once for each producer.
 async fn ask(
     context: &Context,
     questions: BTreeMap<(ProducerId, ProducerEpoch), BTreeSet<TxnPartition>>,
     transactional_id: &str,
-    adds: bool,
+    adds_partitions: bool,
 ) -> Verdicts {
     let mut verdicts = BTreeMap::new();
     for ((producer, epoch), partitions) in questions {
         let identity = ProducerIdentity { id: producer, epoch };
-        let said = txn_wire::admit(context, transactional_id, identity, partitions, adds).await;
-        verdicts.extend(said.into_iter().map(|((topic, index), verdict)| ((producer, topic, index), verdict)));
+        let answers = txn_wire::admit(context, transactional_id, identity, partitions, adds_partitions).await;
+        for ((topic, index), verdict) in answers {
+            verdicts.insert((producer, topic, index), verdict);
+        }
     }
     verdicts
 }
@@ -90,7 +100,7 @@ impl Unverified {
         let header = self.batch.header();
         // Every transaction of these versions begins with sequence 0, so that the producers are rarely searched.
         header.base_sequence > 0
-            && self.handle.producers().is_ok_and(|known| known.iter().all(|it| it.id != header.producer_id))
+            && self.handle.producers().is_ok_and(|known| known.iter().all(|producer| producer.id != header.producer_id))
     }
 
     /// Appends the batch if the coordinator agreed.
@@ -98,24 +108,24 @@ impl Unverified {
         let producer = self.batch.header().producer_id;
         if let Some(error) = verdict {
             let code = error_code(error, version);
-            match code {
-                ErrorCode::NotEnoughReplicas => self.handle.postpone(self.guard, self.batch.header()),
-                _ => {
-                    self.handle.abandon(producer, self.guard);
-                    let reason =
-                        if error == TxnError::Fenced { RefusalReason::Fenced } else { RefusalReason::Transaction };
-                    self.handle.report_refused(reason, &format_args!("producer {producer}: {error}"));
-                }
+            if code == ErrorCode::NotEnoughReplicas {
+                // The producer retries after this error, and its later batches must not overtake this one.
+                self.handle.postpone(self.guard, self.batch.header());
+            } else {
+                self.handle.abandon(producer, self.guard);
+                let reason = if error == TxnError::Fenced { RefusalReason::Fenced } else { RefusalReason::Transaction };
+                self.handle.report_refused(reason, &format_args!("producer {producer}: {error}"));
             }
             return BatchState::Done(Err(Failure::new(code, message(error, code).as_deref())));
         }
-        if self.is_closed {
+        if self.is_forbidden {
             self.handle.abandon(producer, self.guard);
             return BatchState::refused(ErrorCode::InvalidTopicException);
         }
         if version >= ADDS_PARTITIONS && self.is_first_missing() {
             self.handle.abandon(producer, self.guard);
-            let (epoch, got) = (self.batch.header().producer_epoch, self.batch.header().base_sequence);
+            let epoch = self.batch.header().producer_epoch;
+            let got = self.batch.header().base_sequence;
             let error = ProducerError::OutOfOrder { id: producer, epoch, expected: 0, got };
             self.handle.report_refused(RefusalReason::OutOfOrder, &error);
             return BatchState::Done(Err(Failure::of(error.into(), self.handle.log_start())));
@@ -123,13 +133,14 @@ impl Unverified {
         let condition = AppendCondition { guard: Some(self.guard), ..AppendCondition::default() };
         match self.handle.append_for(caller, self.batch.clone(), condition).now() {
             Ok(Ok(appended)) => BatchState::appended(Ok(appended), self.handle.clone()),
-            Ok(outcome) => BatchState::Done(outcome.map_err(|error| {
+            Ok(Err(error)) => {
                 self.handle.abandon(producer, self.guard);
                 let is_fenced = matches!(error, AppendError::Producer(ProducerError::Fenced { .. }));
                 let failure = Failure::of(error, self.handle.log_start());
                 // Kafka checks the epoch before it asks the coordinator, and does not report the log's start then.
-                Failure { log_start: failure.log_start.filter(|_| !is_fenced), ..failure }
-            })),
+                let log_start = if is_fenced { None } else { failure.log_start };
+                BatchState::Done(Err(Failure { log_start, ..failure }))
+            }
             Err(append) => BatchState::Appending(append, self.handle.clone()),
         }
     }
