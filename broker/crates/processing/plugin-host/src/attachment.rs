@@ -47,9 +47,9 @@ pub struct Attachment {
 }
 
 /// Maximum number of bytes of records and index in one call, unless a single record is larger.
-const CALL: usize = 256 << 10;
+const MAX_CALL_BYTES: usize = 256 << 10;
 /// The same for an aggregate, whose answer may be many times as large as its records.
-const CALL_OF_AGGREGATE: usize = 16 << 10;
+const MAX_AGGREGATE_CALL_BYTES: usize = 16 << 10;
 /// Maximum number of words of its index buffer that an idle instance keeps.
 const KEPT_WORDS: usize = 64 << 10;
 
@@ -71,9 +71,11 @@ impl Attachment {
         }
         // The WASI of the other engine always has both, for its timeouts and for TLS.
         let [uses_clock, uses_random] = plugin.needs().map(|need| need == crate::Need::Certain);
-        let needs = [("clock", uses_clock, options.clock), ("random", uses_random, options.random)];
-        if let Some((grant, ..)) = needs.into_iter().find(|(_, uses, has)| (*uses || granted.is_some()) && !has) {
-            return Err(Fault::NotGranted(grant).into());
+        if (uses_clock || granted.is_some()) && !options.clock {
+            return Err(Fault::NotGranted("clock").into());
+        }
+        if (uses_random || granted.is_some()) && !options.random {
+            return Err(Fault::NotGranted("random").into());
         }
         options.limits.check()?;
         let given = options.limits.memory;
@@ -104,6 +106,7 @@ impl Attachment {
         attachment.can_wake = first.instance.can_wake();
         attachment.ordering = first.instance.ordering();
         attachment.uses_caller = first.instance.uses_caller;
+        // Only the first instance may declare these, so they are fixed now even if it has declared nothing.
         attachment.shared_log.description.get_or_init(|| None);
         attachment.shared_log.wanted_types.get_or_init(|| None);
         attachment.shared_log.effects.get_or_init(|| None);
@@ -136,6 +139,7 @@ impl Attachment {
     pub fn concurrency(&self, records: &Records, range: Range<usize>) -> usize {
         let Some(services) = self.granted.as_ref().and_then(|granted| granted.services.as_ref()) else { return 0 };
         let words = records.words.get(range).unwrap_or_default();
+        // Records with the same key count once. Each record without a key counts.
         let mut keys = BTreeSet::new();
         let is_first = |&&[at, len, ..]: &&[u32; WORDS]| {
             len == NULL || keys.insert(records.data.get(at as usize..at as usize + len as usize))
@@ -195,11 +199,12 @@ impl Attachment {
         self.shared_log.mute();
     }
 
-    /// Returns the most bytes of records and index that one call should have. This is a quarter of the instance's memory, so that there
+    /// Returns the maximum size of the records and the index of one call. This is a quarter of the instance's memory, so that there
     /// is space for the answer, and not more than fits the processor's caches. Small calls also keep the guest's memory small.
     pub fn call_bytes(&self) -> usize {
-        let most = if self.kind() == Kind::Aggregate { CALL_OF_AGGREGATE } else { CALL };
-        usize::try_from(self.options.limits.memory / 4).map_or(most, |bytes| bytes.min(most))
+        let max_bytes = if self.kind() == Kind::Aggregate { MAX_AGGREGATE_CALL_BYTES } else { MAX_CALL_BYTES };
+        let quarter = usize::try_from(self.options.limits.memory / 4).unwrap_or(usize::MAX);
+        quarter.min(max_bytes)
     }
 
     /// Calls the plugin with a range of records, with the limit `limits.time`. Blocks while the guest runs, so call it on a guest thread.
@@ -236,11 +241,12 @@ impl Attachment {
         let mut has_timed_out = false;
         let caller = stores.caller.as_ref().filter(|_| self.uses_caller);
         // An instance finds the origin of a record by its position in the call.
-        let of_call = stores
-            .origins
-            .as_ref()
-            .map(|all| Stores { origins: all.of_call(records, range.clone()).map(Arc::new), ..stores.clone() });
-        let call = CallOptions { stores: of_call.as_ref().unwrap_or(stores), time, cancel, mode: RunMode::GuestThread };
+        let with_origins = stores.origins.as_ref().map(|origins| {
+            let origins = origins.of_call(records, range.clone()).map(Arc::new);
+            Stores { origins, ..stores.clone() }
+        });
+        let stores = with_origins.as_ref().unwrap_or(stores);
+        let call = CallOptions { stores, time, cancel, mode: RunMode::GuestThread };
         loop {
             let mut checked_out = self.check_out(caller, wants_new, &mut waiter)?;
             let may_repeat = range.len() == 1 && !has_timed_out;
@@ -253,13 +259,17 @@ impl Attachment {
                 Err(fault) => fault,
             };
             let needed = checked_out.instance.needed_memory();
+            // An instance is never used again after a fault. It is dropped before any wait, which frees its memory.
             drop(checked_out);
             match fault {
                 Fault::HostMemory(_) if waiter.wait_for_memory(needed, || false) => {}
                 // What earlier records have left in the memory is not the fault of this one.
                 Fault::Memory(_) if may_repeat && is_used => wants_new = true,
                 // Nor is the time to collect that, or the time that a slow moment of the machine has cost.
-                Fault::Time(_) if may_repeat => (wants_new, has_timed_out) = (true, true),
+                Fault::Time(_) if may_repeat => {
+                    wants_new = true;
+                    has_timed_out = true;
+                }
                 fault => return Err(fault),
             }
         }
@@ -302,6 +312,7 @@ impl Attachment {
         })
     }
 
+    /// Calls an instance once. The caller must discard the instance after an error.
     fn try_call(
         &self,
         checked_out: &mut IdleInstance,
@@ -311,12 +322,14 @@ impl Attachment {
     ) -> Result<Answer, Fault> {
         let span = records.span(&range);
         let mut parts = Vec::new();
-        let (index, data) = match checked_out.instance.reads() {
-            [true, true, true] => (
-                rebased(records, &range, span.start, &mut checked_out.index),
-                records.data.get(span).unwrap_or_default(),
-            ),
-            reads => (select(records, range, reads, &mut parts, &mut checked_out.index), &parts[..]),
+        let reads = checked_out.instance.reads();
+        // A guest that does not read all of the keys, values and headers gets a copy with only those that it reads.
+        let (index, data) = if reads == [true; 3] {
+            let index = rebased(records, &range, span.start, &mut checked_out.index);
+            (index, records.data.get(span).unwrap_or_default())
+        } else {
+            let index = select(records, range, reads, &mut parts, &mut checked_out.index);
+            (index, parts.as_slice())
         };
         let _running = self.running();
         // No ticks interrupt the host while it replaces the instance.
@@ -340,8 +353,16 @@ impl Attachment {
         loop {
             let_others_run();
             let _running = self.running();
-            let plugin = (&self.plugin, self.granted.as_ref());
-            let error = match Instance::new(&self.runtime, plugin, &self.options, &self.shared_log, caller, waiter) {
+            let granted = self.granted.as_ref();
+            let error = match Instance::new(
+                &self.runtime,
+                &self.plugin,
+                granted,
+                &self.options,
+                &self.shared_log,
+                caller,
+                waiter,
+            ) {
                 Ok(instance) => return Ok(IdleInstance { instance, index: Vec::new() }),
                 Err(error) => error,
             };
@@ -364,7 +385,10 @@ impl Attachment {
 
     /// Returns a guard. Instances can be interrupted while it exists.
     fn running(&self) -> Option<RunningGuard<'_>> {
-        self.granted.as_ref().map_or_else(|| self.runtime.running(), |granted| granted.host.running())
+        match &self.granted {
+            Some(granted) => granted.host.running(),
+            None => self.runtime.running(),
+        }
     }
 
     /// Keeps an instance for the next call, unless its memory has grown too much.
@@ -413,10 +437,16 @@ fn select<'a>(
 ) -> &'a [u32] {
     index.clear();
     for mut words in records.words.get(range).unwrap_or_default().iter().copied() {
-        for ([at, len], is_read) in words.as_chunks_mut().0.iter_mut().zip(reads).filter(|([_, len], _)| *len != NULL) {
-            let part =
-                records.data.get(*at as usize..*at as usize + *len as usize).filter(|_| is_read).unwrap_or_default();
-            (*at, *len) = (data.len() as u32, part.len() as u32);
+        // The words begin with a position and a length for each of the key, the value and the headers.
+        let (fields, _) = words.as_chunks_mut::<2>();
+        for ([at, len], is_read) in fields.iter_mut().zip(reads) {
+            if *len == NULL {
+                continue;
+            }
+            let span = *at as usize..*at as usize + *len as usize;
+            let part: &[u8] = if is_read { records.data.get(span).unwrap_or_default() } else { &[] };
+            *at = data.len() as u32;
+            *len = part.len() as u32;
             data.extend_from_slice(part);
         }
         index.extend(words);

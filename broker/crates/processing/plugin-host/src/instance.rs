@@ -55,6 +55,16 @@ pub(crate) struct CallOptions<'a> {
     pub mode: RunMode,
 }
 
+/// The kind of a plugin, and the names of the interfaces that it exports.
+#[derive(Clone, Copy)]
+struct Exports<'a> {
+    kind: Kind,
+    /// The interface with `configure`.
+    lifecycle: &'a str,
+    /// The interface with the function for records.
+    interface: &'a str,
+}
+
 /// The store of an instance without grants, or with some.
 enum AnyStore {
     Plain(Store<State>),
@@ -87,7 +97,8 @@ impl Instance {
     /// Starts and configures an instance.
     pub(crate) fn new(
         runtime: &Host,
-        (plugin, granted): (&Plugin, Option<&Granted>),
+        plugin: &Plugin,
+        granted: Option<&Granted>,
         options: &AttachmentOptions,
         shared_log: &Arc<SharedLog>,
         caller: Option<&Arc<CallerIdentity>>,
@@ -98,20 +109,21 @@ impl Instance {
         };
         let mut state = State::new(runtime, options, waiter.share);
         let interrupt = runtime.options.interruption;
-        let exports = (*kind, &**lifecycle, &**interface);
-        (state.cancel, state.shared_log) = (waiter.cancel.clone(), Arc::clone(shared_log));
+        let exports = Exports { kind: *kind, lifecycle, interface };
+        state.cancel = waiter.cancel.clone();
+        state.shared_log = Arc::clone(shared_log);
         state.memory.reservation = waiter.reservation.take();
         state.can_close_windows = plugin.0.can_close_windows;
         state.files.files = Arc::clone(&plugin.1);
         let client = caller.map(Arc::as_ref);
         let (store, func, uses_caller) = match granted {
             None => {
-                let (store, func, uses_caller) = start(runtime, (pre, state), exports, options, client)?;
+                let (store, func, uses_caller) = start(runtime, pre, state, exports, options, client)?;
                 (AnyStore::Plain(store), func, uses_caller)
             }
             Some(granted) => {
-                let (store, func, uses_caller) =
-                    start(runtime, (&granted.pre, granted.state(state)?), exports, options, client)?;
+                let state = granted.state(state)?;
+                let (store, func, uses_caller) = start(runtime, &granted.pre, state, exports, options, client)?;
                 (AnyStore::Granted(store), func, uses_caller)
             }
         };
@@ -127,17 +139,21 @@ impl Instance {
         self.is_used = true;
         let is_waking = options.stores.state.as_ref().is_some_and(|keyed| {
             let mut entries = keyed.lock();
+            // Changes of an earlier call are undone unless its answer was accepted.
             entries.undo_call();
             entries.event_time.is_waking
         });
-        let (data, index) = if is_waking { Default::default() } else { (data, index) };
+        // A call that only wakes the plugin has no records.
+        let data: &[u8] = if is_waking { &[] } else { data };
+        let index: &[u32] = if is_waking { &[] } else { index };
         let packed = (self.state().is_packed && self.kind != Kind::Function).then(|| pack(data, index));
-        let argument =
-            packed.as_ref().map_or(BatchArgument { data, index }, |(data, index)| BatchArgument { data, index });
-        let function = (self.kind, self.func, self.interrupt);
+        let argument = match &packed {
+            Some((data, index)) => BatchArgument { data, index },
+            None => BatchArgument { data, index },
+        };
         match &mut self.store {
-            AnyStore::Plain(store) => call(store, function, argument, options),
-            AnyStore::Granted(store) => call(store, function, argument, options),
+            AnyStore::Plain(store) => call(store, self.kind, self.func, self.interrupt, argument, options),
+            AnyStore::Granted(store) => call(store, self.kind, self.func, self.interrupt, argument, options),
         }
     }
 
@@ -218,40 +234,56 @@ pub(crate) fn instantiate<T: Mode>(
     Ok((store, instance))
 }
 
-/// Starts and configures an instance of a plugin of this kind, which exports `lifecycle` and `interface`. Returns the function for its records,
-/// and whether the instance has asked for its caller.
+/// Starts and configures an instance. Returns its store, the function for its records, and whether the instance has
+/// asked for its caller.
 fn start<T: Mode>(
     runtime: &Host,
-    (pre, state): (&InstancePre<T>, T),
-    (kind, lifecycle, interface): (Kind, &str, &str),
+    pre: &InstancePre<T>,
+    state: T,
+    exports: Exports<'_>,
     options: &AttachmentOptions,
     client: Option<&CallerIdentity>,
 ) -> Result<(Store<T>, Func, bool), AttachError> {
+    let Exports { kind, lifecycle, interface } = exports;
     let interrupt = runtime.options.interruption;
     let (mut store, instance) = instantiate(runtime, pre, state)?;
     let configure = function::<T, (Setup<'_>,), Configured>(&instance, &mut store, lifecycle, "configure")?;
     let name = kind.name();
     let func = export(&instance, &mut store, interface, name)?;
-    match kind {
+    // The types are checked once here, so that `call` need not check them for each batch.
+    let checked = match kind {
         Kind::Filter => func.typed::<(BatchArgument<'_>,), (Selection,)>(&store).map(drop),
         Kind::Transform => func.typed::<(BatchArgument<'_>,), (Changes,)>(&store).map(drop),
         Kind::Router => func.typed::<(BatchArgument<'_>,), (Routes,)>(&store).map(drop),
         Kind::Aggregate => func.typed::<(BatchArgument<'_>,), (Emitted,)>(&store).map(drop),
         Kind::Function => func.typed::<(&str,), (Results,)>(&store).map(drop),
-    }
-    .map_err(|error| signature(name, &error))?;
+    };
+    checked.map_err(|error| signature(name, &error))?;
+
+    // The context tells the guest where it runs, and which optional features the host will use.
     let topics = [("outputs", &options.outputs), ("inputs", &options.inputs), ("broadcast", &options.broadcast)];
     let topics = topics.map(|(name, topics)| (name, topics.join(",")));
     let zones = if matches!(kind, Kind::Aggregate) { zones_for_guest(&options.config) } else { Vec::new() };
     let mut context =
         vec![("host", HOST), ("plugin", &options.name), ("topic", &options.topic), ("stage", options.stage)];
-    context.extend(topics.iter().filter(|(_, list)| !list.is_empty()).map(|(name, list)| (*name, list.as_str())));
+    for (name, list) in &topics {
+        if !list.is_empty() {
+            context.push((*name, list.as_str()));
+        }
+    }
     let exports_caller = instance.get_export_index(&mut store, None, caller::INTERFACE).is_some();
-    context.extend(exports_caller.then_some(("caller", "true")));
+    if exports_caller {
+        context.push(("caller", "true"));
+    }
     let exports_description = instance.get_export_index(&mut store, None, description::INTERFACE).is_some();
-    context.extend(exports_description.then_some(("describe", "true")));
-    context.extend(runtime.options.shows_exceptions.then_some(("exceptions", "true")));
+    if exports_description {
+        context.push(("describe", "true"));
+    }
+    if runtime.options.shows_exceptions {
+        context.push(("exceptions", "true"));
+    }
     context.extend(zones.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+
     arm(&mut store, interrupt);
     let configured = T::call(configure, &mut store, (Setup { config: &options.config, context: &context },));
     let state = store.data_mut().as_mut();
@@ -259,6 +291,7 @@ fn start<T: Mode>(
     answer.map_err(|reason| AttachError::Configure(state.without_secrets(reason)))?;
     let uses_caller = exports_caller && caller::introduce(&instance, &mut store, client)?;
     let shared_log = Arc::clone(&store.data_mut().as_mut().shared_log);
+    // All instances of an attachment have the same config, so only the first one is asked for its description.
     if exports_description && shared_log.description.get().is_none() {
         let description = description::ask(&instance, &mut store)?;
         shared_log.description.get_or_init(|| Some(Arc::new(description)));
@@ -271,7 +304,9 @@ fn start<T: Mode>(
 #[inline]
 fn call<T: Mode>(
     store: &mut Store<T>,
-    (kind, func, interrupt): (Kind, Func, Interruption),
+    kind: Kind,
+    func: Func,
+    interrupt: Interruption,
     batch: BatchArgument<'_>,
     options: &CallOptions<'_>,
 ) -> Result<Answer, Fault> {
@@ -287,23 +322,24 @@ fn call<T: Mode>(
         unsafe_code,
         reason = "as wasmtime's own bindings do: a check for each batch would cost as much as the call"
     )]
-    let answer = unsafe {
-        match kind {
-            Kind::Filter => {
-                T::call(TypedFunc::new_unchecked(func), store, (batch,)).map(|(it,): (Selection,)| it.into())
+    let answer =
+        unsafe {
+            match kind {
+                Kind::Filter => T::call(TypedFunc::new_unchecked(func), store, (batch,))
+                    .map(|(selection,): (Selection,)| selection.into()),
+                Kind::Transform => T::call(TypedFunc::new_unchecked(func), store, (batch,))
+                    .map(|(changes,): (Changes,)| changes.into()),
+                Kind::Router => {
+                    T::call(TypedFunc::new_unchecked(func), store, (batch,)).map(|(routes,): (Routes,)| routes.into())
+                }
+                Kind::Aggregate => T::call(TypedFunc::new_unchecked(func), store, (batch,))
+                    .map(|(emitted,): (Emitted,)| emitted.into()),
+                Kind::Function => {
+                    evaluate(store, batch, |store, lines| T::call(TypedFunc::new_unchecked(func), store, (lines,)))
+                }
             }
-            Kind::Transform => {
-                T::call(TypedFunc::new_unchecked(func), store, (batch,)).map(|(it,): (Changes,)| it.into())
-            }
-            Kind::Router => T::call(TypedFunc::new_unchecked(func), store, (batch,)).map(|(it,): (Routes,)| it.into()),
-            Kind::Aggregate => {
-                T::call(TypedFunc::new_unchecked(func), store, (batch,)).map(|(it,): (Emitted,)| it.into())
-            }
-            Kind::Function => {
-                evaluate(store, batch, |store, lines| T::call(TypedFunc::new_unchecked(func), store, (lines,)))
-            }
-        }
-    };
+        };
+    // An idle instance must not keep the stores or the reserved memory of its last call.
     let state = store.data_mut().as_mut();
     state.stores = Stores::default();
     state.memory.reservation = None;
@@ -338,10 +374,11 @@ fn arm<T: Mode>(store: &mut Store<T>, interrupt: Interruption) {
     let microseconds = u64::try_from(state.time.as_micros()).unwrap_or(u64::MAX);
     state.seen_tick = matches!(interrupt, Interruption::Epochs { .. }).then(ticker::ticks);
     // The values that a guest passes to the host are in its memory, so they need not be larger than its memory limit.
-    let passed = usize::try_from(state.memory.limit).unwrap_or(usize::MAX);
+    let max_passed_bytes = usize::try_from(state.memory.limit).unwrap_or(usize::MAX);
     // No tick interrupts the host while it copies them.
-    let passed = if state.memory.mode == RunMode::Inline { passed.min(4 * inline::BYTES) } else { passed };
-    store.set_hostcall_fuel(passed);
+    let max_passed_bytes =
+        if state.memory.mode == RunMode::Inline { max_passed_bytes.min(4 * inline::BYTES) } else { max_passed_bytes };
+    store.set_hostcall_fuel(max_passed_bytes);
     match interrupt {
         Interruption::Epochs { .. } => store.set_epoch_deadline(1),
         Interruption::Fuel { per_millisecond } => {

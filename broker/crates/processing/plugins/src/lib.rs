@@ -321,7 +321,7 @@ impl Plugins {
 
     /// Like [`Self::follow_stage`], for a topic or a connector with this name. `earlier` are its attachments before this one.
     pub fn lone_stage(&self, name: &str, attachment: &Attachment, earlier: &[Attachment]) -> Arc<TopicStage> {
-        TopicStage::new(Arc::clone(&self.0), (name, attachment.stage), vec![attachment.clone()], earlier).prepared()
+        TopicStage::new(Arc::clone(&self.0), name, attachment.stage, vec![attachment.clone()], earlier).prepared()
     }
 
     /// Starts an instance of a connector.
@@ -606,7 +606,7 @@ impl StageProvider for Plugins {
         }
         // Plugins without an owner belong to the node, whoever needs them first.
         let _entered = Tenant::NODE.enter();
-        let stage = TopicStage::new(Arc::clone(&self.0), (&topic.name, stage), attachments, &[]);
+        let stage = TopicStage::new(Arc::clone(&self.0), &topic.name, stage, attachments, &[]);
         stages.insert(topic.id, Arc::downgrade(&stage));
         drop(stages);
         Some(stage.prepared())

@@ -36,8 +36,8 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-/// The number of index buffers that are kept for the next batches.
-const BUFFERS: usize = 4;
+/// Maximum number of index buffers that are kept for the next batches.
+const MAX_BUFFERS: usize = 4;
 /// The memory for the index of a record, roughly. The index of a batch has the same limit as its decompressed records.
 pub(super) const INDEX_BYTES: usize = 64;
 
@@ -48,9 +48,9 @@ pub(super) struct Pipeline {
     retracts: bool,
     pub(super) routing: Option<Routing>,
     pub(super) attachments: Vec<(Attached, Arc<AttachmentState>)>,
-    /// It is there if a plugin has asked for the types of fields.
+    /// `None` unless a plugin has asked for the types of fields.
     pub(super) describer: Option<Describer>,
-    /// It takes the place of that if further steps get the results.
+    /// Replaces `describer` if further steps get the results.
     later_describer: Option<Describer>,
     hiding: Arc<Hiding>,
     planned: Vec<PlannedStep>,
@@ -97,14 +97,17 @@ impl AttachmentState {
         attachments: &[Attachment],
         earlier: &[Attachment],
     ) -> Vec<Arc<Self>> {
-        let state = |(at, attachment): (usize, &Attachment)| {
-            let others = earlier.iter().chain(attachments.iter().take(at));
+        let mut states = Vec::with_capacity(attachments.len());
+        for (position, attachment) in attachments.iter().enumerate() {
+            // A topic can have the same plugin several times. The metrics tell these apart by a number.
+            let others = earlier.iter().chain(attachments.iter().take(position));
             let before = others.filter(|other| other.plugin == attachment.plugin).count();
             let plugin = attachment.plugin.to_string();
             let mark = attachment.query_mark();
-            let (stage, nth) = mark.map_or((attachment.stage.name(), before + 1), |it| (QUERY_STAGE, it.position));
+            let stage = if mark.is_some() { QUERY_STAGE } else { attachment.stage.name() };
+            let nth = mark.map_or(before + 1, |mark| mark.position);
             let keeps_late = attachment.follow.as_ref().is_some_and(|follow| follow.time.keeps_late);
-            Arc::new(Self {
+            states.push(Arc::new(Self {
                 step: attachment.follow.as_ref().map(|follow| follow.known_as(topic).1.to_owned()),
                 policy: attachment.on_fault,
                 breaker: attachment.limits.failures.map(Breaker::new),
@@ -113,19 +116,19 @@ impl AttachmentState {
                 table: attachment.table.clone().map(|table| Arc::new(Table::new(table))),
                 late: if keeps_late { Effect::DeadLettered } else { Effect::Dropped },
                 can_defer: attachment.stage != Stage::Produce,
-                defers_when_slow: attachment.follow.is_some() || attachment.stage == Stage::Fetch && at == 0,
+                defers_when_slow: attachment.follow.is_some() || (attachment.stage == Stage::Fetch && position == 0),
                 is_for_author: false,
                 call_size: CallSize::new(attachment.grants != Grants::default()),
                 metrics: metrics.plugin(&plugin, topic, stage, nth),
                 plugin: mark.map_or(plugin, |mark| mark.step.clone()),
                 is_of_query: mark.is_some(),
                 refused: LogLimiter::default(),
-            })
-        };
-        attachments.iter().enumerate().map(state).collect()
+            }));
+        }
+        states
     }
 
-    /// Returns what the plugin has done so far. It has had at least so many bytes of memory.
+    /// Returns what the plugin has done so far. The result reports at least `memory` bytes of memory.
     pub(super) fn totals(&self, memory: u64) -> PluginTotals {
         let PluginUsage { plugin, records, dropped, refused, failed, seconds, memory_bytes, .. } = self.metrics.usage();
         let memory_bytes = memory_bytes.max(memory);
@@ -164,7 +167,7 @@ impl AttachmentState {
             effect => effect,
         };
         self.metrics.refused.inc_by(refused.len() as u64);
-        self.report(plugins, (context, None), &refused, refused.len() as u64, effect);
+        self.report(plugins, context, None, &refused, refused.len() as u64, effect);
         match effect {
             Effect::DeadLettered => Ok(refused),
             Effect::Dropped | Effect::StoredUnchanged => Ok(Vec::new()),
@@ -178,17 +181,24 @@ impl AttachmentState {
     fn report(
         &self,
         plugins: &PluginsInner,
-        (context, origins): (&StageContext, Option<&RecordOrigins>),
+        context: &StageContext,
+        origins: Option<&RecordOrigins>,
         refused: &[RecordRejection],
         count: u64,
         effect: Effect,
     ) {
         // The steps after the aggregate get its results, not the records of its inputs.
-        let origins = origins.filter(|_| self.is_of_query || self.has_state && is_merged(&context.topic));
+        let origins = origins.filter(|_| self.is_of_query || (self.has_state && is_merged(&context.topic)));
         let image = origins.and_then(|_| plugins.image());
-        let origin_of = |index: i32| match self.is_of_query {
-            true => origin_in_query(image.as_ref()?.topic(&context.topic)?.query()?, &self.plugin, origins?, index),
-            false => stored_origin(image.as_ref()?, &context.topic, origins?, index),
+        let origin_of = |index: i32| {
+            let image = image.as_ref()?;
+            let origins = origins?;
+            if self.is_of_query {
+                let query = image.topic(&context.topic)?.query()?;
+                origin_in_query(query, &self.plugin, origins, index)
+            } else {
+                stored_origin(image, &context.topic, origins, index)
+            }
         };
         let refusal = |record: &RecordRejection| {
             let mut refusal = refusal_of(context, &self.plugin, record, effect);
@@ -198,7 +208,8 @@ impl AttachmentState {
             }
             refusal
         };
-        plugins.refusals.keep(&context.topic, self.step.as_deref(), refused.iter().take(KEPT).map(refusal).collect());
+        let refusals = refused.iter().take(KEPT).map(refusal);
+        plugins.refusals.keep(&context.topic, self.step.as_deref(), refusals.collect());
 
         if let (Some(first), Some(suppressed)) = (refused.first(), self.refused.admit(context.now)) {
             tracing::warn!(
@@ -262,36 +273,38 @@ pub struct Processed {
 }
 
 /// The records of a batch that a run gets.
-struct Part {
+struct InputRecords {
     section: Bytes,
     count: i32,
     /// The offset delta of the record that follows them.
     next: Option<i32>,
 }
 
-impl Part {
+impl InputRecords {
     /// Returns the records of a stored batch from an offset delta on, as many as fit into `limit` bytes, and at least one if there is one.
     fn of_stored(batch: &Batch, first: i32, limit: usize) -> Result<Self, StageOutcome> {
-        let all = batch.header().records_count;
-        let most = i32::try_from(limit / INDEX_BYTES).unwrap_or(i32::MAX);
+        let total = batch.header().records_count;
+        let max_count = i32::try_from(limit / INDEX_BYTES).unwrap_or(i32::MAX);
         let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).map_err(undecodable)?;
-        if first == 0 && plain.len() <= limit && all <= most {
-            return Ok(Self { section: plain, count: all, next: None });
+        if first == 0 && plain.len() <= limit && total <= max_count {
+            return Ok(Self { section: plain, count: total, next: None });
         }
         let mut section = Vec::new();
         let mut count = 0;
         let mut next = None;
-        let mut last = -1;
-        for record in record::Records::new(&plain, all) {
+        let mut previous_delta = -1;
+        for record in record::Records::new(&plain, total) {
             let record = record.map_err(malformed)?;
-            if std::mem::replace(&mut last, record.offset_delta()) >= last {
+            let delta = record.offset_delta();
+            if delta <= previous_delta {
                 return Err(malformed("the offsets of its records do not ascend"));
             }
-            if last < first {
+            previous_delta = delta;
+            if delta < first {
                 continue;
             }
-            if count > 0 && (count >= most || section.len() + record.bytes().len() > limit) {
-                next = Some(last);
+            if count > 0 && (count >= max_count || section.len() + record.bytes().len() > limit) {
+                next = Some(delta);
                 break;
             }
             section.extend_from_slice(record.bytes());
@@ -368,26 +381,31 @@ impl Pipeline {
     /// Compiles, starts and configures the plugins of attachments, each of which has its state.
     pub(super) async fn start(
         plugins: Arc<PluginsInner>,
-        (topic, stage): (&Arc<str>, Stage),
+        topic: &Arc<str>,
+        stage: Stage,
         attachments: &[Attachment],
         states: Vec<Arc<AttachmentState>>,
     ) -> Result<Self, AttachmentError> {
         let mut started = Vec::new();
-        // A feed only converts typed records.
-        for (attachment, state) in attachments.iter().zip(states).filter(|(attachment, _)| !attachment.is_feed()) {
-            started.push((plugins.attach(Arc::clone(topic), attachment).await?, state));
+        for (attachment, state) in attachments.iter().zip(states) {
+            // A feed only converts typed records, so it has no plugin to start.
+            if attachment.is_feed() {
+                continue;
+            }
+            let attached = plugins.attach(Arc::clone(topic), attachment).await?;
+            started.push((attached, state));
         }
         Ok(Self::of_started(plugins, stage, attachments, started))
     }
 
+    /// Creates a pipeline of plugins that have started.
     pub(super) fn of_started(
         plugins: Arc<PluginsInner>,
         stage: Stage,
         attachments: &[Attachment],
         started: Vec<(Attached, Arc<AttachmentState>)>,
     ) -> Self {
-        let retracts = attachments.iter().flat_map(|it| &it.follow).any(|follow| follow.retracts);
-        let (buffers, inline) = Default::default();
+        let retracts = attachments.iter().flat_map(|attachment| &attachment.follow).any(|follow| follow.retracts);
         let describer = Describer::of(started.iter().map(|(attached, _)| attached));
         let later_describer = Describer::for_later_steps(started.iter().map(|(attached, _)| attached));
         let hiding = Hiding::of(stage, attachments.iter().zip(started.iter().map(|(attached, _)| attached))).into();
@@ -401,15 +419,17 @@ impl Pipeline {
             later_describer,
             hiding,
             planned: PlannedStep::all(attachments),
-            buffers,
-            inline,
+            buffers: Mutex::default(),
+            inline: InlinePolicy::default(),
             is_shadow: false,
         }
     }
 
     /// Makes it leave no trace of its records in logs and refusals.
     pub(super) fn into_shadow(self) -> Self {
-        self.attachments.iter().for_each(|(attached, _)| attached.mute());
+        for (attached, _) in &self.attachments {
+            attached.mute();
+        }
         Self { is_shadow: true, ..self }
     }
 
@@ -426,14 +446,16 @@ impl Pipeline {
     /// Tries to run a small batch on this thread.
     pub(super) fn run_inline(
         &self,
-        work: (&Batch, &StageContext),
+        batch: &Batch,
+        context: &StageContext,
         types: &mut BatchTypes,
     ) -> Attempt<Result<Processed, StageOutcome>> {
-        if !self.is_small(work.0, types) || !self.attachments.iter().all(|(attached, _)| attached.can_run_inline()) {
+        if !self.is_small(batch, types) || !self.attachments.iter().all(|(attached, _)| attached.can_run_inline()) {
             return Attempt::Skipped;
         }
         self.inline.attempt(&self.plugins.inline_budget, &*self.plugins.clock, || {
-            let outcome = self.run_in(RunMode::Inline, work, types, &Stores::default(), &CancelToken::default());
+            let outcome =
+                self.run_in(RunMode::Inline, batch, context, types, &Stores::default(), &CancelToken::default());
             (!falls_back(&outcome)).then_some(outcome)
         })
     }
@@ -448,23 +470,26 @@ impl Pipeline {
     /// Returns the outcome of a batch that is refused. If the session is pending then, the batch can run again after a fetch.
     pub(super) fn run(
         &self,
-        work: (&Batch, &StageContext),
+        batch: &Batch,
+        context: &StageContext,
         types: &mut BatchTypes,
         stores: &Stores,
         cancel: &CancelToken,
     ) -> Result<Processed, StageOutcome> {
-        self.run_in(RunMode::GuestThread, work, types, stores, cancel)
+        self.run_in(RunMode::GuestThread, batch, context, types, stores, cancel)
     }
 
     fn run_in(
         &self,
         mode: RunMode,
-        (batch, context): (&Batch, &StageContext),
+        batch: &Batch,
+        context: &StageContext,
         types: &mut BatchTypes,
         stores: &Stores,
         cancel: &CancelToken,
     ) -> Result<Processed, StageOutcome> {
         let mut records = lock(&self.buffers).pop().unwrap_or_default();
+        // The identity of the client is copied only if a plugin has asked for it.
         let with_caller = context.caller.as_ref().filter(|_| self.uses_caller()).map(|client| Stores {
             caller: Some(Arc::new(CallerIdentity::new(&client.principal, &client.groups))),
             ..stores.clone()
@@ -481,12 +506,15 @@ impl Pipeline {
             session.hiding = Some(Arc::clone(&self.hiding));
         }
         let outcome = run.transform(batch, types, &mut records);
+        // An inline run that falls back is repeated, so its work must not be counted twice.
         if !falls_back(&outcome) {
-            run.withheld.take().into_iter().zip(&self.attachments).for_each(|(it, (_, state))| it.show(state, &run));
+            for (tally, (_, state)) in run.withheld.take().into_iter().zip(&self.attachments) {
+                tally.show(state, &run);
+            }
         }
         records.clear();
         let mut buffers = lock(&self.buffers);
-        if buffers.len() < BUFFERS {
+        if buffers.len() < MAX_BUFFERS {
             buffers.push(records);
         }
         outcome
@@ -517,7 +545,7 @@ pub(super) struct BatchRun<'a> {
 }
 
 /// The result of one pass of records through all plugins.
-struct Passed {
+struct PassResult {
     processed: Processed,
     changed: Option<Changed>,
     /// The offset delta of the first record that is left for the next run.
@@ -537,10 +565,11 @@ impl BatchRun<'_> {
     ) {
         if !self.pipeline.is_shadow {
             let origins = self.stores.origins.as_deref();
-            state.report(&self.pipeline.plugins, (self.context, origins), refused, count, effect);
+            state.report(&self.pipeline.plugins, self.context, origins, refused, count, effect);
         }
     }
 
+    /// Decodes a batch into `records`, runs them through the plugins, and encodes a new batch if they have changed.
     fn transform(
         &self,
         batch: &Batch,
@@ -553,27 +582,33 @@ impl BatchRun<'_> {
         let codec = Compression::of(header.attributes).map_err(malformed)?;
         let is_produced = stage == Stage::Produce;
         let is_view = stage == Stage::Fetch && !is_shadow;
-        let Part { section, count, next } = match is_view {
-            true => Part::of_stored(batch, self.context.offsets.first_wanted(), limit)?,
-            false if self.mode == RunMode::Inline => Part::whole(batch, codec, limit.min(inline::BYTES))
-                .map_err(|_| StageOutcome::Unavailable { message: String::new() })?,
-            false => Part::whole(batch, codec, limit)?,
+        let InputRecords { section, count, next } = if is_view {
+            InputRecords::of_stored(batch, self.context.offsets.first_wanted(), limit)?
+        } else if self.mode == RunMode::Inline {
+            // Any error makes the batch fall back to a guest thread, where the usual limit applies.
+            InputRecords::whole(batch, codec, limit.min(inline::BYTES))
+                .map_err(|_| StageOutcome::Unavailable { message: String::new() })?
+        } else {
+            InputRecords::whole(batch, codec, limit)?
         };
         records.parse(section, count, self.base).map_err(malformed)?;
-        // In the log, compaction and plugins leave gaps.
+        // Only a producer's batch must be numbered without gaps. In the log, compaction and plugins leave some.
         if is_produced && (0..records.len()).any(|i| records.offset_delta(i) != i32::try_from(i).ok()) {
             return Err(malformed("its records are not numbered from 0"));
         }
+        // A part of a batch needs a new batch even if no plugin changes a record.
         let part = if count == header.records_count { None } else { Some(as_changed(records, self.base)?) };
-        let Passed { mut processed, mut changed, deferred, snapshots } = self.process(types, records)?;
+
+        let PassResult { mut processed, mut changed, deferred, snapshots } = self.process(types, records)?;
         drop(snapshots);
         if types.typing.ends_types() {
             changed = self.remove_types(records)?.or(changed);
         }
         let deferred = deferred.or(next);
         processed.deferred = deferred.and_then(|delta| usize::try_from(delta).ok());
+
         let Some(Changed { bytes, count, latest }) = changed.or(part) else { return Ok(processed) };
-        if let Some(next) = deferred.filter(|_| is_view) {
+        if is_view && let Some(next) = deferred {
             // A consumer that did not advance would ask for the same records for ever.
             if next <= self.context.offsets.first_wanted() || next > header.last_offset_delta {
                 return Err(malformed("the offsets of its records do not ascend within the batch"));
@@ -582,39 +617,46 @@ impl BatchRun<'_> {
         }
         if is_produced && !processed.dead_letters.is_empty() {
             let kept: BTreeSet<_> = (0..records.len()).filter_map(|at| records.offset_delta(at)).collect();
-            processed.partly_kept =
-                processed.dead_letters.iter().map(|it| it.index).filter(|it| kept.contains(it)).collect();
+            let refused = processed.dead_letters.iter().map(|rejection| rejection.index);
+            processed.partly_kept = refused.filter(|index| kept.contains(index)).collect();
         }
+        // Records that plugins have added to a producer's batch need offsets of their own.
         let added = if is_produced && !is_shadow { records.added() } else { 0 };
         let bytes = if added > 0 { records.renumbered().into() } else { bytes };
         // Now `bytes` has a single owner, so that the section can take it without a copy.
         records.clear();
         let section = Section::encoded(bytes.into(), count, Some(latest.saturating_sub(self.base)));
         let codec = if is_shadow { Compression::None } else { codec };
-        let batch = rewrite::replace_records(&rewrite::widened(&header, added), section, codec, None);
-        Ok(Processed { batch: Some(batch.map_err(unencodable)?), ..processed })
+        let header = rewrite::widened(&header, added);
+        let batch = rewrite::replace_records(&header, section, codec, None).map_err(unencodable)?;
+        Ok(Processed { batch: Some(batch), ..processed })
     }
 
     /// Validates the records if the topic asks for that, and replaces them by the results of the plugins.
-    fn process(&self, types: &mut BatchTypes, records: &mut Records) -> Result<Passed, StageOutcome> {
-        if let Some(problems) = types.problems.as_ref().filter(|_| self.is_undeclared) {
+    fn process(&self, types: &mut BatchTypes, records: &mut Records) -> Result<PassResult, StageOutcome> {
+        if self.is_undeclared
+            && let Some(problems) = &types.problems
+        {
             problems.observe(records.record(0));
         }
         let Some(session) = &mut types.session else { return self.pass(records, &KnownFaults::default()) };
         self.validate(session, records, Turn::BeforePlugins)?;
-        let passed = match types.typing.converts() {
-            true => self.pass_typed(session, records)?,
-            false => self.pass(records, &KnownFaults::default())?,
+        let passed = if types.typing.converts() {
+            self.pass_typed(session, records)?
+        } else {
+            self.pass(records, &KnownFaults::default())?
         };
         self.validate(session, records, Turn::AfterPlugins)?;
-        if let Some((problems, id)) = types.problems.as_ref().zip(session.untagged) {
+        if let Some(problems) = &types.problems
+            && let Some(id) = session.untagged
+        {
             problems.untagged(id);
         }
         Ok(passed)
     }
 
     /// Runs records through all plugins, and replaces them by the results.
-    fn pass(&self, records: &mut Records, faults: &KnownFaults) -> Result<Passed, StageOutcome> {
+    fn pass(&self, records: &mut Records, faults: &KnownFaults) -> Result<PassResult, StageOutcome> {
         let snapshot = |records: &Records| (records.data().clone(), count_of(records));
         let mut processed = Processed::default();
         let mut changed = None;
@@ -627,8 +669,11 @@ impl BatchRun<'_> {
             if position > 0 {
                 self.pipeline.plugins.threads.next_share();
             }
-            processed.diagnosis.given.extend(state.is_for_author.then(|| snapshot(records)));
-            let (tally, result) = AttachmentRun::new(self, (position, attached, state), records, faults).run();
+            if state.is_for_author {
+                processed.diagnosis.given.push(snapshot(records));
+            }
+            let (tally, result) = AttachmentRun::new(self, position, attached, state, records, faults).run();
+            // An inline run can still fall back, so its tally is shown only when the whole run has ended.
             match self.mode {
                 RunMode::Inline => self.withheld.borrow_mut().push(tally),
                 RunMode::GuestThread => tally.show(state, self),
@@ -653,11 +698,13 @@ impl BatchRun<'_> {
             if applied.changed {
                 changed = Some(replace(records, applied, self.base)?);
             }
-            snapshots.extend(faults.is_typed.then(|| snapshot(records)));
+            if faults.is_typed {
+                snapshots.push(snapshot(records));
+            }
         }
         if let Some(routing) = &self.pipeline.routing {
             changed = Some(self.route(routing, records, &mut processed)?);
         }
-        Ok(Passed { processed, changed, deferred, snapshots })
+        Ok(PassResult { processed, changed, deferred, snapshots })
     }
 }

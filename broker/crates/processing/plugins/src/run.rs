@@ -53,10 +53,12 @@ impl CallSize {
     ///
     /// `concurrent` records of the call have waited for a service together. Fewer would take as long, and a slow service would get them one
     /// by one for ever.
-    fn measure(&self, (records, concurrent): (usize, usize), took_ns: u64, intended_ns: u64) {
-        let fitting = usize::try_from((records as u64).saturating_mul(intended_ns) / took_ns.max(1));
+    fn measure(&self, records: usize, concurrent: usize, took_ns: u64, intended_ns: u64) {
+        let fitting = (records as u64).saturating_mul(intended_ns) / took_ns.max(1);
+        let fitting = usize::try_from(fitting).unwrap_or(usize::MAX);
         let size = self.get();
-        let next = fitting.unwrap_or(usize::MAX).max(2 * concurrent).clamp(1, size.max(2 * records));
+        let max_size = size.max(2 * records);
+        let next = fitting.max(2 * concurrent).clamp(1, max_size);
         if next != size {
             self.0.store(next, Ordering::Relaxed);
         }
@@ -163,7 +165,9 @@ pub(super) struct AttachmentRun<'a> {
 impl<'a> AttachmentRun<'a> {
     pub(super) fn new(
         batch: &'a BatchRun<'a>,
-        (position, attached, state): (usize, &'a Attached, &'a AttachmentState),
+        position: usize,
+        attached: &'a Attached,
+        state: &'a AttachmentState,
         records: &'a Records,
         faults: &'a KnownFaults,
     ) -> Self {
@@ -200,7 +204,8 @@ impl<'a> AttachmentRun<'a> {
     pub(super) fn run(mut self) -> (Tally, Result<RunResult, StageOutcome>) {
         for chunk in self.records.chunks(self.call_bytes()) {
             while self.handled < chunk.end && self.continues(RUN_NS) {
-                match self.before_known_fault(self.state.call_size.get().min(chunk.end - self.handled)) {
+                let call_size = self.state.call_size.get().min(chunk.end - self.handled);
+                match self.before_known_fault(call_size) {
                     0 => self.refuse_known(),
                     records => self.handle(records),
                 }
@@ -215,11 +220,12 @@ impl<'a> AttachmentRun<'a> {
         (self.tally(), self.end())
     }
 
-    /// Returns the most bytes of one call. A transform that feeds an aggregate can combine only the records of a call, so it
-    /// gets more of them if it has ample memory.
+    /// Returns the maximum size of one call. A transform that feeds an aggregate can combine only the records of a call,
+    /// so it gets more of them if it has ample memory.
     fn call_bytes(&self) -> usize {
         let options = self.attached.options();
-        let may_combine = self.attached.kind() == Kind::Transform && options.outputs.iter().any(|it| is_merged(it));
+        let may_combine =
+            self.attached.kind() == Kind::Transform && options.outputs.iter().any(|output| is_merged(output));
         let ample = if may_combine { options.limits.memory / SHARE_OF_MEMORY } else { 0 };
         self.attached.call_bytes().max(usize::try_from(ample).unwrap_or(0))
     }
@@ -229,10 +235,12 @@ impl<'a> AttachmentRun<'a> {
         self.faults.get(self.records.offset_delta(at)?, self.position).map(|fault| fault.reason.as_str())
     }
 
-    /// Returns how many of the next records, at most `most`, precede one that is known to be at fault.
-    fn before_known_fault(&self, most: usize) -> usize {
-        let mut ahead = 0..if self.faults.is_empty() { 0 } else { most };
-        ahead.find(|ahead| self.known_fault(self.handled + ahead).is_some()).unwrap_or(most)
+    /// Returns how many of the next records, at most `limit`, precede one that is known to be at fault.
+    fn before_known_fault(&self, limit: usize) -> usize {
+        if self.faults.is_empty() {
+            return limit;
+        }
+        (0..limit).find(|ahead| self.known_fault(self.handled + ahead).is_some()).unwrap_or(limit)
     }
 
     /// Applies the fault policy to the next record, which is known to be at fault.
@@ -275,7 +283,7 @@ impl<'a> AttachmentRun<'a> {
         self.out.changed = true;
     }
 
-    /// Handles so many of the next records, unless the run stops before.
+    /// Handles this number of records with one call, or with one call for each if that fails. The run can stop earlier.
     fn handle(&mut self, records: usize) {
         let range = self.handled..self.handled + records;
         let outcome = self.call(range.clone());
@@ -288,13 +296,15 @@ impl<'a> AttachmentRun<'a> {
             self.stop = Some(Stop::Unavailable(String::new()));
             return;
         }
+        // A fault of the host is traced to a record only if an operator has to see where the attachment waits.
         let is_of_one_record = match &error {
             CallError::Fault(fault) if self.is_of_host(fault) => fault.needs_operator() && self.state.can_defer,
             _ => true,
         };
         if records == 1 || !is_of_one_record {
-            return self.judge(error);
+            return self.handle_error(error);
         }
+        // The call does not show which record is at fault, so each record gets a call of its own.
         self.state.call_size.halve(records);
         let until_ns = self.guest_ns.saturating_add(RUN_NS);
         while self.handled < range.end && self.continues(until_ns) {
@@ -315,14 +325,16 @@ impl<'a> AttachmentRun<'a> {
             return;
         }
         let index = |position: usize| self.records.offset_delta(range.start + position).unwrap_or_default();
-        self.diagnosis.exceptions.extend(exceptions.into_iter().map(|(position, text)| (index(position), text)));
+        for (position, text) in exceptions {
+            self.diagnosis.exceptions.insert(index(position), text);
+        }
         if !has_succeeded {
             self.diagnosis.failed.insert(index(0));
         }
     }
 
     /// Handles the error of a call that had only the next record, or for which no record is to blame.
-    fn judge(&mut self, error: CallError) {
+    fn handle_error(&mut self, error: CallError) {
         let fault = match error {
             CallError::NoRoom(fault) if !self.can_defer() => {
                 self.stop = Some(Stop::Outgrown(fault));
@@ -331,21 +343,23 @@ impl<'a> AttachmentRun<'a> {
             CallError::NoRoom(_) | CallError::Halts | CallError::Timers => return self.defer(),
             CallError::Fault(fault) => fault,
         };
-        let open = self.state.breaker.as_ref().filter(|breaker| breaker.is_open());
+        let open_breaker = self.state.breaker.as_ref().filter(|breaker| breaker.is_open());
         let halts = self.state.effect() == Effect::Halted;
-        if (self.is_of_host(&fault) || open.is_some() || halts) && self.can_defer() {
+        let must_stop = self.is_of_host(&fault) || open_breaker.is_some() || halts;
+        // The run ends before this record, so that the records before it can pass.
+        if must_stop && self.can_defer() {
             return self.defer();
         }
         self.state.metrics.fault(fault.kind());
         if self.is_of_host(&fault) {
-            return self.wait(fault.to_string(), fault.needs_operator());
+            return self.stop_unavailable(fault.to_string(), fault.needs_operator());
         }
         self.failed += 1;
-        if let Some(Breaker { limit, .. }) = open {
+        if let Some(Breaker { limit, .. }) = open_breaker {
             let cause = format!(
                 "the plugin has failed on {limit} records in a row (limits.failures), so it lets no record pass"
             );
-            return self.wait(format!("{cause}: {fault}"), true);
+            return self.stop_unavailable(format!("{cause}: {fault}"), true);
         }
         if let Some(breaker) = &self.state.breaker {
             breaker.failures.fetch_add(1, Ordering::Relaxed);
@@ -354,7 +368,7 @@ impl<'a> AttachmentRun<'a> {
     }
 
     /// Ends the run with a retriable error. If that does not pass by itself, operators are shown the record at which the attachment waits.
-    fn wait(&mut self, reason: String, needs_operator: bool) {
+    fn stop_unavailable(&mut self, reason: String, needs_operator: bool) {
         if needs_operator {
             let index = self.records.offset_delta(self.handled).unwrap_or_default();
             let record = RecordRejection { index, reason: reason.clone() };
@@ -363,6 +377,7 @@ impl<'a> AttachmentRun<'a> {
         self.stop = Some(Stop::Unavailable(reason));
     }
 
+    /// Calls the plugin once with these records, and applies its answer.
     fn call(&mut self, range: Range<usize>) -> Result<(), CallError> {
         let clock = &*self.batch.pipeline.plugins.clock;
         let limit = self.attached.options().limits.time;
@@ -371,14 +386,9 @@ impl<'a> AttachmentRun<'a> {
             RunMode::Inline => self.attached.call_inline(self.records, range.clone()),
             RunMode::GuestThread => {
                 let table = self.state.table.as_ref().and_then(|table| table.loaded());
-                let stores = table.map(|table| Stores { table: Some(table), ..self.batch.stores.clone() });
-                self.attached.call_with(
-                    stores.as_ref().unwrap_or(self.batch.stores),
-                    limit,
-                    self.batch.cancel,
-                    self.records,
-                    range.clone(),
-                )
+                let with_table = table.map(|table| Stores { table: Some(table), ..self.batch.stores.clone() });
+                let stores = with_table.as_ref().unwrap_or(self.batch.stores);
+                self.attached.call_with(stores, limit, self.batch.cancel, self.records, range.clone())
             }
         };
         let took_ns = clock.monotonic_ns().saturating_sub(began);
@@ -388,12 +398,14 @@ impl<'a> AttachmentRun<'a> {
             return Err(CallError::Timers);
         }
         let answer = answer.map_err(CallError::Fault)?;
-        let intended_ns = match self.attached.can_wait() {
-            true => RUN_NS,
-            false => u64::try_from((limit / SHARE_OF_LIMIT).as_nanos()).unwrap_or(u64::MAX).min(RUN_NS),
+        let intended_ns = if self.attached.can_wait() {
+            RUN_NS
+        } else {
+            let share_ns = (limit / SHARE_OF_LIMIT).as_nanos();
+            u64::try_from(share_ns).unwrap_or(u64::MAX).min(RUN_NS)
         };
         let concurrent = self.attached.concurrency(self.records, range.clone());
-        self.state.call_size.measure((range.len(), concurrent), took_ns, intended_ns);
+        self.state.call_size.measure(range.len(), concurrent, took_ns, intended_ns);
         // An invalid answer is a fault, and halts in the same way.
         if self.state.effect() == Effect::Halted && !answer.rejected().is_empty() && range != (0..1) {
             return Err(CallError::Halts);
@@ -407,13 +419,14 @@ impl<'a> AttachmentRun<'a> {
         let Some(state) = self.batch.stores.state.as_ref().filter(|state| state.has_unfinished_timers()) else {
             return false;
         };
-        let waits = records > 1 || self.state.can_defer && (self.handled > 0 || state.await_timers());
+        let waits = records > 1 || (self.state.can_defer && (self.handled > 0 || state.await_timers()));
         if waits {
             state.undo_call();
         }
         waits
     }
 
+    /// Adds the results of a call to the output, accepts its changes of the state, and counts its records.
     fn apply(&mut self, range: Range<usize>, answer: &Answer) -> Result<(), CallError> {
         let passes = self.state.effect() == Effect::StoredUnchanged;
         let on_rejection = if passes { OnRejection::Pass } else { OnRejection::Drop };
@@ -421,8 +434,10 @@ impl<'a> AttachmentRun<'a> {
         match self.records.apply(range.clone(), answer, on_rejection, &mut self.out) {
             Ok(()) => {}
             Err(fault @ Fault::ResultSize(_)) if range.len() == 1 && self.out.count > 0 => {
+                // The record is at fault only if its results are too large by themselves.
                 let alone = self.records.apply(range, answer, on_rejection, &mut self.out.without_records());
-                return Err(alone.map_or_else(CallError::Fault, |()| CallError::NoRoom(fault)));
+                alone.map_err(CallError::Fault)?;
+                return Err(CallError::NoRoom(fault));
             }
             Err(fault) => return Err(CallError::Fault(fault)),
         }
@@ -434,11 +449,14 @@ impl<'a> AttachmentRun<'a> {
         if let Some(breaker) = &self.state.breaker {
             breaker.failures.store(0, Ordering::Relaxed);
         }
+        // A record without a result was filtered, unless it was left out because the plugin refused it.
         let missing = range.len() as u64 - (self.out.sources() - before);
         let refused = answer.rejected().len() as u64;
         self.filtered += missing - if passes { 0 } else { refused };
         self.refused += refused;
-        late.into_iter().for_each(|late| self.note_late(range.start, late));
+        for record in late {
+            self.note_late(range.start, record);
+        }
         for rejection in answer.rejected() {
             self.refuse(range.start + rejection.index as usize, &rejection.reason);
         }
@@ -469,16 +487,17 @@ impl<'a> AttachmentRun<'a> {
         }
         let is_new = self.faults.is_new(index, self.position);
         self.repeated += u64::from(!is_new);
-        if needs_all || self.stop.is_some() || is_new && self.refusals.len() < KEPT {
-            // An earlier plugin may have made several records of one.
-            if self.refusals.last().is_none_or(|last| last.index != index) {
-                let needs_hint = self.batch.is_undeclared && !self.state.reads_frames && !self.state.is_for_author;
-                let hinted = needs_hint.then(|| with_hint(self.records.record(position), reason)).flatten();
-                let reason = if self.reason_bytes < REASON_BYTES { hinted.as_deref().unwrap_or(reason) } else { "" };
-                self.reason_bytes += reason.len();
-                self.refusals.push(RecordRejection { index, reason: reason.to_owned() });
-            }
+        let is_listed = needs_all || self.stop.is_some() || (is_new && self.refusals.len() < KEPT);
+        // An earlier plugin may have made several records of one.
+        let is_repeat = self.refusals.last().is_some_and(|last| last.index == index);
+        if !is_listed || is_repeat {
+            return;
         }
+        let needs_hint = self.batch.is_undeclared && !self.state.reads_frames && !self.state.is_for_author;
+        let hinted = if needs_hint { with_hint(self.records.record(position), reason) } else { None };
+        let reason = if self.reason_bytes < REASON_BYTES { hinted.as_deref().unwrap_or(reason) } else { "" };
+        self.reason_bytes += reason.len();
+        self.refusals.push(RecordRejection { index, reason: reason.to_owned() });
     }
 
     fn is_rejected(&self) -> bool {
@@ -492,13 +511,14 @@ impl<'a> AttachmentRun<'a> {
         let mut tally = Tally { calls: self.calls, guest_ns: self.guest_ns, ..Tally::default() };
         let is_final = !matches!(self.stop, Some(Stop::Unavailable(_) | Stop::Outgrown(_)));
         if is_final && !self.refusals.is_empty() {
-            let new = self.refusals.iter().filter(|it| self.faults.is_new(it.index, self.position));
+            let new = self.refusals.iter().filter(|refusal| self.faults.is_new(refusal.index, self.position));
             tally.reports.push((new.take(KEPT).cloned().collect(), faulty, self.state.effect()));
         }
         if is_final && !self.late.is_empty() && !self.is_rejected() {
             let first = self.late.iter().take(KEPT).cloned().collect();
             tally.reports.push((first, self.late.len() as u64, self.state.late));
         }
+        // The first pass over the batch has counted its records and bytes.
         if self.faults.pass > 0 {
             return Tally { refused: faulty - self.repeated, ..tally };
         }
@@ -530,7 +550,7 @@ impl<'a> AttachmentRun<'a> {
 
     fn end(self) -> Result<RunResult, StageOutcome> {
         let name = &self.attached.options().name;
-        let of = self.records.len();
+        let total = self.records.len();
         let deferred = match &self.stop {
             Some(Stop::Unavailable(reason)) => {
                 return Err(StageOutcome::Unavailable { message: format!("{name}: {reason}") });
@@ -538,16 +558,19 @@ impl<'a> AttachmentRun<'a> {
             Some(Stop::Outgrown(fault)) => {
                 let fitting = self.handled;
                 let message = format!(
-                    "{name}: {fault}; the results of only {fitting} of {of} records fit within that limit, so send smaller batches"
+                    "{name}: {fault}; the results of only {fitting} of {total} records fit within that limit, so send smaller batches"
                 );
                 return Err(StageOutcome::Outgrown { message });
             }
             Some(Stop::Deferred) => self.records.offset_delta(self.handled),
             Some(Stop::Halted) | None => None,
         };
-        if let Some(first) = self.refusals.first().filter(|_| self.is_rejected()) {
+        if self.is_rejected()
+            && let Some(first) = self.refusals.first()
+        {
             let faulty = self.refused + self.failed;
-            let message = format!("{name} refuses {faulty} of {of} records; record {}: {}", first.index, first.reason);
+            let message =
+                format!("{name} refuses {faulty} of {total} records; record {}: {}", first.index, first.reason);
             return Err(StageOutcome::Rejected { records: self.refusals, message });
         }
         Ok(RunResult {

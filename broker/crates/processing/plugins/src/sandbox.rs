@@ -285,7 +285,7 @@ impl Sandbox {
         let origins = self.topics.clone().map(|topics| Arc::new(RecordOrigins { topics, records }));
         let stores = Stores { origins, ..stores.clone() };
         let mut rest = BTreeSet::new();
-        let processed = match self.pipeline.run((&batch, &self.context), types, &stores, cancel) {
+        let processed = match self.pipeline.run(&batch, &self.context, types, &stores, cancel) {
             Ok(processed) => {
                 rest.extend(processed.deferred.unwrap_or(input.traces.len())..input.traces.len());
                 Processed { batch: processed.batch.or(Some(batch)), ..processed }

@@ -155,7 +155,7 @@ impl Side {
         let attachments: Vec<_> = attachments.iter().map(unguarded).collect();
         let states = AttachmentState::all(&Metrics::new(), topic, &attachments, &[]);
         let pipeline =
-            Pipeline::start(Arc::clone(plugins), (&topic.into(), Stage::Produce), &attachments, states).await?;
+            Pipeline::start(Arc::clone(plugins), &topic.into(), Stage::Produce, &attachments, states).await?;
         let image = plugins.image().unwrap_or_default();
         let typing = Typing::in_image(&image, topic, Stage::Produce, &attachments);
         let measured = pipeline.attachments.iter().map(|(attached, state)| (Arc::clone(state), attached.idle_memory()));
@@ -171,7 +171,7 @@ impl Side {
         let none = |refused, fate, others| Output { section: Bytes::new(), count: 0, refused, fate, others };
         let session = self.typing.session(self.pipeline.plugins.catalogs()).ok()?;
         let mut types = BatchTypes { typing: Arc::clone(&self.typing), session, problems: None };
-        Some(match self.pipeline.run((batch, context), &mut types, &Stores::default(), cancel) {
+        Some(match self.pipeline.run(batch, context, &mut types, &Stores::default(), cancel) {
             Err(_) if types.session.is_some_and(|session| session.is_pending()) => return None,
             Ok(Processed { batch: changed, mut dead_letters, .. }) => {
                 let kept = changed.as_ref().unwrap_or(batch);

@@ -31,10 +31,10 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, Weak};
 
 /// The time after which a failed start of a pipeline may be repeated, in nanoseconds.
-const AGAIN: u64 = 1_000_000_000;
+const RESTART_DELAY_NS: u64 = 1_000_000_000;
 
 /// A pipeline that is starting or has started.
-type Started = Shared<BoxFuture<'static, Result<Arc<Pipeline>, AttachmentError>>>;
+type PipelineStart = Shared<BoxFuture<'static, Result<Arc<Pipeline>, AttachmentError>>>;
 
 /// The produce stage of a topic, the fetch stage of a view, or one attachment at the follow stage. All partitions of the topic share it.
 pub struct TopicStage {
@@ -60,7 +60,7 @@ pub struct TopicStage {
     absent_fields: Arc<AbsentFields>,
     owners: Option<Arc<Owners>>,
     /// The last start and its time.
-    started: Mutex<Option<(u64, Started)>>,
+    started: Mutex<Option<(u64, PipelineStart)>>,
     weak: Weak<Self>,
 }
 
@@ -71,6 +71,16 @@ pub struct Halt {
     pub record: Option<i32>,
     /// The reason.
     pub reason: String,
+}
+
+/// What a guest thread needs to run one batch. All attempts with that batch share it.
+struct BatchJob {
+    pipeline: Arc<Pipeline>,
+    batch: Batch,
+    context: StageContext,
+    stores: Stores,
+    metrics: Arc<PipelineMetrics>,
+    absent_fields: Weak<AbsentFields>,
 }
 
 impl fmt::Debug for TopicStage {
@@ -84,7 +94,8 @@ impl TopicStage {
     /// Creates a pipeline. `earlier` are the attachments of the topic at the same stage that precede these in other pipelines.
     pub(super) fn new(
         plugins: Arc<PluginsInner>,
-        (topic, stage): (&str, Stage),
+        topic: &str,
+        stage: Stage,
         attachments: Vec<Attachment>,
         earlier: &[Attachment],
     ) -> Arc<Self> {
@@ -93,7 +104,7 @@ impl TopicStage {
             metrics: plugins.metrics.pipeline(topic),
             states: AttachmentState::all(&plugins.metrics, topic, &attachments, earlier),
             problems: StageProblems::new(&plugins.options.problems, topic, stage),
-            types: types::StageTypes::new(&plugins.options.problems, (topic, stage), &attachments),
+            types: types::StageTypes::new(&plugins.options.problems, topic, stage, &attachments),
             absent_fields: AbsentFields::new(&plugins.options.problems, topic, &attachments),
             owners: Owners::new(&plugins.options, topic, &attachments),
             plugins,
@@ -119,14 +130,15 @@ impl TopicStage {
         self
     }
 
-    /// Returns the pipeline, which is started once. A start that failed is repeated after [`AGAIN`].
-    pub(super) fn started(&self) -> Started {
+    /// Returns the pipeline, which is started once. A start that failed is repeated after [`RESTART_DELAY_NS`].
+    pub(super) fn started(&self) -> PipelineStart {
         let mut last = lock(&self.started);
         let now = self.plugins.clock.monotonic_ns();
-        if let Some((began, started)) = &*last
-            && (!matches!(started.peek(), Some(Err(_))) || now.saturating_sub(*began) < AGAIN)
-        {
-            return started.clone();
+        if let Some((began, started)) = &*last {
+            let has_failed = matches!(started.peek(), Some(Err(_)));
+            if !has_failed || now.saturating_sub(*began) < RESTART_DELAY_NS {
+                return started.clone();
+            }
         }
         let plugins = Arc::clone(&self.plugins);
         let topic = Arc::clone(&self.topic);
@@ -136,11 +148,13 @@ impl TopicStage {
         // The future can outlive the stage.
         let problems = self.problems.as_ref().map(Arc::downgrade).unwrap_or_default();
         let start = async move {
-            let started = Pipeline::start(plugins, (&topic, stage), &attachments, states).await;
+            let started = Pipeline::start(plugins, &topic, stage, &attachments, states).await;
             if let Err(error) = &started {
                 tracing::error!(topic = &*topic, %error, "the plugins of a topic do not start; its clients get a retriable error");
             }
-            problems.upgrade().inspect(|it| it.started(started.as_ref().err()));
+            if let Some(problems) = problems.upgrade() {
+                problems.started(started.as_ref().err());
+            }
             started.map(Arc::new)
         };
         let started = self.tenant().run(start.boxed()).shared();
@@ -155,7 +169,9 @@ impl TopicStage {
 
     /// Adds a partition to the lag of a plugin at the follow stage, until the caller drops `lag`.
     pub fn add_lag(&self, lag: &Arc<PartitionLag>) {
-        self.states.iter().for_each(|state| state.metrics.add_lag(lag));
+        for state in &self.states {
+            state.metrics.add_lag(lag);
+        }
     }
 
     /// Returns the metrics of a plugin at the follow stage. Its caller counts the outcomes of the records when it has committed them.
@@ -209,8 +225,9 @@ impl TopicStage {
     /// Fails if the plugin must not advance.
     pub fn unreadable(&self, reason: &str, context: &StageContext) -> Result<bool, Halt> {
         let refused = vec![RecordRejection { index: 0, reason: reason.to_owned() }];
-        let dead_letters = self.states.first().map(|state| state.refuse(&self.plugins, context, refused, false));
-        Ok(dead_letters.transpose()?.is_some_and(|dead_letters| !dead_letters.is_empty()))
+        let Some(state) = self.states.first() else { return Ok(false) };
+        let dead_letters = state.refuse(&self.plugins, context, refused, false)?;
+        Ok(!dead_letters.is_empty())
     }
 
     /// Runs a batch on this thread. Returns `None` if it needs a guest thread.
@@ -220,7 +237,8 @@ impl TopicStage {
         batch: &Batch,
         context: &StageContext,
     ) -> Option<Result<Processed, StageOutcome>> {
-        match pipeline.run_inline((batch, context), &mut self.batch_types().ok()?) {
+        let mut types = self.batch_types().ok()?;
+        match pipeline.run_inline(batch, context, &mut types) {
             Attempt::Done(outcome) => {
                 self.metrics.inline_batches.inc();
                 self.absent_fields.update(pipeline);
@@ -247,32 +265,37 @@ impl TopicStage {
         let token = self.attached.token();
         let lane = Arc::clone(&self.lane);
         let absent_fields = Arc::downgrade(&self.absent_fields);
-        let work = Arc::new((pipeline, batch, context, stores, metrics, absent_fields));
+        let work = Arc::new(BatchJob { pipeline, batch, context, stores, metrics, absent_fields });
         let attempt = move |mut types: BatchTypes| {
             let work = Arc::clone(&work);
             let submitted = plugins.clock.monotonic_ns();
             job::run_within(token.clone(), &*plugins.threads, &lane, move |cancel| {
-                let (pipeline, batch, context, stores, metrics, absent_fields) = &*work;
+                let BatchJob { pipeline, batch, context, stores, metrics, absent_fields } = &*work;
                 let began = pipeline.plugins.clock.monotonic_ns();
                 metrics.waited.inc_by(began.saturating_sub(submitted));
                 let is_small = pipeline.is_small(batch, &types);
-                let outcome = pipeline.run((batch, context), &mut types, stores, cancel);
+                let outcome = pipeline.run(batch, context, &mut types, stores, cancel);
+                // The durations of small batches decide whether the next ones may run inline.
                 if is_small {
-                    pipeline.inline.observe(pipeline.plugins.clock.monotonic_ns().saturating_sub(began));
+                    let took_ns = pipeline.plugins.clock.monotonic_ns().saturating_sub(began);
+                    pipeline.inline.observe(took_ns);
                 }
-                absent_fields.upgrade().inspect(|it| it.update(pipeline));
+                if let Some(absent_fields) = absent_fields.upgrade() {
+                    absent_fields.update(pipeline);
+                }
                 (outcome, types)
             })
         };
+        // The first attempt is queued now, and not when the future is polled.
         let first = self.batch_types().map(&attempt);
         async move {
             let mut running = first?;
             loop {
                 let panicked = || unavailable("the broker panicked while it ran the plugins");
                 let (outcome, mut types) = running.await.ok_or_else(panicked)?;
-                let Some(session) = types.session.as_mut().filter(|it| outcome.is_err() && it.is_pending()) else {
-                    return outcome;
-                };
+                // A run fails if it needs a schema that is not loaded. The batch then runs again after the fetch.
+                let pending = types.session.as_mut().filter(|session| outcome.is_err() && session.is_pending());
+                let Some(session) = pending else { return outcome };
                 session.fetch().boxed().await?;
                 running = attempt(types);
             }
@@ -282,7 +305,7 @@ impl TopicStage {
     /// Runs a batch on a guest thread when the pipeline has started, and its tables are up to date.
     async fn submit_when(
         stage: Weak<Self>,
-        started: Started,
+        started: PipelineStart,
         refreshed: Option<BoxFuture<'static, Option<u64>>>,
         batch: Batch,
         context: StageContext,
@@ -291,6 +314,7 @@ impl TopicStage {
         if let Some(refreshed) = refreshed {
             refreshed.await.ok_or_else(|| unavailable(tables::NOT_LOADED))?;
         }
+        // The stage is released before the wait, so that dropping it can cancel the job.
         let submitted = stage.upgrade().ok_or_else(detached)?.submit(pipeline, batch, context, Stores::default());
         submitted.await
     }
@@ -298,14 +322,15 @@ impl TopicStage {
     /// Counts the bytes by which the plugins have enlarged a producer's batch towards the quota of their owner.
     async fn pay_for_growth(&self, added: usize) -> Result<(), StageOutcome> {
         let Some(topics) = self.plugins.topics() else { return Ok(()) };
-        let owners: Vec<_> = self.attachments.iter().filter_map(|it| it.owner.as_ref()).map(Into::into).collect();
+        let owners: Vec<_> =
+            self.attachments.iter().filter_map(|attachment| attachment.owner.as_ref()).map(Into::into).collect();
         topics.io.pay_for_added(&owners, added).await.map_err(unavailable)
     }
 
     /// Returns true if a quota may apply to the owner of one of its plugins.
     fn may_have_quota(&self) -> bool {
-        self.attachments.iter().any(|it| it.owner.is_some())
-            && self.plugins.topics().is_some_and(|it| !it.io.cluster.image().security().quotas.is_empty())
+        let has_owner = self.attachments.iter().any(|attachment| attachment.owner.is_some());
+        has_owner && self.plugins.topics().is_some_and(|topics| !topics.io.cluster.image().security().quotas.is_empty())
     }
 
     /// Writes records of a producer's batch to the dead-letter topics of the plugins at the positions `refused_by`.
@@ -323,6 +348,7 @@ impl TopicStage {
         let topics = self.plugins.topics();
         let topics =
             topics.ok_or_else(|| unavailable("the node cannot write dead letters while it starts or stops"))?;
+        // The records are in the order of the plugins that refused them, so each plugin takes the next ones.
         let mut records = records.into_iter();
         for (position, Attachment { plugin, dead_letter_topic, owner, .. }) in self.attachments.iter().enumerate() {
             let count = refused_by.iter().filter(|by| **by == position).count();
@@ -431,17 +457,20 @@ impl TopicStage {
     fn effect_on_batches(&self) -> Effect {
         let has = |policy| self.attachments.iter().any(|attachment| attachment.on_fault == policy);
         let is_view = self.stage == Stage::Fetch;
-        match is_view && !has(FaultPolicy::Halt) {
-            false => Effect::BatchRefused,
-            true if has(FaultPolicy::Drop) => Effect::Dropped,
-            true => Effect::StoredUnchanged,
+        if !is_view || has(FaultPolicy::Halt) {
+            Effect::BatchRefused
+        } else if has(FaultPolicy::Drop) {
+            Effect::Dropped
+        } else {
+            Effect::StoredUnchanged
         }
     }
 
     /// Notes how many records of a batch each plugin was at fault for under the policy `drop`.
     fn note_dropped(&self, context: &StageContext, counts: impl IntoIterator<Item = u64>) {
+        let Some(problems) = &self.problems else { return };
         for (attachment, records) in self.attachments.iter().zip(counts) {
-            self.problems.iter().for_each(|it| it.dropped(context, &attachment.plugin, records));
+            problems.dropped(context, &attachment.plugin, records);
         }
     }
 
@@ -454,13 +483,18 @@ impl TopicStage {
         match self.effect_on_batches() {
             Effect::Dropped => {
                 self.note_dropped(context, [records]);
-                self.states.iter().take(1).for_each(|it| it.metrics.count(RecordBalance::all_faulty(records, false)));
+                // The records count for the first plugin, because the later ones would not have got them.
+                if let Some(first) = self.states.first() {
+                    first.metrics.count(RecordBalance::all_faulty(records, false));
+                }
                 let emptied = rewrite::replace_records(header, Section::default(), Compression::None, None);
                 let all = 0..header.last_offset_delta.saturating_add(1);
                 emptied.map_or(outcome, |batch| StageOutcome::Dropped { batch, faulty: std::iter::once(all).collect() })
             }
             Effect::StoredUnchanged => {
-                self.states.iter().for_each(|it| it.metrics.count(RecordBalance::all_written(records)));
+                for state in &self.states {
+                    state.metrics.count(RecordBalance::all_written(records));
+                }
                 StageOutcome::Unchanged
             }
             _ => outcome,
@@ -516,12 +550,14 @@ impl BatchStage for TopicStage {
 
     fn tables_version(&self, partition: PartitionId) -> Option<BoxFuture<'static, Option<u64>>> {
         let problems = self.problems.as_ref().map(Arc::downgrade).unwrap_or_default();
-        let list = move |version: &Option<u64>| {
-            if let Some(problems) = problems.upgrade().filter(|_| version.is_none()) {
+        let report_unloaded = move |version: &Option<u64>| {
+            if version.is_none()
+                && let Some(problems) = problems.upgrade()
+            {
                 problems.unavailable(tables::NOT_LOADED);
             }
         };
-        Some(self.refresh_tables(partition)?.inspect(list).boxed())
+        Some(self.refresh_tables(partition)?.inspect(report_unloaded).boxed())
     }
 
     fn objection(&self) -> Option<String> {
@@ -567,23 +603,28 @@ impl BatchStage for TopicStage {
             let Some(stage) = stage.upgrade() else { return detached() };
             let outcome = match processed {
                 Ok(Processed { batch: kept, dead_letters, refused_by, partly_kept, balances, dropped, .. }) => {
+                    // The batch is accepted only if its growth is paid for and its dead letters are stored.
                     let added = kept.as_ref().map_or(0, |kept| kept.bytes().len().saturating_sub(batch.bytes().len()));
                     let is_charged = added > 0 && stage.stage == Stage::Produce && stage.may_have_quota();
                     let paid = if is_charged { stage.pay_for_growth(added).boxed().await } else { Ok(()) };
-                    let stored = match dead_letters.is_empty() || paid.is_err() {
-                        true => paid,
-                        false => {
-                            stage
-                                .store_dead_letters(&batch, &context, dead_letters, &refused_by, &partly_kept)
-                                .boxed()
-                                .await
-                        }
+                    let stored = if paid.is_ok() && !dead_letters.is_empty() {
+                        stage
+                            .store_dead_letters(&batch, &context, dead_letters, &refused_by, &partly_kept)
+                            .boxed()
+                            .await
+                    } else {
+                        paid
                     };
-                    if stored.is_ok() {
-                        stage.note_dropped(&context, balances.iter().map(|balance| balance.dropped));
-                        stage.states.iter().zip(balances).for_each(|(state, balance)| state.metrics.count(balance));
+                    match stored {
+                        Ok(()) => {
+                            stage.note_dropped(&context, balances.iter().map(|balance| balance.dropped));
+                            for (state, balance) in stage.states.iter().zip(balances) {
+                                state.metrics.count(balance);
+                            }
+                            accepted(kept, &dropped)
+                        }
+                        Err(outcome) => outcome,
                     }
-                    stored.err().unwrap_or_else(|| accepted(kept, &dropped))
                 }
                 Err(outcome) => outcome,
             };

@@ -1,6 +1,6 @@
 //! The part of a pipeline that typed records need: validation, and the passes between decoding and encoding.
 
-use super::{BatchRun, Changed, Passed, as_changed, count_of, malformed, replace, unencodable};
+use super::{BatchRun, Changed, PassResult, as_changed, count_of, malformed, replace, unencodable};
 use crate::known_faults::KnownFaults;
 use crate::refusals::{KEPT, refusal_of};
 use crate::typed::{Decoded, Encoded, Session, Turn, TypedError, Typing, may_have_types, without_types};
@@ -52,7 +52,7 @@ impl BatchRun<'_> {
     }
 
     /// Runs the plugins on the JSON of the records, and replaces those by the encoded results.
-    pub(super) fn pass_typed(&self, session: &mut Session, records: &mut Records) -> Result<Passed, StageOutcome> {
+    pub(super) fn pass_typed(&self, session: &mut Session, records: &mut Records) -> Result<PassResult, StageOutcome> {
         let stored = records.data().clone();
         let limit = self.pipeline.plugins.options.decompressed_limit;
         let mut decoded = session.decode(&stored, count_of(records), limit)?;
@@ -138,7 +138,12 @@ impl BatchRun<'_> {
     }
 
     /// Returns true if a plugin has taken tagged fields out of the reach of a later one. Those records are its faults in the next pass.
-    fn blame_moves(&self, typing: &Typing, passed: &Passed, faults: &mut KnownFaults) -> Result<bool, StageOutcome> {
+    fn blame_moves(
+        &self,
+        typing: &Typing,
+        passed: &PassResult,
+        faults: &mut KnownFaults,
+    ) -> Result<bool, StageOutcome> {
         for (position, check) in self.pipeline.hiding.checks(typing.later_steps()) {
             let records =
                 |at: usize| passed.snapshots.get(at).map(|(section, count)| record::Records::new(section, *count));
@@ -165,9 +170,9 @@ impl BatchRun<'_> {
         session: &mut Session,
         decoded: &mut Decoded<'_>,
         mut encoded: Encoded,
-        mut passed: Passed,
+        mut passed: PassResult,
         records: &mut Records,
-    ) -> Result<Passed, StageOutcome> {
+    ) -> Result<PassResult, StageOutcome> {
         let unfit = std::mem::take(&mut encoded.unfit).into_iter();
         passed.processed.unfit.extend(unfit.map(|it| RecordRejection { index: it.index, reason: it.reason }));
         // Only the follow stage has outputs that can refuse what no plugin has changed.

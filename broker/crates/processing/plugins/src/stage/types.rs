@@ -27,7 +27,7 @@ struct KnownTyping {
 }
 
 impl StageTypes {
-    pub fn new(problems: &Problems, (topic, stage): (&str, Stage), attachments: &[Attachment]) -> Self {
+    pub fn new(problems: &Problems, topic: &str, stage: Stage, attachments: &[Attachment]) -> Self {
         let typing = Typing::in_image(&Image::default(), topic, stage, attachments);
         let problems = Arc::new(TypingProblems::new(problems, topic, attachments, typing.uses_tags()));
         Self { known: KnownTyping { typing, index: 0, since: 0, schemas: (0, 0) }.into(), problems }
