@@ -46,40 +46,45 @@ struct WithPulled<'a> {
 /// `millrace plan PATH`
 pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliError> {
     let (answer, pulled) =
-        ask(&options.paths, options.cascade, &options.connection, output, |client, request, _, _| {
+        send_files(&options.paths, options.cascade, &options.connection, output, |client, request, _, _| {
             client.change("/v1/plan", request)
         })?;
     let differs = !answer.differences.is_empty();
     if options.connection.json {
         output.json(&WithPulled { answer: &answer, pulled })?;
     } else if differs {
-        output.differences(&answer.differences);
-        output.queries(&answer.queries);
-        for start in &answer.starts {
-            let offsets = joined(&start.offsets, ", ");
-            output.line(format!(
-                "{}: {} would begin at these offsets of the partitions: {offsets}",
-                start.topic, start.name
-            ));
-        }
-        answer.impacts.iter().for_each(|impact| output.line(preview::describe(impact)));
-        let differences = counted(answer.differences.len(), "difference");
-        let paths = joined(options.paths.iter().map(|path| path.display()), " ");
-        let cascade = if options.cascade { "--cascade " } else { "" };
-        if answer.hazards.iter().any(|hazard| hazard.omitted) {
-            output.line(format!(
-                "\n{differences}; what the files leave out would destroy or expose data. If that is intended, apply them \
-                 with: millrace apply --allow-removal {cascade}{paths}"
-            ));
-        } else {
-            output.line(format!("\n{differences}; apply them with: millrace apply {cascade}{paths}"));
-        }
+        print_plan(&answer, options, output);
     } else {
         output.line("no differences");
     }
     confirm::show(&answer.hazards, output);
-    notes(&answer, &options.paths, output);
+    print_notes(&answer, &options.paths, output);
     Ok(if differs && options.exit_code { ExitCode::from(DIFFERS) } else { ExitCode::SUCCESS })
+}
+
+/// Prints what an apply would change, and the command that applies it.
+fn print_plan(answer: &PlanAnswer, options: &PlanOptions, output: &mut Output) {
+    output.differences(&answer.differences);
+    output.queries(&answer.queries);
+    for start in &answer.starts {
+        let offsets = joined(&start.offsets, ", ");
+        output
+            .line(format!("{}: {} would begin at these offsets of the partitions: {offsets}", start.topic, start.name));
+    }
+    for impact in &answer.impacts {
+        output.line(preview::describe(impact));
+    }
+    let differences = counted(answer.differences.len(), "difference");
+    let paths = joined(options.paths.iter().map(|path| path.display()), " ");
+    let cascade = if options.cascade { "--cascade " } else { "" };
+    if answer.hazards.iter().any(|hazard| hazard.omitted) {
+        output.line(format!(
+            "\n{differences}; what the files leave out would destroy or expose data. If that is intended, apply them \
+             with: millrace apply --allow-removal {cascade}{paths}"
+        ));
+    } else {
+        output.line(format!("\n{differences}; apply them with: millrace apply {cascade}{paths}"));
+    }
 }
 
 /// `millrace apply`
@@ -131,26 +136,31 @@ pub fn apply(options: &ApplyOptions, output: &mut Output) -> Result<(), CliError
     if dry_run {
         return plan(&PlanOptions { paths, exit_code: false, cascade, connection }, output).map(drop);
     }
-    let (answer, pulled) = ask(&paths, cascade, &connection, output, |client, request, working, output| {
-        let mut request = ApplyRequest { allow_removal, attach_only, ..request.clone() };
-        let asks = confirmation.asks(output);
-        let plan = match client.change("/v1/plan", &request) {
-            Err(error) if asks => return Err(error),
-            // The apply reports the errors of the files.
-            plan => plan.unwrap_or_default(),
-        };
-        // The refusal of the broker names the hazards.
-        let is_refused = !allow_removal && plan.hazards.iter().any(|hazard| hazard.omitted);
-        if !is_refused {
-            working.suspend(|| confirmation.confirm(&plan.hazards, output))?;
-        }
-        if asks && !plan.hazards.is_empty() {
-            request.expect = plan.version;
-        }
-        let outcome = client.change("/v1/apply", &request);
-        working.suspend(|| preview::warn_if_changed(&plan.impacts, &outcome, output));
-        Ok(PlanAnswer { impacts: plan.impacts, ..outcome? })
-    })?;
+    let (answer, pulled) =
+        send_files(&paths, cascade, &connection, output, |client, request, progress_bar, output| {
+            let mut request = ApplyRequest { allow_removal, attach_only, ..request.clone() };
+            // The plan comes first, because it has the hazards that the user may have to confirm.
+            let asks = confirmation.asks(output);
+            let plan = match client.change("/v1/plan", &request) {
+                Ok(plan) => plan,
+                Err(error) if asks => return Err(error),
+                // The apply reports the errors of the files.
+                Err(_) => PlanAnswer::default(),
+            };
+            // The user is not asked about a change that the broker will refuse. The refusal names the hazards.
+            let is_refused = !allow_removal && plan.hazards.iter().any(|hazard| hazard.omitted);
+            if !is_refused {
+                progress_bar.suspend(|| confirmation.confirm(&plan.hazards, output))?;
+            }
+            // The broker refuses the apply if its plan is no longer the one that the user has confirmed.
+            if asks && !plan.hazards.is_empty() {
+                request.expect = plan.version;
+            }
+            let outcome = client.change("/v1/apply", &request);
+            progress_bar.suspend(|| preview::warn_if_changed(&plan.impacts, &outcome, output));
+            let answer = outcome?;
+            Ok(PlanAnswer { impacts: plan.impacts, ..answer })
+        })?;
     if options.connection.json {
         return output.json(&WithPulled { answer: &answer, pulled });
     }
@@ -162,18 +172,20 @@ pub fn apply(options: &ApplyOptions, output: &mut Output) -> Result<(), CliError
         let done = output.paint(Paint::Green, "done");
         output.line(format!("\n{done}: {} changed", counted(answer.differences.len(), "value")));
     }
-    notes(&answer, &options.paths, output);
+    print_notes(&answer, &options.paths, output);
     Ok(())
 }
 
 /// Prints the warnings, the values that stay, and the topics that have plugins but no topic file.
-fn notes(answer: &PlanAnswer, from: &[PathBuf], output: &mut Output) {
-    answer.warnings.iter().for_each(|warning| output.note(format!("warning: {warning}")));
+fn print_notes(answer: &PlanAnswer, paths: &[PathBuf], output: &mut Output) {
+    for warning in &answer.warnings {
+        output.note(format!("warning: {warning}"));
+    }
     for KeptValue { topic, what, value } in &answer.kept {
         output.note(printable(&format!("note: {topic} keeps {what} = {value}, which no file is known to have set")));
     }
     // Single files are not expected to describe all topics.
-    if !from.iter().any(|path| path.is_dir()) {
+    if !paths.iter().any(|path| path.is_dir()) {
         return;
     }
     if !answer.unnamed.is_empty() {
@@ -192,30 +204,34 @@ fn notes(answer: &PlanAnswer, from: &[PathBuf], output: &mut Output) {
 }
 
 /// Uploads the components that the files name by path or in a registry, and then sends the files.
-fn ask(
-    from: &[PathBuf],
+fn send_files(
+    paths: &[PathBuf],
     cascade: bool,
     connection: &Connection,
     output: &mut Output,
     send: impl FnOnce(&Client, &ApplyRequest, &ProgressBar, &mut Output) -> Result<PlanAnswer, CliError>,
 ) -> Result<(PlanAnswer, Vec<Pulled>), CliError> {
-    near_misses(from).iter().for_each(|warning| output.note(format!("warning: {warning}")));
-    let (mut bundle, pulled) = oci::read_bundle(from, output)?;
+    for warning in near_misses(paths) {
+        output.note(format!("warning: {warning}"));
+    }
+    let (mut bundle, pulled) = oci::read_bundle(paths, output)?;
     bundle.request.cascade = cascade;
     let client = Client::new(connection)?;
     rebuilt::keep_attached_builds(&mut bundle, &client);
     let text = "compiling plugins on the broker";
-    let working = if bundle.components.is_empty() { progress(text.to_owned()) } else { compiling(text, output) };
-    let answer = upload(&bundle, &client).and_then(|()| send(&client, &bundle.request, &working, output));
-    working.finish_and_clear();
+    let progress_bar = if bundle.components.is_empty() { progress(text.to_owned()) } else { compiling(text, output) };
+    let answer = upload(&bundle, &client).and_then(|()| send(&client, &bundle.request, &progress_bar, output));
+    // The progress bar is removed before an error is printed.
+    progress_bar.finish_and_clear();
     Ok((answer?, pulled))
 }
 
 /// Uploads the components that files name by path.
 pub fn upload(bundle: &Bundle, client: &Client) -> Result<(), CliError> {
-    bundle.components.iter().try_for_each(|one| {
-        let answer = client.put_checked(&format!("/v1/components/{}", one.hash), one.bytes.clone())?;
+    for component in &bundle.components {
+        let answer = client.put_checked(&format!("/v1/components/{}", component.hash), component.bytes.clone())?;
         // A problem with a component names the file that contains its path.
-        answer.map_err(|reason| Problems::from(one.refused(&reason)).into())
-    })
+        answer.map_err(|reason| Problems::from(component.refused(&reason)))?;
+    }
+    Ok(())
 }

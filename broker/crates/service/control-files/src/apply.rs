@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ApplyRequest, Hazard, PlanAnswer, StartInfo};
-use millrace_cluster::{PluginError, ProposeError};
+use millrace_cluster::ProposeError;
 use millrace_config::kafka_keys::validate_tiering;
 use millrace_config::{FileLocation, Problems};
 use millrace_control::ControlError;
@@ -26,14 +26,14 @@ use millrace_files::topic::{PluginUse, TopicFile, named_topic};
 use millrace_metadata::{
     ApplyError, Attachment, Command, ConnectorChange, ContentHash, FileSubject, Image, Reservation, topic_of_file,
 };
-use millrace_model::{IntoOrdered as _, TopicId, lock};
+use millrace_model::{TopicId, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How often files are planned while other nodes change the same topics, at most.
-const ATTEMPTS: usize = 5;
-/// The time after which a plan does without the offsets at which a plugin would begin.
-const START_LIMIT: Duration = Duration::from_secs(3);
+/// Maximum number of times that files are planned while other nodes change the same topics.
+const MAX_ATTEMPTS: usize = 5;
+/// The time after which a plan leaves out the offsets at which a plugin would begin.
+const START_OFFSETS_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl FileService {
     /// Returns the changes that an apply would make.
@@ -59,6 +59,7 @@ impl FileService {
         Some(Deletions { guard: &self.guard, caller, io: self.io.as_deref()?, stats: self.stats.as_deref()?, image })
     }
 
+    /// Returns what the commands of a plan would destroy or expose.
     async fn hazards(&self, caller: &Caller, image: &Image, plan: &Plan) -> Vec<Hazard> {
         let deletions = self.deletions(caller, image);
         let hazards = Hazards { image, store: &*self.store, builtins: self.builtins, deletions };
@@ -70,7 +71,8 @@ impl FileService {
         let mut starts = Vec::new();
         let Some(io) = &self.io else { return starts };
         for (topic, follow) in &plan.new_followers {
-            let found = tokio::time::timeout(io.cluster.stretch(START_LIMIT), io.starts(topic, follow.from)).await;
+            let timeout = io.cluster.stretch(START_OFFSETS_TIMEOUT);
+            let found = tokio::time::timeout(timeout, io.starts(topic, follow.from)).await;
             if let Ok(Ok(offsets)) = found {
                 let offsets = offsets.iter().map(|offset| offset.get()).collect();
                 starts.push(StartInfo { topic: topic.name.clone(), name: follow.name.clone(), offsets });
@@ -94,8 +96,9 @@ impl FileService {
             let described = without_ignored_files(request, &self.metadata.image());
             let mut plan = self.change(caller, request).await?;
             plan.warnings.extend(self.wait_for_queues(&described).await);
-            plan.warnings
-                .extend(self.wait_for_connectors(caller, &described).await.map_err(ControlError::ConnectorsDoNotRun)?);
+            let connector_warnings =
+                self.wait_for_connectors(caller, &described).await.map_err(ControlError::ConnectorsDoNotRun)?;
+            plan.warnings.extend(connector_warnings);
             let change = tracing::info_span!("change", ?caller);
             tracing::info!(parent: &change, differences = plan.differences.len(), "files applied");
             Ok(plan)
@@ -114,7 +117,7 @@ impl FileService {
             }
             // Compiling can take minutes. Other changes do not wait for it.
             self.compile(caller, request).await.inspect_err(|_| self.expect_topics(&request.files))?;
-            let one = self.change_lock.lock().await;
+            let change_guard = self.change_lock.lock().await;
             // From here on, a topic of these files is created by the files and not by a client.
             for topic in request.files.iter().filter_map(|file| named_topic(&file.text)) {
                 lock(&self.expected).remove(&topic);
@@ -122,8 +125,9 @@ impl FileService {
             let (desired, plan) =
                 self.commit(caller, request).await.inspect_err(|_| self.expect_topics(&request.files))?;
             // A plugin that does not start, or a broker that does not answer, must not delay the change that fixes it.
-            drop(one);
+            drop(change_guard);
             self.access.spread_access(&plan).await;
+            // The audit log gets one entry for each subject, however many of its values have changed.
             for subject in BTreeSet::from_iter(plan.differences.iter().map(millrace_control_access::audited)) {
                 self.guard.defined(caller, "apply", &subject);
             }
@@ -149,7 +153,7 @@ impl FileService {
 
     /// Plans and proposes. If another node has changed what the plan relies on, the files are planned again.
     async fn commit(&self, caller: &Caller, request: &ApplyRequest) -> Result<(Vec<Desired>, Plan), ControlError> {
-        let mut attempts = 1..ATTEMPTS;
+        let mut attempt = 1;
         loop {
             let image = self.metadata.image();
             let (desired, mut plan) = self.resolve(caller, request, &image).await?;
@@ -163,12 +167,15 @@ impl FileService {
             if plan.commands.is_empty() {
                 return Ok((desired, plan));
             }
-            // A broker may have started since.
+            // A broker that has started since the compilation does not have the components yet.
             share(&*self.store, components(&desired, &plan)).await?;
             let command = plan.command(&image, self.state_limits);
             match self.metadata.propose(command.clone()).await {
                 Err(ProposeError::Refused(ApplyError::ConfigChanged | ApplyError::Request { .. }))
-                    if attempts.next().is_some() => {}
+                    if attempt < MAX_ATTEMPTS =>
+                {
+                    attempt += 1
+                }
                 proposed => {
                     proposed?;
                     self.guard.authorizer().audit_stops(&image, &self.metadata.image(), caller, &command);
@@ -187,30 +194,47 @@ impl FileService {
     ) -> BoxFuture<'a, Result<(Vec<Desired>, Plan), ControlError>> {
         async move {
             self.guard.admit(caller)?;
-            let (mut desired, SchemaPlan { plan: of_schemas, image: with_schemas, .. }) =
+            let (mut desired, SchemaPlan { plan: schema_plan, image: with_schemas, .. }) =
                 self.desired(caller, request, image).await?;
-            desired.iter_mut().for_each(|topic| topic.overrides.cascade = request.cascade);
-            let implied = settle_grants(&*self.store, &mut desired, image).await;
-            desired.iter_mut().try_for_each(|topic| FileGuard(&self.guard).authorize_changes(caller, image, topic))?;
-            desired.iter_mut().try_for_each(|topic| FileGuard(&self.guard).name_owners(caller, image, topic))?;
-            desired.iter().try_for_each(|topic| self.check_reserved(caller, request, &topic.file))?;
+            for topic in &mut desired {
+                topic.overrides.cascade = request.cascade;
+            }
+            let grant_warnings = settle_grants(&*self.store, &mut desired, image).await;
+
+            // The changes of all topics are authorized before the checks below can reveal anything about them.
+            for topic in &mut desired {
+                FileGuard(&self.guard).authorize_changes(caller, image, topic)?;
+            }
+            for topic in &mut desired {
+                FileGuard(&self.guard).name_owners(caller, image, topic)?;
+            }
+            for topic in &desired {
+                self.check_reserved(caller, request, &topic.file)?;
+            }
             self.check_tiering(&desired, image)?;
             self.check_functions(&desired).await?;
             self.check_attachments(&desired, image).await?;
+
+            // Topics can use the schemas of the same request. So they are compared with an image that has those
+            // schemas, and the commands for the schemas come first.
             let mut plan =
                 Plan::new(&desired, &with_schemas, self.defaults, self.state_limits, self.builtins, &*self.random)?;
-            plan.commands.splice(..0, of_schemas.commands);
-            plan.differences.extend(of_schemas.differences);
-            plan.kept = of_schemas.kept;
-            plan.warnings.extend(of_schemas.warnings.into_iter().chain(implied));
+            plan.commands.splice(..0, schema_plan.commands);
+            plan.differences.extend(schema_plan.differences);
+            plan.kept = schema_plan.kept;
+            plan.warnings.extend(schema_plan.warnings);
+            plan.warnings.extend(grant_warnings);
             for (_, plugin, attachment) in new_attachments(&desired, image) {
                 let Some(imports) = self.store.imports(attachment.plugin.hash).await else { continue };
                 plan.warnings.extend(unusable_grants(plugin, &attachment.plugin.name, &imports));
             }
+            // The plan must not name topics whose configs the caller may not see.
             plan.unnamed.retain(|topic| self.guard.may_topic(caller, Operation::DescribeConfigs, topic));
             FileGuard(&self.guard).authorize_steps(caller, image, &mut plan)?;
             self.schemas.check_types(&desired, image, &mut plan).await?;
             self.schemas.check_other_queries(caller, image, &mut plan).await;
+
+            // Queues, connectors and access files add their commands to the same plan.
             let mut described = desired.clone();
             described.retain(|topic| !is_left_alone(request, image, topic_of_file(&topic.file.name.value)));
             self.plan_queues(caller, &described, image, &mut plan)?;
@@ -218,7 +242,9 @@ impl FileService {
             self.check_writers(caller, request, &desired, image, &plan)?;
             self.access.plan_access(caller, &request.files, image, &mut plan).await?;
             let may_alter = |subject: &FileSubject| self.may_alter(caller, image, subject);
-            described.iter().for_each(|topic| plan.note_file(topic, image, &may_alter));
+            for topic in &described {
+                plan.note_file(topic, image, &may_alter);
+            }
             Ok((desired, plan))
         }
         .boxed()
@@ -251,45 +277,37 @@ impl FileService {
     /// Checks the configs that the files change against the rules of tiered storage.
     fn check_tiering(&self, desired: &[Desired], image: &Image) -> Result<(), Problems> {
         let keys = self.io.as_ref().map(|io| io.broker_keys(image)).unwrap_or_default();
-        let check = |topic: &Desired| {
-            let file = &topic.file;
-            let configs = topic.file.configs();
+        let mut problems = Vec::new();
+        for Desired { file, .. } in desired {
+            let configs = file.configs();
             if image.topic(&file.name.value).is_some_and(|existing| existing.config == configs) {
-                return None;
+                continue;
             }
-            let error = validate_tiering(image, &file.name.value, &configs, &keys).err()?;
-            let place = file.config.get(error.key()).map_or(&file.name.place, |config| &config.place);
-            Some(place.problem(error.to_string()))
-        };
-        Problems::check(desired.iter().filter_map(check).collect())
+            if let Err(error) = validate_tiering(image, &file.name.value, &configs, &keys) {
+                let place = file.config.get(error.key()).map_or(&file.name.place, |config| &config.place);
+                problems.push(place.problem(error.to_string()));
+            }
+        }
+        Problems::check(problems)
     }
 
     /// Waits until these topics are in force on all brokers with replicas of them.
     async fn wait_until_in_force(&self, applied: &[Desired]) -> Result<(), Problems> {
         let image = self.metadata.image();
-        let name = |topic: &Desired| Some((image.topic(&topic.file.name.value)?.id, topic.file.name.place.clone()));
-        let mut places: BTreeMap<TopicId, FileLocation> = applied.iter().filter_map(name).into_map();
-        for inputs in applied.iter().flat_map(|it| &it.file.plugins).flat_map(|it| &it.follow).map(|it| &it.inputs) {
-            for input in inputs.value.iter().filter_map(|input| image.topic(&input.topic)) {
-                places.entry(input.id).or_insert_with(|| inputs.place.clone());
-            }
-        }
-        for name in applied.iter().map(|topic| &topic.file.name) {
-            for (input, ..) in image.topic(&name.value).map(|topic| image.query_steps(topic)).unwrap_or_default() {
-                places.entry(input.id).or_insert_with(|| name.place.clone());
-            }
-        }
+        let places = affected_topics(applied, &image);
         let mut failed = in_force(&*self.metadata, &*self.store, places.keys().copied().collect()).await;
         if let Some(io) = &self.io {
             for (_, error) in &mut failed {
                 error.reason = io.cluster.explain_failed_write(std::mem::take(&mut error.reason)).await;
             }
         }
-        let problem = |(topic, error): (TopicId, PluginError)| {
-            let place = FileLocation { key: "topic".to_owned(), ..places.get(&topic)?.clone() };
-            Some(place.problem(error.reason))
-        };
-        Problems::check(failed.into_iter().filter_map(problem).collect())
+        let mut problems = Vec::new();
+        for (topic, error) in failed {
+            let Some(place) = places.get(&topic) else { continue };
+            let place = FileLocation { key: "topic".to_owned(), ..place.clone() };
+            problems.push(place.problem(error.reason));
+        }
+        Problems::check(problems)
     }
 
     /// Starts each new attachment once. Existing attachments were checked when they were attached.
@@ -304,14 +322,46 @@ impl FileService {
     }
 }
 
-/// Returns the attachments that their topics do not have yet, each with the name of the topic and its table in the file.
-fn new_attachments<'a>(desired: &'a [Desired], image: &Image) -> Vec<(&'a str, &'a PluginUse, &'a Attachment)> {
-    let all = desired.iter().flat_map(|topic| {
-        topic.plugins().map(|(plugin, attachment)| (topic.file.name.value.as_str(), plugin, attachment))
-    });
-    all.filter(|(name, _, new)| image.topic(name).is_none_or(|topic| topic.plugins().all(|it| it != *new))).collect()
+/// Returns the topics whose plugins or configs the files can change, each with the place at which a problem with it is
+/// reported. They include the inputs of aggregates and queries, which run steps for the topics of the files.
+fn affected_topics(applied: &[Desired], image: &Image) -> BTreeMap<TopicId, FileLocation> {
+    let mut places = BTreeMap::new();
+    for Desired { file, .. } in applied {
+        if let Some(topic) = image.topic(&file.name.value) {
+            places.insert(topic.id, file.name.place.clone());
+        }
+    }
+    let plugins = applied.iter().flat_map(|topic| &topic.file.plugins);
+    for follow in plugins.flat_map(|plugin| &plugin.follow) {
+        for input in follow.inputs.value.iter().filter_map(|input| image.topic(&input.topic)) {
+            places.entry(input.id).or_insert_with(|| follow.inputs.place.clone());
+        }
+    }
+    for Desired { file, .. } in applied {
+        let Some(topic) = image.topic(&file.name.value) else { continue };
+        for (input, ..) in image.query_steps(topic) {
+            places.entry(input.id).or_insert_with(|| file.name.place.clone());
+        }
+    }
+    places
 }
 
+/// Returns the attachments that their topics do not have yet, each with the name of the topic and its table in the file.
+fn new_attachments<'a>(desired: &'a [Desired], image: &Image) -> Vec<(&'a str, &'a PluginUse, &'a Attachment)> {
+    let mut new = Vec::new();
+    for topic in desired {
+        let name = topic.file.name.value.as_str();
+        let existing = image.topic(name);
+        for (plugin, attachment) in topic.plugins() {
+            if existing.is_none_or(|existing| existing.plugins().all(|present| present != attachment)) {
+                new.push((name, plugin, attachment));
+            }
+        }
+    }
+    new
+}
+
+/// Returns the components that the topics and the connectors of a plan use.
 fn components(desired: &[Desired], plan: &Plan) -> BTreeSet<ContentHash> {
     let connectors = plan.commands.iter().filter_map(|command| match command {
         Command::Connector { change: ConnectorChange::Put(spec), .. } => Some(spec.plugins()),

@@ -22,7 +22,7 @@ impl FileService {
         let mut earlier = Vec::new();
         let mut all = Vec::new();
         for plugin in &file.plugins {
-            let found = resolved(name, plugin, (&earlier, &present), image, &request.components, self.builtins);
+            let found = resolved(name, plugin, &earlier, &present, image, &request.components, self.builtins);
             let Ok((attachment, _)) = found else {
                 all.push(Declared::default());
                 continue;

@@ -55,7 +55,7 @@ impl<'a> Differences<'a> {
             let key = format!("plugin[{at}]");
             let attachments = tables.map(|table| Some(table?.attachment));
             // The component and the config of a query are not in its file.
-            let plugins = tables.map(|table| Some(table.filter(|it| it.query.is_none())?.attachment));
+            let plugins = tables.map(|table| Some(table.filter(|table| table.query.is_none())?.attachment));
             let queries = tables.map(|table| table?.query.as_ref());
             self.compare_by(key.clone(), plugins, |one| Some(one.plugin.to_string().into()));
             self.compare_by(format!("{key}.query"), queries, |query| Some(query.text.trim().into()));
@@ -67,14 +67,23 @@ impl<'a> Differences<'a> {
             }
             self.owner_details(&format!("{key}."), attachments.map(|one| one?.owner.as_ref()));
             self.component(&key, plugins);
-            self.definitions(&key, queries, tables.map(|table| table.into_iter().flat_map(|it| it.steps).collect()));
-            if self.all.len() == count && queries[1].is_some() && old.map(|it| it.steps) != new.map(|it| it.steps) {
+            self.definitions(
+                &key,
+                queries,
+                tables.map(|table| table.into_iter().flat_map(|table| table.steps).collect()),
+            );
+            // A query can have other steps although nothing in its file differs.
+            let is_file_unchanged = self.all.len() == count;
+            if is_file_unchanged && queries[1].is_some() && old.map(|table| table.steps) != new.map(|table| table.steps)
+            {
                 self.new_steps(&key);
             }
         }
         // Several queries can use one function, or one entry of `[columns]`.
         let mut seen = BTreeSet::new();
-        self.all.retain(|it| it.what.starts_with("plugin[") || seen.insert((it.what.clone(), it.action.name())));
+        self.all.retain(|difference| {
+            difference.what.starts_with("plugin[") || seen.insert((difference.what.clone(), difference.action.name()))
+        });
     }
 
     /// Adds what a plugin or a function gives its component.
@@ -105,14 +114,16 @@ impl<'a> Differences<'a> {
 
     /// Adds the settings, the declared columns and the functions of two queries with these steps.
     fn definitions(&mut self, key: &str, both: [Option<&Definition>; 2], [old, new]: [Vec<&Attachment>; 2]) {
-        for name in BTreeSet::from_iter(both.iter().flatten().flat_map(|it| it.keys.keys())) {
-            self.compare_by(format!("{key}.{name}"), both, |it| it.keys.get(name).cloned());
+        for name in BTreeSet::from_iter(both.iter().flatten().flat_map(|definition| definition.keys.keys())) {
+            self.compare_by(format!("{key}.{name}"), both, |definition| definition.keys.get(name).cloned());
         }
-        for topic in BTreeSet::from_iter(both.iter().flatten().flat_map(|it| it.columns.keys())) {
-            self.compare_by(format!("columns.{topic}"), both, |it| Some(it.columns.get(topic)?.trim().into()));
+        for topic in BTreeSet::from_iter(both.iter().flatten().flat_map(|definition| definition.columns.keys())) {
+            self.compare_by(format!("columns.{topic}"), both, |definition| {
+                Some(definition.columns.get(topic)?.trim().into())
+            });
         }
-        let functions =
-            [(both[0], old), (both[1], new)].map(|(it, steps)| it.map(|it| it.functions(steps)).unwrap_or_default());
+        let functions = [(both[0], old), (both[1], new)]
+            .map(|(definition, steps)| definition.map(|definition| definition.functions(steps)).unwrap_or_default());
         for name in BTreeSet::from_iter(functions.iter().flat_map(BTreeMap::keys)) {
             let key = format!("function {name}");
             let both = functions.each_ref().map(|all| all.get(name));
@@ -153,8 +164,9 @@ impl<'a> Differences<'a> {
             return;
         }
         let grants = attachments.map(|one| one.map(|one| one.host_grants.unwrap_or(HostGrants::ALL)));
-        for (name, has) in [("clock", grants.map(|it| Some(it?.clock))), ("random", grants.map(|it| Some(it?.random)))]
-        {
+        let clock = grants.map(|grants| Some(grants?.clock));
+        let random = grants.map(|grants| Some(grants?.random));
+        for (name, has) in [("clock", clock), ("random", random)] {
             let [before, after] = has.map(|has| has.filter(|has| *has).map(Value::from));
             self.compare(format!("{key}.{name}"), before, after);
         }
@@ -177,7 +189,8 @@ fn paired<'a>(
     after: &'a [PluginTable<'a>],
 ) -> Vec<(usize, Option<&'a PluginTable<'a>>, Option<&'a PluginTable<'a>>)> {
     let name = |one: &'a PluginTable<'a>| one.attachment.follow.as_ref().map(|follow| &follow.name);
-    let (mut left, mut pairs): (Vec<_>, _) = (before.iter().enumerate().collect(), Vec::new());
+    let mut left: Vec<_> = before.iter().enumerate().collect();
+    let mut pairs = Vec::new();
     for (at, new) in after.iter().enumerate() {
         let old = left.iter().position(|(_, old)| name(old) == name(new)).map(|found| left.remove(found).1);
         pairs.push((at, old, Some(new)));

@@ -103,21 +103,9 @@ impl Plan {
         // A view may be in the same files as its source.
         let (views, topics): (Vec<_>, Vec<_>) = desired.iter().partition(|topic| topic.file.view_of.is_some());
         for topic in topics.into_iter().chain(views) {
-            let step = check_kind(&topic.file, image).and_then(|()| match image.topic(&topic.file.name.value) {
-                None => create(topic, &tried, defaults, random),
-                Some(existing) => change(topic, existing, &tried, random),
-            });
-            let added = step.and_then(|(differences, commands)| {
-                if !commands.is_empty() {
-                    let (next, answer) = tried.apply(tried.index() + 1, &Command::All(commands.clone()));
-                    answer.map_err(|error| refused(&topic.file, &error))?;
-                    tried = next;
-                }
-                plan.differences.extend(differences);
-                plan.commands.extend(commands);
-                Ok(())
-            });
-            problems.extend(added.err());
+            if let Err(problem) = plan.add_topic(topic, image, &mut tried, defaults, random) {
+                problems.push(problem);
+            }
         }
         for (command, warning) in successors::close_inputs(desired, image) {
             if let Command::SetAttachments { topic, attachments } = &command
@@ -131,20 +119,28 @@ impl Plan {
             plan.commands.push(command);
             plan.warnings.push(warning);
         }
+        // These checks need the image with all topics, so they would report false problems after a failed one.
         if problems.is_empty() {
             problems = plan.set_queries(desired, image, &mut tried);
-            problems.extend(desired.iter().flat_map(|topic| links::check(topic, &tried)));
-            problems.extend(desired.iter().filter_map(|topic| {
-                let reason = links::check_unused(&topic.file.name.value, &topic.attachments, image).err()?;
-                Some(topic.file.name.place.problem(reason))
-            }));
+            for topic in desired {
+                problems.extend(links::check(topic, &tried));
+            }
+            for topic in desired {
+                if let Err(reason) = links::check_unused(&topic.file.name.value, &topic.attachments, image) {
+                    problems.push(topic.file.name.place.problem(reason));
+                }
+            }
             problems.extend(state_budget::check_files(state_limits, desired, image, &tried).err());
         }
         Problems::check(problems)?;
+
         plan.unnamed = without_files(desired, image);
-        // The same files can also change a dependent, which then goes on.
-        let conflicts = plan.commands.iter().flat_map(|command| image.stopped_by(command));
-        plan.warnings.extend(conflicts.filter(|it| tried.has_stopped(&it.dependent)).map(|it| it.consequence()));
+        for conflict in plan.commands.iter().flat_map(|command| image.stopped_by(command)) {
+            // The same files can also change a dependent, which then keeps running.
+            if tried.has_stopped(&conflict.dependent) {
+                plan.warnings.push(conflict.consequence());
+            }
+        }
         plan.warnings.extend(warnings::of_shared_outputs(desired, image));
         plan.warnings.extend(state_loss::of_files(desired, image, &tried, builtins));
         plan.warnings.extend(unsorted::of_aggregates(image, &tried));
@@ -153,10 +149,39 @@ impl Plan {
             let topic = image.topic(&planned.name);
             plan.warnings.extend(warnings::of_change(topic.map(|topic| &**topic), planned, &tried));
             let Some(topic) = topic else { continue };
-            let new = chains(&wanted.attachments).into_iter().filter_map(|chain| beginning(&chain, topic));
-            plan.new_followers.extend(new.map(|follow| (Arc::clone(topic), follow)));
+            for chain in chains(&wanted.attachments) {
+                if let Some(follow) = beginning(&chain, topic) {
+                    plan.new_followers.push((Arc::clone(topic), follow));
+                }
+            }
         }
         Ok(plan)
+    }
+
+    /// Adds the differences and the commands of one topic. `tried` is the image after the commands so far, and gets
+    /// the new ones. Nothing changes if this fails.
+    fn add_topic(
+        &mut self,
+        topic: &Desired,
+        image: &Image,
+        tried: &mut Image,
+        defaults: Defaults,
+        random: &dyn Random,
+    ) -> Result<(), Problem> {
+        check_kind(&topic.file, image)?;
+        let (differences, commands) = match image.topic(&topic.file.name.value) {
+            None => create(topic, tried, defaults, random)?,
+            Some(existing) => change(topic, existing, tried, random)?,
+        };
+        // The state machine validates the commands, so the planner need not repeat its rules.
+        if !commands.is_empty() {
+            let (next, answer) = tried.apply(tried.index() + 1, &Command::All(commands.clone()));
+            answer.map_err(|error| refused(&topic.file, &error))?;
+            *tried = next;
+        }
+        self.differences.extend(differences);
+        self.commands.extend(commands);
+        Ok(())
     }
 
     /// Returns the metadata after its commands. It is unchanged if they are refused.
@@ -185,7 +210,8 @@ fn beginning(chain: &[&Attachment], topic: &Topic) -> Option<Follow> {
     steps.clone().find(|step| step.from != StartAt::Beginning).or(steps.next()).cloned()
 }
 
-type PlannedPart = Result<(Vec<Difference>, Vec<Command>), Problem>;
+/// The differences of one topic, and the commands that remove them.
+type TopicPlan = Result<(Vec<Difference>, Vec<Command>), Problem>;
 
 /// Refuses to turn a topic into a view, a view into a topic, or a view into one of another topic. Its consumers would not notice.
 fn check_kind(file: &TopicFile, image: &Image) -> Result<(), Problem> {
@@ -218,8 +244,9 @@ fn placement(
         differences.push("replica-assignment", None, Some(lists.clone().into()));
         return Ok(Placement::Assigned((0..).map(PartitionId::new).zip(node_ids(lists)).into_map()));
     }
+    // The topic with the merged inputs of an aggregate has as many partitions as the topic of its file, by default.
     let source = image.topic(topic_of_file(&file.name.value)).filter(|_| is_merged(&file.name.value));
-    let default = source.and_then(|it| i32::try_from(it.partitions.len()).ok()).unwrap_or(defaults.partitions);
+    let default = source.and_then(|source| i32::try_from(source.partitions.len()).ok()).unwrap_or(defaults.partitions);
     let partitions = file.partitions.as_ref().map_or(default, |found| found.value);
     let factor = file.replication_factor.as_ref().map_or(defaults.replication_factor, |found| found.value);
     differences.push("partitions", None, Some(partitions.into()));
@@ -231,7 +258,8 @@ fn node_ids(lists: &[Vec<i32>]) -> Vec<Vec<NodeId>> {
     lists.iter().map(|ids| ids.iter().copied().map(NodeId::new).collect()).collect()
 }
 
-fn create(topic: &Desired, image: &Image, defaults: Defaults, random: &dyn Random) -> PlannedPart {
+/// Plans a topic that does not exist yet.
+fn create(topic: &Desired, image: &Image, defaults: Defaults, random: &dyn Random) -> TopicPlan {
     let name = &topic.file.name.value;
     let mut differences = Differences::of(name);
     let placement = placement(&topic.file, image, defaults, random, &mut differences)?;
@@ -246,13 +274,14 @@ fn create(topic: &Desired, image: &Image, defaults: Defaults, random: &dyn Rando
     Ok((differences.all, commands))
 }
 
-fn change(topic: &Desired, existing: &Topic, image: &Image, random: &dyn Random) -> PlannedPart {
+/// Plans the changes of a topic that exists.
+fn change(topic: &Desired, existing: &Topic, image: &Image, random: &dyn Random) -> TopicPlan {
     let mut differences = Differences::of(&topic.file.name.value);
     let mut commands = registrations(topic, image);
     if topic.query.is_none() && existing.query().is_some() {
         commands.push(Command::Query { topic: existing.id, change: QueryChange::Remove });
     }
-    partitions(topic, (existing, image), random, &mut differences, &mut commands)?;
+    add_partitions(topic, existing, image, random, &mut differences, &mut commands)?;
     let configs = topic.file.configs();
     if existing.config != configs {
         differences.configs(&existing.config, &configs);
@@ -279,13 +308,15 @@ fn change(topic: &Desired, existing: &Topic, image: &Image, random: &dyn Random)
 
 /// Refuses to give a component at the follow stage another name only because of the name of its file. It would process all records again.
 fn check_names(topic: &Desired, existing: &Topic) -> Result<(), Problem> {
-    let is_kept = |name: &str| topic.attachments.iter().flat_map(|it| &it.follow).any(|follow| follow.name == name);
+    let is_kept = |name: &str| {
+        topic.attachments.iter().flat_map(|attachment| &attachment.follow).any(|follow| follow.name == name)
+    };
     for (plugin, attachment) in topic.file.plugins.iter().zip(&topic.attachments) {
-        let (Component::File(_) | Component::Oci(_), Some(options), Some(Follow { name, .. })) =
-            (&plugin.component.value, &plugin.follow, &attachment.follow)
-        else {
+        if !matches!(plugin.component.value, Component::File(_) | Component::Oci(_)) {
             continue;
-        };
+        }
+        let Some(options) = &plugin.follow else { continue };
+        let Some(Follow { name, .. }) = &attachment.follow else { continue };
         if options.name.is_some() || existing.followed_since.contains_key(name) {
             continue;
         }
@@ -300,56 +331,61 @@ fn check_names(topic: &Desired, existing: &Topic) -> Result<(), Problem> {
     Ok(())
 }
 
-fn partitions(
+/// Plans the partitions that a file adds. Fails if it asks for fewer, or for other replicas of the existing ones.
+fn add_partitions(
     topic: &Desired,
-    (existing, image): (&Topic, &Image),
+    existing: &Topic,
+    image: &Image,
     random: &dyn Random,
     differences: &mut Differences<'_>,
     commands: &mut Vec<Command>,
 ) -> Result<(), Problem> {
-    let there = existing.partitions.len();
+    let present = existing.partitions.len();
     if let Some(factor) = &topic.file.replication_factor {
-        let now = image.intended_factor(existing);
-        if usize::try_from(factor.value).ok() != Some(now) {
-            let reason = format!("the partitions have {now} replicas; change that with `millrace cluster reassign`");
+        let replicas = image.intended_factor(existing);
+        if usize::try_from(factor.value).ok() != Some(replicas) {
+            let reason =
+                format!("the partitions have {replicas} replicas; change that with `millrace cluster reassign`");
             return Err(factor.place.problem(reason));
         }
     }
     let (wanted, assignment) = match (&topic.file.replica_assignment, &topic.file.partitions) {
         (Some(Located { value: lists, place }), _) => {
             let lists = node_ids(lists);
-            if let Some(((index, moved), _)) =
-                existing.numbered().zip(&lists).find(|((_, it), ids)| it.target() != **ids)
-            {
-                let brokers: Vec<_> = moved.target().into_iter().map(NodeId::get).collect();
+            for ((index, partition), replicas) in existing.numbered().zip(&lists) {
+                if partition.target() == *replicas {
+                    continue;
+                }
+                let brokers: Vec<_> = partition.target().into_iter().map(NodeId::get).collect();
                 let reason = format!(
                     "partition {index} is on the brokers {brokers:?}; move it with `millrace cluster reassign`"
                 );
                 return Err(place.problem(reason));
             }
             let total = Located { value: i32::try_from(lists.len()).unwrap_or(i32::MAX), place: place.clone() };
-            (total, lists.get(there..).map(<[_]>::to_vec))
+            (total, lists.get(present..).map(<[_]>::to_vec))
         }
         (None, Some(wanted)) => (wanted.clone(), None),
         (None, None) => return Ok(()),
     };
     let total = usize::try_from(wanted.value).unwrap_or_default();
-    if total != there && existing.name.starts_with(REPARTITION_PREFIX) {
+    if total != present && existing.name.starts_with(REPARTITION_PREFIX) {
         let advice = "to start over, give this plugin another name";
-        return Err(wanted.place.problem(format!("the keys and their state are in {there} partitions; {advice}")));
+        return Err(wanted.place.problem(format!("the keys and their state are in {present} partitions; {advice}")));
     }
-    if total < there {
-        let reason = format!("the topic has {there} partitions; partitions can be added, but not removed");
+    if total < present {
+        let reason = format!("the topic has {present} partitions; partitions can be added, but not removed");
         return Err(wanted.place.problem(reason));
     }
-    if total > there {
-        differences.push("partitions", Some(there.into()), Some(total.into()));
+    if total > present {
+        differences.push("partitions", Some(present.into()), Some(total.into()));
         let more = NewPartitions { topic: existing.id, total: wanted.value, assignment, seed: random.u64() };
         commands.push(topic.overrides.clone().wrap(image, Command::CreatePartitions { topics: vec![more] }));
     }
     Ok(())
 }
 
+/// Returns the commands that add the components of a topic to the plugin store, unless it has them.
 fn registrations(topic: &Desired, image: &Image) -> Vec<Command> {
     let mut new: Vec<&Plugin> = Vec::new();
     for plugin in &topic.register {
@@ -381,7 +417,7 @@ fn refused(file: &TopicFile, error: &ApplyError) -> Problem {
 /// Returns the topics that have plugins but no file. The plugins of an internal topic count as those of its file's
 /// topic, unless that is gone or its file no longer leads to them.
 fn without_files(desired: &[Desired], image: &Image) -> Vec<String> {
-    let is_named = |name: &str| desired.iter().any(|it| it.file.name.value == name);
+    let is_named = |name: &str| desired.iter().any(|topic| topic.file.name.value == name);
     let mut names = BTreeSet::new();
     for topic in image.topics().filter(|topic| topic.plugins().next().is_some() && !is_named(&topic.name)) {
         let file = topic_of_file(&topic.name);

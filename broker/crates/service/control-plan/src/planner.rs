@@ -40,7 +40,7 @@ pub fn refused(plugin: &PluginUse, error: &AttachmentError) -> Problem {
         AttachmentPart::Config => plugin.config_problem(reason),
         AttachmentPart::Limits => plugin.limits.problem(reason),
         AttachmentPart::Outputs => {
-            plugin.follow.as_ref().map_or(&plugin.component.place, |it| &it.outputs.place).problem(reason)
+            plugin.follow.as_ref().map_or(&plugin.component.place, |follow| &follow.outputs.place).problem(reason)
         }
     }
 }

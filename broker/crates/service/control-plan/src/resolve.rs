@@ -54,7 +54,7 @@ pub fn resolve(
         let name = &desired.file.name.value;
         let present = image.topic(name).map_or(&[][..], |topic| &topic.attachments);
         for plugin in &desired.file.plugins {
-            match resolved(name, plugin, (&desired.attachments, present), image, uploads, builtins) {
+            match resolved(name, plugin, &desired.attachments, present, image, uploads, builtins) {
                 Ok((attachment, register)) => {
                     desired.attachments.push(attachment);
                     desired.register.extend(register);
@@ -65,7 +65,7 @@ pub fn resolve(
         all.push(desired);
     }
     Problems::check(problems)?;
-    let topics = all.iter_mut().map(|it| (it.file.name.value.as_str(), &mut it.attachments));
+    let topics = all.iter_mut().map(|topic| (topic.file.name.value.as_str(), &mut topic.attachments));
     super::successors::name_predecessors(topics.collect(), image);
     Ok(all)
 }
@@ -75,32 +75,33 @@ pub fn resolve(
 pub fn resolved(
     name: &str,
     plugin: &PluginUse,
-    (earlier, present): (&[Attachment], &[Attachment]),
+    earlier: &[Attachment],
+    present: &[Attachment],
     image: &Image,
     uploads: &[Upload],
     builtins: &[Builtin],
 ) -> Result<(Attachment, Option<Plugin>), Problem> {
     if plugin.query.is_some() {
-        return Err(plugin
-            .component
-            .place
-            .problem("this command cannot plan the query; try it with `millrace plugin test`"));
+        let reason = "this command cannot plan the query; try it with `millrace plugin test`";
+        return Err(plugin.component.place.problem(reason));
     }
     let (mut reference, register) = component(&plugin.component, image, uploads, builtins)?;
     if plugin.component.value.is_uploaded() {
         // The store can have one component under several versions.
-        let attached = present.iter().find(|it| it.plugin.hash == reference.hash && it.plugin.name == reference.name);
-        reference = attached.map_or(reference, |it| it.plugin.clone());
+        let mut attached = present.iter().map(|attachment| &attachment.plugin);
+        if let Some(same) = attached.find(|known| known.hash == reference.hash && known.name == reference.name) {
+            reference = same.clone();
+        }
     }
     let mut attachment = attachment(name, plugin, reference);
     attachment.inherit_routed_outputs(present);
     if millrace_secrets::is_query_step(&attachment.config) {
         return Ok((attachment, register));
     }
-    withheld::restore(&mut attachment, earlier, present).map_err(|it| plugin.config.place.problem(it))?;
+    withheld::restore(&mut attachment, earlier, present).map_err(|reason| plugin.config.place.problem(reason))?;
     // A stored reference stays, and counts as text.
     if millrace_secrets::has_unknown_provider(&attachment.config)
-        && present.iter().all(|it| it.config != attachment.config)
+        && present.iter().all(|stored| stored.config != attachment.config)
     {
         return Err(plugin.config.place.problem(millrace_secrets::UNKNOWN_PROVIDER));
     }
@@ -139,6 +140,7 @@ pub fn component(
     let upload = uploads.iter().find(|upload| upload.file == place.file && upload.path == path);
     let upload = upload.ok_or_else(|| place.problem(missing))?;
     let entry = entry_for(component.value.name(), upload);
+    // If the store has this component already, its entry is used, preferably one with the same name.
     let same = image.plugins().filter(|known| known.hash == entry.hash);
     match same.min_by_key(|known| known.name != entry.name) {
         Some(known) => Ok((known.reference(), None)),

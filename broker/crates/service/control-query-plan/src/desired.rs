@@ -37,7 +37,7 @@ pub fn add_queries(
     let present: Vec<_> = present.into_iter().flat_map(Query::attachments).cloned().collect();
     let of_plan = planned.plan.tasks.iter().flat_map(|task| &task.steps);
     for ((plugin, step), shown) in planned.plugins.iter().zip(of_plan).zip(&report.shown.steps) {
-        let (attachment, register) = resolved(name, plugin, (&[], &present), image, uploads, builtins)?;
+        let (attachment, register) = resolved(name, plugin, &[], &present, image, uploads, builtins)?;
         let input = step_input(&planned.plan, step);
         steps.push(QueryStep { attachment, summary: step.summary.clone(), state: shown.state.clone(), input });
         desired.register.extend(register);
