@@ -7,6 +7,7 @@
 //!
 //! `backup/archiver/plan.rs` decides what is due, and `backup/archiver/tracker.rs` remembers what that depends on.
 
+mod catch_up;
 mod commands;
 mod job;
 mod plan;
@@ -18,18 +19,15 @@ mod tracker;
 mod trim;
 mod upload;
 
-pub(crate) use job::{Job, JobError};
-
 use crate::{Backlog, Context};
 use commands::Commands;
 use futures::future::{BoxFuture, join};
 use futures::stream::{self, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
-use job::Shared;
+use job::{Job, Shared};
 use millrace_metadata::{Change, Delta, Image};
-use millrace_model::{LeaderEpoch, Offset, TopicPartition, millis};
+use millrace_model::{LeaderEpoch, TopicPartition, millis};
 use millrace_partition::PartitionHandle;
-use plan::Offsets;
 use schedule::{Schedule, Urgency};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -65,21 +63,6 @@ pub async fn archive(context: Context) {
         jobs: FuturesUnordered::new(),
     };
     join(proposer, archiver.run(images)).await;
-}
-
-/// Returns true if the records from `in_bucket` on must not be added to what the bucket has, because the cleaner has
-/// changed them. The bucket would then have records without the tombstones or markers that followed them.
-pub(crate) fn must_rewrite(handle: &PartitionHandle, in_bucket: Offset) -> bool {
-    offsets_of(handle).must_rewrite(in_bucket)
-}
-
-fn offsets_of(handle: &PartitionHandle) -> Offsets {
-    Offsets {
-        log_start: handle.log_start(),
-        local_start: handle.local_start(),
-        stable: handle.last_stable_offset(),
-        cleaned_upto: handle.cleaned_upto(),
-    }
 }
 
 struct Archiver {

@@ -26,12 +26,12 @@
 //! - No producer waits for the bucket, and an idle cluster writes nothing to it. It only audits it.
 
 mod archiver;
-mod catch_up;
 mod context;
 mod damage;
 mod expiry;
 mod history;
 mod listing;
+mod offsets;
 mod owner;
 mod packed;
 mod packer;

@@ -11,7 +11,7 @@
 mod tails;
 
 use crate::Context;
-use crate::archiver::must_rewrite;
+use crate::offsets::must_rewrite;
 use crate::progress::{CopyProgress, LARGEST_BACKLOG, quota_note};
 use millrace_bucket::{Extent, PackBuilder, PackRef, Stream, StreamId, keys};
 use millrace_model::{IntoOrdered as _, Offset, TopicPartition, join_all};

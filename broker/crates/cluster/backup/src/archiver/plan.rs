@@ -6,36 +6,10 @@
 //! same reason, `remote.copy.lag.ms` and `remote.copy.lag.bytes` hold back no part that is full or old. They only say
 //! when a closed segment is a reason for a small one.
 
+use crate::offsets::Offsets;
 use millrace_metadata::Archive;
 use millrace_model::Offset;
 use std::time::Duration;
-
-/// The offsets of a leader's log.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Offsets {
-    pub(super) log_start: Offset,
-    pub(super) local_start: Offset,
-    pub(super) stable: Offset,
-    /// The cleaner has changed nothing from here on.
-    pub(super) cleaned_upto: Offset,
-}
-
-impl Offsets {
-    /// Returns true if the log may differ from an earlier copy of it, and has all records that a new copy needs.
-    fn is_cleaned(&self) -> bool {
-        self.cleaned_upto > self.log_start && self.local_start <= self.log_start
-    }
-
-    /// Returns true if the records from an offset on must not be added to an earlier copy of those before it.
-    pub(super) fn must_rewrite(&self, copied_upto: Offset) -> bool {
-        self.is_cleaned() && self.cleaned_upto > copied_upto
-    }
-
-    /// Returns true if a copy of the stable records can replace an archive. Those of a new leader may be too few yet.
-    pub(super) fn can_replace(&self, archive: &Archive) -> bool {
-        self.stable > self.log_start && self.stable >= archive.end.max(self.cleaned_upto)
-    }
-}
 
 /// What the decisions depend on.
 #[derive(Clone, Copy, Debug)]

@@ -12,9 +12,9 @@ mod lists;
 mod sources;
 
 use super::job::{Job, JobError};
-use super::offsets_of;
 use super::upload::{self, PATIENCE, Stored};
 use crate::damage::{Content, Damage};
+use crate::offsets::offsets_of;
 use millrace_bucket::{ArchiveRef, BuiltPart, Head, Manifest, Page, Part, PartBuilder, keys};
 use millrace_metadata::ManifestRef;
 use millrace_model::{Offset, ProblemSubject};

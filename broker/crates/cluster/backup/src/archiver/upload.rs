@@ -6,8 +6,9 @@
 
 use super::job::{Job, JobError};
 use super::plan::Upload;
+use super::repair;
 use super::trim::Survey;
-use super::{must_rewrite, offsets_of, repair};
+use crate::offsets::{must_rewrite, offsets_of};
 use crate::retention::Retention;
 use crate::{Damage, DamagedRecords};
 use bytes::Bytes;

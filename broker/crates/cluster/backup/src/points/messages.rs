@@ -1,12 +1,11 @@
 //! The requests with which the controller makes a restore point, and how it sends them.
 
-use super::replica_records::ReplicaRecords;
 use super::{Obstacle, Points};
 use crate::packer::Basis;
 use crate::{Damage, LastPoint};
 use millrace_bucket::{PartitionPoint, Stream};
 use millrace_cluster::Channel;
-use millrace_model::{NodeId, Offset, TopicPartition, join_all};
+use millrace_model::{NodeId, Offset, ProducerId, TopicPartition, join_all};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -133,4 +132,11 @@ impl Points {
         let answer = tokio::time::timeout(limit, self.answer(request)).await;
         answer.unwrap_or_else(|_| Err(format!("it has not finished within {limit:?}")))
     }
+}
+
+/// Whole batches, and the fields of the aborted transactions that overlap them.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct ReplicaRecords {
+    pub(super) batches: Vec<u8>,
+    pub(super) aborted: Vec<(ProducerId, Offset, Offset, Offset)>,
 }

@@ -1,23 +1,15 @@
 //! Lets a leader get records from the disk of another replica, which can have more of a tiered partition.
 
-use super::messages::{ANSWER_TIME, Answer, Request, Response};
+use super::messages::{ANSWER_TIME, Answer, ReplicaRecords, Request, Response};
 use crate::Context;
 use bytes::Bytes;
 use millrace_cluster::Channel;
-use millrace_model::{NodeId, Offset, ProducerId, TopicPartition};
+use millrace_model::{NodeId, Offset, TopicPartition};
 use millrace_storage::AbortedTransaction;
-use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
 /// The most bytes of a response with several batches. They take four times as much as JSON.
 const RESPONSE_BYTES: u32 = 256 << 10;
-
-/// Whole batches, and the fields of the aborted transactions that overlap them.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct ReplicaRecords {
-    batches: Vec<u8>,
-    aborted: Vec<(ProducerId, Offset, Offset, Offset)>,
-}
 
 /// Returns some records from the first of these offsets on, or `None` if the node does not have them or does not answer.
 pub(crate) async fn ask_for_records(

@@ -8,7 +8,7 @@
 
 mod recovery;
 
-use crate::archiver::{Job, JobError};
+use super::job::{Job, JobError};
 use crate::packed::from_offset;
 use bytes::Bytes;
 use futures::{StreamExt, stream};

@@ -3,7 +3,7 @@
 //! The packs have only committed records. So they replace those of the log that differ, unless a later leader wrote these.
 
 use super::{PATIENCE, continue_at};
-use crate::archiver::{Job, JobError};
+use crate::archiver::job::{Job, JobError};
 use crate::load_head;
 use crate::packed::{PackCache, Tail, from_offset};
 use millrace_config::units::timestamp_text;
