@@ -1,6 +1,7 @@
 //! The parts of the node that request handlers use.
 
 use crate::fetch_session::Sessions;
+use futures::future::BoxFuture;
 use millrace_access::{Authorizer, Caller};
 use millrace_client::LocalBroker;
 use millrace_cluster::Late;
@@ -101,7 +102,7 @@ pub struct Subsystems {
     /// The service of this context, to which queues send their dead letters.
     pub local_broker: Late<Weak<dyn LocalBroker>>,
     /// Makes a restore point before topics are deleted, if the node has a bucket.
-    pub restore_points: Option<Arc<dyn crate::RestorePoints>>,
+    pub restore_points: Option<Arc<dyn RestorePoints>>,
 }
 
 impl Context {
@@ -161,4 +162,10 @@ impl Context {
             connection_rate_reported: Mutex::default(),
         })
     }
+}
+
+/// The part of a node that has restore points made.
+pub trait RestorePoints: Send + Sync + fmt::Debug {
+    /// Returns when a restore point has all that is committed now. Fails with the reason if there is none within the limit.
+    fn make_now(&self, limit: Duration) -> BoxFuture<'static, Result<(), String>>;
 }

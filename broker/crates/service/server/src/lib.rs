@@ -83,8 +83,8 @@ pub mod telemetry;
 mod tests;
 pub mod traffic;
 
-pub use api::{KafkaApi, RestorePoints};
-pub use context::{Context, Metrics, Subsystems};
+pub use api::KafkaApi;
+pub use context::{Context, Metrics, RestorePoints, Subsystems};
 pub use entrance::Entrance;
 pub use handshakes::Gate;
 pub use limits::{Limits, Options};

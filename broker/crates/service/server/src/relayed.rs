@@ -3,8 +3,7 @@
 //! Quotas mute connections, and share sessions end with theirs. These requests have none, so this module keeps a stand-in
 //! for each client and kind of request, until it has been unused for a while.
 
-use super::api::{KafkaApi, refuse};
-use super::service::{Answer, Call, ConnectionInfo, Region, Reply, Service};
+use super::service::{Call, ConnectionInfo, Region, Reply};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -14,10 +13,8 @@ use millrace_protocol::messages::ShareFetchRequest;
 use millrace_protocol::{ApiKey, decode};
 use millrace_shares::{Permit, Pool, displaced};
 use std::collections::BTreeMap;
-use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, Weak};
-use std::task::Poll;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -29,8 +26,6 @@ const READ_BYTES: usize = 32 << 20;
 const IDLE: Duration = Duration::from_secs(60);
 /// The most stand-ins. A further one displaces one of the user that has most.
 const MOST: usize = 4096;
-/// The longest time for which a muted request does not look whether the mute was lifted.
-const MUTE_CHECK: Duration = Duration::from_millis(100);
 /// Client ids and member ids that are equal in this many bytes share a stand-in.
 const ID_BYTES: usize = 128;
 
@@ -57,7 +52,7 @@ impl ReadLimit {
 
 /// The requests that share a stand-in.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Sender {
+pub(super) struct Sender {
     principal: String,
     host: IpAddr,
     client_id: Vec<u8>,
@@ -67,7 +62,7 @@ struct Sender {
 }
 
 impl Sender {
-    fn of(client: &Identity, call: &Call) -> Self {
+    pub(super) fn of(client: &Identity, call: &Call) -> Self {
         let cut = |id: &[u8]| id.get(..ID_BYTES).unwrap_or(id).to_vec();
         let key = call.header.key;
         let fetch =
@@ -88,7 +83,7 @@ pub(super) struct StandIns {
 }
 
 impl StandIns {
-    fn of(&self, sender: Sender) -> Arc<ConnectionInfo> {
+    pub(super) fn of(&self, sender: Sender) -> Arc<ConnectionInfo> {
         self.sweeping.get_or_init(|| drop(tokio::spawn(sweep(Arc::downgrade(&self.table)).boxed())));
         let mut table = lock(&self.table);
         if table.len() >= MOST && !table.contains_key(&sender) {
@@ -108,25 +103,5 @@ async fn sweep(table: Weak<Table>) {
         sleep(IDLE / 6).await;
         let Some(table) = table.upgrade() else { return };
         lock(&table).retain(|_, (connection, used)| used.elapsed() < IDLE || !connection.mute.remaining().is_zero());
-    }
-}
-
-impl KafkaApi {
-    /// Answers a request as if it had come on a connection of its client.
-    pub(super) fn call_relayed(&self, mut call: Call, client_id: Option<Bytes>) -> Answer {
-        call.header.client_id = client_id;
-        let Some(client) = call.caller.client() else { return refuse("a relayed request has no client".to_owned()) };
-        let (size, most) = (call.body.len(), self.0.settings.request_max_bytes);
-        if size as u64 > u64::from(most) {
-            return refuse(format!("the request has {size} bytes, and socket.request.max.bytes is {most}"));
-        }
-        let (api, connection) = (self.clone(), self.0.stand_ins.of(Sender::of(client, &call)));
-        Answer::Alone(Box::pin(async move {
-            // A mute wakes only one task, and several requests may wait for it.
-            while poll_fn(|cx| Poll::Ready(connection.mute.holds(cx))).await {
-                sleep(connection.mute.remaining().clamp(Duration::from_millis(1), MUTE_CHECK)).await;
-            }
-            api.call(Call { connection, ..call }).outcome().await
-        }))
     }
 }

@@ -4,12 +4,11 @@
 //! A deletion never fails for lack of a point. The metadata remembers the outcome, and a restore shows it.
 
 use super::Context;
+use crate::context::RestorePoints;
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use millrace_cluster::{ClusterHandle, ProposeError};
 use millrace_metadata::{Command, DeletionStep, Response, RestoreChange};
 use millrace_model::TopicId;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,12 +17,6 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 /// The round trips between the nodes that a point can take, with the rest of the one before.
 const ROUND_TRIPS: u32 = 16;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-/// The part of a node that has restore points made.
-pub trait RestorePoints: Send + Sync + fmt::Debug {
-    /// Returns when a restore point has all that is committed now. Fails with the reason if there is none within the limit.
-    fn make_now(&self, limit: Duration) -> BoxFuture<'static, Result<(), String>>;
-}
 
 /// Deletes topics with a command for them. `timeout` is the time for which the client waits.
 pub(super) async fn delete(

@@ -73,6 +73,7 @@ mod offset_for_leader_epoch;
 mod once;
 mod produce;
 mod quotas;
+mod relayed;
 mod remove_raft_voter;
 mod renew_delegation_token;
 mod rights;
@@ -92,7 +93,6 @@ mod update_raft_voter;
 mod write_txn_markers;
 
 pub use super::context::Context;
-pub use last_point::RestorePoints;
 pub use table::{Api, Right, TABLE};
 
 use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
