@@ -24,7 +24,7 @@ struct State {
     heard: Instant,
     /// When a connection to the controller was refused or a candidate has had its time, unless a controller was heard from since.
     lost: Option<Instant>,
-    /// When the last request of Raft was accepted. Raft grants no vote for [`LEASE`](super::elections::LEASE) after it.
+    /// When the last request of Raft was accepted. Raft grants no vote for [`LEASE`](super::pace::LEASE) after it.
     accepted: Instant,
 }
 

@@ -8,7 +8,7 @@
 //! The times for answers and for votes double with each failure, so a delay that the probes do not measure only makes the election slower.
 
 use super::messages::{Consent, NodeRequest, PreVote};
-use super::pace::{SILENCE, backed_off, vote_timeout};
+use super::pace::{LEASE, SILENCE, backed_off, vote_timeout};
 use super::quorum::Quorum;
 use super::types::ServerMetrics;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -18,8 +18,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Raft grants no vote for this time after it has accepted a request of the controller.
-pub(super) const LEASE: Duration = Duration::from_millis(500);
 /// Campaigns begin at a random moment of this period, so that candidates rarely tie.
 const SPREAD: Duration = Duration::from_millis(150);
 /// The time for the responses of the other voters on a fast network, at the first attempt.

@@ -3,13 +3,12 @@
 use super::age::Age;
 use super::error::{ClusterError, ProposeError};
 use super::frame;
-use super::network::node_id;
 use super::proposal::{Applied, PendingProposal};
 use super::quorum::{Group, Quorum};
 use super::requests::NodeRequests;
 use super::reserved::Reservations;
 use super::scrub::Scrubber;
-use super::types::Member;
+use super::types::{Member, node_id};
 use futures::future::BoxFuture;
 use millrace_metadata::{BrokerEpoch, Command, Image, Response};
 use millrace_model::NodeId;

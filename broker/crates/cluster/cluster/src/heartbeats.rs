@@ -5,9 +5,9 @@
 
 use super::links::Sender;
 use super::messages::{Heartbeat, HeartbeatResponse, NodeRequest, max_level};
-use super::network::{CallError, ask_over, node_id};
+use super::network::{CallError, ask_over};
 use super::quorum::Quorum;
-use super::types::Member;
+use super::types::{Member, node_id};
 use futures::FutureExt as _;
 use futures::stream::{FuturesOrdered, StreamExt as _};
 use millrace_metadata::BrokerEpoch;

@@ -9,11 +9,11 @@
 
 use super::error::JoinError;
 use super::messages::{NodeRequest, NodeStatus, RequestError, Standing};
-use super::network::{decode, node_id};
+use super::network::decode;
 use super::options::OtherNodes;
 use super::pace::vote_timeout;
 use super::returning::recall;
-use super::types::Member;
+use super::types::{Member, node_id};
 use super::witness::Confirmed;
 use millrace_config::kafka_keys::QuorumOptions;
 use millrace_model::{IntoOrdered as _, NodeId, join_all};

@@ -2,7 +2,7 @@
 //! block.
 
 use super::journal::{Journal, Record, State, encode};
-use super::machine::NewestSnapshot;
+use super::machine::{NewestSnapshot, RETRY};
 use super::types::{Entry, LogId, StorageError, Types, Vote};
 use super::witness::{Confirmed, Witness};
 use millrace_model::{Offload, lock};
@@ -16,9 +16,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-
-/// The time after which a failed write is repeated.
-pub(super) const RETRY: Duration = Duration::from_millis(500);
 
 /// A node whose journal was not written for this time cannot be the controller. It is longer than the usual stalls of a slow disk.
 const STUCK: Duration = Duration::from_secs(5);

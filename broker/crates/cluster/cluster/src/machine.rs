@@ -1,7 +1,6 @@
 //! The Raft state machine: applies committed entries to the image and publishes it.
 
 use super::image_json::{decode_image, encode_image};
-use super::log_store::RETRY;
 use super::snapshot::{SnapshotFile, SnapshotRecord};
 use super::types::{Entry, LogId, Outcome, SnapshotMeta, StorageError, StoredMembership, Types};
 use arc_swap::ArcSwap;
@@ -12,7 +11,11 @@ use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, Storag
 use std::io::{self, Cursor};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::sync::{Mutex, watch};
+
+/// The time after which a failed write is repeated.
+pub(super) const RETRY: Duration = Duration::from_millis(500);
 
 /// The current image, for readers.
 #[derive(Debug)]

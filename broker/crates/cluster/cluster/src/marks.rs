@@ -15,11 +15,11 @@
 //! The file begins with one frame of JSON, which is overwritten in place. The bytes after the frame have no meaning.
 
 use super::frame;
-use super::options::Seams;
 use super::pace::millis;
 use super::quorum::Quorum;
+use super::seams::Seams;
 use super::types::Vote;
-use super::witness::Confirmed;
+use super::witness::{Confirmed, Mark, Position};
 use millrace_model::{NodeId, Offload, lock};
 use millrace_storage::io::{Disk, Open};
 use serde::{Deserialize, Serialize};
@@ -34,33 +34,6 @@ use tokio::time::sleep;
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The largest file that is read.
 const MAX_FILE: u64 = 1 << 20;
-
-/// How far a node has got.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Mark {
-    position: Position,
-    /// Increases while the node serves, because records arrive without a change of the journal. It is not synced, so
-    /// it counts only within one boot. After another one, the broker does not rely on its unsynced records anyway.
-    beat: Option<i64>,
-}
-
-/// The part of what a node has confirmed that it never takes back.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Position {
-    /// The term and the node of its vote.
-    term: u64,
-    leader: u64,
-    /// The index of its last entry, if that is from this leader. The entry of an earlier one can still be truncated.
-    entry: Option<u64>,
-}
-
-impl Position {
-    fn of(confirmed: &Confirmed) -> Self {
-        let Some(vote) = confirmed.vote else { return Self::default() };
-        let entry = confirmed.last.filter(|last| last.leader_id == vote.leader_id).map(|last| last.index);
-        Self { term: vote.leader_id.term, leader: vote.leader_id.node_id, entry }
-    }
-}
 
 /// The content of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

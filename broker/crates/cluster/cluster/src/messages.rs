@@ -3,9 +3,8 @@
 //! Nodes of different versions talk to each other during an upgrade: a new field needs a default, and a new request gets
 //! [`RequestError::Invalid`] from a node that does not know it.
 
-use super::marks::Mark;
 use super::types::{LogId, Member, SnapshotMeta, Types, Vote};
-use super::witness::Confirmed;
+use super::witness::{Confirmed, Mark};
 use millrace_metadata::{ApplyError, Attachment, BrokerEpoch, Command, ContentHash, MetadataVersion, Response};
 use millrace_model::{NodeId, TopicId};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};

@@ -4,7 +4,7 @@ use super::links::Links;
 use super::machine::Published;
 use super::messages::{NodeRequest, RequestError, SnapshotPart};
 use super::pace::{Pace, backed_off, vote_timeout};
-use super::types::{Member, Types, Vote};
+use super::types::{Member, Types, Vote, node_id};
 use millrace_model::NodeId;
 use millrace_peer::{PeerError, Peers, SharedConnection};
 use openraft::error::{
@@ -186,11 +186,6 @@ impl Connection {
 /// there would be no elections any more.
 pub(super) fn has_plausible_term(vote: &Vote, known: &Vote) -> bool {
     vote.leader_id().get_term() <= known.leader_id().get_term().saturating_add(1 << 20)
-}
-
-/// Converts a Raft id to a node id.
-pub(super) fn node_id(raft_id: u64) -> Option<NodeId> {
-    i32::try_from(raft_id).ok().map(NodeId::new)
 }
 
 impl RaftNetwork<Types> for Connection {

@@ -5,8 +5,9 @@ use super::id::new_cluster_id;
 use super::joining::{Newcomer, Origin, find_cluster};
 use super::journal::{Journal, State};
 use super::messages::{NodeStatus, RELEASE};
-use super::options::{ClusterOptions, OtherNodes, Seams};
+use super::options::{ClusterOptions, OtherNodes};
 use super::salvage::{self, FileDamage, Files, Salvage};
+use super::seams::Seams;
 use super::snapshot::{SnapshotFile, SnapshotRecord};
 use super::types::{Entry, LogId, Member, Proposal, Vote};
 use millrace_metadata::{Command, MetadataVersion};
@@ -14,9 +15,6 @@ use millrace_model::{IntoOrdered as _, Random};
 use openraft::{CommittedLeaderId, EntryPayload, Membership};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-
-/// The file in the directory of the metadata with which an operator lets a node continue with what is intact.
-pub const ACCEPT_LOSS: &str = "accept-loss";
 
 /// The files at the start.
 pub(super) struct Opened {

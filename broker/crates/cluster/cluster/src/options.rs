@@ -4,9 +4,8 @@ use super::progress::StartProgress;
 use super::requests::NodeRequests;
 use millrace_config::kafka_keys::QuorumOptions;
 use millrace_metadata::{BrokerRegistration, MetadataVersion};
-use millrace_model::{Clock, NodeId, Offload, Random, SharedSort as _};
+use millrace_model::{Clock, NodeId, SharedSort as _};
 use millrace_peer::Peers;
-use millrace_storage::io::Disk;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,15 +92,4 @@ impl OtherNodes {
         seeds.dedup();
         seeds
     }
-}
-
-/// The traits through which the group uses its environment.
-#[derive(Clone, Debug)]
-pub struct Seams {
-    /// The disk of the journal and the snapshot.
-    pub disk: Arc<dyn Disk>,
-    /// Runs writes on threads that may block.
-    pub offload: Arc<dyn Offload>,
-    /// The source of randomness.
-    pub random: Arc<dyn Random>,
 }

@@ -30,6 +30,8 @@ const SHORTEST_REQUEST: Duration = Duration::from_millis(500);
 const SHORTEST_VOTE: Duration = Duration::from_secs(4);
 /// The round trip from which on connections are opened before they are needed.
 const SLOW: Duration = Duration::from_millis(50);
+/// Raft grants no vote for this time after it has accepted a request of the controller.
+pub(super) const LEASE: Duration = Duration::from_millis(500);
 
 const _: () = assert!(LONGEST_ROUND_TRIP.saturating_mul(IN_SESSION).as_millis() < HOLD.as_millis());
 

@@ -7,10 +7,10 @@
 use super::handle::ClusterHandle;
 use super::links::{Answer, ClockOffset, Probed};
 use super::messages::{NodeRequest, ProbeResponse, RequestError, RoundTrip};
-use super::network::{CallError, ask_over, node_id};
+use super::network::{CallError, ask_over};
 use super::pace::millis;
 use super::quorum::Quorum;
-use super::types::Member;
+use super::types::{Member, node_id};
 use futures::FutureExt as _;
 use millrace_model::{IntoOrdered as _, NodeId, ProblemSubject};
 use millrace_peer::{PeerError, SharedConnection};

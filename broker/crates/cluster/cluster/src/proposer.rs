@@ -138,7 +138,7 @@ fn failure(error: RaftError<u64, ClientWriteError<u64, Member>>, proposal: &Prop
             unknown("another controller was elected")
         }
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
-            ProposeError::NotController { controller: forward.leader_id.and_then(super::network::node_id) }
+            ProposeError::NotController { controller: forward.leader_id.and_then(super::types::node_id) }
         }
         other => ProposeError::Stopped { reason: other.to_string() },
     }

@@ -1,8 +1,8 @@
 //! The state of the metadata group for administrators.
 
 use super::handle::ClusterHandle;
-use super::network::node_id;
 use super::pace::SILENCE;
+use super::types::node_id;
 use millrace_model::NodeId;
 use std::time::Duration;
 use uuid::Uuid;

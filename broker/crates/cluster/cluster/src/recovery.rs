@@ -8,9 +8,8 @@
 
 use super::error::ClusterError;
 use super::journal::{self, Journal, Record, State};
-use super::network::node_id;
 use super::snapshot::{SnapshotFile, SnapshotRecord};
-use super::types::{LogId, Member, SnapshotMeta, StoredMembership, Vote};
+use super::types::{LogId, Member, SnapshotMeta, StoredMembership, Vote, node_id};
 use itertools::Itertools as _;
 use millrace_metadata::{Image, RecoveryCost};
 use millrace_model::{IntoOrdered as _, NodeId};

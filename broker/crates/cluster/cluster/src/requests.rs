@@ -353,7 +353,7 @@ impl Quorum {
 }
 
 fn is_vote_for(node: NodeId, vote: &Vote) -> bool {
-    vote.leader_id().voted_for().and_then(super::network::node_id) == Some(node)
+    vote.leader_id().voted_for().and_then(super::types::node_id) == Some(node)
 }
 
 /// Checks that a request with a vote comes from the leader that the vote names.

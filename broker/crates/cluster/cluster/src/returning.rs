@@ -10,10 +10,9 @@
 //! follower has become shorter (openraft's feature `loosen-follower-log-revert`).
 
 use super::messages::{NodeStatus, Standing};
-use super::network::node_id;
-use super::opening::ACCEPT_LOSS;
 use super::quorum::Quorum;
-use super::types::Member;
+use super::salvage::ACCEPT_LOSS;
+use super::types::{Member, node_id};
 use super::witness::Confirmed;
 use millrace_model::{IntoOrdered as _, NodeId, ProblemSubject};
 use millrace_problems::{Code, Repaired};

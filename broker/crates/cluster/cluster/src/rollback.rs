@@ -7,11 +7,10 @@
 use super::joining::{ask, early};
 use super::marks::Verdict;
 use super::messages::{NodeStatus, RequestError, Standing};
-use super::network::node_id;
-use super::opening::ACCEPT_LOSS;
 use super::quorum::Quorum;
 use super::returning::{await_entries, recall};
-use super::types::Vote;
+use super::salvage::ACCEPT_LOSS;
+use super::types::{Vote, node_id};
 use super::witness::Confirmed;
 use millrace_model::{IntoOrdered as _, NodeId, join_all};
 use std::collections::BTreeSet;
@@ -44,7 +43,7 @@ pub(super) async fn run(quorum: Arc<Quorum>, is_lacking: bool) {
     };
     while let Err(error) = quorum.group.log.owe(confirmed.clone()).await {
         tracing::error!(%error, "the metadata log cannot be written; trying again");
-        sleep(super::log_store::RETRY).await;
+        sleep(super::machine::RETRY).await;
     }
     quorum.marks.settle(confirmed.vote);
     if !is_lacking {

@@ -3,7 +3,7 @@
 //! openraft gets random numbers from a function without a receiver. The source is therefore a task-local value, which tasks that are
 //! spawned inside [`with_random`] inherit.
 
-use super::elections::LEASE;
+use super::pace::LEASE;
 use futures::FutureExt;
 use millrace_model::Random;
 use openraft::{AsyncRuntime, OptionalSend, TokioInstant, TokioRuntime};

@@ -18,6 +18,9 @@ use millrace_storage::io::Disk;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// The file in the directory of the metadata with which an operator lets a node continue with what is intact.
+pub const ACCEPT_LOSS: &str = "accept-loss";
+
 /// The first damage that was found.
 #[derive(Clone, Debug)]
 pub(super) struct FileDamage {

@@ -2,7 +2,7 @@
 
 use super::age::Age;
 use super::contact::Contact;
-use super::elections::{self, LEASE};
+use super::elections;
 use super::error::{ClusterError, ProposeError};
 use super::handle::{ClusterHandle, ClusterNode, Tasks};
 use super::lease_state::Lease;
@@ -12,13 +12,14 @@ use super::machine::Machine;
 use super::marks::{self, Marks};
 use super::network::{Network, NodeClient};
 use super::opening::{self, Finding, Opened};
-use super::options::{ClusterOptions, OtherNodes, Seams};
-use super::pace::{Pace, millis};
+use super::options::{ClusterOptions, OtherNodes};
+use super::pace::{LEASE, Pace, millis};
 use super::proposal::PendingProposal;
 use super::proposer::{Proposer, QUEUE};
 use super::quorum::{Group, Quorum};
 use super::runtime::{IGNORED_VOTE_TIMEOUT, with_random};
 use super::scrub::Scrubber;
+use super::seams::Seams;
 use super::sessions::Sessions;
 use super::snapshot::SnapshotFile;
 use super::types::{LogId, Member, Raft};

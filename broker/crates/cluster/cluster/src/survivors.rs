@@ -10,8 +10,9 @@
 use super::error::ClusterError;
 use super::joining::{ask, has_controller_answered};
 use super::messages::{NodeStatus, RELEASE, Standing};
-use super::options::{ClusterOptions, OtherNodes, Seams};
+use super::options::{ClusterOptions, OtherNodes};
 use super::recovery::{self, RecoveryError, RecoveryPlan};
+use super::seams::Seams;
 use super::types::LogId;
 use super::witness::Confirmed;
 use itertools::Itertools as _;

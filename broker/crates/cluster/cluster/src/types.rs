@@ -2,6 +2,7 @@
 
 use super::runtime::SeamedRuntime;
 use millrace_metadata::{ApplyError, Command, Response};
+use millrace_model::NodeId;
 use serde::{Deserialize, Serialize};
 use std::io::Cursor;
 use std::sync::Arc;
@@ -86,3 +87,8 @@ pub(super) type StorageError = openraft::StorageError<u64>;
 pub(super) type StoredMembership = openraft::StoredMembership<u64, Member>;
 pub(super) type SnapshotMeta = openraft::SnapshotMeta<u64, Member>;
 pub(super) type ServerMetrics = openraft::metrics::RaftServerMetrics<u64, Member>;
+
+/// Converts a Raft id to a node id.
+pub(super) fn node_id(raft_id: u64) -> Option<NodeId> {
+    i32::try_from(raft_id).ok().map(NodeId::new)
+}

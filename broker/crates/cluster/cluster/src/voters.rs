@@ -10,9 +10,8 @@
 use super::handle::ClusterHandle;
 use super::heartbeats::INTERVAL;
 use super::messages::{NodeRequest, VoterChange};
-use super::network::node_id;
 use super::quorum::Quorum;
-use super::types::Member;
+use super::types::{Member, node_id};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_metadata::Command;

@@ -85,6 +85,33 @@ impl Witness {
     }
 }
 
+/// How far a node has got.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Mark {
+    pub(super) position: Position,
+    /// Increases while the node serves, because records arrive without a change of the journal. It is not synced, so
+    /// it counts only within one boot. After another one, the broker does not rely on its unsynced records anyway.
+    pub(super) beat: Option<i64>,
+}
+
+/// The part of what a node has confirmed that it never takes back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Position {
+    /// The term and the node of its vote.
+    term: u64,
+    leader: u64,
+    /// The index of its last entry, if that is from this leader. The entry of an earlier one can still be truncated.
+    entry: Option<u64>,
+}
+
+impl Position {
+    pub(super) fn of(confirmed: &Confirmed) -> Self {
+        let Some(vote) = confirmed.vote else { return Self::default() };
+        let entry = confirmed.last.filter(|last| last.leader_id == vote.leader_id).map(|last| last.index);
+        Self { term: vote.leader_id.term, leader: vote.leader_id.node_id, entry }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
