@@ -14,7 +14,7 @@
 use crate::NodeOptions;
 use crate::document::Section;
 use crate::environment::Environment;
-use crate::node::{NEEDS_REFERENCE, with_secrets};
+use crate::secrets::{NEEDS_REFERENCE, with_secrets};
 use millrace_config::bucket::{
     BucketOptions, CloudOptions, CloudUrl, Credentials, KEY_ADVICE, Location, Provider, ReadReplicaOptions,
     StoreOptions, WORKLOAD_VARIABLES, check_key, virtual_host,
@@ -54,11 +54,6 @@ const OF_CLOUDS: [(&str, &[Provider]); 9] = [
     ("authority", ALL),
     ("allow-plaintext", ALL),
 ];
-
-/// Returns true for a variable that the provider of a store may have defined.
-pub(crate) fn is_standard(name: &str) -> bool {
-    ["AWS_", "AZURE_", "GOOGLE_"].iter().any(|prefix| name.starts_with(prefix)) || WORKLOAD_VARIABLES.contains(&name)
-}
 
 /// Reads the table. Paths are relative to `base`. The connectors lose their access to the bucket and to its secrets.
 pub(crate) fn read(

@@ -35,7 +35,8 @@ impl ConfigLines {
 #[cfg(test)]
 mod tests {
     use crate::connector::parse_connectors;
-    use crate::topic::{SourceFile, parse_all};
+    use crate::source_file::SourceFile;
+    use crate::topic::parse_all;
 
     fn file(text: &str) -> [SourceFile; 1] {
         [SourceFile { file: "a.toml".to_owned(), text: text.to_owned() }]

@@ -15,10 +15,11 @@
 //! when = { use = "filter-fields", config = { where = "region == 'eu'" } }     # or: unless
 //! ```
 
+use crate::component::{Component, component};
 use crate::config_lines::ConfigLines;
 use crate::document::{Document, Located, Section, has_table};
 use crate::owner::NamedOwner;
-use crate::topic::{Component, SourceFile, component};
+use crate::source_file::SourceFile;
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_connector_config::{CLASS, check_connector_name};
 use millrace_model::IntoOrdered as _;

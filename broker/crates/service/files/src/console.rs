@@ -8,7 +8,7 @@
 //! ```
 
 use crate::document::{Located, Section};
-use crate::node::referenced_secret;
+use crate::secrets::referenced_secret;
 use itertools::Itertools as _;
 use millrace_config::Problem;
 use millrace_config::client::HttpUrl;

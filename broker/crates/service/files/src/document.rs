@@ -7,7 +7,7 @@
 use super::config_lines::ConfigLines;
 use super::durations::as_number;
 use super::environment::Variable;
-use super::query::SqlText;
+use super::sql_text::SqlText;
 use millrace_config::suggest::nearest;
 use millrace_config::{FileLocation, Problem};
 use millrace_model::IntoOrdered as _;

@@ -49,7 +49,8 @@ pub fn as_numbers<T: FromIterator<(String, String)>>(configs: impl IntoIterator<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::topic::{SourceFile, parse_all};
+    use crate::source_file::SourceFile;
+    use crate::topic::parse_all;
 
     #[test]
     fn a_duration_becomes_a_number_in_the_unit_of_its_key() {

@@ -4,6 +4,7 @@
 //! `[config]`. A variable replaces its key in the parsed file, so both pass the same checks.
 
 use millrace_config::FileLocation;
+use millrace_config::bucket::WORKLOAD_VARIABLES;
 use millrace_config::kafka_keys::{broker_key, list_items};
 use millrace_metadata::security::Hidden;
 use std::collections::BTreeMap;
@@ -209,7 +210,7 @@ impl Environment {
         for (name, text) in all {
             // A secret of Kubernetes that was made with `echo` ends with a line break.
             let text = text.trim_end_matches(['\r', '\n']);
-            if !text.is_empty() && crate::bucket::is_standard(&name) {
+            if !text.is_empty() && is_standard(&name) {
                 environment.standard.insert(name.clone(), Hidden(text.into()));
             }
             if text.is_empty() || !WATCHED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
@@ -239,6 +240,11 @@ impl Environment {
     pub fn misspelled(&self) -> &[(String, String)] {
         &self.misspelled
     }
+}
+
+/// Returns true for a variable that the provider of a store may have defined.
+fn is_standard(name: &str) -> bool {
+    ["AWS_", "AZURE_", "GOOGLE_"].iter().any(|prefix| name.starts_with(prefix)) || WORKLOAD_VARIABLES.contains(&name)
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@
 //! ```
 
 use super::document::{Located, Section};
-use super::topic::check_plugin_name;
+use crate::component::check_plugin_name;
 use millrace_config::topic_name::check_topic_name;
 use millrace_config::{FileLocation, units};
 use millrace_metadata::{Input, LookupTable, RoutedOutputs, StartAt, TimeOptions};

@@ -37,7 +37,7 @@ impl NodeOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::Overrides;
+    use crate::overrides::Overrides;
     use std::path::Path;
 
     fn login(head: &str, listeners: &str, map: &str, client_auth: &str) -> Result<HttpLogin, String> {

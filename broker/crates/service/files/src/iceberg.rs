@@ -11,7 +11,7 @@
 use crate::connector::ConnectorFile;
 use crate::document::{Located, Section};
 use crate::owner::NamedOwner;
-use crate::topic::dead_letter_topic;
+use crate::plugin_use::dead_letter_topic;
 use millrace_config::Problem;
 use millrace_connector_config::{CLASS, check_connector_name};
 use millrace_metadata::{Connector, FaultPolicy, IN_TOPIC_FILE, Image, PluginReference};

@@ -29,30 +29,32 @@
 //! The command line takes precedence over the environment, and that over the file. The file can also be Kafka's `server.properties`
 //! (`files/kafka_file/`).
 
-use super::cluster::{ClusterTable, Roles};
+pub use crate::node_options::{NodeOptions, PluginsTable};
+pub use crate::overrides::Overrides;
+
+use super::cluster::ClusterTable;
 use super::console::ConsoleTable;
 use super::document::{Document, Located, MAX_FILE, Section, without_places};
 use super::environment::Environment;
 use super::follow::StateLimits;
-use super::kafka_file::{self, KafkaFile};
+use super::kafka_file::{self, KafkaFile, hint};
 use super::log_format::LogFormat;
+use super::node_options::DEFAULT_PLUGIN_MEMORY;
 use super::paths::Paths;
+use super::secrets::with_secrets;
 use super::security::SecurityTable;
-use itertools::Itertools as _;
 use millrace_config::bucket::{BucketOptions, ReadReplicaOptions};
-use millrace_config::console::ConsoleSettings;
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings, KeyError, TIERED_STORAGE};
-use millrace_config::listeners::{Listener, Ports};
+use millrace_config::listeners::Ports;
 use millrace_config::properties::Properties;
 use millrace_config::registries::Registries;
-use millrace_config::suggest::did_you_mean;
 use millrace_config::{FileLocation, HostPort, Problem, Problems, kafka_keys, units};
 use millrace_connector_config::ConnectorPolicy;
 use millrace_metadata::HostGrants;
 use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_plugin_types::LEAST_HOST_MEMORY;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The default address for Kafka clients.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:9092";
@@ -61,86 +63,6 @@ pub const DEFAULT_HTTP: &str = "127.0.0.1:8092";
 /// The default data directory.
 pub const DEFAULT_DATA_DIR: &str = "millrace-data";
 const DEFAULT_NODE_ID: i32 = 1;
-/// The default memory limit of all plugin instances together, in bytes.
-const DEFAULT_PLUGIN_MEMORY: u64 = 256 << 20;
-pub(crate) const NEEDS_REFERENCE: &str =
-    "must refer to its secret: write ${env:NAME}, ${file:PATH} or ${file:PATH:KEY}";
-
-/// The options of the command line and the environment. They take precedence over the node file.
-#[derive(Clone, Debug, Default)]
-pub struct Overrides {
-    /// `--node-id`
-    pub node_id: Option<i32>,
-    /// `--listen`
-    pub listen: Option<String>,
-    /// `--advertised`
-    pub advertised: Option<String>,
-    /// `--http`
-    pub http: Option<String>,
-    /// `--http-token-file`
-    pub http_token_file: Option<PathBuf>,
-    /// `--data-dir`
-    pub data_dir: Option<PathBuf>,
-    /// `--topics`
-    pub topics: Option<PathBuf>,
-    /// `--log-format`
-    pub log_format: Option<LogFormat>,
-    /// `--take-over`
-    pub take_over: bool,
-    /// The variables, over which the options above take precedence.
-    pub environment: Environment,
-}
-
-/// The validated options of a node.
-#[derive(Clone, Debug, PartialEq)]
-pub struct NodeOptions {
-    /// The id of the node.
-    pub node_id: NodeId,
-    /// The listeners for Kafka clients, and the security of all ports.
-    pub ports: Ports,
-    /// True if ports without authentication are no problem, because everybody who reaches them may use the cluster.
-    pub trusted_network: bool,
-    /// The address on which HTTP is served.
-    pub http: HostPort,
-    /// True if `http` was set. If it was not, the node also starts when the default port is in use.
-    pub http_required: bool,
-    /// The file with the token that HTTP requests must carry.
-    pub http_token_file: Option<PathBuf>,
-    /// The directory of the logs and the cluster metadata.
-    pub data_dir: PathBuf,
-    /// More directories for logs.
-    pub further_data_dirs: Vec<PathBuf>,
-    /// The directory of the topic files, with the place that names it.
-    pub topics: Option<Located<PathBuf>>,
-    /// More directories with topic files. The node does not apply these, and only reserves their topics.
-    pub reserve_topics: Vec<PathBuf>,
-    /// The format of the log.
-    pub log_format: LogFormat,
-    /// The `[cluster]` table. `None` means a single-node cluster.
-    pub cluster: Option<ClusterTable>,
-    /// The `[plugins]` table.
-    pub plugins: PluginsTable,
-    /// The `[connectors]` table.
-    pub connectors: ConnectorPolicy,
-    /// The `[console]` table.
-    pub console: ConsoleSettings,
-    /// The `[bucket]` table.
-    pub bucket: Option<BucketOptions>,
-    /// The `[[read-replica]]` tables.
-    pub read_replicas: Vec<ReadReplicaOptions>,
-    /// The schema registries outside of the cluster.
-    pub registries: Registries,
-    /// Kafka's broker configs, as the file sets them.
-    pub keys: BrokerKeys,
-    /// The settings that follow from the keys.
-    pub settings: BrokerSettings,
-    /// True if a first start may take over the data that Kafka has left. With Kafka's own file, that needs `--take-over`.
-    pub may_take_over: bool,
-    /// A setting that asks for a login, while a port lets clients in without one. The node then does not start.
-    pub ignored_login: Option<Problem>,
-    /// The entries of Kafka's file that have no effect, or another one than in Kafka.
-    pub warnings: Vec<Problem>,
-}
 
 impl NodeOptions {
     /// Reads the file, if there is one, and applies the command line. The files and directories in the options must be
@@ -218,35 +140,6 @@ impl NodeOptions {
         Problems::check(problems)?;
         let options = options.ok_or_else(|| whole.problem("the options are incomplete"))?;
         Ok((options, paths))
-    }
-
-    /// Returns the roles of this node in its cluster.
-    pub fn roles(&self) -> Roles {
-        self.cluster.as_ref().map_or(Roles::ALL, |cluster| cluster.roles)
-    }
-
-    /// Returns the values of the Kafka configs that options of the node determine, for DescribeConfigs.
-    pub fn kafka_configs(&self) -> BTreeMap<&'static str, String> {
-        let rack = self.cluster.as_ref().and_then(|cluster| cluster.rack.clone());
-        let dirs = std::iter::once(&self.data_dir).chain(&self.further_data_dirs);
-        let list = |address: fn(&Listener) -> &HostPort| {
-            self.ports.clients.iter().map(|it| format!("{}://{}", it.port.name, address(it))).join(",")
-        };
-        let mut configs = [
-            ("node.id", self.node_id.to_string()),
-            ("broker.id", self.node_id.to_string()),
-            ("listeners", list(|listener| &listener.listen)),
-            ("advertised.listeners", list(|listener| &listener.advertised)),
-            ("log.dirs", dirs.map(|dir| dir.display().to_string()).join(",")),
-            ("log.dir", self.data_dir.display().to_string()),
-            ("process.roles", self.roles().name().to_owned()),
-        ]
-        .into_map();
-        configs.extend(rack.map(|rack| ("broker.rack", rack)));
-        if self.bucket.is_some() && self.keys.tiered_storage().is_none() {
-            configs.insert(TIERED_STORAGE, "true".to_owned());
-        }
-        configs
     }
 }
 
@@ -423,28 +316,6 @@ fn place(given: Option<&Located<String>>, whole: &FileLocation, key: &str) -> Fi
     }
 }
 
-/// The `[plugins]` table of a node file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PluginsTable {
-    /// The memory limit of all plugin instances together, in bytes.
-    pub memory: u64,
-    /// The memory for states and tables.
-    pub state: StateLimits,
-    /// The number of threads that run guest code. `None` is the number of cores.
-    pub threads: Option<usize>,
-    /// Whether plugins may be granted the clock and random numbers.
-    pub host_grants: HostGrants,
-}
-
-impl PluginsTable {
-    const DEFAULT: Self = Self {
-        memory: DEFAULT_PLUGIN_MEMORY,
-        state: StateLimits::DEFAULT,
-        threads: None,
-        host_grants: HostGrants::ALL,
-    };
-}
-
 fn plugins_section(section: Section<'_, '_>) -> PluginsTable {
     let memory = section.parsed("memory", |text| match units::bytes(text)? {
         bytes if bytes >= LEAST_HOST_MEMORY => Ok(bytes),
@@ -485,35 +356,4 @@ fn kafka_section(section: &Section<'_, '_>, base: &Path) -> (BTreeMap<String, Lo
         }
     }
     (keys, problems)
-}
-
-/// Replaces the references in a value that has passwords. One that stayed as it is would be a password that anybody can guess.
-pub(crate) fn with_secrets(text: &str) -> Result<String, String> {
-    let references = text.split("${").skip(1).filter(|rest| rest.contains('}'));
-    if references.count() > millrace_secrets::references(text).count() {
-        return Err(
-            "has a reference of an unknown kind; write ${env:NAME}, ${file:PATH} or ${file:PATH:KEY}".to_owned()
-        );
-    }
-    let mut secrets = Vec::new();
-    let text = millrace_secrets::substitute(&ConnectorPolicy::default(), text, &mut secrets)?;
-    if secrets.iter().any(String::is_empty) { Err("refers to a secret that is empty".to_owned()) } else { Ok(text) }
-}
-
-/// Like [`with_secrets`], for a value that must not have its secret in clear.
-pub(crate) fn referenced_secret(text: &str) -> Result<String, String> {
-    if millrace_secrets::has_references(text) { with_secrets(text) } else { Err(NEEDS_REFERENCE.to_owned()) }
-}
-
-/// Returns the error, with a suggestion if the name is a misspelled broker config or a topic config.
-pub(crate) fn hint(name: &str, error: &KeyError) -> String {
-    if let KeyError::Invalid { value, .. } = error {
-        return crate::durations::with_forms(&error.to_string(), name, value);
-    } else if !matches!(error, KeyError::UnknownBrokerKey { .. }) {
-        return error.to_string();
-    }
-    match kafka_keys::topic_key(name).and_then(|key| key.synonyms.first()) {
-        Some((key, _)) => format!("{error}; this is a topic config, and the broker config for all topics is {key}"),
-        None => format!("{error}{}", did_you_mean(name, kafka_keys::broker_keys().iter().map(|key| key.name))),
-    }
 }

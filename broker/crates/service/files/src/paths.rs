@@ -1,7 +1,7 @@
 //! The files and directories in a node's options, each with the place that names it.
 
 use super::document::{Located, Section};
-use super::node::Overrides;
+use crate::overrides::Overrides;
 use millrace_config::{FileLocation, Problem};
 use millrace_secrets::secret_file::read_token;
 use std::io::ErrorKind;

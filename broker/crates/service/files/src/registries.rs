@@ -12,7 +12,7 @@
 
 use crate::client::ClientFile;
 use crate::document::{Located, Section};
-use crate::node::{referenced_secret, with_secrets};
+use crate::secrets::{referenced_secret, with_secrets};
 use millrace_config::client::{ALLOW_PLAINTEXT, SECRET_KEYS, is_security_key, refusal};
 use millrace_config::registries::{
     BUILT_IN, PREFIX, Registries, RegistrySettings, RegistrySettingsError, TOKEN, URL, USER_INFO,

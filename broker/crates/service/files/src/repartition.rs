@@ -12,7 +12,9 @@
 
 use super::document::Located;
 use super::follow::FollowOptions;
-use super::topic::{Component, PluginUse, TopicFile};
+use super::topic::TopicFile;
+use crate::component::Component;
+use crate::plugin_use::PluginUse;
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
 use millrace_config::{FileLocation, Problem};
 use millrace_metadata::{Image, Input, Property, REPARTITION_PREFIX, StartAt, VIEW_KEYS, merged_topic};
@@ -209,7 +211,9 @@ fn internal_topic(file: &TopicFile, name: Located<String>, partitions: Option<Lo
 
 #[cfg(test)]
 mod tests {
-    use crate::topic::{PluginUse, SourceFile, TopicFile, parse_all};
+    use crate::plugin_use::PluginUse;
+    use crate::source_file::SourceFile;
+    use crate::topic::{TopicFile, parse_all};
     use millrace_metadata::StartAt;
 
     const COUNT: &str = "count-by-window; state = '1MiB'";

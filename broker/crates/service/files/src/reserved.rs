@@ -1,7 +1,8 @@
 //! Finds the topics that must come from their files, because a client would create them without their plugins.
 
 use crate::directory::{is_toml, visible};
-use crate::topic::{TopicFile, named_topic, read_files};
+use crate::source_file::read_files;
+use crate::topic::{TopicFile, named_topic};
 use millrace_metadata::Reservation;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;

@@ -14,7 +14,8 @@
 //! A table with `version = N` describes an earlier version instead. References to that number in the same files mean its schema.
 
 use crate::document::{Document, Located, Section, has_key};
-use crate::topic::{SourceFile, TopicFile};
+use crate::source_file::SourceFile;
+use crate::topic::TopicFile;
 use itertools::Itertools as _;
 use millrace_config::kafka_keys::{SubjectName, TopicSchemas};
 use millrace_config::{FileLocation, Problem, Problems};

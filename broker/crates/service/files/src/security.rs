@@ -11,7 +11,7 @@
 //! The table only implies keys of `[config]`, which are checked like those that the file sets. A key that the file sets takes precedence.
 
 use crate::document::{Located, Section};
-use crate::node::with_secrets;
+use crate::secrets::with_secrets;
 use itertools::Itertools as _;
 use millrace_config::kafka_keys::{COMMON_NAME, STANDARD_AUTHORIZER};
 use millrace_config::listeners::{Protocol, Protocols};

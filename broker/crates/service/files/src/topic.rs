@@ -34,182 +34,34 @@
 //! This module checks everything that can be checked without a broker. The broker checks that a plugin exists and
 //! accepts its config.
 
+pub use crate::component::{Component, check_plugin_name, check_plugin_version};
+pub use crate::plugin_use::{MEMORY, PluginUse, TIME, TIME_WITH_STATE};
+pub use crate::source_file::{SourceFile, read_files};
+
 use super::access::describes_access;
-use super::config_lines::ConfigLines;
+use super::component::component;
 use super::connector::{ConnectorFile, describes_connector};
 use super::document::{Document, Located, Section, without_places};
-use super::follow::{self, FollowOptions};
+use super::follow;
 use super::iceberg;
-use super::oci::{self, OciReference};
 use super::owner::NamedOwner;
-use super::query::{self, FunctionUse, Query, SqlText, TopicQuery};
+use super::plugin_use::{dead_letter_topic, host_grants, limits, on_fault, plugin_config};
+use super::query::{self, FunctionUse, SqlText, TopicQuery};
 use super::queue::{self, Queue};
 use super::repartition;
 use super::schema_file::{self, SchemaFile, describes_schemas};
-use itertools::Itertools as _;
 use millrace_config::kafka_keys::{Effect, KeyError};
 use millrace_config::suggest::did_you_mean;
 use millrace_config::topic_name::check_topic_name;
-use millrace_config::{FileLocation, Problem, Problems, kafka_keys, units};
-use millrace_metadata::{
-    Declared, FaultPolicy, Grants, HostGrants, Image, LookupTable, PluginReference, Property, Stage,
-};
+use millrace_config::{Problems, kafka_keys};
+use millrace_metadata::{Declared, Grants, Image, Stage};
 use millrace_model::IntoOrdered as _;
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 /// The most plugins that can be attached to one topic.
 const MAX_PLUGINS: usize = 64;
 /// The most partitions of a topic in a topic file.
 const MAX_PARTITIONS: i64 = 100_000;
-/// The default memory limit of a plugin, in bytes.
-pub const MEMORY: u64 = 16 << 20;
-/// The default time limit of one call.
-pub const TIME: Duration = Duration::from_millis(20);
-/// The default time limit of a plugin with state. One record can close many windows, and no client waits for the call.
-pub const TIME_WITH_STATE: Duration = Duration::from_secs(1);
-
-/// The component that an attachment runs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Component {
-    /// A plugin from the plugin store (`use`).
-    Registered {
-        /// The plugin's name.
-        name: String,
-        /// The version, or its first parts (`1`, `1.2`). `None` is the newest version.
-        version: Option<String>,
-    },
-    /// A file (`path`), relative to the topic file.
-    File(String),
-    /// An artifact in an OCI registry (`use`), which the command line downloads.
-    Oci(OciReference),
-}
-
-/// One `[[plugin]]` of a topic file.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PluginUse {
-    /// The component, with the place that names it.
-    pub component: Located<Component>,
-    /// The stage at which the plugin runs.
-    pub stage: Stage,
-    /// What happens to records on which the plugin fails.
-    pub on_fault: FaultPolicy,
-    /// The topic for these records, if the file names one.
-    pub dead_letter_topic: Option<Located<String>>,
-    /// The plugin's config as JSON; the default is `{}`.
-    pub config: Located<String>,
-    /// The lines of the keys in that config.
-    pub config_lines: ConfigLines,
-    /// The memory limit of each instance, in bytes.
-    pub memory: u64,
-    /// The limit on the CPU time of each call.
-    pub time: Duration,
-    /// The number of failures in a row after which the plugin counts as broken.
-    pub failures: Option<u32>,
-    /// The place of the limits.
-    pub limits: FileLocation,
-    /// What it may reach.
-    pub grants: Grants,
-    /// The grants for the clock and for random numbers that the file does not refuse.
-    pub host_grants: HostGrants,
-    /// Those of them that the file does not name. The plugin keeps them only if its component needs them.
-    pub unstated_grants: HostGrants,
-    /// The options of a plugin at the follow stage.
-    pub follow: Option<FollowOptions>,
-    /// The topic in which it looks up keys, unless its stage is follow. [`Self::lookup_table`] returns it for every stage.
-    pub table: Option<Located<LookupTable>>,
-    /// Its owner, if the file names one.
-    pub owner: Option<NamedOwner>,
-    /// Its query, until that is planned and replaced by its steps.
-    pub query: Option<Box<Query>>,
-    /// What the plugin has said about itself, once a broker has asked it.
-    pub declared: Declared,
-}
-
-impl Component {
-    /// Returns the name of its plugin. It is made from the name of a file, or from the last part of a repository, so
-    /// it stays when a tag or a digest changes.
-    pub fn name(&self) -> String {
-        let path = match self {
-            Self::Registered { name, .. } => return name.clone(),
-            Self::File(path) => path,
-            Self::Oci(reference) => &reference.repository,
-        };
-        let stem = path.rsplit(['/', '\\']).next().unwrap_or(path).trim_end_matches(".wasm").to_lowercase();
-        let legal = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
-        let name: String = stem.chars().map(legal).take(64).collect();
-        if name.is_empty() { "plugin".to_owned() } else { name }
-    }
-
-    /// Returns true if its bytes come with the files, and not from the plugin store.
-    pub const fn is_uploaded(&self) -> bool {
-        !matches!(self, Self::Registered { .. })
-    }
-}
-
-impl PluginUse {
-    /// Returns a plugin at the follow stage with the default limits, and without options, a config and grants.
-    pub fn new(component: Located<Component>) -> Self {
-        let none = HostGrants { clock: false, random: false };
-        Self {
-            stage: Stage::Follow,
-            on_fault: FaultPolicy::Halt,
-            dead_letter_topic: None,
-            config: Located { value: "{}".to_owned(), place: component.place.clone() },
-            config_lines: ConfigLines::default(),
-            memory: MEMORY,
-            time: TIME,
-            failures: None,
-            limits: component.place.clone(),
-            grants: Grants::default(),
-            host_grants: none,
-            unstated_grants: none,
-            follow: None,
-            table: None,
-            owner: None,
-            query: None,
-            declared: Declared::default(),
-            component,
-        }
-    }
-
-    /// Returns its name at the follow stage. The offset is stored under it, so it does not depend on what else is in the plugin store.
-    pub fn step_name(&self) -> String {
-        self.follow.as_ref().and_then(|follow| follow.name.clone()).unwrap_or_else(|| self.component.value.name())
-    }
-
-    /// Returns a problem of its config, in the line of the key that the reason names.
-    pub fn config_problem(&self, reason: impl Into<String>) -> Problem {
-        self.config_lines.problem(&self.config.place, reason)
-    }
-
-    /// Returns true if the plugin is known to have this property.
-    pub fn has(&self, property: Property) -> bool {
-        self.declared.or_earlier(self.registered_name(), "", &self.config.value).has(property)
-    }
-
-    /// Returns true if the plugin has this property, and also has it in a stored attachment without traits.
-    pub(super) fn always_had(&self, property: Property) -> bool {
-        self.has(property)
-            && Declared::default().or_earlier(self.registered_name(), "", &self.config.value).has(property)
-    }
-
-    fn registered_name(&self) -> &str {
-        if let Component::Registered { name, .. } = &self.component.value { name } else { "" }
-    }
-
-    /// Returns its table, if it has one.
-    pub fn lookup_table(&self) -> Option<&Located<LookupTable>> {
-        self.follow.as_ref().map_or(&self.table, |follow| &follow.table).as_ref()
-    }
-
-    /// Returns true if it writes records at fault, or late ones, to a dead-letter topic.
-    pub fn has_dead_letters(&self) -> bool {
-        self.on_fault == FaultPolicy::DeadLetter || self.follow.as_ref().is_some_and(|follow| follow.time.keeps_late)
-    }
-}
 
 /// One topic file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -264,42 +116,6 @@ impl TopicFile {
     pub fn configs(&self) -> BTreeMap<String, String> {
         without_places(&self.config)
     }
-}
-
-/// The name and the text of a topic file.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SourceFile {
-    /// The name that errors show.
-    pub file: String,
-    /// The text.
-    pub text: String,
-}
-
-/// Reads topic files. A path is a file, or a directory whose `*.toml` files are read, without subdirectories. A file
-/// that is named twice is read once.
-///
-/// # Errors
-/// Fails if a directory or a file cannot be read.
-pub fn read_files(from: &[impl AsRef<Path>]) -> Result<Vec<SourceFile>, Problem> {
-    let fail = |path: &Path, error: &dyn fmt::Display| {
-        FileLocation::file(path.display().to_string()).problem(error.to_string())
-    };
-    let mut paths = BTreeSet::new();
-    for from in from.iter().map(AsRef::as_ref) {
-        if from.is_file() {
-            paths.insert(from.to_owned());
-            continue;
-        }
-        let entries = crate::directory::visible(from).map_err(|error| fail(from, &error))?;
-        paths.extend(entries.into_iter().filter(|path| crate::directory::is_toml(path)));
-    }
-    let read = |path: &PathBuf| {
-        let bytes = std::fs::read(path).map_err(|error| fail(path, &error))?;
-        let text = text_lines::to_text(&bytes).map_err(|error| fail(path, &format!("the file {error}")))?;
-        Ok(SourceFile { file: path.display().to_string(), text: text.into_owned() })
-    };
-    paths.iter().map(read).collect()
 }
 
 /// Returns the name of the topic in a topic file, even if the file is invalid.
@@ -534,92 +350,6 @@ fn plugin(section: &Section<'_, '_>, is_view: bool, has_next: bool) -> Option<Pl
     })
 }
 
-pub(super) fn plugin_config(section: &Section<'_, '_>) -> Option<Located<String>> {
-    match section.json("config") {
-        Some(found) if found.value.is_object() => Some(Located { value: found.value.to_string(), place: found.place }),
-        Some(_) => {
-            section.complain("config", "expected a table with the config of the plugin");
-            None
-        }
-        None => Some(Located { value: "{}".to_owned(), place: section.place() }),
-    }
-}
-
-/// Reads the limits on memory, time and failures, and returns them with their place.
-pub(super) fn limits(
-    section: &Section<'_, '_>,
-    (memory, time): (u64, Duration),
-) -> (u64, Duration, Option<u32>, FileLocation) {
-    let Some(limits) = section.table("limits") else { return (memory, time, None, section.place()) };
-    let memory = limits.quantity("memory", units::bytes, ["1MiB", "4GiB"]).map_or(memory, |it| it.value);
-    let time = limits.quantity("time", units::duration, ["1ms", "60s"]).map_or(time, |it| it.value);
-    let read = (memory, time, limits.count("failures"), limits.place());
-    limits.finish();
-    read
-}
-
-pub(super) fn component(section: &Section<'_, '_>) -> Option<Located<Component>> {
-    match (section.text("use"), section.text("path")) {
-        (Some(_), Some(_)) => {
-            section.complain("path", "use and path are both set: a plugin is in the plugin store or in a file");
-            None
-        }
-        (Some(named), None) if named.value.starts_with(oci::SCHEME) => {
-            section.parsed("use", |text| text.parse().map(Component::Oci))
-        }
-        (Some(_), None) => section.parsed("use", registered),
-        (None, Some(path)) if path.value.starts_with(oci::SCHEME) => {
-            section.complain("path", "is for files: for a component in a registry, write use = \"oci://…\"");
-            None
-        }
-        (None, Some(path)) if path.value.is_empty() => {
-            section.complain("path", "is empty: write the path of a component");
-            None
-        }
-        (None, Some(path)) => Some(Located { value: Component::File(path.value), place: path.place }),
-        (None, None) => {
-            if !section.has("use") && !section.has("path") {
-                section.complain("use", "missing: name a plugin with use = \"name@version\" or path = \"file.wasm\"");
-            }
-            None
-        }
-    }
-}
-
-fn registered(text: &str) -> Result<Component, String> {
-    let (name, version) = text.split_once('@').map_or((text, None), |(name, version)| (name, Some(version)));
-    check_plugin_name(name)?;
-    if let Some(version) = version.filter(|_| text != PluginReference::iceberg().to_string()) {
-        check_plugin_version(version)?;
-    }
-    Ok(Component::Registered { name: name.to_owned(), version: version.map(str::to_owned) })
-}
-
-/// Checks a plugin's name.
-///
-/// # Errors
-/// Fails with the rules for names.
-pub fn check_plugin_name(name: &str) -> Result<(), String> {
-    let legal = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    if name.is_empty() || name.len() > 64 || !name.bytes().all(legal) {
-        return Err(format!("{name:?} is not a plugin name: lower-case letters, digits and '-', at most 64"));
-    }
-    Ok(())
-}
-
-/// Checks a plugin's version, which may have one to three parts, and then `+builtin`.
-///
-/// # Errors
-/// Fails with examples of valid versions.
-pub fn check_plugin_version(version: &str) -> Result<(), String> {
-    let number = |part: &str| !part.is_empty() && part.len() <= 9 && part.bytes().all(|byte| byte.is_ascii_digit());
-    let parts: Vec<&str> = version.strip_suffix("+builtin").unwrap_or(version).split('.').collect();
-    if parts.len() > 3 || !parts.into_iter().all(number) {
-        return Err(format!("{version:?} is not a version: write 1, 1.2 or 1.2.3"));
-    }
-    Ok(())
-}
-
 fn stage(section: &Section<'_, '_>, is_view: bool) -> Option<Stage> {
     let expected = if is_view { "fetch" } else { "produce or follow" };
     section.require("stage", format!("missing: write {expected}"));
@@ -636,42 +366,6 @@ fn stage(section: &Section<'_, '_>, is_view: bool) -> Option<Stage> {
     None
 }
 
-pub(super) fn on_fault(section: &Section<'_, '_>, stage: Stage) -> Option<FaultPolicy> {
-    // The first one is the default. A producer can be told about a record at fault; at the follow stage it has got its acknowledgement. A
-    // consumer must not get in clear text what a view masks, and one record must not stop it.
-    let policies: &[FaultPolicy] = match stage {
-        Stage::Produce => &[FaultPolicy::Reject, FaultPolicy::DeadLetter, FaultPolicy::Drop, FaultPolicy::Pass],
-        Stage::Fetch => &[FaultPolicy::Drop, FaultPolicy::Halt, FaultPolicy::Pass],
-        Stage::Follow => &[FaultPolicy::Halt, FaultPolicy::DeadLetter, FaultPolicy::Drop, FaultPolicy::Pass],
-    };
-    if !section.has("on-fault") {
-        return policies.first().copied();
-    }
-    let named = section.text("on-fault")?;
-    let policy = policies.iter().find(|policy| policy.name() == named.value);
-    if policy.is_none() {
-        let names = policies.iter().map(|policy| policy.name()).join(", ");
-        section.complain("on-fault", format!("{:?} is not a fault policy at the {stage} stage: {names}", named.value));
-    }
-    policy.copied()
-}
-
-pub(super) fn dead_letter_topic(
-    section: &Section<'_, '_>,
-    on_fault: Option<FaultPolicy>,
-    follow: Option<&FollowOptions>,
-) -> Option<Located<String>> {
-    let topic = section.text("dead-letter-topic")?;
-    if let Err(reason) = check_topic_name(&topic.value) {
-        section.complain("dead-letter-topic", reason);
-    }
-    let keeps_late = follow.is_some_and(|follow| follow.time.keeps_late);
-    if on_fault.is_some_and(|policy| policy != FaultPolicy::DeadLetter) && !keeps_late {
-        section.complain("dead-letter-topic", "this topic gets records only with on-fault = \"dead-letter\"");
-    }
-    Some(topic)
-}
-
 /// Reads the grants. Clients would have to wait for a plugin at another stage than follow, so it has none.
 fn grants(section: &Section<'_, '_>, stage: Option<Stage>) -> Grants {
     if stage != Some(Stage::Follow) {
@@ -683,19 +377,4 @@ fn grants(section: &Section<'_, '_>, stage: Option<Stage>) -> Grants {
     let [network, dirs] = ["network", "dirs"].map(|key| section.texts(key).map(|it| it.value).unwrap_or_default());
     let env = section.table("env").map(|table| table.scalars()).unwrap_or_default();
     Grants { network, dirs, env: env.into_iter().map(|(name, text)| (name, text.value)).into_map(), state: false }
-}
-
-/// Reads the grants for the clock and for random numbers. The other grants include them. Returns those that the file does not refuse, and those
-/// about which it says nothing.
-pub(super) fn host_grants(section: &Section<'_, '_>, others: &Grants) -> (HostGrants, HostGrants) {
-    let is_included = *others != Grants::default();
-    let [clock, random] = ["clock", "random"].map(|key| {
-        let stated = section.flag(key).map(|flag| flag.value);
-        if is_included && stated == Some(false) {
-            section.complain(key, format!("network, dirs and env include {key}; remove this key"));
-        }
-        stated.or(is_included.then_some(true))
-    });
-    let allowed = HostGrants { clock: clock != Some(false), random: random != Some(false) };
-    (allowed, HostGrants { clock: clock.is_none(), random: random.is_none() })
 }

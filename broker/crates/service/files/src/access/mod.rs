@@ -19,7 +19,7 @@
 pub mod rights;
 
 use crate::document::{Document, Located, Section, has_table};
-use crate::topic::SourceFile;
+use crate::source_file::SourceFile;
 use credential::Credentials;
 use millrace_config::Problems;
 use millrace_config::{credential, quota};

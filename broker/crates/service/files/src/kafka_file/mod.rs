@@ -11,14 +11,14 @@ mod security;
 mod tests;
 
 use crate::environment::Variable;
-use crate::node::hint;
 use crate::{NodeOptions, Overrides};
 use millrace_config::kafka_keys::{
     BrokerKeys, Effect, Key, KeyError, Mechanism, TIERED_STORAGE, broker_key, list_items,
 };
 use millrace_config::listeners::listener_of;
 use millrace_config::properties::Properties;
-use millrace_config::{FileLocation, Problem, Problems};
+use millrace_config::suggest::did_you_mean;
+use millrace_config::{FileLocation, Problem, Problems, kafka_keys};
 use millrace_model::SharedSort as _;
 use providers::Providers;
 use std::path::Path;
@@ -265,4 +265,17 @@ fn is_harmless(key: &Key, value: &str) -> bool {
     value.is_empty()
         || key.default.is_some_and(|default| default.eq_ignore_ascii_case(value))
         || HARMLESS.iter().any(|start| key.name.starts_with(start))
+}
+
+/// Returns the error, with a suggestion if the name is a misspelled broker config or a topic config.
+pub(crate) fn hint(name: &str, error: &KeyError) -> String {
+    if let KeyError::Invalid { value, .. } = error {
+        return crate::durations::with_forms(&error.to_string(), name, value);
+    } else if !matches!(error, KeyError::UnknownBrokerKey { .. }) {
+        return error.to_string();
+    }
+    match kafka_keys::topic_key(name).and_then(|key| key.synonyms.first()) {
+        Some((key, _)) => format!("{error}; this is a topic config, and the broker config for all topics is {key}"),
+        None => format!("{error}{}", did_you_mean(name, kafka_keys::broker_keys().iter().map(|key| key.name))),
+    }
 }

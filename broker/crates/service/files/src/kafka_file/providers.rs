@@ -1,6 +1,6 @@
 //! The config providers that come with Kafka (KIP-421), whose references become those of a node file.
 
-use crate::node::with_secrets;
+use crate::secrets::with_secrets;
 use millrace_config::Problem;
 use millrace_config::kafka_keys::list_items;
 use millrace_config::properties::Properties;

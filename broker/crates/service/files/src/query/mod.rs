@@ -19,19 +19,19 @@
 //! ```
 
 mod stored;
-mod text;
 
+pub use crate::plugin_use::Query;
+pub use crate::sql_text::SqlText;
 pub use stored::{CalledFunction, Definition, PluginTable, plugin_tables};
-pub use text::SqlText;
 
+use crate::component::{self, Component};
 use crate::document::{Located, Section};
 use crate::follow::{self, FollowOptions};
 use crate::owner::NamedOwner;
-use crate::topic::{self, Component, PluginUse};
+use crate::plugin_use::{self, PluginUse};
 use millrace_config::{FileLocation, units};
 use millrace_metadata::{FaultPolicy, Stage};
 use millrace_model::IntoOrdered as _;
-use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -55,21 +55,6 @@ const MAX_FUNCTIONS: usize = 64;
 const MAX_DECLARATIONS: usize = 64;
 /// The keys of a `[[plugin]]` that only a query has.
 const OWN_KEYS: [&str; 3] = ["columns", "zone", "allow-in-key"];
-
-/// A query, with the settings that it can have in every place.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Query {
-    /// The SQL.
-    pub text: SqlText,
-    /// The columns that an attached query gets, if its own table declares them.
-    pub columns: Option<SqlText>,
-    /// The time zone of expressions and windows that name none.
-    pub zone: Option<Located<String>>,
-    /// Whether a tagged column may be in the key, the headers or the timestamp of a result.
-    pub allows_tags_in_key: bool,
-    /// Its settings as they are written, for [`Definition::keys`].
-    pub keys: Map<String, Value>,
-}
 
 /// The query that defines a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -165,7 +150,7 @@ pub(super) fn read_of_topic(root: &Section<'_, '_>, topic: &Section<'_, '_>) -> 
 
 /// Reads the keys of `[query]` that a plugin has, too. `place` is that of the query.
 fn read_settings(section: &Section<'_, '_>, place: FileLocation) -> PluginUse {
-    let on_fault = topic::on_fault(section, Stage::Follow);
+    let on_fault = plugin_use::on_fault(section, Stage::Follow);
     if on_fault == Some(FaultPolicy::Pass) {
         section.complain("on-fault", "a record cannot pass a query unchanged; write halt, dead-letter or drop");
     }
@@ -180,12 +165,12 @@ fn read_settings(section: &Section<'_, '_>, place: FileLocation) -> PluginUse {
     };
     let mut plugin = PluginUse {
         on_fault: on_fault.unwrap_or(FaultPolicy::Halt),
-        dead_letter_topic: topic::dead_letter_topic(section, on_fault, Some(&follow)),
+        dead_letter_topic: plugin_use::dead_letter_topic(section, on_fault, Some(&follow)),
         follow: Some(follow),
         owner: NamedOwner::read(section),
         ..PluginUse::new(component(place))
     };
-    (plugin.memory, plugin.time, plugin.failures, plugin.limits) = topic::limits(section, (MEMORY, TIME));
+    (plugin.memory, plugin.time, plugin.failures, plugin.limits) = plugin_use::limits(section, (MEMORY, TIME));
     plugin
 }
 
@@ -232,9 +217,9 @@ fn read_function(section: &Section<'_, '_>) -> Option<FunctionUse> {
     section.require("returns", "missing: write the type of the result, as in returns = \"TEXT\"");
     let name = section.parsed("name", function_name);
     let (arguments, returns) = (section.sql("arguments"), section.sql("returns"));
-    let (component, config) = (topic::component(section), topic::plugin_config(section));
-    let (memory, time, failures, limits) = topic::limits(section, (topic::MEMORY, topic::TIME));
-    let (host_grants, unstated_grants) = topic::host_grants(section, &Default::default());
+    let (component, config) = (component::component(section), plugin_use::plugin_config(section));
+    let (memory, time, failures, limits) = plugin_use::limits(section, (plugin_use::MEMORY, plugin_use::TIME));
+    let (host_grants, unstated_grants) = plugin_use::host_grants(section, &Default::default());
     let plugin = PluginUse {
         config: config?,
         config_lines: section.lines_in("config"),
