@@ -6,47 +6,13 @@
 //! Invariant: a partition that is not active has no running write or sync, no failed log, no records that wait for a
 //! flush, and no in-sync follower that lacks records.
 
+pub(super) mod set;
+
 use super::handle::{Partition, PartitionHandle};
 use super::partitions::Partitions;
-use millrace_model::{TopicPartition, lock};
-use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
-
-/// The ids of the active partitions. No other lock is taken while this one is held.
-#[derive(Debug, Default)]
-pub(super) struct ActiveSet(Mutex<BTreeSet<TopicPartition>>);
-
-impl ActiveSet {
-    pub(super) fn insert(&self, id: TopicPartition) {
-        lock(&self.0).insert(id);
-    }
-
-    fn ids(&self) -> Vec<TopicPartition> {
-        lock(&self.0).iter().copied().collect()
-    }
-}
-
-/// Enters one partition into the [`ActiveSet`].
-#[derive(Debug)]
-pub(super) struct Activity {
-    set: Arc<ActiveSet>,
-    /// True if the partition was used since the last tick. So a busy partition locks the set only once in a tick.
-    was_used: AtomicBool,
-}
-
-impl Activity {
-    pub(super) fn new(set: Arc<ActiveSet>) -> Self {
-        Self { set, was_used: AtomicBool::new(false) }
-    }
-
-    pub(super) fn mark(&self, id: TopicPartition) {
-        if !self.was_used.load(Ordering::SeqCst) {
-            self.was_used.store(true, Ordering::SeqCst);
-            self.set.insert(id);
-        }
-    }
-}
+use millrace_model::lock;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 impl Partitions {
     /// Returns the replicas that were used in the last seconds, are being written or synced, have failed, wait for a

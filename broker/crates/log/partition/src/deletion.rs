@@ -13,20 +13,23 @@
 //! Each partition deletes on its own, and waits only for its log and for the checkpoint of its data directory. The
 //! deletions in one directory share the writes of that checkpoint.
 
+pub(super) mod checkpoint;
+
 use super::error::AppendError;
 use super::handle::PartitionHandle;
 use super::partitions::Partitions;
 use super::waiters::Waiter;
 use super::writer::Writer;
+use checkpoint::CheckpointWrite;
 use futures::future::BoxFuture;
 use millrace_model::{LeaderEpoch, Offset, join_all};
 use millrace_storage::StorageError;
 use millrace_storage::data_dir::{Checkpoint, DirIndex};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use thiserror::Error;
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::sync::OwnedMutexGuard;
 
 /// The longest time for which a deletion waits for the trim of the archive.
 const TRIM_TIMEOUT: Duration = Duration::from_secs(15);
@@ -170,22 +173,6 @@ impl Drop for PlannedDeletion {
     fn drop(&mut self) {
         self.partition.inner().planned_start.store(0, Ordering::Release);
     }
-}
-
-/// Group commit for the checkpoint of the log start offsets in one data directory.
-#[derive(Debug, Default)]
-pub(super) struct StartCheckpoint {
-    /// The number of deletions that have asked for a write.
-    requested: AtomicU64,
-    /// Locked during a write.
-    last: Mutex<CheckpointWrite>,
-}
-
-#[derive(Debug, Default)]
-struct CheckpointWrite {
-    /// The number of deletions that had asked for it when it began.
-    covered: u64,
-    has_failed: bool,
 }
 
 impl Partitions {

@@ -6,7 +6,7 @@
 
 use super::Options;
 use super::cleaning::Cleaning;
-use super::erasure::Erasure;
+use super::erasure::passes::Erasure;
 use super::error::{AppendError, RefusalReason};
 use super::flush::Flusher;
 use super::gate::{Admission, Guard};

@@ -7,12 +7,15 @@
 //! Its cleaner asks the leader how far the queues have come.
 //! Local retention ignores the holds, because a queue can read the history.
 
+pub(super) mod progress;
+
 use super::handle::PartitionHandle;
 use super::partitions::Partitions;
 use super::state::PartitionState;
 use millrace_config::kafka_keys::{RetentionHold, UNLIMITED_HOLD};
 use millrace_model::{Offset, TopicId, lock};
 use millrace_storage::data_dir::Shortage;
+use progress::QueueProgress;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -26,31 +29,6 @@ const NEGLIGIBLE_BYTES: u64 = 1 << 20;
 fn bytes_to_keep(log_bytes: u64, segment_bytes: u64, shortage: Shortage) -> Option<u64> {
     let kept = log_bytes.saturating_sub(shortage.missing).saturating_sub(segment_bytes).max(shortage.free);
     (log_bytes > shortage.free.max(NEGLIGIBLE_BYTES)).then_some(kept)
-}
-
-/// How far a queue has come in a partition. It counts until it is ended or dropped.
-#[derive(Debug)]
-pub struct QueueProgress {
-    group: Arc<str>,
-    topic: TopicId,
-    finished: AtomicI64,
-    has_ended: AtomicBool,
-}
-
-impl QueueProgress {
-    /// Lets retention delete the records before an offset. The caller must have stored that they are done.
-    pub fn set_finished(&self, before: Offset) {
-        self.finished.store(before.get(), Ordering::Relaxed);
-    }
-
-    /// Notes that the queue no longer runs. Its successor may be further ahead, or further behind.
-    pub fn end(&self) {
-        self.has_ended.store(true, Ordering::Relaxed);
-    }
-
-    fn is_of(&self, hold: &RetentionHold) -> bool {
-        self.topic == hold.topic && *self.group == *hold.group
-    }
 }
 
 impl PartitionHandle {

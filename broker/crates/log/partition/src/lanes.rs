@@ -1,7 +1,7 @@
 //! Bounds the threads that wait for one data directory, so that a slow disk cannot take those that other disks, the
 //! metadata and logins need. Each kind of work has a lane of its own, so a backlog of one kind delays no other.
 
-use super::deletion::StartCheckpoint;
+use super::deletion::checkpoint::StartCheckpoint;
 use super::heavy::HeavyWork;
 use millrace_model::{IntoOrdered as _, Offload, lock};
 use millrace_storage::data_dir::{DataDirs, DirIndex};

@@ -3,6 +3,8 @@
 //! Invariant: no round of the cleaner, truncation or move runs during a [`Mending`], and no flush or retention while it
 //! replaces segments. A truncation or the removal of the partition interrupts it.
 
+pub(super) mod flags;
+
 use super::error::AppendError;
 use super::handle::{Partition, PartitionHandle};
 use super::log_config::log_config;
@@ -14,35 +16,9 @@ use millrace_storage::clean::Cleaned;
 use millrace_storage::{Damage, Examination, Log, Refill};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::MutexGuard;
-
-/// What the repair of a replica asks of the rest of the node.
-#[derive(Debug)]
-pub(super) struct RepairFlags {
-    /// Another replica should lead.
-    gives_way: AtomicBool,
-    /// No copy of the missing records exists, so appends need not wait for them.
-    has_resumed: AtomicBool,
-    has_lost_end: AtomicBool,
-    has_cut_batches: bool,
-}
-
-impl RepairFlags {
-    pub(super) fn new(log: &Log) -> Self {
-        Self {
-            gives_way: AtomicBool::new(false),
-            has_resumed: AtomicBool::new(false),
-            has_lost_end: AtomicBool::new(log.has_lost_end()),
-            has_cut_batches: log.recovered().has_cut_batches,
-        }
-    }
-
-    pub(super) fn gives_way(&self) -> bool {
-        self.gives_way.load(Ordering::Acquire)
-    }
-}
 
 impl PartitionState {
     /// Returns true if a hole that may still be filled hides the last batches of producers. A retry would be appended twice.

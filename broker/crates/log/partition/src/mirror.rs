@@ -10,21 +10,10 @@ use super::replica::{ReplicaError, complete_batches};
 use super::state::Appended;
 use super::writer::{Written, must_flush};
 use bytes::Bytes;
-use millrace_config::kafka_keys::TopicSettings;
 use millrace_model::{Batch, LeaderEpoch, Offset};
-use std::time::Duration;
 
 /// Offsets stay far below the end of their type.
 const LARGEST_OFFSET: Offset = Offset::new(1 << 62);
-
-/// The longest time for which a read replica keeps records on its disks that are also in parts.
-const REPLICA_RETENTION: Duration = Duration::from_hours(1);
-
-/// The original decides what a read replica deletes and compacts. The replica only gives up its local copies.
-pub(super) fn adapt_to_read_replica(settings: &mut TopicSettings) {
-    (settings.delete, settings.compact, settings.remote_copy_disable) = (true, false, false);
-    settings.local_retention = Some(settings.local_retention.map_or(REPLICA_RETENTION, |it| it.min(REPLICA_RETENTION)));
-}
 
 impl PartitionHandle {
     /// Returns true if only [`Self::append_from_bucket`] may append.

@@ -13,10 +13,12 @@
 //! A node with many logs *defers* those that its start does not need: it serves before they are open, and opens them first when a client asks for
 //! them. Until then the checkpoints keep their entries.
 
+pub(super) mod states;
+
 use super::Options;
 use super::handle::PartitionHandle;
 use super::log_config::log_config;
-use super::opening_queue::{OpeningQueue, names_of};
+use super::opening_queue::{OpeningQueue, PartitionName, names_of};
 use super::parallel::in_parallel;
 use super::partitions::{JOBS, Partitions};
 use super::state::{Start, syncs_each_record};
@@ -26,36 +28,14 @@ use millrace_metadata::{Assignment, Image};
 use millrace_model::{IntoOrdered as _, PartitionId, TopicId, TopicPartition, join_all, lock};
 use millrace_storage::data_dir::{Checkpoint, DirIndex};
 use millrace_storage::{FlushTask, Log, OpenContext};
+use states::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
-
-/// A topic's name and a partition. They determine the name of the directory.
-pub(super) type PartitionName = (Arc<str>, PartitionId);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
-    Opening,
-    /// It is being opened, and the checkpoints have its entries, which belong to the topic with this id.
-    Deferred(TopicId),
-    Failed,
-}
+use tokio::sync::mpsc;
 
 /// The longest time that a request waits for a deferred log.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
-
-type Queue = Mutex<OpeningQueue<(Start, Option<DirIndex>)>>;
-
-/// The partitions that are being opened, and those that could not be opened.
-#[derive(Debug, Default)]
-pub(super) struct Openings {
-    states: watch::Sender<BTreeMap<PartitionName, State>>,
-    /// The queues of the deferred logs, one for each data directory.
-    deferred: Mutex<Vec<Weak<Queue>>>,
-    /// The logs that have not been open since the start, and of which only a checkpoint knows the log start offset.
-    trimmed: Mutex<BTreeMap<PartitionName, TopicId>>,
-}
 
 impl Partitions {
     /// Applies an image as [`Self::apply`] does, tries again to open the partitions that could not be opened, and waits for all of them. Returns true

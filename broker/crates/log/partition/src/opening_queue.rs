@@ -1,6 +1,5 @@
 //! The order in which the logs of a batch are opened: first those that somebody waits for.
 
-use super::opening::PartitionName;
 use millrace_model::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -46,6 +45,9 @@ impl<T> OpeningQueue<T> {
         self.wanted.pop_first().or_else(|| self.others.pop_first()).map(|(_, job)| job)
     }
 }
+
+/// A topic's name and a partition. They determine the name of the directory.
+pub(super) type PartitionName = (Arc<str>, PartitionId);
 
 #[cfg(test)]
 mod tests {

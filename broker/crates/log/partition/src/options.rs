@@ -2,7 +2,7 @@
 
 use super::error::RefusalReason;
 use super::history::History;
-use super::replica::JoinRequests;
+use super::join_requests::JoinRequests;
 use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
 use millrace_model::{Clock, Offload};
 use millrace_storage::data_dir::DataDirs;

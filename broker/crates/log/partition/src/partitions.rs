@@ -4,15 +4,16 @@
 //! the partitions that it changes. Logs are opened and removed in the background (`opening`, `removal`), so no change waits for the log
 //! of another partition.
 
-use super::active::ActiveSet;
-use super::applied::Applied;
+use super::active::set::ActiveSet;
+use super::applied::progress::Applied;
 use super::handle::PartitionHandle;
 use super::heavy::HeavyWork;
+use super::join_requests::JoinRequests;
 use super::lanes::AllLanes;
-use super::opening::{Openings, PartitionName};
+use super::opening::states::Openings;
+use super::opening_queue::PartitionName;
 use super::parallel::in_parallel;
-use super::pause::PauseFlag;
-use super::replica::JoinRequests;
+use super::pause::flag::PauseFlag;
 use super::stage::{BatchStage, Generation, View};
 use super::state::{Start, TopicRules};
 use super::{Options, checkpoints};
@@ -37,6 +38,8 @@ use tokio::sync::{Mutex, MutexGuard, watch};
 pub(super) const JOBS: usize = 4;
 /// The most logs in a data directory that all write a producer snapshot at a shutdown, as in Kafka.
 const FEW_LOGS: usize = 256;
+/// The longest time for which a read replica keeps records on its disks that are also in parts.
+const REPLICA_RETENTION: Duration = Duration::from_hours(1);
 
 /// Provides the produce stages of topics and the fetch stages of views.
 pub trait StageProvider: Send + Sync + fmt::Debug {
@@ -471,7 +474,7 @@ impl LocalPartitions {
         settings.adapt_syncs(topic, &self.keys.load(), self.has_synced_topic.load(Ordering::Relaxed));
         let is_read_replica = topic.replica_of().is_some();
         if is_read_replica {
-            super::mirror::adapt_to_read_replica(&mut settings);
+            adapt_to_read_replica(&mut settings);
         }
         let (version, stage) = (image.index(), self.stages.batch_stage(topic));
         TopicRules {
@@ -590,4 +593,10 @@ fn generation(topic: &Topic) -> Generation {
     let attached = topic.attachments.iter().filter(|attachment| attachment.stage == Stage::Produce);
     let plugins: Vec<_> = attached.map(|one| format!("{}:{}", one.plugin, one.plugin.hash)).collect();
     Generation { number: topic.generation, plugins: plugins.join(" ").into() }
+}
+
+/// The original decides what a read replica deletes and compacts. The replica only gives up its local copies.
+fn adapt_to_read_replica(settings: &mut TopicSettings) {
+    (settings.delete, settings.compact, settings.remote_copy_disable) = (true, false, false);
+    settings.local_retention = Some(settings.local_retention.map_or(REPLICA_RETENTION, |it| it.min(REPLICA_RETENTION)));
 }

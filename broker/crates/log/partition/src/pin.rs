@@ -4,48 +4,16 @@
 //! offset, and [`PartitionHandle::read_stored`] reads below it. A pin lapses if it has held records for a minute without
 //! moving, or if the disk is full. So a dead bucket stops neither retention nor compaction.
 
+pub(super) mod position;
+
 use super::handle::PartitionHandle;
 use super::state::PartitionState;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use millrace_model::{Batch, Offset, Timestamp, lock};
+use millrace_model::{Batch, Offset, lock};
 use millrace_storage::io::{Buffer, bulk};
 use millrace_storage::{AbortedTransaction, FileSlice, ReadError};
 use std::sync::atomic::Ordering;
-
-const LAPSE_MS: i64 = 60_000;
-
-/// The pin of a partition, and how far the cleaner has come. They change under one lock, so either the cleaner sees a new pin, or
-/// its owner sees the round.
-#[derive(Debug)]
-pub(super) struct Pin {
-    from: Option<Offset>,
-    /// The monotonic time at which it first held records at this offset. That of an idle partition does not age.
-    holds_since: Option<Timestamp>,
-    /// The end of the records that a cleaner may have changed, also in a round that has not finished.
-    changed_upto: Offset,
-}
-
-impl Pin {
-    pub(super) const fn new(changed_upto: Offset) -> Self {
-        Self { from: None, holds_since: None, changed_upto }
-    }
-
-    /// Ends the pin, because its leadership has ended.
-    pub(super) fn release(&mut self) {
-        (self.from, self.holds_since) = (None, None);
-    }
-
-    /// Must be called before a truncation.
-    pub(super) fn prepare_truncation(&mut self, end: Offset) {
-        self.changed_upto = self.changed_upto.min(end);
-    }
-
-    fn limit(&mut self, upto: Offset, now: Timestamp) -> Offset {
-        let Some(from) = self.from.filter(|from| *from < upto) else { return upto };
-        if now.since(*self.holds_since.get_or_insert(now)) < LAPSE_MS { from } else { upto }
-    }
-}
 
 /// Keeps the cleaner away from a partition; see [`PartitionHandle::pause_cleaning`].
 #[derive(Debug)]

@@ -14,40 +14,12 @@ use super::writer::must_flush;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_metadata::{AlterPartition, BrokerEpoch, FollowerFetch, Image, Role};
-use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, TopicPartition, lock};
+use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, lock};
 use millrace_storage::data_dir::Checkpoint;
 use millrace_storage::{Log, StorageError};
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
-use tokio::sync::Notify;
-
-/// The partitions in which a follower has every committed record and is not in sync yet.
-#[derive(Debug, Default)]
-pub struct JoinRequests {
-    partitions: Mutex<BTreeSet<TopicPartition>>,
-    added: Notify,
-}
-
-impl JoinRequests {
-    fn add(&self, partition: TopicPartition) {
-        lock(&self.partitions).insert(partition);
-        self.added.notify_one();
-    }
-
-    /// Waits until there are such partitions, and removes them from the list.
-    pub async fn take(&self) -> BTreeSet<TopicPartition> {
-        loop {
-            let added = self.added.notified();
-            let partitions = std::mem::take(&mut *lock(&self.partitions));
-            if !partitions.is_empty() {
-                return partitions;
-            }
-            added.await;
-        }
-    }
-}
 
 /// A follower that has all records of a partition. Until this is dropped, the fetches of its session count for the
 /// partition, although they do not read it.

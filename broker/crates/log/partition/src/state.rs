@@ -2,19 +2,19 @@
 //! last stable offset have a lock of their own, so that the fetch of a follower never waits for an append.
 
 use super::Options;
-use super::active::{ActiveSet, Activity};
-use super::archive::KnownArchive;
+use super::active::set::{ActiveSet, Activity};
+use super::archive::known::KnownArchive;
 use super::commits::Commits;
 use super::error::{AppendError, RefusalReason};
 use super::gate::{Gate, Guard};
 use super::heavy::HeavyWork;
-use super::holds::QueueProgress;
+use super::holds::progress::QueueProgress;
 use super::lanes::{AllLanes, Lanes};
 use super::leadership::CurrentLeadership;
-use super::mending::RepairFlags;
+use super::mending::flags::RepairFlags;
 use super::options::Incident;
-use super::pause::PauseFlag;
-use super::pin::Pin;
+use super::pause::flag::PauseFlag;
+use super::pin::position::Pin;
 use super::stage::{BatchStage, Generation};
 use super::waiters::Waiters;
 use arc_swap::ArcSwap;

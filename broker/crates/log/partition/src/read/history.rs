@@ -3,7 +3,8 @@
 //! Local retention can pass an offset at any time. So a read looks at the log first, and at the archive if the log
 //! lacks the offset. The archive is read last, and then has everything that the log has deleted.
 
-use super::{Batches, FoundOffset, ReadRequest};
+use super::{Batches, FoundOffset};
+use crate::ReadRequest;
 use crate::{BucketCopy, History, PartitionHandle, ReplicaArchive};
 use futures::future::BoxFuture;
 use millrace_model::batch::HEADER_LEN;
