@@ -2,7 +2,7 @@
 
 use crate::answer::Answer;
 use crate::budget::{Reclaim, Share};
-use crate::caller::CallerIdentity;
+use crate::caller::identity::CallerIdentity;
 use crate::cancel::CancelToken;
 use crate::connector::granted::Granted;
 use crate::description::{Description, WantedTypes};
@@ -11,10 +11,10 @@ use crate::field_reports::FieldReports;
 use crate::host::Host;
 use crate::idle::{IdleInstance, IdleInstances};
 use crate::inline::{self, RunMode};
-use crate::inputs::ResultOrdering;
 use crate::instance::{CallOptions, Instance};
 use crate::keyed::Stores;
 use crate::logs::SharedLog;
+use crate::origins::ResultOrdering;
 use crate::plugin::{Kind, Plugin};
 use crate::records::{NULL, Records, WORDS};
 use crate::shortage::Waiter;

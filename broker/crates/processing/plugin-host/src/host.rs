@@ -5,7 +5,7 @@ use crate::cache::Cache;
 use crate::connector::host::ConnectorHost;
 use crate::layout::Layout;
 use crate::logs::WaitingLines;
-use crate::runtime::RuntimeOptions;
+use crate::options::RuntimeOptions;
 use crate::ticker::{RunningGuard, Ticker};
 use millrace_model::{Clock, Random, lock};
 use std::fmt;

@@ -1,7 +1,7 @@
 //! The idle instances of an attachment.
 
 use crate::budget::Reclaim;
-use crate::caller::CallerIdentity;
+use crate::caller::identity::CallerIdentity;
 use crate::instance::Instance;
 use millrace_model::lock;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -2,12 +2,11 @@
 //! other imports cannot be loaded.
 
 use crate::error::LoadError;
-use crate::keyed::{Entries, KeyedStore};
+use crate::host_function::{define_function, granted, state};
+use crate::keyed::KeyedStore;
 use crate::state::{Level, State};
 use crate::{inputs, timers, wasi, windows};
-use millrace_plugin_types::Fault;
-use std::sync::MutexGuard;
-use wasmtime::component::{Component, ComponentNamedList, Lift, Linker, LinkerInstance, Lower, WasmList};
+use wasmtime::component::{Component, Linker, LinkerInstance, WasmList};
 use wasmtime::{Engine, Result, StoreContextMut};
 
 /// Returns a linker with all imports of the component.
@@ -100,23 +99,6 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
     }
 }
 
-/// Defines a function of the host. Its time counts towards the limit of the call.
-pub(crate) fn define_function<T: AsMut<State> + 'static, P, R>(
-    instance: &mut LinkerInstance<'_, T>,
-    name: &str,
-    function: impl Fn(&mut State, P) -> Result<R> + Send + Sync + 'static,
-) -> Result<()>
-where
-    P: ComponentNamedList + Lift + 'static,
-    R: ComponentNamedList + Lower + 'static,
-{
-    instance.func_wrap(name, move |mut store: StoreContextMut<'_, T>, arguments| {
-        let host = store.data_mut().as_mut();
-        host.keep_time()?;
-        function(host, arguments)
-    })
-}
-
 fn define_state<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>) -> Result<()> {
     define_function(instance, "begin-record", |host, (time,): (i64,)| {
         let origin_time = host.next_record_time();
@@ -166,20 +148,10 @@ fn define_event_time<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_
     define_function(instance, "kept", |host, (key,): (Vec<u8>,)| Ok((state(host)?.kept(&key)?,)))
 }
 
-pub(crate) fn state(host: &State) -> Result<MutexGuard<'_, Entries>> {
-    Ok(granted(host.stores.state.as_ref(), "state")?.lock())
-}
-
 /// Begins a function that needs the guest's memory beside the state, as [`define_function`] does for the others.
 fn shared_state(host: &mut State) -> Result<KeyedStore> {
     host.keep_time()?;
     granted(host.stores.state.as_ref(), "state").cloned()
-}
-
-/// Returns a store, or traps if the call has none.
-fn granted<'a>(store: Option<&'a KeyedStore>, name: &str) -> Result<&'a KeyedStore> {
-    let missing = || Fault::Trap(format!("it uses `{name}` while it is configured, or without a grant"));
-    Ok(store.ok_or_else(missing)?)
 }
 
 /// Returns true if this host supports the version of `millrace:plugin`. Within 0.1 the interface is only extended, so a

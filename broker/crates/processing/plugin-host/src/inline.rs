@@ -11,7 +11,7 @@
 //! - Only quick pipelines run inline ([`InlinePolicy`]).
 //! - All inline runs of a node together take at most half of one thread's time ([`InlineBudget`]).
 
-use crate::state::nanoseconds;
+use crate::time_limit::nanoseconds;
 use millrace_model::Clock;
 use rustix::time::ClockId;
 use std::panic::{AssertUnwindSafe, catch_unwind};

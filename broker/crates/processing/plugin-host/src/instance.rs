@@ -1,20 +1,21 @@
 //! An instance of a plugin.
 
 use crate::answer::{Answer, Changes, Emitted, Routes, Selection};
-use crate::caller::{self, CallerIdentity};
+use crate::caller::{self, identity::CallerIdentity};
 use crate::cancel::CancelToken;
 use crate::connector::granted::Granted;
 use crate::connector::store::ConnectorState;
 use crate::description;
 use crate::error::AttachError;
+use crate::exports::{export, fault, function, signature};
 use crate::function::{Calls, Results};
 use crate::host::Host;
 use crate::inline::{self, RunMode};
-use crate::inputs::{CallProgress, ResultOrdering};
 use crate::keyed::Stores;
 use crate::logs::SharedLog;
+use crate::options::Interruption;
+use crate::origins::{CallProgress, ResultOrdering};
 use crate::plugin::{Kind, Linked, Plugin};
-use crate::runtime::Interruption;
 use crate::shortage::Waiter;
 use crate::state::{Mode, State};
 use crate::ticker;
@@ -23,8 +24,8 @@ use millrace_plugin_types::{AttachmentOptions, Fault};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use wasmtime::component::{ComponentNamedList, ComponentType, Func, InstancePre, Lift, Lower, TypedFunc};
-use wasmtime::{PoolConcurrencyLimitError, Store, StoreContextMut, Trap, UpdateDeadline};
+use wasmtime::component::{ComponentType, Func, InstancePre, Lower, TypedFunc};
+use wasmtime::{Store, StoreContextMut, UpdateDeadline};
 
 /// The name and version of the host, which guests get with their config.
 const HOST: &str = concat!("millrace ", env!("CARGO_PKG_VERSION"));
@@ -387,62 +388,4 @@ fn arm<T: Mode>(store: &mut Store<T>, interrupt: Interruption) {
             }
         }
     }
-}
-
-/// Returns an exported function, if it has these types.
-pub(crate) fn function<T, P: ComponentNamedList + Lower, R: ComponentNamedList + Lift>(
-    instance: &wasmtime::component::Instance,
-    store: &mut Store<T>,
-    interface: &str,
-    name: &'static str,
-) -> Result<TypedFunc<P, R>, AttachError> {
-    let function = export(instance, store, interface, name)?;
-    function.typed(&*store).map_err(|error| signature(name, &error))
-}
-
-fn export<T>(
-    instance: &wasmtime::component::Instance,
-    store: &mut Store<T>,
-    interface: &str,
-    name: &'static str,
-) -> Result<Func, AttachError> {
-    let missing = || AttachError::Signature { name, reason: "it is not exported".to_owned() };
-    let parent = instance.get_export_index(&mut *store, None, interface).ok_or_else(missing)?;
-    let index = instance.get_export_index(&mut *store, Some(&parent), name).ok_or_else(missing)?;
-    instance.get_func(store, index).ok_or_else(missing)
-}
-
-fn signature(name: &'static str, error: &wasmtime::Error) -> AttachError {
-    AttachError::Signature { name, reason: format!("{error:#}") }
-}
-
-/// Returns the fault of a call that failed. A refused growth of memory, or the last errors that the guest logged, explain a trap better
-/// than the trap itself.
-pub(crate) fn fault(state: &mut State, error: &wasmtime::Error) -> Fault {
-    state.end_lines();
-    let refused = state.memory.refused.take();
-    if let Some(fault) = error.downcast_ref::<Fault>() {
-        return fault.clone();
-    }
-    if error.is::<PoolConcurrencyLimitError>() || crate::layout::is_out_of_address_space(error) {
-        return Fault::NoPlace(error.root_cause().to_string());
-    }
-    match error.downcast_ref::<Trap>() {
-        Some(Trap::Interrupt) if state.cancel.is_cancelled() => return Fault::Cancelled,
-        Some(Trap::Interrupt | Trap::OutOfFuel) => return Fault::Time(state.time),
-        Some(Trap::StackOverflow) => return Fault::Stack,
-        _ => {}
-    }
-    if let Some(fault) = refused {
-        return fault;
-    }
-    let cause = error.root_cause().to_string();
-    // Toolchains import HTTP by default, so only a call shows that the plugin needs the network.
-    if cause.starts_with("unknown import: `wasi:http/") {
-        return Fault::NotGranted("network");
-    }
-    let mut reason = state.last_error.take().unwrap_or(cause);
-    reason = state.without_secrets(reason);
-    crate::answer::cut(&mut reason, 512);
-    Fault::Trap(reason)
 }

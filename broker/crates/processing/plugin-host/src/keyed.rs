@@ -12,9 +12,9 @@
 mod table;
 
 use crate::ordered::OrderedMap;
-use crate::timers::TimerProgress;
+use crate::timers::progress::TimerProgress;
 use crate::values::{InMemory, StoredValue, Values};
-use crate::windows::Addition;
+use crate::windows::pending::Addition;
 use millrace_model::lock;
 use millrace_plugin_types::Fault;
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! The lines that plugins have logged, until the broker stores them.
 
-use crate::description::{Description, LoggedTypes, WantedTypes};
+use crate::bindings::describe::{Description, WantedTypes};
 use crate::exceptions::Exceptions;
 use crate::field_reports::FieldReports;
 use millrace_model::{Timestamp, lock};
@@ -92,4 +92,15 @@ impl WaitingLines {
     pub(crate) fn take(&self) -> LogLines {
         std::mem::take(&mut lock(&self.0))
     }
+}
+
+/// The types that a component without a description wants, as it logs them in JSON.
+#[derive(serde::Deserialize)]
+#[serde(remote = "WantedTypes", default = "WantedTypes::default")]
+struct LoggedTypes {
+    key: Vec<Vec<String>>,
+    value: Vec<Vec<String>>,
+    tagged: bool,
+    zeros: bool,
+    texts: Vec<String>,
 }

@@ -5,19 +5,19 @@ use crate::budget::{Reservation, Share};
 use crate::cancel::CancelToken;
 use crate::host::Host;
 use crate::inline::{self, RunMode};
-use crate::inputs::{CallProgress, ResultOrdering};
 use crate::keyed::Stores;
 use crate::layout::is_out_of_address_space;
 use crate::limits::{MAX_CORE_INSTANCES, MAX_MEMORIES, MAX_TABLES};
 use crate::logs::{LogLine, SharedLog, WaitingLines};
+use crate::origins::{CallProgress, ResultOrdering};
 use crate::threads::{ThreadTime, computing};
 use crate::ticker;
-use crate::time_limit::CallTimer;
-use crate::wasi::OpenFiles;
+use crate::time_limit::{CallTimer, nanoseconds};
+use crate::wasi::open_files::OpenFiles;
 use crate::windows::Grouping;
 use millrace_model::{Clock, Random};
 use millrace_plugin_types::{AttachmentOptions, Fault};
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::ClockId;
 use std::sync::Arc;
 use std::time::Duration;
 use wasmtime::component::{ComponentNamedList, ComponentType, Instance, InstancePre, Lift, Lower, TypedFunc};
@@ -334,11 +334,6 @@ impl State {
         let is_over = is_slow || self.cancel.is_cancelled();
         if is_over { Err(Fault::Cancelled) } else { timer.check(self.time, self.waits) }
     }
-}
-
-pub(crate) fn nanoseconds(clock: ClockId) -> u64 {
-    let time = clock_gettime(clock);
-    u64::try_from(time.tv_sec * 1_000_000_000 + time.tv_nsec).unwrap_or(0)
 }
 
 impl Memory {

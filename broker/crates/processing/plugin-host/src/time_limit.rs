@@ -8,6 +8,7 @@
 
 use crate::threads::ThreadTime;
 use millrace_plugin_types::Fault;
+use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
 
 /// The wall time that a call may take, as a multiple of its limit on CPU time.
@@ -52,6 +53,11 @@ impl CallTimer {
             Ok(())
         }
     }
+}
+
+pub(crate) fn nanoseconds(clock: ClockId) -> u64 {
+    let time = clock_gettime(clock);
+    u64::try_from(time.tv_sec * 1_000_000_000 + time.tv_nsec).unwrap_or(0)
 }
 
 #[cfg(test)]

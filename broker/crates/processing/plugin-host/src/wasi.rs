@@ -6,10 +6,9 @@
 //! share need no definition.
 
 mod files;
+pub(crate) mod open_files;
 
-pub(crate) use files::OpenFiles;
-
-use crate::imports::define_function;
+use crate::host_function::define_function;
 use crate::state::{Level, Output, State};
 use wasmtime::component::{ComponentType, Lift, LinkerInstance, Lower, Resource, ResourceType};
 use wasmtime::{Result, bail};

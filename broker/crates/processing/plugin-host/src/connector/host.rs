@@ -3,8 +3,8 @@
 use super::file_watch::Sleepers;
 use crate::budget::{Budget, Holders, Share};
 use crate::host::Host;
+use crate::options::{Interruption, config};
 use crate::priority::{self, Priority};
-use crate::runtime::{Interruption, config};
 use crate::ticker::{RunningGuard, Ticker};
 use millrace_model::{Clock, Random, lock};
 use millrace_plugin_types::tls::Certificates;

@@ -4,14 +4,17 @@ use super::file_watch::FileWatch;
 use super::host::{ConnectorHost, Execution};
 use super::polled::{Polled, check_indexes};
 use super::store::ConnectorState;
+use super::types::advice;
 use super::{Description, Failure, Position, SourceOffset, TaskSetup, Translation, Unconfirmed};
 use crate::answer::cut;
 use crate::bindings::connector_types as wit;
+use crate::exports::fault;
 use crate::host::Host;
-use crate::instance::{BatchArgument, fault};
+use crate::instance::BatchArgument;
 use crate::plugin::{Linked, Plugin};
 use crate::records::Records;
-use crate::state::{State, nanoseconds};
+use crate::state::State;
+use crate::time_limit::nanoseconds;
 use futures::future::BoxFuture;
 use millrace_plugin_types::{ConnectorLimits, Fault, Field, FieldProblem, Grants};
 use rustix::time::ClockId;
@@ -419,19 +422,4 @@ async fn within<T>(
     let waited = || Err(format!("has not returned within limits.wait ({wait:?})"));
     let answer = tokio::time::timeout(wait, metered).await.unwrap_or_else(|_| waited());
     answer.map_err(|reason| Failure::retriable(format!("a call of the connector {reason}")))
-}
-
-/// Describes a fault with the setting that an operator can change.
-pub(super) fn advice(fault: Fault) -> String {
-    match fault {
-        Fault::Memory(limit) => format!("the connector needs more than limits.memory ({} MiB)", limit >> 20),
-        Fault::HostMemory(limit) => {
-            let all = limit >> 20;
-            format!(
-                "the connector needs more than its share of the {all} MiB of this broker (`memory` in [connectors], or \
-                 less by its owner's share)"
-            )
-        }
-        other => other.to_string(),
-    }
 }

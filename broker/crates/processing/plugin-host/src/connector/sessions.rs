@@ -5,7 +5,7 @@
 //! - Each config and session is counted in the memory of the instance for as long as it exists. A config exists while a session uses it.
 
 use super::store::ConnectorState;
-use super::types::Failure;
+use super::types::{Failure, advice};
 use crate::bindings::tls as wit;
 use millrace_plugin_types::tls::{Certificates, SettingNames, Stores, Verification};
 use std::io::{self, Read as _, Write as _};
@@ -135,7 +135,7 @@ impl Session {
 impl ConnectorState {
     /// Adds a config or a session, if the limits of the instance have room for it.
     fn add_tls<T: Send + 'static>(&mut self, resource: T, memory: u64) -> Result<Resource<T>, Failure> {
-        self.base.memory.take(memory).map_err(|fault| Failure::retriable(super::instance::advice(fault)))?;
+        self.base.memory.take(memory).map_err(|fault| Failure::retriable(advice(fault)))?;
         self.tls.table.push(resource).map_err(|_| {
             self.base.memory.give(memory);
             Failure::retriable(format!("the connector has {RESOURCES} TLS configs and sessions, which is the most"))

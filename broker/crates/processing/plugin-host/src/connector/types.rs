@@ -1,7 +1,7 @@
 //! The failure of a connector, and the conversions of its other values to the types of `millrace-plugin-types`.
 
 use crate::bindings::{connector_types, tls as wit_tls};
-use millrace_plugin_types::{Field, FieldType, tls};
+use millrace_plugin_types::{Fault, Field, FieldType, tls};
 use thiserror::Error;
 use wasmtime::component::{ComponentType, Lift, Lower};
 
@@ -71,5 +71,20 @@ impl From<wit_tls::ClientAuth> for tls::ClientAuth {
             wit_tls::ClientAuth::Requested => Self::Requested,
             wit_tls::ClientAuth::Required => Self::Required,
         }
+    }
+}
+
+/// Describes a fault with the setting that an operator can change.
+pub(super) fn advice(fault: Fault) -> String {
+    match fault {
+        Fault::Memory(limit) => format!("the connector needs more than limits.memory ({} MiB)", limit >> 20),
+        Fault::HostMemory(limit) => {
+            let all = limit >> 20;
+            format!(
+                "the connector needs more than its share of the {all} MiB of this broker (`memory` in [connectors], or \
+                 less by its owner's share)"
+            )
+        }
+        other => other.to_string(),
     }
 }

@@ -14,13 +14,16 @@
 //! - The guest has asked to be woken no later than the first entry under `timers/`.
 //! - `plugin-sdk/src/native_timers.rs` gives the same results without a broker.
 
+pub(crate) mod progress;
+
 #[cfg(test)]
 mod tests;
 
-use crate::imports::{define_function, state};
+use crate::host_function::{define_function, state};
 use crate::keyed::{Entries, KeyedStore};
 use crate::state::State;
 use millrace_plugin_types::Fault;
+use progress::Firing;
 use std::sync::MutexGuard;
 use wasmtime::component::{ComponentType, LinkerInstance, Lower};
 
@@ -47,44 +50,6 @@ struct Timer {
     value: Vec<u8>,
     #[component(name = "stream-time")]
     stream_time: i64,
-}
-
-/// What a state knows about its timers and does not store.
-#[derive(Debug, Default)]
-pub(crate) struct TimerProgress {
-    /// The timer that the guest is handling.
-    firing: Option<Firing>,
-    /// The weight of the entries that the current call has taken.
-    taken: usize,
-    /// The number of records in the last call whose timers have begun to fire and have not finished.
-    unfinished: usize,
-    /// The stream time at the last record for which timers have fired.
-    target: i64,
-    /// The time up to which timers must fire in calls without records, before the next record.
-    pub awaited: i64,
-    /// Whether no call without records has followed the last such request.
-    is_unanswered: bool,
-}
-
-/// The time of a timer that fires, and the times that apply again after the last one.
-#[derive(Clone, Copy, Debug)]
-struct Firing {
-    time: i64,
-    stream_time: i64,
-    timestamp: i64,
-}
-
-impl TimerProgress {
-    /// Notes that a record begins or is undone.
-    pub(crate) const fn leave_record(&mut self) {
-        self.firing = None;
-    }
-
-    /// Notes that a call begins, or is undone.
-    pub(crate) const fn leave_call(&mut self) {
-        self.taken = 0;
-        self.unfinished = 0;
-    }
 }
 
 /// Defines the functions of the interface.

@@ -2,6 +2,7 @@
 
 use super::engine::{self, Entry};
 use super::keys::{self, Bounds};
+use super::pending::{Addition, Target};
 use super::{Grouping, WindowError, weight};
 use crate::keyed::{Entries, OVERHEAD};
 use millrace_plugin_types::Fault;
@@ -13,28 +14,6 @@ use wasmtime::component::{ComponentType, Lower};
 pub(super) struct Merge {
     pub bounds: Option<Bounds>,
     pub stored: Vec<Vec<u8>>,
-}
-
-/// The changes of the state that wait for the results of the guest.
-#[derive(Debug, Default)]
-pub(crate) struct Addition {
-    key: Vec<u8>,
-    /// Where the result of each merge is stored.
-    targets: Vec<Target>,
-    /// The sessions that become part of the new one.
-    joined: Vec<Bounds>,
-    /// The new list of the key's sessions, and the time at which it expires.
-    sessions: Option<(Vec<u8>, i64)>,
-}
-
-#[derive(Debug)]
-enum Target {
-    Window(Bounds),
-    /// The value at a timestamp, for the sliding windows that later records open.
-    Time {
-        name: Vec<u8>,
-        expires: i64,
-    },
 }
 
 impl Grouping {

@@ -16,19 +16,19 @@ mod config;
 mod engine;
 #[path = "../../../../../../plugin-sdk/src/window/keys.rs"]
 mod keys;
+pub(crate) mod pending;
 #[path = "../../../../../../plugin-sdk/src/window/table.rs"]
 mod table;
 #[cfg(test)]
 mod tests;
 mod zones;
 
-pub(crate) use addition::Addition;
 pub use config::longest_period;
 pub(crate) use table::Grouping;
 pub(crate) use zones::zones_for_guest;
 pub use zones::{UnknownZone, zone_rules};
 
-use crate::imports::{define_function, state};
+use crate::host_function::{define_function, state};
 use crate::keyed::{Entries, KeyedStore};
 use crate::state::State;
 use millrace_plugin_types::Fault;

@@ -1,0 +1,35 @@
+//! What all functions of the host have in common: they keep the time limit, and reach a store only with its grant.
+
+use crate::keyed::{Entries, KeyedStore};
+use crate::state::State;
+use millrace_plugin_types::Fault;
+use std::sync::MutexGuard;
+use wasmtime::component::{ComponentNamedList, Lift, LinkerInstance, Lower};
+use wasmtime::{Result, StoreContextMut};
+
+/// Defines a function of the host. Its time counts towards the limit of the call.
+pub(crate) fn define_function<T: AsMut<State> + 'static, P, R>(
+    instance: &mut LinkerInstance<'_, T>,
+    name: &str,
+    function: impl Fn(&mut State, P) -> Result<R> + Send + Sync + 'static,
+) -> Result<()>
+where
+    P: ComponentNamedList + Lift + 'static,
+    R: ComponentNamedList + Lower + 'static,
+{
+    instance.func_wrap(name, move |mut store: StoreContextMut<'_, T>, arguments| {
+        let host = store.data_mut().as_mut();
+        host.keep_time()?;
+        function(host, arguments)
+    })
+}
+
+pub(crate) fn state(host: &State) -> Result<MutexGuard<'_, Entries>> {
+    Ok(granted(host.stores.state.as_ref(), "state")?.lock())
+}
+
+/// Returns a store, or traps if the call has none.
+pub(crate) fn granted<'a>(store: Option<&'a KeyedStore>, name: &str) -> Result<&'a KeyedStore> {
+    let missing = || Fault::Trap(format!("it uses `{name}` while it is configured, or without a grant"));
+    Ok(store.ok_or_else(missing)?)
+}
