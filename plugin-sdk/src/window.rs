@@ -39,21 +39,18 @@
 //! | `sessions/KEY` | start and end of the key's open sessions, and of its last closed one |
 //! | `times/LENGTH/KEY/TIME` | for sliding windows, the value of the key's records with this timestamp |
 
-mod calendar;
 mod engine;
-mod keys;
-mod table;
 pub(crate) mod zones;
 
 use crate::describe::{self, CalendarPeriod, CalendarUnit, Hops, WindowShape};
 use crate::{NewRecord, State};
-use calendar::Unit;
-use engine::Entry;
-use keys::Bounds;
+use engine::calendar::Unit;
+use engine::keys::{self, Bounds};
+use engine::search::{self, Entry};
+pub use engine::table::Period;
+use engine::table::{Grouping, Shape, WindowsConfig};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-pub use table::Period;
-use table::{Grouping, Shape, WindowsConfig};
 
 /// The most windows that close in one call of the plugin, whose memory and time are limited. Each window that a record changes
 /// after that lets another one close.
@@ -89,7 +86,7 @@ impl TryFrom<WindowsConfig> for Windows {
     fn try_from(config: WindowsConfig) -> Result<Self, String> {
         // A config lives as long as its instance, and this type is `Copy`.
         let zone = config.zone.clone().map(|zone| ZoneName(zone.leak()));
-        Ok(Self { grouping: config.try_into()?, zone })
+        Ok(Self { grouping: Grouping::new(config, zones::zone_rules)?, zone })
     }
 }
 
@@ -203,7 +200,7 @@ struct Addition<'a, T, M> {
     changed: Vec<Window<T>>,
 }
 
-impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> engine::Addition for Addition<'_, T, M> {
+impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> search::Addition for Addition<'_, T, M> {
     type Error = String;
 
     fn get(&mut self, name: &[u8]) -> Result<Option<Vec<u8>>, String> {

@@ -9,9 +9,6 @@ pub(crate) mod iso;
 mod parse;
 mod print;
 mod template;
-// The SDK is copied into the projects of plugins, so it cannot depend on a crate that has this code.
-#[path = "../../../../plugin-sdk/src/window/tzif.rs"]
-mod tzif;
 mod unit;
 mod zone;
 

@@ -1,9 +1,10 @@
 //! Time zones. The IANA database is part of the program, so all nodes agree whatever their operating system has.
 
-use super::{HOUR, JAVA_PREFIX, MINUTE, SECOND, check_timestamp, tzif};
+use super::{HOUR, JAVA_PREFIX, MINUTE, SECOND, check_timestamp};
 use crate::Error;
 use jiff::Timestamp;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
+use window_engine::tzif;
 
 /// Abbreviations with their hours ahead of UTC.
 const ABBREVIATIONS: [(&str, i64); 17] = [

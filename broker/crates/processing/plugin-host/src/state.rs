@@ -14,7 +14,7 @@ use crate::threads::{ThreadTime, computing};
 use crate::ticker;
 use crate::time_limit::{CallTimer, nanoseconds};
 use crate::wasi::open_files::OpenFiles;
-use crate::windows::Grouping;
+use crate::windows::config::Windows;
 use millrace_model::{Clock, Random};
 use millrace_plugin_types::{AttachmentOptions, Fault};
 use rustix::time::ClockId;
@@ -60,7 +60,7 @@ pub(crate) struct State {
     /// Whether the guest gets a stream time that is behind its record. Others have no use for that, and get the time of the record.
     pub(crate) can_close_windows: bool,
     /// The windows that the guest has declared.
-    pub(crate) windows: Option<Grouping>,
+    pub(crate) windows: Option<Windows>,
     /// Whether the guest has declared timers.
     pub(crate) has_timers: bool,
     /// Whether a call may wait, so that its duration says nothing about its work.

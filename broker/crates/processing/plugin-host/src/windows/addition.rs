@@ -1,12 +1,13 @@
 //! The addition of a value to the windows of a key. A [`Reading`] collects what the guest must merge, and the [`Addition`] stores its results.
 
-use super::engine::{self, Entry};
-use super::keys::{self, Bounds};
+use super::config::Windows;
 use super::pending::{Addition, Target};
-use super::{Grouping, WindowError, weight};
+use super::{WindowError, weight};
 use crate::keyed::{Entries, OVERHEAD};
 use millrace_plugin_types::Fault;
 use wasmtime::component::{ComponentType, Lower};
+use window_engine::keys::{self, Bounds};
+use window_engine::search::{self, Entry};
 
 /// A value that the guest must compute; see `wit/windows.wit`.
 #[derive(Debug, PartialEq, ComponentType, Lower)]
@@ -16,7 +17,7 @@ pub(super) struct Merge {
     pub stored: Vec<Vec<u8>>,
 }
 
-impl Grouping {
+impl Windows {
     /// Finds the open windows of a key at a time. It reads at most `memory` bytes, and changes no entry.
     pub(super) fn begin_add(
         &self,
@@ -74,7 +75,7 @@ struct Reading<'a> {
     merges: Vec<Merge>,
 }
 
-impl engine::Addition for Reading<'_> {
+impl search::Addition for Reading<'_> {
     type Error = WindowError;
 
     fn get(&mut self, name: &[u8]) -> Result<Option<Vec<u8>>, WindowError> {

@@ -1,16 +1,29 @@
 //! Reads the table `window` of a config, with the code of the Rust SDK.
 
-use super::Grouping;
-use super::calendar::Calendar;
-use super::zone_rules;
+use super::zones::zone_rules;
 use serde::Deserialize;
+use window_engine::calendar::Calendar;
+use window_engine::table::{Grouping, WindowsConfig};
+
+/// The windows that a guest has set up.
+#[derive(Clone, Copy, Debug, Deserialize, derive_more::Deref)]
+#[serde(try_from = "WindowsConfig")]
+pub(crate) struct Windows(Grouping);
+
+impl TryFrom<WindowsConfig> for Windows {
+    type Error = String;
+
+    fn try_from(config: WindowsConfig) -> Result<Self, String> {
+        Grouping::new(config, |name| zone_rules(name).map_err(|error| error.to_string())).map(Self)
+    }
+}
 
 #[derive(Deserialize)]
 struct Config {
-    window: Grouping,
+    window: Windows,
 }
 
-impl Grouping {
+impl Windows {
     /// Reads the key `window` of a JSON object. An error names the key, and no place in the JSON, because the operator wrote TOML.
     pub(super) fn parse(config: &str) -> Result<Self, String> {
         let parsed = serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(config));

@@ -6,33 +6,26 @@
 //!
 //! Invariants:
 //! - Whatever outlasts a record is an entry of the state, so it is committed and undone with that.
-//! - The windows of a record are found by the code of the Rust SDK, so a state is the same in every language.
+//! - The windows of a record are found by the code of the Rust SDK (the crate `window-engine`), so a state is the same in every language.
 
 mod addition;
-#[path = "../../../../../../plugin-sdk/src/window/calendar.rs"]
-mod calendar;
-mod config;
-#[path = "../../../../../../plugin-sdk/src/window/engine.rs"]
-mod engine;
-#[path = "../../../../../../plugin-sdk/src/window/keys.rs"]
-mod keys;
+pub(crate) mod config;
 pub(crate) mod pending;
-#[path = "../../../../../../plugin-sdk/src/window/table.rs"]
-mod table;
 #[cfg(test)]
 mod tests;
 mod zones;
 
 pub use config::longest_period;
-pub(crate) use table::Grouping;
 pub(crate) use zones::zones_for_guest;
 pub use zones::{UnknownZone, zone_rules};
 
 use crate::host_function::{define_function, state};
 use crate::keyed::{Entries, KeyedStore};
 use crate::state::State;
+use config::Windows;
 use millrace_plugin_types::Fault;
 use wasmtime::component::{ComponentType, LinkerInstance, Lower};
+use window_engine::keys;
 
 /// Maximum number of windows that close in one call of a guest, whose memory and time are limited. Each window that a record changes lets another
 /// one close.
@@ -72,13 +65,13 @@ fn declare(host: &mut State, config: &str) -> Result<(), String> {
     if host.windows.is_some() || host.stores.state.is_some() {
         return Err("a plugin can set up its windows only once, while it is configured".to_owned());
     }
-    host.windows = Some(Grouping::parse(config)?);
+    host.windows = Some(Windows::parse(config)?);
     host.can_wake = true;
     host.can_close_windows = true;
     Ok(())
 }
 
-fn declared(host: &State) -> Result<Grouping, Fault> {
+fn declared(host: &State) -> Result<Windows, Fault> {
     host.windows.ok_or_else(|| Fault::Trap("it uses windows that it has not set up while it was configured".to_owned()))
 }
 
@@ -106,7 +99,7 @@ impl KeyedStore {
     }
 }
 
-impl Grouping {
+impl Windows {
     /// Removes the closed windows that this call of the guest may still get, and returns them in the order of their ends.
     fn take_closed(&self, entries: &mut Entries) -> Result<Vec<Window>, WindowError> {
         let [first, after_last] = keys::WINDOWS;

@@ -1,6 +1,6 @@
 //! An addition between `begin-add` and `finish-add`.
 
-use super::keys::Bounds;
+use window_engine::keys::Bounds;
 
 /// The changes of the state that wait for the results of the guest.
 #[derive(Debug, Default)]

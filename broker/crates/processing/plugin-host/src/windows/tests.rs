@@ -5,11 +5,11 @@ use crate::keyed::KeyedStore;
 
 const MEMORY: u64 = 1 << 20;
 
-fn windows(table: &str) -> Grouping {
-    Grouping::parse(&format!(r#"{{"window":{{{table}}}}}"#)).unwrap()
+fn windows(table: &str) -> Windows {
+    Windows::parse(&format!(r#"{{"window":{{{table}}}}}"#)).unwrap()
 }
 
-fn add(windows: &Grouping, entries: &mut Entries, (key, time): (&[u8], i64), value: &[u8]) -> Result<(), WindowError> {
+fn add(windows: &Windows, entries: &mut Entries, (key, time): (&[u8], i64), value: &[u8]) -> Result<(), WindowError> {
     let merges = windows.begin_add(entries, (key.to_vec(), time, 0), MEMORY)?;
     Ok(windows.finish_add(entries, &vec![value.to_vec(); merges.len()])?)
 }

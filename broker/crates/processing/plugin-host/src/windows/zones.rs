@@ -15,13 +15,6 @@ pub struct UnknownZone {
     example: &'static str,
 }
 
-/// The engine of windows, which the SDK shares, gives the reason as a text.
-impl From<UnknownZone> for String {
-    fn from(error: UnknownZone) -> Self {
-        error.to_string()
-    }
-}
-
 /// Returns the rules of a time zone in the format TZif. The case of the name does not matter.
 ///
 /// # Errors

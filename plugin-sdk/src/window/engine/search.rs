@@ -1,6 +1,6 @@
-//! Finds the open windows of a record, for every shape. The broker compiles this file too, for the plugins in other languages.
+//! Finds the open windows of a record, for every shape.
 //!
-//! It does not know the values of windows. An [`Addition`] merges them: this SDK does so at once, and the broker asks its guest.
+//! It does not know the values of windows. An [`Addition`] merges them: the SDK does so at once, and the broker asks its guest.
 
 use super::keys::{self, Bounds, LARGEST};
 use super::table::{Grouping, Late, Shape};
@@ -9,10 +9,10 @@ use super::table::{Grouping, Late, Shape};
 const LONGEST_KEY: usize = 500 << 10;
 
 /// The name and the value of an entry of the state.
-pub(super) type Entry = (Vec<u8>, Vec<u8>);
+pub type Entry = (Vec<u8>, Vec<u8>);
 
 /// The addition of one value to the windows of one key. No entry is read after it has been written.
-pub(super) trait Addition {
+pub trait Addition {
     /// A text is the reason with which the record is rejected.
     type Error: From<String>;
 
@@ -34,7 +34,7 @@ pub(super) trait Addition {
 
 impl Grouping {
     /// Adds a value at a time to the open windows of a key. Returns false if the record is late.
-    pub(super) fn add<A: Addition>(
+    pub fn add<A: Addition>(
         &self,
         addition: &mut A,
         key: &[u8],

@@ -1,6 +1,4 @@
 //! Time zones that live as long as the program, so that the types which have one can be `Copy`.
-//!
-//! The broker and SQL's functions compile this file too.
 
 use jiff::tz::TimeZone;
 use std::collections::BTreeMap;
@@ -10,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 static ZONES: Mutex<BTreeMap<usize, &'static TimeZone>> = Mutex::new(BTreeMap::new());
 
 /// Returns the zone for rules in the format TZif (RFC 8536), or `None` if they are malformed.
-pub(super) fn parse(rules: &'static [u8]) -> Option<&'static TimeZone> {
+pub fn parse(rules: &'static [u8]) -> Option<&'static TimeZone> {
     let address = rules.as_ptr().addr();
     let mut zones = ZONES.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(zone) = zones.get(&address).copied() {

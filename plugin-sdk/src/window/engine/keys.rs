@@ -1,4 +1,4 @@
-//! The entries of a state in which windows are stored. Changelogs have them, so they must not change. The broker compiles this file too.
+//! The entries of a state in which windows are stored. Changelogs have them, so they must not change.
 //!
 //! | key | value |
 //! |---|---|
@@ -9,39 +9,39 @@
 //! A guest can also write these keys itself, so each time that is read from them is checked.
 
 /// The largest timestamp, which is also more than any period.
-pub(super) const LARGEST: i64 = i64::MAX / 8;
+pub const LARGEST: i64 = i64::MAX / 8;
 /// The keys of all windows are from the first of these on, and before the second.
-pub(super) const WINDOWS: [&[u8]; 2] = [b"window/", b"window0"];
+pub const WINDOWS: [&[u8]; 2] = [b"window/", b"window0"];
 /// The digits of a time in a key.
 const DIGITS: usize = 19;
 
 /// The start and the end of a window.
-pub(super) type Bounds = (i64, i64);
+pub type Bounds = (i64, i64);
 
 /// Returns what precedes the key of its records in the name of a window.
-pub(super) fn window_prefix((start, end): Bounds) -> Vec<u8> {
+pub fn window_prefix((start, end): Bounds) -> Vec<u8> {
     [WINDOWS[0], &digits(end), b"/", &digits(start), b"/"].concat()
 }
 
-pub(super) fn window(key: &[u8], bounds: Bounds) -> Vec<u8> {
+pub fn window(key: &[u8], bounds: Bounds) -> Vec<u8> {
     [&window_prefix(bounds), key].concat()
 }
 
 /// Returns a key that is after those of the windows that end up to this time, and before all others.
-pub(super) fn after_windows(end: i64) -> Vec<u8> {
+pub fn after_windows(end: i64) -> Vec<u8> {
     [WINDOWS[0], &digits(end.saturating_add(1).max(0))].concat()
 }
 
-pub(super) fn sessions(key: &[u8]) -> Vec<u8> {
+pub fn sessions(key: &[u8]) -> Vec<u8> {
     [b"sessions/", key].concat()
 }
 
-pub(super) fn time(key: &[u8], time: i64) -> Vec<u8> {
+pub fn time(key: &[u8], time: i64) -> Vec<u8> {
     [format!("times/{}/", key.len()).as_bytes(), key, b"/", &digits(time)].concat()
 }
 
 /// Returns the key and the bounds in a result of [`window`].
-pub(super) fn read_window(name: &[u8]) -> Result<(&[u8], Bounds), String> {
+pub fn read_window(name: &[u8]) -> Result<(&[u8], Bounds), String> {
     let mut parts = name.splitn(4, |byte| *byte == b'/').skip(1);
     let end = read_digits(parts.next())?;
     let start = read_digits(parts.next())?;
@@ -49,16 +49,16 @@ pub(super) fn read_window(name: &[u8]) -> Result<(&[u8], Bounds), String> {
 }
 
 /// Returns the time in a result of [`time`].
-pub(super) fn read_time(name: &[u8]) -> Result<i64, String> {
+pub fn read_time(name: &[u8]) -> Result<i64, String> {
     read_digits(name.rsplit(|byte| *byte == b'/').next())
 }
 
-pub(super) fn read_sessions(list: &[u8]) -> Result<Vec<Bounds>, String> {
+pub fn read_sessions(list: &[u8]) -> Result<Vec<Bounds>, String> {
     let is_valid = |list: &Vec<Bounds>| list.iter().all(|(start, end)| is_time(start) && is_time(end));
     serde_json::from_slice(list).ok().filter(is_valid).ok_or_else(foreign)
 }
 
-pub(super) fn write_sessions(sessions: &[Bounds]) -> Vec<u8> {
+pub fn write_sessions(sessions: &[Bounds]) -> Vec<u8> {
     let pairs: Vec<_> = sessions.iter().map(|(start, end)| format!("[{start},{end}]")).collect();
     format!("[{}]", pairs.join(",")).into_bytes()
 }
@@ -83,6 +83,6 @@ fn digits(time: i64) -> [u8; DIGITS] {
     digits
 }
 
-pub(super) fn foreign() -> String {
+pub fn foreign() -> String {
     "the state has an entry that is not of these windows; the plugin must begin anew".to_owned()
 }

@@ -1,7 +1,6 @@
-//! The table `window` of a config. The broker compiles this file too, so it uses nothing else of the SDK.
+//! The table `window` of a config.
 
 use super::calendar::{Calendar, Unit};
-use super::zones::zone_rules;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
@@ -31,17 +30,16 @@ impl<'de> Deserialize<'de> for Period {
 }
 
 /// How records are grouped by time.
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(try_from = "WindowsConfig")]
-pub(crate) struct Grouping {
-    pub(super) shape: Shape,
-    pub(super) grace: i64,
-    pub(super) late: Late,
+#[derive(Clone, Copy, Debug)]
+pub struct Grouping {
+    pub shape: Shape,
+    pub grace: i64,
+    pub late: Late,
 }
 
 /// All periods are in milliseconds, more than 0, and at most 2^32 days.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Shape {
+pub enum Shape {
     Hopping { size: i64, every: i64 },
     Sliding { size: i64 },
     Session { gap: i64 },
@@ -50,7 +48,7 @@ pub(super) enum Shape {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Late {
+pub enum Late {
     #[default]
     Drop,
     Reject,
@@ -58,22 +56,21 @@ pub(super) enum Late {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct WindowsConfig {
+pub struct WindowsConfig {
     tumbling: Option<Period>,
     hopping: Option<Period>,
     every: Option<Period>,
     sliding: Option<Period>,
     session: Option<Period>,
     calendar: Option<Unit>,
-    pub(super) zone: Option<String>,
+    pub zone: Option<String>,
     grace: Period,
     late: Late,
 }
 
-impl TryFrom<WindowsConfig> for Grouping {
-    type Error = String;
-
-    fn try_from(config: WindowsConfig) -> Result<Self, String> {
+impl Grouping {
+    /// Checks a table. `zone_rules` returns the rules of a time zone in the format TZif, or the reason why there are none.
+    pub fn new(config: WindowsConfig, zone_rules: fn(&str) -> Result<&'static [u8], String>) -> Result<Self, String> {
         let periods = [config.tumbling, config.hopping, config.every, config.sliding, config.session];
         if config.zone.is_some() && config.calendar.is_none() {
             return Err("only `calendar` windows have a `zone`; write calendar = \"day\", for example".to_owned());

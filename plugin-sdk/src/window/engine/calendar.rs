@@ -1,14 +1,9 @@
 //! Days, weeks, months and years in a time zone.
 //!
-//! The broker compiles this file too, so its days and those of the Rust SDK have the same bounds.
-//! It therefore uses nothing else of the SDK.
-//!
 //! A date begins at the first instant at which the zone's clocks show it or a later one. So windows have no gaps and do
 //! not overlap, even where the clocks skip midnight or a whole day, or go back to the day before.
 
-#[path = "tzif.rs"]
-mod tzif;
-
+use super::tzif;
 use jiff::Timestamp;
 use jiff::civil::{Date, Weekday};
 use jiff::tz::TimeZone;
@@ -26,7 +21,7 @@ static UTC: TimeZone = TimeZone::UTC;
 /// The value of the key `calendar`.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Unit {
+pub enum Unit {
     Day,
     Week,
     Month,
@@ -50,14 +45,14 @@ impl Unit {
 
 /// The periods of one unit in one zone.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Calendar {
-    pub(super) unit: Unit,
+pub struct Calendar {
+    pub unit: Unit,
     zone: &'static TimeZone,
 }
 
 impl Calendar {
     /// `rules` is the zone in the format TZif. Without it, the zone is UTC.
-    pub(super) fn new(unit: Unit, rules: Option<&'static [u8]>) -> Result<Self, String> {
+    pub fn new(unit: Unit, rules: Option<&'static [u8]>) -> Result<Self, String> {
         let zone = rules.map_or(Some(&UTC), tzif::parse);
         let unreadable = "the plugin cannot read the rules of this time zone; build it with the SDK of this broker";
         Ok(Self { unit, zone: zone.ok_or(unreadable)? })
@@ -65,7 +60,7 @@ impl Calendar {
 
     /// Returns the start and the end of the window that contains a timestamp, all in milliseconds. No window starts
     /// before the Unix epoch. The timestamp must be from 0 to 2^60.
-    pub(super) fn window(&self, timestamp: i64) -> Result<(i64, i64), jiff::Error> {
+    pub fn window(&self, timestamp: i64) -> Result<(i64, i64), jiff::Error> {
         // The years of jiff end with 9999, so a timestamp after 2770 is moved to the 400 years before that.
         let skipped = (timestamp / CYCLE - 1).max(0) * CYCLE;
         let time = timestamp - skipped;
@@ -84,7 +79,7 @@ impl Calendar {
 
     /// Returns a number of milliseconds that no window exceeds.
     #[allow(dead_code, reason = "only the broker calls it")]
-    pub(super) fn longest(&self) -> i64 {
+    pub fn longest(&self) -> i64 {
         let days = match self.unit {
             Unit::Day => 1,
             Unit::Week => 7,
