@@ -24,6 +24,7 @@ mod overview;
 mod page;
 mod plan;
 mod plugins;
+mod query_rows;
 mod readers;
 mod reading;
 mod records;
@@ -78,6 +79,7 @@ pub use plan::{
     QueryStep, ShadowRequest, StartInfo, Upload,
 };
 pub use plugins::{LogsAnswer, LogsQuery, PluginHelp, PluginInfo, PluginLog, RefusalsAnswer, UsageAnswer};
+pub use query_rows::dead_letter_rows;
 pub use readers::{Backlog, Hold, ReaderKind, TopicReader};
 pub use reading::{
     HeaderInfo, HeaderInput, PartitionEnd, Payload, PayloadDecoder, PayloadEncoding, PayloadInput, ProduceRequest,

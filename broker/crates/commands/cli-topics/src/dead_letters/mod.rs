@@ -8,6 +8,7 @@ use crate::typed::Reader;
 use clap::Subcommand;
 use itertools::Itertools as _;
 use letters::{DeadLetterTopic, partition_and_offset, record_at};
+use millrace_api::dead_letter_rows;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::escape::on_one_line;
 use millrace_cli_base::kafka::{Kafka, Record};
@@ -16,7 +17,6 @@ use millrace_dead_letter_format::QueryHeaders;
 use millrace_dead_letter_format::headers::{CONNECTOR_HEADERS, PLUGIN_HEADERS, QUEUE_HEADERS};
 use millrace_dead_letter_format::times::Header;
 use millrace_model::Offset;
-use millrace_query_rows::dead_letter_rows;
 use redrive::{DiscardOptions, RedriveOptions};
 use std::collections::BTreeMap;
 

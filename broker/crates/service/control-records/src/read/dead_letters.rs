@@ -91,7 +91,7 @@ pub(crate) fn read(record: &RecordView<'_>, timestamp: Timestamp) -> Option<(Dea
 pub(super) fn rows(record: &RecordView<'_>) -> Option<Vec<u8>> {
     record.headers().last(COLUMNS_HEADER.as_bytes())?;
     let headers: Vec<_> = record.headers().iter().map(|header| (header.key, header.value)).collect();
-    millrace_query_rows::dead_letter_rows(&headers, record.value())
+    millrace_api::dead_letter_rows(&headers, record.value())
 }
 
 impl RecordService {
