@@ -18,7 +18,7 @@
 //! - An instance that knows its caller gets the batches of no other.
 //! - Precompiled code is loaded only from the cache directory, to which only the host writes: what it has compiled, or what its binary contains.
 //! - A broker compiles in child processes with limits, so no component can exhaust its memory.
-//! - The functions of the host check the time limit, too (`plugin-host/imports.rs`). A call that computes for more than
+//! - The functions of the host check the time limit, too (`plugin-host/host_function.rs`). A call that computes for more than
 //!   10 ms releases its slot to other topics. After about 1 ms, it begins to yield the processor every 0.25 ms
 //!   (`plugin-host/threads.rs`).
 //! - A plugin gets the real time and real random numbers, or none. Without the grant, its call ends and no fault policy
