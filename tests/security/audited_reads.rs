@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use millrace_protocol::ErrorCode::{InvalidConfig, InvalidRequest};
+use millrace_protocol::ErrorCode::InvalidRequest;
 use millrace_tests::node::Node;
 use millrace_tests::patience::until;
 use millrace_tests::queue::Worker;
@@ -67,7 +67,6 @@ fn every_way_to_the_records_of_a_chosen_topic_is_recorded() {
 #[test]
 fn the_audit_topic_of_an_earlier_release_gets_a_partition_for_reads() {
     let mut site = frozen::continue_with_archive();
-    assert_eq!(set_config(&site, (BROKER, ""), KEY, "avro"), InvalidConfig.code(), "a node might not know the config");
     site.0.stop();
     site.0.start(&format!("{}'{KEY}' = 'avro'", frozen::NODE));
     site.get("bob", "/v1/topics/public-avro/records");

@@ -32,7 +32,7 @@ fn a_standby_continues_a_query_with_a_function_when_its_leader_is_killed() {
     let Some(component) = build_guest("function", "c", "function") else { return };
     let mut cluster = Cluster::start();
     for node in 1..=3 {
-        let (logger, debug) = ("/admin/loggers/millrace.processor.task", json!({"level": "DEBUG"}));
+        let (logger, debug) = ("/admin/loggers/millrace.follow.task", json!({"level": "DEBUG"}));
         assert_eq!(rest::call(cluster.http(node), "PUT", logger, Some(&debug)).unwrap().0, 200);
     }
     let dir = files(&[("words", "replica-assignment = [[1, 2, 3], [2, 3, 1], [3, 1, 2]]"), ("sums", SUMS)]);

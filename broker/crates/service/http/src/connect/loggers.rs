@@ -62,7 +62,7 @@ async fn set_level(call: Call) -> Answer {
     let level = Level::named(&text)
         .ok_or_else(|| RestError::new(StatusCode::NOT_FOUND, format!("invalid log level '{text}'.")))?;
     let name = logger_name(call.name())
-        .ok_or_else(|| RestError::invalid("A logger is root or the path of a module, such as millrace.processor."))?;
+        .ok_or_else(|| RestError::invalid("A logger is root or the path of a module, such as millrace.follow."))?;
     let of_cluster = call.parameter("scope").pop().is_some_and(|scope| scope.eq_ignore_ascii_case("cluster"));
     let metadata = &call.context.metadata;
     if of_cluster && (metadata.image().brokers().count() > 1 || metadata.voters().len() > 1) {
