@@ -40,12 +40,10 @@ impl Image {
     /// # Errors
     /// Fails with [`ApplyError::Tiering`], with Kafka's message if Kafka has the rule.
     pub fn check_tiering(&self, name: &str, configs: &Settings) -> Result<(), ApplyError> {
-        let too_new = [BACKUP_ENABLE, DELETE_SCOPE].into_iter().find(|key| configs.contains_key(*key));
-        let too_new = too_new.filter(|_| !self.version.has(Rule::Declarations));
-        let obstacle = too_new.map(|key| format!("{key} needs metadata version 13"));
-        let obstacle = obstacle
-            .or_else(|| self.obstacle_to_backup(name, configs))
-            .or_else(|| self.obstacle_to_tiering(name, configs));
+        if configs.contains_key(BACKUP_ENABLE) || configs.contains_key(DELETE_SCOPE) {
+            self.version.require(Rule::Declarations)?;
+        }
+        let obstacle = self.obstacle_to_backup(name, configs).or_else(|| self.obstacle_to_tiering(name, configs));
         obstacle.map_or(Ok(()), |reason| Err(ApplyError::Tiering { reason }))
     }
 
