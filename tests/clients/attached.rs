@@ -280,10 +280,7 @@ fn every_node_shows_the_logs_and_the_state_and_a_standby_takes_over() {
     let dir = files(&[("in", &text), ("out", ""), ("in-dead-letters", "")]);
     std::fs::write(dir.path().join("dynamic.wasm"), guest("dynamic")).unwrap();
     let debug = json!({"level": "DEBUG"});
-    assert_eq!(
-        rest::call(cluster.http(2), "PUT", "/admin/loggers/millrace.follow.task", Some(&debug)).unwrap().0,
-        200
-    );
+    assert_eq!(rest::call(cluster.http(2), "PUT", "/admin/loggers/millrace.follow.task", Some(&debug)).unwrap().0, 200);
     on(&cluster, 1, &format!("apply|{}", dir.path().display()));
     assert_eq!(on(&cluster, 3, "plugin|logs|in"), "");
     let mut following = std::process::Command::new(millrace_tests::broker::millrace());
