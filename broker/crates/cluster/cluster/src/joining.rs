@@ -16,6 +16,7 @@ use super::returning::recall;
 use super::types::{Member, node_id};
 use super::witness::Confirmed;
 use millrace_config::kafka_keys::QuorumOptions;
+use millrace_metadata::MetadataVersion;
 use millrace_model::{IntoOrdered as _, NodeId, join_all};
 use millrace_peer::{PeerError, Peers};
 use std::collections::BTreeMap;
@@ -241,7 +242,23 @@ fn join(
     if has_new_disk && !has_address && !takes_retired {
         return Err(JoinError::OtherDirectory { cluster, node: me.node });
     }
+    // The controller would refuse the new disk, so this node would never get as far as the migration.
+    if has_new_disk && awaits_migration(&statuses) {
+        let reason = format!(
+            "the cluster knows node {} with another data directory, and takes it back once its metadata version is raised; \
+             upgrade one of the other nodes first",
+            me.node
+        );
+        return Ok(Decision::Wait { reason });
+    }
     come_back(newcomer, cluster, &statuses, is_early)
+}
+
+/// Returns true if the nodes that hear a controller have a metadata version at which this node does not serve.
+fn awaits_migration(statuses: &[&NodeStatus]) -> bool {
+    let current =
+        statuses.iter().filter_map(|status| status.standing.as_ref()).filter(|standing| standing.has_controller);
+    current.map(|standing| standing.version).max().is_some_and(|level| level < MetadataVersion::OLDEST.level())
 }
 
 /// Returns true if the controller is among the nodes that have answered. A follower may lag behind it.
@@ -456,6 +473,16 @@ mod tests {
             let decision = with(&me, [Ok(old.clone()), Err("it is down".to_owned())]);
             assert_eq!(decision, Err(JoinError::OldNode { node: NodeId::new(1) }));
         }
+    }
+
+    #[test]
+    fn a_node_with_a_new_disk_waits_until_another_one_has_migrated_the_cluster() {
+        let mut controller = member_of("x", 1, vec![member(1, 1), member(3, 3)]);
+        controller.standing.as_mut().unwrap().version = 12;
+        let replaced = NodeStatus { directory: Uuid::from_u128(99), ..status(3) };
+        let decision = with(&replaced, [Ok(controller), Err("it is down".to_owned())]);
+        let Ok(Decision::Wait { reason }) = decision else { panic!("{decision:?}") };
+        assert!(reason.ends_with("upgrade one of the other nodes first"), "{reason}");
     }
 
     #[test]
