@@ -351,6 +351,13 @@ fn a_power_loss_of_the_last_replica_in_sync_loses_and_doubles_nothing_by_default
     every_seed_passes("last-replica-power-loss", 10);
 }
 
+/// With this seed, a member reads from the new leader and commits before its coordinator has heard of the election.
+#[test]
+fn a_commit_after_a_cut_stays_although_its_coordinator_is_behind() {
+    compile_plugins();
+    check("last-replica-power-loss", 460).unwrap();
+}
+
 #[test]
 fn a_cluster_elects_keeps_and_replaces_its_controller_at_round_trips_of_up_to_a_second() {
     every_seed_passes("slow-links", 12);

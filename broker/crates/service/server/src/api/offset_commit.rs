@@ -11,15 +11,18 @@ use super::once::merge_topics;
 use super::{RequestContext, text};
 use millrace_access::{Operation, Resource};
 use millrace_coordinator::group::{CommitPartition, CommitTopic, GroupError, OffsetCommit, TopicOutcome};
-use millrace_metadata::Image;
+use millrace_metadata::{Command, Image, NO_LEADER};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId};
 use millrace_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use millrace_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use millrace_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, TopicName};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// From this version on topics are identified by id.
 const BY_ID: i16 = 10;
+/// The longest time for which a commit waits for the newest metadata, on a fast network.
+const CATCH_UP_TIME: Duration = Duration::from_millis(500);
 
 pub(super) async fn handle(cx: RequestContext, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let version = cx.version;
@@ -41,6 +44,7 @@ pub(super) async fn handle(cx: RequestContext, request: OffsetCommitRequest) -> 
     }
     if !topics.is_empty() {
         cx.note_consumer(&request.group_id);
+        learn_of_new_leaders(&cx, &image, &topics).await;
         let commit = OffsetCommit {
             group: request.group_id.as_str().into(),
             generation: request.generation_id_or_member_epoch,
@@ -57,6 +61,24 @@ pub(super) async fn handle(cx: RequestContext, request: OffsetCommitRequest) -> 
     let topics =
         merged.into_iter().map(|((name, id), partitions)| wire(TopicOutcome { name, id, partitions }, version));
     OffsetCommitResponse::default().with_topics(topics.collect())
+}
+
+/// Waits for the newest metadata if this node knows no leader of a partition.
+///
+/// The client may already have read from a new leader, whose log can have a cut. A commit that is stored without that cut would
+/// count as one from before it, and move back.
+pub(super) async fn learn_of_new_leaders(cx: &RequestContext, image: &Image, topics: &[CommitTopic]) {
+    let lacks_leader = |topic: &CommitTopic| {
+        let Some(source) = image.topic_by_id(topic.id).map(|known| image.source(known)) else { return false };
+        let mut logs =
+            topic.partitions.iter().filter_map(|commit| source.partition(PartitionId::new(commit.partition)));
+        logs.any(|log| log.leader == NO_LEADER)
+    };
+    let cluster = &cx.server.cluster;
+    if topics.iter().any(lacks_leader) && cluster.live_controller().is_some() {
+        // Without an answer the commit is stored all the same. At worst, the group then reads some records again.
+        let _ = tokio::time::timeout(cluster.stretch(CATCH_UP_TIME), cluster.propose(Command::BARRIER)).await;
+    }
 }
 
 /// Returns the offsets of a topic that is being restored, if the caller could have begun that.

@@ -7,7 +7,7 @@
 //! - Version 6 identifies topics by id, and has the errors GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
 
 use super::group_wire::{number, optional};
-use super::offset_commit::sort_out;
+use super::offset_commit::{learn_of_new_leaders, sort_out};
 use super::once::merge_topics;
 use super::txn_wire::{Retries, admit, code, producer};
 use super::{RequestContext, group_wire, text};
@@ -58,6 +58,7 @@ pub(super) async fn handle(cx: RequestContext, request: TxnOffsetCommitRequest) 
         if cx.connection.is_of_client() {
             cx.server.clients.note_producer(request.producer_id.0, &cx.caller, cx.client_id());
         }
+        learn_of_new_leaders(&cx, &image, &topics).await;
         codes.extend(store(&cx, &request, topics).await);
     }
     let partition =
