@@ -144,11 +144,16 @@ fn updates_that_the_statistics_have_not_counted_are_read_or_named() {
         server.sql("a", "SELECT pg_reload_conf()");
         server.wait_for("a", "SHOW track_counts", value);
     };
+    let rows_read = || operations(&events(&broker.bootstrap(), "a.public.t")).matches('r').count();
+    let read_before = rows_read();
     count(&server, "off");
     wait_for_problem(http, "track_counts is off");
+    // This has the table read again. That must end first, so that only the next reading can find the update.
+    until(rows_read, |read| *read >= read_before + 2);
     server.sql("a", "UPDATE t SET n = 4");
     count(&server, "on");
     wait_until_replayed(&broker, &server, "t");
+    wait_until_read(http, "t");
 
     stop(http, &server);
     server.sql("a", "SELECT pg_stat_reset()");
