@@ -81,7 +81,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "cli-authoring/src/trial.rs",
             "cli-base/src/runtime.rs",
             "src/cli/sandbox/node.rs",
-            "node-dirs/src/watchdog.rs",
+            "node/src/dirs/watchdog.rs",
             "storage/src/io/handover.rs",
             "storage/src/io/os.rs",
             "storage/src/io/removal.rs",
@@ -380,18 +380,24 @@ fn the_pipeline_does_not_know_the_types_of_the_http_port() {
 /// Otherwise a change in one subject, or in the SQL planner, would rebuild the others.
 #[test]
 fn the_subjects_of_the_http_port_build_side_by_side() {
-    let shared = ["control-plan", "control-query-plan"];
-    let is_subject = |name: &str| name.starts_with("control-") && !shared.contains(&name);
+    let is_subject = |name: &str| name.starts_with("control-") && name != "control-plan";
     let mut links = Vec::new();
     let mut planners = Vec::new();
     for (name, used) in crates().into_iter().filter(|(name, _)| name.starts_with("control") || name == "http") {
         links.extend(used.iter().filter(|other| is_subject(other)).map(|other| format!("{name} uses {other}")));
-        if used.contains("sql") || used.contains("control-query-plan") {
+        if used.contains("sql") || used.contains("control-queries") {
             planners.push(name);
         }
     }
-    assert_eq!(links, ["control-files uses control-access", "control-queries uses control-records"]);
-    assert_eq!(planners, ["control-files", "control-queries", "control-query-plan"]);
+    assert_eq!(
+        links,
+        [
+            "control-files uses control-access",
+            "control-files uses control-queries",
+            "control-queries uses control-records"
+        ]
+    );
+    assert_eq!(planners, ["control-files", "control-queries"]);
 }
 
 /// These crates then build beside the service, and a change in it does not compile them again.
@@ -402,7 +408,7 @@ fn the_commands_for_a_running_broker_build_without_the_node_and_the_planner() {
     let used: BTreeSet<_> = tree.lines().filter_map(|line| line.split(' ').next()?.strip_prefix("millrace-")).collect();
     assert!(used.contains("api"), "{tree}");
     let wrong: Vec<_> =
-        ["control", "http", "node-base", "server", "sql"].into_iter().filter(|it| used.contains(it)).collect();
+        ["control", "http", "node", "server", "sql"].into_iter().filter(|it| used.contains(it)).collect();
     assert!(wrong.is_empty(), "the commands depend on {wrong:?}");
 }
 
@@ -524,7 +530,7 @@ fn time_randomness_threads_and_files_come_through_seams() {
         // the commands simulated.
         let pools = [
             "cli-base/src/runtime.rs",
-            "node-base/src/seams.rs",
+            "node/src/base/seams.rs",
             "storage/src/io/handover.rs",
             "plugin-host/src/connector/file_watch.rs",
         ];

@@ -4,9 +4,9 @@
 use crate::{expect_generated, expect_listed};
 use millrace_sql::{Catalog, FOREIGN_FUNCTIONS, Place, Program, Request, Settings, Source};
 use sql_expr::functions::{self, ALIASES, Function, SECTIONS};
+use sql_expr::plan::{Operator, Stateful, StepConfig};
 use sql_expr::time::Zone;
 use sql_expr::{Value, cast};
-use sql_plan::{Operator, Stateful, StepConfig};
 
 /// The names, the description and an example of each aggregate function.
 const AGGREGATES: [(&str, &str, &str); 22] = [

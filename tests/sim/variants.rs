@@ -128,7 +128,7 @@ pub const VARIANTS: &[Variant] = &[
     variant(
         "a broker that has lost its power does not report it",
         &[edit(
-            "broker/crates/service/node-dirs/src/joining.rs",
+            "broker/crates/service/node/src/dirs/joining.rs",
             "lost_unsynced,\n",
             "lost_unsynced: lost_unsynced && !BROKEN,\n",
         )],

@@ -1,7 +1,8 @@
 //! The values, expressions and functions of SQL, with the meaning that they have in PostgreSQL.
 //!
 //! The plugins that run queries evaluate expressions for each record, and the planner evaluates the constant ones with the
-//! same code. This crate parses no SQL, and knows no record, topic or clock.
+//! same code. [`plan`] has the steps that the planner hands to these plugins. This crate parses no SQL, and knows no
+//! record, topic or clock.
 
 pub mod aggregate;
 mod bytes;
@@ -14,6 +15,7 @@ mod expr;
 pub mod functions;
 pub mod json;
 mod number;
+pub mod plan;
 mod program;
 #[cfg(test)]
 mod tests;

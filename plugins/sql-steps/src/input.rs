@@ -10,8 +10,8 @@ use crate::{Outcome, results};
 use json_scan::unavailable::is_meant;
 use millrace::{Caller, Reads, Record};
 use sql_expr::json::{self, Reader, Shape};
+use sql_expr::plan::{Encoding, Input, RecordPart, StepConfig};
 use sql_expr::{Text, Type, Value};
-use sql_plan::{Encoding, Input, RecordPart, StepConfig};
 use std::cell::RefCell;
 
 /// The header in which rows pass a function plugin. Each has a last column that says whether the function is called for it.

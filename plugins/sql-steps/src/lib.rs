@@ -31,7 +31,7 @@ pub use stateful::StatefulStep;
 pub use stateless::StatelessStep;
 
 use serde::Deserialize;
-use sql_plan::StepConfig;
+use sql_expr::plan::StepConfig;
 
 /// A result, or the reason why a record or a config is rejected.
 pub type Outcome<T = ()> = Result<T, String>;

@@ -1,8 +1,8 @@
 //! Lets a scan read `a.b` directly if the query uses nothing else of the undeclared field `a`. It then builds no tree of `a`.
 
 use sql_expr::json::Shape;
+use sql_expr::plan::{Input, Operator, RecordPart};
 use sql_expr::{Expr, Operation, Type, Value};
-use sql_plan::{Input, Operator, RecordPart};
 
 /// Rewrites an input and its operators. `is_row_used` says whether anything reads the columns after the last operator.
 pub fn narrow(input: &mut Input, operators: &mut [Operator], mut is_row_used: bool) {

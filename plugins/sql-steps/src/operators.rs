@@ -2,8 +2,8 @@
 
 use crate::Outcome;
 use crate::rows::{self, FORMAT, Row};
+use sql_expr::plan::{JoinKind, Operator, Windows};
 use sql_expr::{Expr, Program, Value};
-use sql_plan::{JoinKind, Operator, Windows};
 use std::cell::Cell;
 
 /// Gets a row, and the timestamp that was set for it. It may append columns, but must not change the others.

@@ -8,7 +8,7 @@ use crate::{Outcome, split};
 use millrace::{NewRecord, Record};
 use sql_expr::Value;
 use sql_expr::json::{self, Shape};
-use sql_plan::Output;
+use sql_expr::plan::Output;
 
 /// No change is added to an internal record of this size.
 const ENOUGH: usize = 64 << 10;

@@ -4,8 +4,8 @@
 
 use crate::Outcome;
 use json_scan::unavailable::{REASON, is_named_by};
+use sql_expr::plan::{Input, Member, Operator, Output, RecordPart, ResultPart, StepConfig};
 use sql_expr::{Expr, Json, Operation, Value};
-use sql_plan::{Input, Member, Operator, Output, RecordPart, ResultPart, StepConfig};
 
 /// The shortest form. An array of numbers has its bytes.
 const TEXT: &str = "__debezium_unavailable_value";

@@ -11,8 +11,8 @@
 //! A record without a value is a *tick*. It has the time of a record that has yielded no row, so that the stream time advances.
 
 use crate::Outcome;
+use sql_expr::plan::SortKey;
 use sql_expr::{Value, codec};
-use sql_plan::SortKey;
 use std::collections::BTreeMap;
 
 /// The first byte of internal keys and values. Neither JSON nor a typed record begins with it.

@@ -8,7 +8,7 @@ use crate::tombstones::Tombstones;
 use crate::{Outcome, nested, placeholders, split, versions};
 use json_scan::unavailable::{self, is_meant};
 use millrace::{Batch, Changes, NewRecord, Record};
-use sql_plan::{Input, Member, Operator, Output, ResultPart, Results, StepConfig};
+use sql_expr::plan::{Input, Member, Operator, Output, ResultPart, Results, StepConfig};
 
 /// What the plugin `sql` runs.
 pub struct StatelessStep {

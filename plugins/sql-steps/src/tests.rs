@@ -8,8 +8,8 @@ use millrace::testing::{self, TestBatch, TestRecord};
 use millrace::{Change, NewRecord};
 use sql_expr::Expr::Column;
 use sql_expr::json::{self, Field, Shape};
+use sql_expr::plan::{Encoding, Input, Operator, Output, RecordPart, ResultPart, Results, StepConfig};
 use sql_expr::{Comparison, Expr, Operation, Type, Value};
-use sql_plan::{Encoding, Input, Operator, Output, RecordPart, ResultPart, Results, StepConfig};
 
 const TEXT: Shape = Shape::Plain(Type::Text);
 const KEY: usize = 0;

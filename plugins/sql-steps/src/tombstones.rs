@@ -11,8 +11,8 @@ use crate::operators::Operators;
 use crate::output::{self, Inherited, Writer, Written};
 use crate::rows::{FOREIGN, Row, RowChange};
 use millrace::Record;
+use sql_expr::plan::{Input, Operator, Output, RecordPart, Results, StepConfig};
 use sql_expr::{Expr, Value};
-use sql_plan::{Input, Operator, Output, RecordPart, Results, StepConfig};
 use std::cell::OnceCell;
 
 /// What a column is computed from, as bits.

@@ -5,8 +5,8 @@ use json_scan::path::Path;
 use json_scan::{Json, Kind, Scanner};
 use millrace::Level;
 use sql_expr::json::{self, Field, Shape};
+use sql_expr::plan::Operator;
 use sql_expr::{Expr, Operation, Type, Value};
-use sql_plan::Operator;
 use std::cell::{Cell, RefCell};
 
 /// Only a second pass over a record finds a field that is null or is not read. So many first records get one, and then one in so many.

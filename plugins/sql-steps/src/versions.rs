@@ -1,4 +1,4 @@
-//! The records of a table on their way from its partitions to [`sql_plan::Stateful::Current`].
+//! The records of a table on their way from its partitions to [`sql_expr::plan::Stateful::Current`].
 //!
 //! Such a record has [`FORMAT`] and the key of its source as its key, and its rows as its value. Its header [`HEADER`] has
 //! the [`Action`], the [`Mark`], the time and the position of its place, [`Version::key_layout`], and two little-endian bytes for

@@ -10,8 +10,8 @@ use crate::input::Delta;
 use crate::rows::{self, FOREIGN, Row, RowChange, number_bytes, read_number};
 use millrace::Record;
 use sql_expr::aggregate::Accumulator;
+use sql_expr::plan::{Aggregate, AggregateCall};
 use sql_expr::{Direction, Value, codec};
-use sql_plan::{Aggregate, AggregateCall};
 use std::cmp::Ordering;
 
 /// Returns the argument of a call, unless its filter leaves the row out.

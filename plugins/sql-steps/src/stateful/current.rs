@@ -36,7 +36,7 @@ const KEPT_DELETIONS: i64 = 100_000;
 const DOUBTFUL_NULL: &str = "a large array, geometry or decimal becomes null, which is also how Debezium sends one that is \
                              unchanged; give the table REPLICA IDENTITY FULL";
 
-/// See [`sql_plan::Stateful::Current`].
+/// See [`sql_expr::plan::Stateful::Current`].
 pub struct Current {
     pub has_events: bool,
 }

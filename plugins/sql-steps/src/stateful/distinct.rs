@@ -9,8 +9,8 @@ use crate::Outcome;
 use crate::rows::{self, RowChange};
 use millrace::State;
 use sql_expr::aggregate::Accumulator;
+use sql_expr::plan::AggregateCall;
 use sql_expr::{Value, codec};
-use sql_plan::AggregateCall;
 
 /// So many consecutive calls can share members.
 const SHARING: usize = u64::BITS as usize;

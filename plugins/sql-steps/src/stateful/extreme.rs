@@ -10,7 +10,7 @@ use crate::Outcome;
 use crate::input::Delta;
 use crate::rows::{self, RowChange, read_number};
 use millrace::Record;
-use sql_plan::Extreme;
+use sql_expr::plan::Extreme;
 
 impl StatefulOperator for Extreme {
     fn process(&self, _: &Record, mut delta: Delta, context: &mut Context) -> Outcome {

@@ -4,7 +4,7 @@ use super::aggregate::argument;
 use crate::Outcome;
 use crate::rows::Row;
 use sql_expr::Value;
-use sql_plan::{AggregateCall, Bound, Frame, OverCall, SortKey};
+use sql_expr::plan::{AggregateCall, Bound, Frame, OverCall, SortKey};
 use std::cmp::Ordering;
 use std::ops::Range;
 

@@ -27,7 +27,7 @@ use crate::output::{Inherited, Writer, Written, has_later_steps};
 use crate::rows::{self, FAILED, FORMAT, Row, RowChange, number_bytes};
 use millrace::{Reads, Record, State, inputs};
 use sql_expr::Value;
-use sql_plan::{Stateful, StepConfig};
+use sql_expr::plan::{Stateful, StepConfig};
 use std::time::Duration;
 
 /// A call without records ends after this many rows, and asks for another one.

@@ -11,7 +11,7 @@ use crate::input::Delta;
 use crate::rows::{self, RowChange};
 use millrace::Record;
 use sql_expr::Value;
-use sql_plan::{Over, OverCall};
+use sql_expr::plan::{Over, OverCall};
 
 impl StatefulOperator for Over {
     fn process(&self, _: &Record, delta: Delta, context: &mut Context) -> Outcome {

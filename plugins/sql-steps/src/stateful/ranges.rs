@@ -14,8 +14,8 @@ use super::{Context, over};
 use crate::Outcome;
 use crate::rows::{self, number_bytes};
 use sql_expr::aggregate::Accumulator;
+use sql_expr::plan::{AggregateCall, Bound, Over};
 use sql_expr::{Value, codec};
-use sql_plan::{AggregateCall, Bound, Over};
 
 const PENDING: u8 = b'p';
 

@@ -11,7 +11,7 @@ use crate::input::Delta;
 use crate::rows::{self, FOREIGN, RowChange, read_number};
 use millrace::Record;
 use sql_expr::Value;
-use sql_plan::{Rank, SortKey};
+use sql_expr::plan::{Rank, SortKey};
 
 impl StatefulOperator for Rank {
     fn process(&self, _: &Record, mut delta: Delta, context: &mut Context) -> Outcome {

@@ -17,7 +17,7 @@ use crate::rows::{self, FOREIGN, number_bytes, read_number};
 use millrace::Record;
 use sql_expr::Value;
 use sql_expr::aggregate::Accumulator;
-use sql_plan::Sessions;
+use sql_expr::plan::Sessions;
 
 const ROW: u8 = b'r';
 

@@ -9,7 +9,7 @@ use crate::Outcome;
 use crate::input::Delta;
 use crate::rows::{self, Row, RowChange, read_number};
 use millrace::Record;
-use sql_plan::{OverCall, Sorted};
+use sql_expr::plan::{OverCall, Sorted};
 
 impl StatefulOperator for Sorted {
     fn process(&self, _: &Record, mut delta: Delta, context: &mut Context) -> Outcome {

@@ -53,7 +53,7 @@ fn apply(list: &mut Vec<RowChange>, changes: impl Iterator<Item = RowChange>) {
     }
 }
 
-/// See [`sql_plan::Stateful::Latest`].
+/// See [`sql_expr::plan::Stateful::Latest`].
 pub struct Latest;
 
 impl StatefulOperator for Latest {
@@ -67,7 +67,7 @@ impl StatefulOperator for Latest {
     }
 }
 
-/// See [`sql_plan::Stateful::Collect`].
+/// See [`sql_expr::plan::Stateful::Collect`].
 pub struct Collect {
     pub keys: usize,
 }
@@ -94,7 +94,7 @@ impl StatefulOperator for Collect {
     }
 }
 
-/// See [`sql_plan::Stateful::Remember`].
+/// See [`sql_expr::plan::Stateful::Remember`].
 pub struct Remember {
     pub keys: usize,
 }
@@ -118,7 +118,7 @@ impl StatefulOperator for Remember {
     }
 }
 
-/// See [`sql_plan::Stateful::Upsert`].
+/// See [`sql_expr::plan::Stateful::Upsert`].
 ///
 /// The head of a key has its latest row. Each earlier one has the members `a AGE ROW` and `r ROW AGE`, without values.
 pub struct Upsert {
@@ -194,7 +194,7 @@ impl EarlierRows {
     }
 }
 
-/// See [`sql_plan::Stateful::Identify`].
+/// See [`sql_expr::plan::Stateful::Identify`].
 pub struct Identify;
 
 impl StatefulOperator for Identify {

@@ -15,7 +15,7 @@ use crate::operators::Condition;
 use crate::rows::{self, FORMAT, Row, RowChange};
 use millrace::Record;
 use sql_expr::Value;
-use sql_plan::{JoinKind, TemporalJoin};
+use sql_expr::plan::{JoinKind, TemporalJoin};
 
 const VERSION: u8 = b'v';
 const NEWEST: &[u8] = b"z";

@@ -5,11 +5,11 @@ use crate::rows::{self, FORMAT};
 use millrace::NewRecord;
 use millrace::testing::{self, TestBatch, TestRecord};
 use sql_expr::aggregate::AggregateFunction;
-use sql_expr::{Expr, Operation, Type, Value};
-use sql_plan::{
+use sql_expr::plan::{
     Aggregate, AggregateCall, Bound, Extreme, Frame, Input, Interval, Join, JoinKind, Output, Over, OverCall, Rank,
     Sessions, SortKey, Sorted, TemporalJoin,
 };
+use sql_expr::{Expr, Operation, Type, Value};
 
 /// A step, and the changes that it has written. A time is its milliseconds there, and null is -1.
 struct Run {

@@ -2,9 +2,9 @@
 
 use super::round::{Answer, Table};
 use millrace_sql::{Catalog, Place, Program, Request, Settings, Source, Stage};
+use sql_expr::plan::{Input, Member, Operator, Output, RecordPart, ResultPart, Results, StepConfig};
 use sql_expr::time::Zone;
 use sql_expr::{Error, Value, cast, json};
-use sql_plan::{Input, Member, Operator, Output, RecordPart, ResultPart, Results, StepConfig};
 
 pub struct Native<'a> {
     table: &'a Table,

@@ -2,7 +2,7 @@
 //! rest to others.
 //!
 //! Both are entries in the lists of problems. The watch of the data directories copies those of this node here
-//! (`node-dirs/disks.rs`), and those of the other nodes are fetched while somebody needs them (`cluster/problems.rs`).
+//! (`node/dirs/disks.rs`), and those of the other nodes are fetched while somebody needs them (`cluster/problems.rs`).
 
 use crate::{Code, Problem};
 use millrace_model::{NodeId, lock};

@@ -4,7 +4,7 @@
 //! none outlives the task that has reported it. Only [losses of records](Problems::report_loss) do.
 //!
 //! Probes run every second for conditions that no event announces. For example, the offset of a plugin is watched from
-//! outside of its task, so that a task that hangs is noticed (`follow/lag.rs`). `node-reports/problems/` adds the problems that
+//! outside of its task, so that a task that hangs is noticed (`follow/lag.rs`). `node/reports/problems/` adds the problems that
 //! the metadata shows, and `control-topics/readers/watch.rs` those of readers. For the list of the whole cluster, a node asks
 //! the others (`cluster/problems.rs`).
 

@@ -1,6 +1,6 @@
 //! Records that a reader will never process. Unlike other problems, a loss outlives the task that has reported it.
 //!
-//! A loss stays here until the node has put it into the metadata (`node-reports/problems/losses.rs`). It is listed from here
+//! A loss stays here until the node has put it into the metadata (`node/reports/problems/losses.rs`). It is listed from here
 //! only if that has failed, so a loss that an operator has seen normally survives a crash. A reader
 //! [waits](Problems::await_loss) for the metadata before it stores an offset after the lost records.
 

@@ -18,7 +18,7 @@ use millrace_cli_base::output::Output;
 use millrace_cli_base::steps::{FileStep, pipelines};
 use millrace_cli_deploy::oci::read_bundle;
 use millrace_config::builtin::Builtin;
-use millrace_control_query_plan::TopicColumns;
+use millrace_control_queries::plan::TopicColumns;
 use millrace_metadata::{Plugin, topic_of_file};
 use millrace_plugin_host::RuntimeOptions;
 use millrace_toolchains::below;

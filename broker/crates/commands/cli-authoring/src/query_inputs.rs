@@ -9,7 +9,7 @@ use millrace_cli_base::runtime::wait_for;
 use millrace_cli_topics::schema::catalog_of_topic;
 use millrace_config::Problems;
 use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
-use millrace_control_query_plan::{Planned, TopicColumns, Versions, plan_topic};
+use millrace_control_queries::plan::{Planned, TopicColumns, Versions, plan_topic};
 use millrace_files::topic::{SourceFile, TopicFile, named_topic, parse_all, read_files};
 use millrace_model::IntoOrdered as _;
 use millrace_schema::{Catalog, Query};

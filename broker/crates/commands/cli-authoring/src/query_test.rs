@@ -17,7 +17,7 @@ use millrace_cli_base::output::Output;
 use millrace_cli_deploy::oci::read_bundle;
 use millrace_config::Problems;
 use millrace_config::builtin::Builtin;
-use millrace_control_query_plan::Planned;
+use millrace_control_queries::plan::Planned;
 use millrace_files::directory::is_toml;
 use millrace_files::topic::{Component, PluginUse, TopicFile, read_files};
 use millrace_metadata::Stage;

@@ -30,7 +30,7 @@ use millrace_config::Problems;
 use millrace_config::builtin::Builtin;
 use millrace_config::units::{duration, show_bytes};
 use millrace_control_plan as plan;
-use millrace_control_query_plan::{TopicColumns, expand_attached};
+use millrace_control_queries::plan::{TopicColumns, expand_attached};
 use millrace_files::topic::parse_all;
 use millrace_metadata::{Command, Image, MetadataVersion, Plugin, REPARTITION_PREFIX, Stage};
 use millrace_model::IntoOrdered as _;

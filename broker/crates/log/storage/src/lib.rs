@@ -45,7 +45,7 @@
 //!   transactions, also across a power loss. Its start offset is then only the *local start* of its partition
 //!   (`storage/log/local_start.rs`).
 //! - Records can be read and deleted when all disks are full. Writes other than those of records take their space from
-//!   a reserve, by priority (`storage/io/reserve.rs`, `node-dirs/disks.rs`).
+//!   a reserve, by priority (`storage/io/reserve.rs`, `node/dirs/disks.rs`).
 //! - A log in a missing data directory is never mistaken for a new one. The first directory records where each replica
 //!   is, before the log is created there or moved there (`storage/data_dir/several.rs`).
 //!

@@ -5,8 +5,8 @@ use crate::columns::Id;
 use crate::tree::{Core, Method, Node, Op, Scan};
 use crate::{KeyIndex, Planner};
 use sql_expr::json::{self, Shape};
+use sql_expr::plan::{Encoding, RecordPart};
 use sql_expr::{Comparison, Expr, Operation, Type, Value};
-use sql_plan::{Encoding, RecordPart};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of keys that are looked up in one use of a table.

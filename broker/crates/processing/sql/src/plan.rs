@@ -1,7 +1,7 @@
 //! A planned query: chains of plugins, and the internal topics between them.
 
 use crate::{Column, SqlError};
-use sql_plan::StepConfig;
+use sql_expr::plan::StepConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub struct Plan {
     pub key: ResultKey,
     /// Whether a result replaces the earlier one of its key, and a tombstone removes it.
     pub is_updating: bool,
-    /// Whether the results of an ad hoc query must be sorted by [`sql_plan::ORDER_HEADER`].
+    /// Whether the results of an ad hoc query must be sorted by [`sql_expr::plan::ORDER_HEADER`].
     pub is_ordered: bool,
     /// The `OFFSET` of an ad hoc query.
     pub offset: u64,

@@ -10,8 +10,8 @@ use crate::tree::{Core, KeyedKind, Node, Op, Scan, Traits};
 use crate::{Column, Place, Plan, Planner, ResultKey, SqlError};
 use millrace_model::IntoOrdered as _;
 use sql_expr::json::{Field, Shape};
+use sql_expr::plan::{Encoding, Member, Output, RecordPart, ResultPart, Results};
 use sql_expr::{Expr, Operation, Type};
-use sql_plan::{Encoding, Member, Output, RecordPart, ResultPart, Results};
 use sqlparser::tokenizer::Span;
 use std::collections::BTreeSet;
 

@@ -3,7 +3,7 @@
 //! committing.
 
 use crate::*;
-use sql_plan::{Member, Operator, Output, ResultPart, Stateful, StepConfig};
+use sql_expr::plan::{Member, Operator, Output, ResultPart, Stateful, StepConfig};
 use std::sync::LazyLock;
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use crate::columns::{Columns, Id, Window};
 use crate::exprs::{common_equalities, row_limit, used_columns};
 use sql_expr::Expr;
 use sql_expr::json::Shape;
-use sql_plan::{AggregateCall, JoinKind, OverCall, SortKey, Windows};
+use sql_expr::plan::{AggregateCall, JoinKind, OverCall, SortKey, Windows};
 use sqlparser::tokenizer::Span;
 use std::rc::Rc;
 
@@ -86,7 +86,7 @@ pub(crate) struct Keyed {
     pub span: Span,
 }
 
-/// The operators of [`sql_plan::Stateful`]. Each call has the column of its result.
+/// The operators of [`sql_expr::plan::Stateful`]. Each call has the column of its result.
 #[derive(Clone, Debug)]
 pub(crate) enum KeyedKind {
     Aggregate(Vec<(Id, AggregateCall)>),

@@ -17,7 +17,7 @@
 //!   by a password (`peer/challenge.rs`). Neither check needs the metadata, so a cluster can start from nothing. A
 //!   trusted certificate alone does not make its holder a node.
 //! - Changed certificates take effect completely or not at all, and never if the other nodes would refuse them
-//!   (`node-security/certificates.rs`).
+//!   (`node/security/certificates.rs`).
 
 mod authority;
 mod certificate;

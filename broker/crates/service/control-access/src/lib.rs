@@ -4,7 +4,7 @@
 //! - A plan takes effect only on the revision that it was made for.
 //! - A change needs the rights that it needs over Kafka's protocol, whatever has made it.
 //! - A revoked right does not come back. The files of a start and Kafka's data directory count only in a cluster that
-//!   has never had a user, an ACL or a quota (`control-access/start.rs`, `node-dirs/adopt/security.rs`). A mirror copies only
+//!   has never had a user, an ACL or a quota (`control-access/start.rs`, `node/dirs/adopt/security.rs`). A mirror copies only
 //!   what has changed in its source (`metadata/security/copied.rs`).
 //! - The ACLs of another cluster arrive in one command, so those that allow are never in force without those that deny.
 

@@ -9,7 +9,7 @@ use millrace_config::builtin::{Builtin, first_party};
 use millrace_config::kafka_keys::declared_topics;
 use millrace_control::requests::{existing, refusal};
 use millrace_control::{ControlError, required};
-use millrace_control_query_plan::StoredTypes;
+use millrace_control_queries::plan::StoredTypes;
 use millrace_export::{
     ExportedFile, Owners, access_file, add_iceberg_table, connector_file, numbered_versions, schema_file, topic_file,
 };

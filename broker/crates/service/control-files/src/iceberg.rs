@@ -14,7 +14,7 @@ use millrace_connect::iceberg_grants;
 use millrace_connector_config::{CLASS, masked};
 use millrace_control::ControlError;
 use millrace_control_plan::{Desired, Differences, Plan};
-use millrace_control_query_plan::StoredTypes;
+use millrace_control_queries::plan::StoredTypes;
 use millrace_files::Located;
 use millrace_files::connector::ConnectorFile;
 use millrace_files::iceberg::{WAREHOUSE, connector_of, relative_warehouse};

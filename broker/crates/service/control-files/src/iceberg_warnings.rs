@@ -3,7 +3,7 @@
 
 use super::iceberg::{COLUMNS, columns_of_query, is_plain, query_of};
 use millrace_connect::{Connectors, IcebergTable};
-use millrace_control_query_plan::StoredTypes;
+use millrace_control_queries::plan::StoredTypes;
 use millrace_files::iceberg::{CATALOG, WAREHOUSE};
 use millrace_metadata::{Attachment, Connector, Image, Property, Topic};
 use millrace_model::IntoOrdered as _;

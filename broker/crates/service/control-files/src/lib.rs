@@ -33,7 +33,7 @@ use millrace_control::{
     ChangeLock, ClusterMetadata, ControlOptions, Defaults, Guard, NodeHandles, PluginStore, Registries,
 };
 use millrace_control_access::AccessService;
-use millrace_control_query_plan::SchemaChecks;
+use millrace_control_queries::plan::SchemaChecks;
 use millrace_files::follow::StateLimits;
 use millrace_model::Random;
 use millrace_plugins::Plugins;

@@ -12,7 +12,7 @@ use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
 use millrace_config::{Problem, Problems};
 use millrace_control::ControlError;
 use millrace_control_plan::{Desired, FileGuard, kept};
-use millrace_control_query_plan::{Planned, Surroundings, Target, TopicColumns, add_queries, located};
+use millrace_control_queries::plan::{Planned, Surroundings, Target, TopicColumns, add_queries, located};
 use millrace_files::TopicFile;
 use millrace_files::query::{Definition, SqlText};
 use millrace_files::topic::with_internal_topics;
@@ -215,7 +215,7 @@ impl QueryPlanner<'_> {
             let planned;
             (planned, own) = self
                 .service
-                .compute(move || Ok((millrace_control_query_plan::plan_for_broker(&mut own, around)?, own)))
+                .compute(move || Ok((millrace_control_queries::plan::plan_for_broker(&mut own, around)?, own)))
                 .await?;
             self.service.derive_schemas(self.caller, &planned, &mut self.schemas).await?;
             self.defining.insert(name.clone(), planned);
@@ -226,7 +226,7 @@ impl QueryPlanner<'_> {
             let outputs = self.outputs(file, input.is_typed).await?;
             let (all, own) = self
                 .service
-                .compute(move || Ok((millrace_control_query_plan::expand(&mut own, &input, &outputs)?, own)))
+                .compute(move || Ok((millrace_control_queries::plan::expand(&mut own, &input, &outputs)?, own)))
                 .await?;
             for planned in &all {
                 self.service.derive_schemas(self.caller, planned, &mut self.schemas).await?;

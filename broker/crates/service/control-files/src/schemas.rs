@@ -11,7 +11,7 @@ use millrace_config::registries::BUILT_IN;
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_control::ControlError;
 use millrace_control_plan::{Differences, Plan};
-use millrace_control_query_plan::Planned;
+use millrace_control_queries::plan::Planned;
 use millrace_files::Located;
 use millrace_files::schema_file::{SchemaFile, parse_schemas};
 use millrace_files::topic::TopicFile;

@@ -10,7 +10,7 @@ use millrace_control::{ChangeLock, ClusterMetadata, ControlOptions, Guard};
 use millrace_control_access::AccessService;
 use millrace_control_cluster::ClusterService;
 use millrace_control_plugins::PluginService;
-use millrace_control_query_plan::SchemaChecks;
+use millrace_control_queries::plan::SchemaChecks;
 use millrace_control_testing::{COMPONENT, Port};
 use millrace_control_topics::TopicService;
 use millrace_files::topic::SourceFile;

@@ -1,10 +1,11 @@
-//! Ad hoc queries: SQL over stored or arriving records, for one caller. Nothing is written.
+//! SQL in the service. [`plan`] turns the queries of topic files into plugins and schemas. The other modules run ad hoc
+//! queries, which read stored or arriving records for one caller, and write nothing.
 //!
 //! ```text
 //! request ─planning─▶ plan      leaders ─records::read, as the caller─▶ runner ─rows─▶ events (query)
 //! ```
 //!
-//! Invariants:
+//! Invariants of ad hoc queries:
 //! - The caller is authorized for each topic before its schema or its absence is revealed, and again before each event.
 //! - Parsing, planning, decoding and the steps run on guest threads with a low priority.
 //! - A result is complete only if its last event is `end`, which counts the records that it leaves out.
@@ -12,6 +13,7 @@
 //! `millrace plugin test` uses the same [`PlanRunner`].
 
 mod execution;
+pub mod plan;
 mod planning;
 mod query;
 mod routes;
@@ -25,13 +27,13 @@ pub use planning::resolve_functions;
 pub use query::SqlQuery;
 pub use runner::{PlanInput, PlanRunner, RunnerOptions, RunnerOutput};
 
+use crate::plan::{AdHocReads, SchemaChecks};
 use millrace_access::{Caller, Operation, Resource, ResourceType, rights};
 use millrace_api::{SqlFaultPolicy, SqlPlan, SqlRequest};
 use millrace_config::builtin::Builtin;
 use millrace_control::requests::invalid;
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PluginStore, required};
 use millrace_control_plan::settle_grants;
-use millrace_control_query_plan::{AdHocReads, SchemaChecks};
 use millrace_control_records::{ReadLane, RecordService, panicked};
 use millrace_files::topic::Component;
 use millrace_metadata::{Attachment, Image};

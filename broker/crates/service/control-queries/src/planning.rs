@@ -1,5 +1,6 @@
 //! Parses and plans the request for an ad hoc query. This runs on guest threads, and knows no caller.
 
+use crate::plan::{AdHocReads, TopicColumns, describe_steps, parse_columns, signature};
 use crate::query::needs_versions;
 use millrace_api::{COLUMNS_PLACE, QUERY_PLACE, SqlColumn, SqlFaultPolicy, SqlPlan, SqlRequest, Upload};
 use millrace_config::builtin::Builtin;
@@ -7,13 +8,12 @@ use millrace_config::{FileLocation, Problem, Problems};
 use millrace_control::ControlError;
 use millrace_control::requests::invalid;
 use millrace_control_plan::Desired;
-use millrace_control_query_plan::{AdHocReads, TopicColumns, describe_steps, parse_columns, signature};
 use millrace_files::TopicFile;
 use millrace_files::query::GRACE;
 use millrace_metadata::{FaultPolicy, Image};
 use millrace_model::{IntoOrdered as _, Timestamp};
 use millrace_sql::{Catalog, Column, Place, Plan, Program, Request, Settings, SqlError, TaskInput};
-use sql_plan::Stateful;
+use sql_expr::plan::Stateful;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

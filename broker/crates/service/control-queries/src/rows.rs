@@ -3,7 +3,7 @@
 use millrace_api::{SqlChange, SqlRow, to_hex};
 use millrace_plugins::TracedRecords;
 use millrace_sql::Plan;
-use sql_plan::ORDER_HEADER;
+use sql_expr::plan::ORDER_HEADER;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The bytes that are counted for a kept row in addition to its content: an estimate of allocations and tree nodes.

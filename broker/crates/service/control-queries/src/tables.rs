@@ -1,6 +1,7 @@
 //! The tables that a caller can name in a query, with their columns as the planner sees them.
 
 use crate::SqlService;
+use crate::plan::TopicColumns;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{
     Page, PageQuery, RecordOrder, RecordsQuery, SqlTable, SqlTableColumn, SqlTableColumns, SqlTableKind,
@@ -8,7 +9,6 @@ use millrace_api::{
 };
 use millrace_control::ControlError;
 use millrace_control::requests::existing;
-use millrace_control_query_plan::TopicColumns;
 use millrace_metadata::{Image, Topic};
 use millrace_sql::identifier;
 use serde_json::Value;

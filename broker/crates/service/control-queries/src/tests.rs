@@ -1,11 +1,11 @@
 //! Tests of the planning of ad hoc queries.
 
 use crate::bounds;
+use crate::plan::TopicColumns;
 use crate::planning::ParsedRequest;
 use millrace_api::QUERY_PLACE;
 use millrace_api::SqlRequest;
 use millrace_control::ControlError;
-use millrace_control_query_plan::TopicColumns;
 use millrace_model::Timestamp;
 use std::collections::BTreeMap;
 

@@ -1,12 +1,12 @@
 //! The background tasks that maintain a node's partitions, replicas and plugins.
 
+use crate::base::Seams;
+use crate::base::tasks::{keep_running, once};
 use crate::broker_configs::{cleaner_options, follow_keys};
+use crate::dirs::{disks, shared_configs};
 use millrace_cluster::{ClusterHandle, move_changelogs, spread_replicas};
 use millrace_files::NodeOptions;
 use millrace_metrics::Metrics;
-use millrace_node_base::Seams;
-use millrace_node_base::tasks::{keep_running, once};
-use millrace_node_dirs::{disks, shared_configs};
 use millrace_partition::{Intervals, Partitions};
 use millrace_plugins::Plugins;
 use millrace_server::Limits;

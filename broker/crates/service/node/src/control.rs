@@ -9,7 +9,7 @@ use millrace_control_connectors::{CatalogService, ConnectorService};
 use millrace_control_files::FileService;
 use millrace_control_plugins::{PluginService, PreviewService};
 use millrace_control_queries::SqlService;
-use millrace_control_query_plan::SchemaChecks;
+use millrace_control_queries::plan::SchemaChecks;
 use millrace_control_records::{RecordService, TrialService};
 use millrace_control_redrive::RedriveService;
 use millrace_control_schemas::SchemaService;

@@ -1,7 +1,7 @@
 //! A node: starts all parts, connects them, and stops them in reverse order.
 //!
 //! `node/start/mod.rs` lists the phases of the start. What a node does with its data directories, its buckets, the
-//! security of its ports and its reports is in the crates `node-dirs`, `node-bucket`, `node-security` and `node-reports`.
+//! security of its ports and its reports is in the modules `dirs`, `bucket`, `security` and `reports`.
 //!
 //! Invariants:
 //! - A part gets all that it uses in its constructor. `node/start/late.rs` lists the few that start after their users.
@@ -11,30 +11,39 @@
 //! Public functions return boxed futures. With an `async fn`, each crate that awaits it would compile the whole node again.
 
 mod background;
+mod base;
 mod broker_configs;
+mod bucket;
 mod control;
 mod descriptors;
+mod dirs;
 mod metadata;
 mod plugin_logs;
 mod plugin_runtime;
 mod plugin_store;
+mod reports;
 mod running;
 mod sandbox;
+mod security;
 mod start;
 #[cfg(test)]
 mod tests;
 
-pub use control::Control;
-pub use millrace_node_base::{CLUSTER_DIR, Seams, StartError, new_process_runtime, new_runtime};
-pub use millrace_node_bucket::{
+pub use crate::base::{CLUSTER_DIR, Seams, StartError, new_process_runtime, new_runtime};
+pub use crate::bucket::{
     BucketCheck, BucketCheckError, RestoreFailure, RestoreMode, RestoreOptions, Restored, check_bucket, open_backup,
     restore,
 };
-pub use millrace_node_dirs::adopt::{is_kafka_record, kafka_credentials};
+pub use crate::dirs::adopt::{is_kafka_record, kafka_credentials};
+pub use control::Control;
 pub use millrace_server::faults;
 pub use running::Running;
 pub use start::Listeners;
 
+use crate::bucket::RunningBucket;
+use crate::dirs::directories;
+use crate::reports::Scraper;
+use crate::security::Logins;
 use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_audit::AuditLog;
@@ -43,10 +52,6 @@ use millrace_connect::Connectors;
 use millrace_coordinator::groups::GroupCoordinator;
 use millrace_coordinator::transactions::TxnCoordinator;
 use millrace_metrics::Metrics;
-use millrace_node_bucket::RunningBucket;
-use millrace_node_dirs::directories;
-use millrace_node_reports::Scraper;
-use millrace_node_security::Logins;
 use millrace_partition::Partitions;
 use millrace_plugins::TopicAccess;
 use millrace_problems::Problem;

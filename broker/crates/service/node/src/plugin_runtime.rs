@@ -1,12 +1,12 @@
 //! Opens the plugins of a node, and waits until they run.
 
+use crate::base::{PLUGINS_DIR, Seams, StartError};
+use crate::security::gates;
 use millrace_cluster::{ClusterHandle, ProposeError};
 use millrace_files::NodeOptions;
 use millrace_metadata::{Command, Image};
 use millrace_metrics::Metrics;
 use millrace_model::join_all;
-use millrace_node_base::{PLUGINS_DIR, Seams, StartError};
-use millrace_node_security::gates;
 use millrace_plugin_host::{Runtime, RuntimeOptions};
 use millrace_plugins::{NodeAccess, Plugins};
 use std::path::PathBuf;

@@ -1,6 +1,11 @@
 //! A node with real sockets, its HTTP port and its topic files, for the commands `serve`, `quickstart` and `sandbox`.
 
 use super::{Listeners, Node, descriptors};
+use crate::base::tasks::{keep_running, once};
+use crate::base::{CLUSTER_DIR, Seams, StartError};
+use crate::dirs::{Watchdog, first_start};
+use crate::reports::problems::report_exposure;
+use crate::security::gates;
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use millrace_api::Scope;
@@ -14,11 +19,6 @@ use millrace_files::http_port::HttpLogin;
 use millrace_http::{Admission, ConsoleFiles, HttpContext, HttpPort, StartedNode};
 use millrace_login::{LocalUser, Sessions};
 use millrace_model::Offload;
-use millrace_node_base::tasks::{keep_running, once};
-use millrace_node_base::{CLUSTER_DIR, Seams, StartError};
-use millrace_node_dirs::{Watchdog, first_start};
-use millrace_node_reports::problems::report_exposure;
-use millrace_node_security::gates;
 use millrace_plugin_host::allocator;
 use millrace_problems::Slot;
 use millrace_secrets::secret_file::read_token;
@@ -112,7 +112,7 @@ impl Running {
             let nodes = options.cluster.as_ref().map(|cluster| {
                 let listener = listen("[cluster] listen", &cluster.listen, settings.listen_backlog)?;
                 let listener = gated(listener, watch::Sender::new(true).subscribe());
-                let refuses_other_users = millrace_node_dirs::admission::has_unintended_open_port(options);
+                let refuses_other_users = crate::dirs::admission::has_unintended_open_port(options);
                 Ok::<_, StartError>(GatedListener { refuses_other_users, ..listener })
             });
             let (open, opened) = watch::channel(false);

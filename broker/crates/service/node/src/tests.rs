@@ -7,9 +7,11 @@ mod warming;
 
 use super::*;
 use crate::background::follow;
+use crate::dirs::{first_start, joining};
 use crate::metadata::AppliedMetadata;
 use crate::plugin_runtime::open_plugins;
 use crate::plugin_store::SharedPlugins;
+use crate::reports::counters;
 use crate::start::open_partitions;
 use millrace_cluster::{NodePlugins, NodeRequests, NodeServices};
 use millrace_config::HostPort;
@@ -22,8 +24,6 @@ use millrace_metadata::{
 };
 use millrace_model::Offload;
 use millrace_model::{PartitionId, TopicId, TopicPartition};
-use millrace_node_dirs::{first_start, joining};
-use millrace_node_reports::counters;
 use millrace_plugin_host::Compiler;
 use std::collections::BTreeMap;
 use tokio::runtime::Handle;

@@ -12,7 +12,7 @@ use crate::rows::{self, number_bytes, read_number};
 use crate::stateful::Context;
 use crate::stateful::entries::{self, Waiting};
 use sql_expr::Value;
-use sql_plan::Interval;
+use sql_expr::plan::Interval;
 
 const DEFERRED: u8 = b'd';
 

@@ -11,7 +11,7 @@ use crate::operators::Condition;
 use crate::rows::{self, Row, number_bytes, read_number};
 use millrace::Record;
 use sql_expr::Value;
-use sql_plan::{Interval, Join, JoinKind};
+use sql_expr::plan::{Interval, Join, JoinKind};
 
 const SIDES: [u8; 2] = *b"01";
 const NEVER: i64 = i64::MAX;

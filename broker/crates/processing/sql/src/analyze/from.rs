@@ -11,8 +11,8 @@ use crate::exprs::{row_fields, used_columns};
 use crate::syntax::{is_series, single_ident};
 use crate::tree::{Clock, Join, Method, Node, Op, Timing, preserves_right};
 use crate::{OPERATOR_COST, Place, Planner, SqlError};
+use sql_expr::plan::JoinKind;
 use sql_expr::{Expr, Operation, Type};
-use sql_plan::JoinKind;
 use sqlparser::ast::{self, Ident, JoinConstraint, JoinOperator, TableFactor, TableVersion};
 use sqlparser::tokenizer::Span;
 

@@ -8,8 +8,8 @@ use crate::error::Locate;
 use crate::exprs::{TRUE, untyped};
 use crate::syntax::{WINDOW_FUNCTIONS, refers_to, single_ident};
 use crate::{Place, Signature, SqlError, Stage};
+use sql_expr::plan::{AggregateCall, RecordPart};
 use sql_expr::{Direction, Expr, Type, Value};
-use sql_plan::{AggregateCall, RecordPart};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 use sqlparser::tokenizer::Span;
 

@@ -5,7 +5,7 @@ use super::{Entry, Relation, Role, refuse, refuse_if, span_of};
 use crate::bind::Typed;
 use crate::syntax::{refers_to, single_ident};
 use crate::{Planner, SqlError};
-use sql_plan::SortKey;
+use sql_expr::plan::SortKey;
 use sqlparser::ast::{self, ExcludeSelectItem, Ident, OrderBySort, SelectItem, SelectItemQualifiedWildcardKind};
 use sqlparser::tokenizer::Span;
 

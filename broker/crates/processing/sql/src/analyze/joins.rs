@@ -8,8 +8,8 @@ use crate::exprs::{TRUE, compare, is_not_null, untyped};
 use crate::syntax::refers_to;
 use crate::tree::{Core, Join, KeyedKind, Method, preserves_right};
 use crate::{Planner, SqlError};
+use sql_expr::plan::{JoinKind, OverCall, SortKey};
 use sql_expr::{Comparison, Expr, Operation, Type};
-use sql_plan::{JoinKind, OverCall, SortKey};
 use sqlparser::ast::{Ident, JoinConstraint, TableFactor};
 use sqlparser::tokenizer::Span;
 

@@ -7,8 +7,8 @@ use crate::columns::without_repeats;
 use crate::exprs::{compare, integer};
 use crate::tree::KeyedKind;
 use crate::{Place, Planner, SqlError};
+use sql_expr::plan::OverCall;
 use sql_expr::{Comparison, Expr, Type, Value};
-use sql_plan::OverCall;
 use sqlparser::ast::{self, LimitClause};
 use sqlparser::tokenizer::Span;
 

@@ -25,7 +25,7 @@ pub(crate) use items::sort_key;
 pub(crate) use names::{Entry, Names, Role};
 pub(crate) use over::columns_of as over_columns;
 use sql_expr::Expr;
-use sql_plan::SortKey;
+use sql_expr::plan::SortKey;
 use sqlparser::ast::{self, Distinct, OrderByKind, SetExpr};
 use sqlparser::tokenizer::Span;
 

@@ -11,8 +11,8 @@ use crate::columns::{Id, merged_tags};
 use crate::error::Locate;
 use crate::exprs::TRUE;
 use crate::syntax::refers_to;
+use sql_expr::plan::{AggregateCall, Bound, Frame, OverCall, SortKey};
 use sql_expr::{Direction, Type, Value};
-use sql_plan::{AggregateCall, Bound, Frame, OverCall, SortKey};
 use sqlparser::ast::{self, WindowFrameBound, WindowFrameUnits};
 use sqlparser::tokenizer::Span;
 

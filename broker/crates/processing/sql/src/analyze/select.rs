@@ -15,8 +15,8 @@ use crate::syntax::{SubqueryTest, conjuncts, subqueries_in};
 use crate::tree::{Join, KeyedKind, Method, Node, Op};
 use crate::{OPERATOR_COST, Planner, SqlError};
 use millrace_model::IntoOrdered as _;
+use sql_expr::plan::{JoinKind, SortKey};
 use sql_expr::{Comparison, Expr, Operation, Type};
-use sql_plan::{JoinKind, SortKey};
 use sqlparser::ast::{self, Distinct, GroupByExpr};
 use sqlparser::tokenizer::Span;
 

@@ -11,8 +11,8 @@ use crate::exprs::{compare, integer, untyped};
 use crate::tree::{Core, KeyedKind, Node, Op};
 use crate::{Planner, SqlError};
 use sql_expr::aggregate::AggregateFunction;
+use sql_expr::plan::AggregateCall;
 use sql_expr::{Comparison, Expr, Operation, Type};
-use sql_plan::AggregateCall;
 use sqlparser::ast::{SetOperator, SetQuantifier};
 use sqlparser::tokenizer::Span;
 

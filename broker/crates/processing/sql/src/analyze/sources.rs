@@ -11,7 +11,7 @@ use crate::tree::{Core, Node, Scan};
 use crate::{Column, Place, Planner, Source, SqlError};
 use sql_expr::Type;
 use sql_expr::json::{Field, Shape};
-use sql_plan::{Encoding, RecordPart};
+use sql_expr::plan::{Encoding, RecordPart};
 use sqlparser::ast::{self, Ident};
 
 /// Maximum number of uses of topics, with each use of a `WITH` name written out.

@@ -5,8 +5,8 @@ use crate::columns::{Columns, Id};
 use crate::content::Content;
 use crate::exprs::{compare, comparison, flipped};
 use crate::tree::{Clock, Core, Join, Keyed, KeyedKind, Method, Node, Op};
+use sql_expr::plan::{JoinKind, SortKey};
 use sql_expr::{Comparison, Expr};
-use sql_plan::{JoinKind, SortKey};
 use std::cmp::Ordering;
 
 /// A side of a join that has the extremes of the other side's rows.

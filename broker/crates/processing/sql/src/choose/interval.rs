@@ -74,7 +74,7 @@ impl Planner<'_> {
         let time = side.compute(untyped(time), None, &mut self.columns);
         let column = &self.columns[time];
         let is_never_null =
-            column.window.is_some() || matches!(column.source, Some((_, sql_plan::RecordPart::Timestamp)));
+            column.window.is_some() || matches!(column.source, Some((_, sql_expr::plan::RecordPart::Timestamp)));
         // A row without a time has no partner, so it can be dropped unless an outer join yields it anyway.
         if !is_preserved && !is_never_null {
             side.ops.push(Op::Filter(is_not_null(Expr::Column(time))));

@@ -5,8 +5,8 @@ use crate::columns::Id;
 use crate::exprs::{TRUE, is_not_null, untyped, used_columns};
 use crate::tree::{Core, Join, KeyedKind, LookUp, Method, Node, Op, Traits, preserves_right};
 use crate::{Place, Planner, SqlError};
+use sql_expr::plan::JoinKind;
 use sql_expr::{Comparison, Expr, Operation, Type};
-use sql_plan::JoinKind;
 use std::rc::Rc;
 
 const AS_OF: &str = "FOR SYSTEM_TIME AS OF";
@@ -182,7 +182,8 @@ impl Planner<'_> {
     /// Returns the rows that are the versions of a right side, and their time, unless that is the timestamp of their
     /// records.
     fn versions<'a>(&self, right: &'a mut Node, version: Option<Id>) -> Option<(&'a mut Node, Id)> {
-        let is_record_time = |id: &Id| matches!(self.columns[*id].source, Some((_, sql_plan::RecordPart::Timestamp)));
+        let is_record_time =
+            |id: &Id| matches!(self.columns[*id].source, Some((_, sql_expr::plan::RecordPart::Timestamp)));
         if !right.traits.retracts || matches!(right.core, Core::Scan(_)) {
             let version = version.filter(|id| !right.traits.retracts || !is_record_time(id))?;
             return Some((right, version));

@@ -15,8 +15,8 @@ use crate::tree::{Core, Keyed, KeyedKind, Node, Op, Traits};
 use crate::{Planner, SqlError, bind};
 pub(crate) use extreme::replace_joins_with_extremes;
 use millrace_model::IntoOrdered as _;
+use sql_expr::plan::{OverCall, SortKey};
 use sql_expr::{Comparison, Expr, Type, Value};
-use sql_plan::{OverCall, SortKey};
 use std::rc::Rc;
 
 /// Maximum number of rows that a top-N keeps for a key.

@@ -6,7 +6,7 @@ use crate::exprs::shifted;
 use crate::tree::{Keyed, KeyedKind, Node, Op, Traits};
 use crate::{Planner, SqlError};
 use sql_expr::Type;
-use sql_plan::{Bound, Frame, OverCall, SortKey, Sorted};
+use sql_expr::plan::{Bound, Frame, OverCall, SortKey, Sorted};
 use sqlparser::tokenizer::Span;
 
 impl Planner<'_> {

@@ -10,8 +10,8 @@ use crate::error::Locate;
 use crate::exprs::{is_not_null, or_epoch, untyped, used_columns};
 use crate::tree::{Clock, Core, Join, Keyed, KeyedKind, Method, Node, Op, Timing};
 use crate::{Planner, SqlError, milliseconds};
+use sql_expr::plan::JoinKind;
 use sql_expr::{Expr, Type};
-use sql_plan::JoinKind;
 use sqlparser::tokenizer::Span;
 
 /// The grace period with which no stored record is late.

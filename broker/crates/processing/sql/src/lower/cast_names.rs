@@ -2,8 +2,8 @@
 
 use crate::columns::Columns;
 use crate::tree::Op;
+use sql_expr::plan::Operator;
 use sql_expr::{Expr, Operation, Value};
-use sql_plan::Operator;
 
 /// Returns an operator whose casts have names.
 pub(super) fn with_names(op: &Op, columns: &Columns) -> Op {

@@ -4,7 +4,7 @@
 //! get the retraction of a row that it has forgotten, because it would subtract that from the sum of other rows.
 
 use crate::tree::{Core, Join, Keyed, KeyedKind, Node, only_filters};
-use sql_plan::JoinKind;
+use sql_expr::plan::JoinKind;
 
 /// Returns true if the keys of an operator without a window expire.
 pub(super) fn expires(keyed: &Keyed) -> bool {

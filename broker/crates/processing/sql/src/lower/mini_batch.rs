@@ -4,7 +4,7 @@
 use super::{Head, Lowering, OpenTask};
 use crate::tree::{Op, Scan};
 use sql_expr::Expr;
-use sql_plan::{Aggregate, Join, Rank, Stateful, Windows};
+use sql_expr::plan::{Aggregate, Join, Rank, Stateful, Windows};
 
 /// The longest period of a mini-batch in milliseconds, and so the most by which it changes the timestamp of a result.
 const MAX_PERIOD: i64 = 1000;

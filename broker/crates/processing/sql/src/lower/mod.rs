@@ -19,7 +19,7 @@ use crate::{Request, SqlError, StepRows, StepState, Task, TaskInput, TaskOutput}
 use millrace_model::IntoOrdered as _;
 pub(crate) use operators::{output_columns, part_columns};
 use shared::Sharing;
-use sql_plan::{Input, Operator, Output, Stateful};
+use sql_expr::plan::{Input, Operator, Output, Stateful};
 use sqlparser::tokenizer::Span;
 pub(crate) use state_id::state_id;
 pub(crate) use stateful::operator_by_positions;
@@ -49,7 +49,7 @@ enum Head {
     Stateful(Box<StatefulHead>, Vec<Id>),
 }
 
-/// The part of a step up to its operator with state. See [`sql_plan::StepConfig`] and [`crate::Step`] for the fields.
+/// The part of a step up to its operator with state. See [`sql_expr::plan::StepConfig`] and [`crate::Step`] for the fields.
 struct StatefulHead {
     name: String,
     input: Input,

@@ -4,8 +4,8 @@ use super::{Lowering, cast_names};
 use crate::SqlError;
 use crate::columns::Id;
 use crate::tree::{Op, only_filters};
+use sql_expr::plan::{Member, Operator, Output, ResultPart};
 use sql_expr::{Expr, Operation, Type};
-use sql_plan::{Member, Operator, Output, ResultPart};
 use sqlparser::tokenizer::Span;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -15,7 +15,7 @@ use crate::content::{Content, Meaning};
 use crate::tree::{Core, Node};
 use crate::{SqlError, StateBound, StepState, TaskInput, TaskOutput};
 use sql_expr::Expr;
-use sql_plan::{Input, JoinKind, Operator, Stateful};
+use sql_expr::plan::{Input, JoinKind, Operator, Stateful};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a pass does about operators that occur several times.

@@ -4,7 +4,7 @@ use crate::{Program, Task, TaskInput, TaskOutput};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use sql_expr::json::{Field, Shape};
-use sql_plan::{Encoding, Input, Output, RecordPart, Stateful, StepConfig};
+use sql_expr::plan::{Encoding, Input, Output, RecordPart, Stateful, StepConfig};
 
 /// The version of the entries that `sql-steps` keeps in states. A query that is applied with another one is rebuilt.
 const STATE_FORMAT: u8 = 1;

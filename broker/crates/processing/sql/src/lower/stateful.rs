@@ -10,7 +10,7 @@ use crate::tree::{Core, Join, Keyed, KeyedKind, Method, Node, Op, only_filters};
 use crate::{Place, SqlError, StateBound, StepState, TaskInput, TaskOutput, duration_text};
 use millrace_model::SharedSort as _;
 use sql_expr::aggregate::AggregateFunction;
-use sql_plan::{self as plan, AggregateCall, Input, JoinKind, Output, Stateful};
+use sql_expr::plan::{self as plan, AggregateCall, Input, JoinKind, Output, Stateful};
 
 impl Lowering<'_> {
     /// Begins the task of a keyed operator. Returns what the task reads, and the beginning of its first step.

@@ -9,7 +9,7 @@ use super::{Head, Lowering, OpenTask, Sink};
 use crate::columns::Id;
 use crate::tree::{Call, Op, Scan};
 use crate::{Place, Program, SqlError, StateBound, Step, StepRows, StepState, Task, TaskOutput, milliseconds};
-use sql_plan::{Input, Output, Stateful, StepConfig};
+use sql_expr::plan::{Input, Output, Stateful, StepConfig};
 
 impl Head {
     fn has_state(&self) -> bool {

@@ -6,7 +6,7 @@ use super::{Head, Lowering, OpenTask, Sink, StatefulHead};
 use crate::columns::Id;
 use crate::tree::{Op, Scan};
 use crate::{SqlError, StateBound, StepState, TaskInput, TaskOutput};
-use sql_plan::{Input, Output, Stateful};
+use sql_expr::plan::{Input, Output, Stateful};
 
 impl Lowering<'_> {
     /// Returns the task that yields the changes of the table, with the `wanted` columns after `ops`.

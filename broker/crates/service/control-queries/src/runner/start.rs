@@ -2,14 +2,14 @@
 
 use super::time::TaskTime;
 use super::{PlanInput, PlanRunner, PlannedStep};
-use millrace_control_query_plan::step_config;
+use crate::plan::step_config;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, Limits, LookupTable, PluginReference, Stage};
 use millrace_model::SharedSort as _;
 use millrace_plugin_host::CallerIdentity;
 use millrace_plugins::sandbox::{self, Destination, Purpose, Runner};
 use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY};
 use millrace_sql::{Plan, Program, Step, Task, TaskInput, TaskOutput};
-use sql_plan::Operator;
+use sql_expr::plan::Operator;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

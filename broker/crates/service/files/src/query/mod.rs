@@ -1,4 +1,4 @@
-//! The keys of a topic file that are about SQL. This module does not parse SQL: `control-query-plan` plans it.
+//! The keys of a topic file that are about SQL. This module does not parse SQL: `control-queries` plans it.
 //!
 //! ```toml
 //! [topic]

@@ -7,14 +7,14 @@ use super::processing::{Processing, Workers};
 use super::reports::Reports;
 use super::upkeep::Upkeep;
 use crate::Control;
+use crate::base::tasks::keep_running;
 use crate::metadata::AppliedMetadata;
 use crate::plugin_store::SharedPlugins;
+use crate::reports::Scraper;
 use millrace_cluster::{ClusterHandle, Promise};
 use millrace_control::stats::ClusterStats;
 use millrace_control::{ControlOptions, Defaults, NodeHandles};
 use millrace_follow::OtherReaders;
-use millrace_node_base::tasks::keep_running;
-use millrace_node_reports::Scraper;
 use std::sync::{Arc, Weak};
 
 /// Returns the services that operate the cluster.

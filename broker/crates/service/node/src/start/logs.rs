@@ -1,14 +1,14 @@
 //! Recovers the logs of a node, and tells the cluster which records it has lost.
 
 use super::member::Member;
+use crate::base::{Seams, StartError};
+use crate::bucket::{OpenBucket, SourceBuckets};
+use crate::dirs::{adopt, directories};
+use crate::reports::counters;
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_files::NodeOptions;
 use millrace_model::ProblemSubject;
-use millrace_node_base::{Seams, StartError};
-use millrace_node_bucket::{OpenBucket, SourceBuckets};
-use millrace_node_dirs::{adopt, directories};
-use millrace_node_reports::counters;
 use millrace_partition::{History, PartitionHandle, Partitions};
 use millrace_plugins::Plugins;
 use millrace_problems::Repaired;

@@ -1,16 +1,16 @@
 //! Opens what a node has by itself, and makes it a member of its cluster.
 
 use super::late::LateParts;
+use crate::base::clock::{self, GuardedClock};
+use crate::base::{Seams, StartError};
+use crate::dirs::{disks, first_start, joining};
+use crate::security::gates::Gates;
 use millrace_access::Authorizer;
 use millrace_audit::AuditLog;
 use millrace_cluster::{ClusterHandle, NodeRequests};
 use millrace_config::HostPort;
 use millrace_files::NodeOptions;
 use millrace_metrics::Metrics;
-use millrace_node_base::clock::{self, GuardedClock};
-use millrace_node_base::{Seams, StartError};
-use millrace_node_dirs::{disks, first_start, joining};
-use millrace_node_security::gates::Gates;
 use millrace_storage::data_dir::DataDirs;
 use std::sync::Arc;
 

@@ -20,13 +20,13 @@ pub(crate) use logs::open_partitions;
 pub use ports::Listeners;
 
 use crate::Node;
+use crate::base::{Seams, StartError};
+use crate::bucket::OpenBucket;
 use futures::future::BoxFuture;
 use kafka::Kafka;
 use logs::Logs;
 use member::{Local, Member};
 use millrace_files::NodeOptions;
-use millrace_node_base::{Seams, StartError};
-use millrace_node_bucket::OpenBucket;
 use millrace_server::net::Listener;
 use ports::{ClientPorts, NodePort, Sockets};
 use processing::{Processing, Workers};

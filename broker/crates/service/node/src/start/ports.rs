@@ -4,11 +4,11 @@ use super::Tasks;
 use super::late::LateParts;
 use super::member::Member;
 use crate::broker_configs::{node_server_options, server_options};
+use crate::security::Logins;
+use crate::security::gates::Gates;
 use millrace_cluster::NodeRequests;
 use millrace_config::HostPort;
 use millrace_files::NodeOptions;
-use millrace_node_security::Logins;
-use millrace_node_security::gates::Gates;
 use millrace_server::faults::{Faults, FaultyApi};
 use millrace_server::net::Listener;
 use millrace_server::{Entrance, KafkaApi, Limits, NodeApi, Options, serve};
@@ -82,7 +82,7 @@ pub(super) struct NodePort {
 impl NodePort {
     pub(super) fn serve(options: &NodeOptions, gates: &Gates, sockets: &mut dyn Sockets, late: &LateParts) -> Self {
         let requests = NodeRequests::new(options.node_id, late.services.clone());
-        if millrace_node_dirs::admission::of_node(options).admits_only_members {
+        if crate::dirs::admission::of_node(options).admits_only_members {
             requests.admit_only_members();
         }
         let service = Arc::new(NodeApi::new(requests.clone(), late.kafka.clone()));

@@ -4,12 +4,12 @@ use super::Tasks;
 use super::kafka::Kafka;
 use super::member::Member;
 use super::upkeep::Upkeep;
+use crate::base::tasks::keep_running;
+use crate::reports::problems::{Monitor, watch_unenforced_acls};
+use crate::reports::{BacklogCounter, NodeReporter, Scraper, ShownOptions};
+use crate::security::Logins;
 use millrace_api::reports::{Report, ReportRequest};
 use millrace_cluster::{ChannelReporter, Promise, Reporter};
-use millrace_node_base::tasks::keep_running;
-use millrace_node_reports::problems::{Monitor, watch_unenforced_acls};
-use millrace_node_reports::{BacklogCounter, NodeReporter, Scraper, ShownOptions};
-use millrace_node_security::Logins;
 use std::sync::Arc;
 
 /// What describes the node.

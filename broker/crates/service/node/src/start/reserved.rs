@@ -2,10 +2,10 @@
 
 use super::Tasks;
 use super::member::Member;
+use crate::base::tasks::keep_running;
 use millrace_cluster::ClusterHandle;
 use millrace_files::reserved::ReservingFiles;
 use millrace_model::{Offload, ProblemSubject};
-use millrace_node_base::tasks::keep_running;
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeMap;
 use std::path::PathBuf;

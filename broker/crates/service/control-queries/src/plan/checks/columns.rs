@@ -1,0 +1,217 @@
+//! Finds the columns of topics for queries, and compares the queries that are in force with them.
+
+use super::SchemaChecks;
+use crate::plan::steps::key_columns;
+use crate::plan::{GivenSchema, StoredTypes, Target, TopicColumns, Versions, record_name};
+use futures::future::BoxFuture;
+use millrace_access::{Caller, Operation, Resource, Right};
+use millrace_api::ErrorKind;
+use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
+use millrace_config::registries::BUILT_IN;
+use millrace_control::ControlError;
+use millrace_control::requests::unknown_topic;
+use millrace_control_plan::Plan;
+use millrace_files::query::{Definition, plugin_tables};
+use millrace_metadata::{Command, Image, Property, Topic, topic_of_file};
+use millrace_schema::{Catalog as _, Query};
+use millrace_sql::KeyIndex;
+use std::collections::BTreeMap;
+
+/// Maximum number of versions of a subject whose types a query compares. They are the latest ones.
+const VERSIONS: usize = 100;
+
+/// The name and the configs of a topic, which may not exist yet.
+type NamedConfigs<'a> = (&'a str, &'a BTreeMap<String, String>);
+
+impl SchemaChecks {
+    /// Returns the columns of a topic or a view.
+    ///
+    /// # Errors
+    /// Fails if the caller may not read the topic or its schemas, if there is no such topic, or if its registry gives no answer.
+    pub fn columns<'a>(
+        &'a self,
+        caller: &'a Caller,
+        image: &'a Image,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<TopicColumns, ControlError>> {
+        Box::pin(async move {
+            self.guard.authorize(caller, Operation::Read, Resource::topic(name))?;
+            let topic = image.topic(name).ok_or_else(|| unknown_topic(name))?;
+            if topic.view_of.is_none() {
+                self.authorize_subjects(caller, (name, &topic.config))?;
+                let mut columns = self.columns_in_force(image, topic).await?;
+                if let Some(repeated) = key_columns(image, topic).filter(|_| !columns.has_typed_keys) {
+                    columns.source.index = KeyIndex { finds_bytes: true, finds_json: true, columns: repeated };
+                }
+                return Ok(columns);
+            }
+            let mut columns = self.columns_in_force(image, image.source(topic)).await?;
+            // The plugins of a view can change its keys.
+            columns.source.index = KeyIndex::default();
+            if columns.is_typed && TopicSchemas::of(name, &topic.config).value.format != RecordFormat::Json {
+                return Ok(columns);
+            }
+            for table in plugin_tables(&topic.attachments) {
+                match &table.query {
+                    Some(definition) => StoredTypes::of(definition).pass(&mut columns),
+                    None if !table.attachment.has(Property::KeepsValues) => columns.change(None),
+                    None if table.attachment.has(Property::ReplacesKeys) => columns.source.key = None,
+                    None => {}
+                }
+            }
+            Ok(columns)
+        })
+    }
+
+    /// Requires the right to read the subjects that a topic has in the registry of the cluster.
+    pub fn authorize_subjects(&self, caller: &Caller, topic: NamedConfigs<'_>) -> Result<(), ControlError> {
+        self.guard.require(caller, &self.rights_on_subjects(topic))
+    }
+
+    fn rights_on_subjects(&self, (name, configs): NamedConfigs<'_>) -> Vec<Right> {
+        let TopicSchemas { registry, key, value, .. } = TopicSchemas::of(name, configs);
+        let subjects = [&key, &value]
+            .into_iter()
+            .filter_map(subject_of)
+            .filter(|_| !self.is_outside_registry(registry.as_deref()));
+        let right =
+            |subject| Right::new(Operation::Read, Resource::subject(subject)).needed_for("the columns of a query");
+        subjects.map(right).collect()
+    }
+
+    pub(super) fn is_outside_registry(&self, registry: Option<&str>) -> bool {
+        self.registries.outside().is_ok_and(|it| matches!(it.choose(registry), Ok(Some(_))))
+    }
+
+    async fn columns_in_force(&self, image: &Image, topic: &Topic) -> Result<TopicColumns, ControlError> {
+        self.columns_of(image, (&topic.name, &topic.config), topic.query().map(Definition::of_topic).as_ref()).await
+    }
+
+    /// Returns the columns of a topic that has this query, or none. The caller must have authorized.
+    pub fn columns_of<'a>(
+        &'a self,
+        image: &'a Image,
+        (name, configs): NamedConfigs<'a>,
+        query: Option<&'a Definition>,
+    ) -> BoxFuture<'a, Result<TopicColumns, ControlError>> {
+        Box::pin(async move {
+            let TopicSchemas { registry, key, value, .. } = TopicSchemas::of(name, configs);
+            let keys = self.versions(image, registry.as_deref(), &key).await?;
+            let values = self.versions(image, registry.as_deref(), &value).await?;
+            let mut columns = TopicColumns::of(configs, &keys, &values).map_err(|reason| unusable(name, &reason))?;
+            query.into_iter().for_each(|query| StoredTypes::of(query).describe(&mut columns));
+            Ok(columns)
+        })
+    }
+
+    /// Returns how a typed topic stores the results of a query in the file of the topic `file`. The caller must have authorized.
+    pub fn target<'a>(
+        &'a self,
+        image: &'a Image,
+        (name, configs): NamedConfigs<'a>,
+        file: &'a str,
+    ) -> BoxFuture<'a, Result<Target, ControlError>> {
+        Box::pin(async move {
+            let TopicSchemas { registry, value, .. } = TopicSchemas::of(name, configs);
+            let Some(subject) = subject_of(&value).map(str::to_owned) else {
+                return Ok(Target::Refused(
+                    "the results need one subject; name it with \"millrace.value.subject\"".to_owned(),
+                ));
+            };
+            let versions = self.versions(image, registry.as_deref(), &value).await?;
+            let is_outside = self.is_outside_registry(registry.as_deref());
+            Ok(match GivenSchema::new(&value, &versions).map_err(|reason| unusable(name, &reason))? {
+                Some(given) if is_outside || given.record_name() != Some(&record_name(file)) => {
+                    Target::Latest(subject, given)
+                }
+                None if is_outside => Target::Refused(format!(
+                    "files cannot register a schema in an outside registry; register one for the results under {subject} \
+                 there, set \"millrace.schema.registry\" = \"{BUILT_IN}\""
+                )),
+                _ => Target::Derived(subject),
+            })
+        })
+    }
+
+    /// Of an outside registry, only the latest version is known.
+    async fn versions(
+        &self,
+        image: &Image,
+        registry: Option<&str>,
+        part: &PartSchemas,
+    ) -> Result<Versions, ControlError> {
+        let Some(subject) = subject_of(part) else { return Ok(Versions::default()) };
+        if let Some(outside) = self.registries.outside()?.choose(registry).map_err(ControlError::unavailable)? {
+            let latest = outside.fetch(&Query::Latest { subject: subject.into() }).await;
+            return Ok(Vec::from_iter(latest.map_err(ControlError::unavailable)?).into());
+        }
+        let subject = image.schemas().alias(subject).unwrap_or_else(|| subject.to_owned());
+        let own = self.registries.registry()?;
+        Ok(Versions {
+            read: own.versions_in(image, &subject, VERSIONS).await?,
+            kin: own.kin_in(image, &subject).await?,
+        })
+    }
+
+    /// Warns of the queries in force whose sources a plan changes, as far as the caller may plan them.
+    pub fn check_other_queries<'a>(
+        &'a self,
+        caller: &'a Caller,
+        before: &'a Image,
+        plan: &'a mut Plan,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let changes_source = |command: &Command| {
+                matches!(command.without_override(), Command::Schemas(_) | Command::SetTopicConfig { .. })
+            };
+            if plan.queries.is_empty() && !plan.commands.iter().any(changes_source) {
+                return;
+            }
+            let after = plan.applied_to(before);
+            let may_read = |name: &String| {
+                let subjects =
+                    after.topic(name).map(|it| self.rights_on_subjects((name, &it.config))).unwrap_or_default();
+                self.guard.may_topic(caller, Operation::Read, name) && self.guard.has(caller, &subjects)
+            };
+            for topic in Vec::from_iter(after.topics()) {
+                for query in StoredTypes::of_topic(topic) {
+                    let file = topic_of_file(&topic.name);
+                    if !self.guard.may_topic(caller, Operation::DescribeConfigs, file)
+                        || !query.sources().iter().all(may_read)
+                    {
+                        continue;
+                    }
+                    if let Some(conflict) = self.conflicts_of_query(&after, &query).await.first() {
+                        plan.warnings.push(format!("in {file}, {conflict}; apply the file of {file} with these files"));
+                    }
+                }
+            }
+        })
+    }
+
+    /// Returns how the sources of a query have changed since it was planned.
+    pub(super) async fn conflicts_of_query(&self, image: &Image, types: &StoredTypes) -> Vec<String> {
+        let mut found = Vec::new();
+        for name in types.sources() {
+            // A registry that gives no answer is a problem of its own.
+            if let Some(source) = image.topic(&name)
+                && let Ok(present) = self.columns_in_force(image, source).await
+            {
+                found.extend(types.conflicts(&name, present));
+            }
+        }
+        found
+    }
+}
+
+/// Returns the one subject of typed keys or values.
+fn subject_of(part: &PartSchemas) -> Option<&str> {
+    match (&part.subject, part.format) {
+        (SubjectName::Fixed(subject), RecordFormat::Registry) => Some(subject),
+        _ => None,
+    }
+}
+
+fn unusable(topic: &str, reason: &str) -> ControlError {
+    ControlError::Other { kind: ErrorKind::Conflict, reason: format!("a query cannot use {topic}, because {reason}") }
+}

@@ -1,0 +1,157 @@
+//! Lists what `plan` would find in the files that are in force. A schema can be registered in many ways, also in an outside registry, so this
+//! looks at the result.
+
+use super::has_schemas;
+use crate::plan::{SchemaChecks, StoredTypes};
+use futures::future::BoxFuture;
+use itertools::Itertools as _;
+use millrace_cluster::ClusterHandle;
+use millrace_config::kafka_keys::{SubjectName, TopicSchemas};
+use millrace_files::query::Definition;
+use millrace_metadata::{Image, Topic};
+use millrace_model::ProblemSubject;
+use millrace_problems::{Code, Slot};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// The least time between two checks.
+const PAUSE: Duration = Duration::from_millis(500);
+/// The time after which the schemas of an outside registry are compared again, and a plugin that did not start is asked again.
+const OUTSIDE: Duration = Duration::from_secs(10);
+/// Maximum number of plugins that have an entry of their own, and the most findings of each.
+const MAX_PLUGINS: usize = 100;
+const MAX_FINDINGS: usize = 5;
+
+const NEXT_STEP: &str = "apply a topic file whose plugin config matches the schema, or delete the new schema \
+     version. If a masked field was renamed, list both its old and its new path while stored \
+     records still use the old one, or select the field by `tags`";
+
+const NEXT_STEP_OF_QUERY: &str = "apply the file of this topic again, so that its query is planned for its present sources, \
+     or undo the change of the source";
+
+/// The id of each version, and whether it is deleted.
+type Versions = Vec<(i32, bool)>;
+
+/// The topics on which the findings depend, each with its versions.
+struct Inputs(Vec<(Arc<Topic>, Versions)>);
+
+impl Inputs {
+    fn of(image: &Image) -> Self {
+        let versions = |topic: &Topic| {
+            let TopicSchemas { key, value, .. } = TopicSchemas::of(&topic.name, &topic.config);
+            let fixed = |subject| if let SubjectName::Fixed(subject) = subject { Some(subject) } else { None };
+            let subjects = [key.subject, value.subject].into_iter().filter_map(fixed);
+            subjects
+                .flat_map(|it| Vec::from_iter(image.schemas().versions(&it).map(|it| (it.schema.id, it.is_deleted))))
+                .collect()
+        };
+        let topics = image.topics().filter(|topic| {
+            let is_queried = topic.feeds.iter().any(|feed| feed.query_mark().is_some());
+            is_queried
+                || has_schemas(topic)
+                || has_schemas(image.source(topic))
+                || image.source(topic).query().is_some()
+        });
+        Self(topics.map(|topic| (Arc::clone(topic), versions(topic))).collect())
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        let is_same = |one: &Topic, other: &Topic| {
+            (&one.name, &one.config, &one.attachments) == (&other.name, &other.config, &other.attachments)
+                && one.query() == other.query()
+        };
+        self.0.len() == other.0.len()
+            && self.0.iter().zip(&other.0).all(|(one, other)| one.1 == other.1 && is_same(&one.0, &other.0))
+    }
+
+    fn with_plugins(&self) -> impl Iterator<Item = &Topic> {
+        self.0.iter().map(|(topic, _)| &**topic).filter(|topic| topic.plugins().next().is_some())
+    }
+}
+
+impl SchemaChecks {
+    /// Keeps the problems `schema-conflict` of this node up to date. Runs until the node stops.
+    pub fn watch_schemas(self: Arc<Self>, cluster: ClusterHandle) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (mut images, mut slots) = (cluster.watch(), BTreeMap::<ProblemSubject, Slot>::new());
+            let mut checked = Inputs(Vec::new());
+            let mut due = None;
+            loop {
+                let image = Arc::clone(&images.borrow_and_update());
+                let inputs = Inputs::of(&image);
+                if !inputs.is_same(&checked) || due.is_some_and(|due| tokio::time::Instant::now() >= due) {
+                    let is_incomplete = self.lacks_description(&inputs).await;
+                    let mut listed = BTreeMap::new();
+                    for ((subject, next_step), cause) in self.conflicts(&image, &inputs).await {
+                        let slot = slots
+                            .remove(&subject)
+                            .unwrap_or_else(|| cluster.problems().slot(Code::SchemaConflict, subject.clone()));
+                        slot.report(cause, next_step);
+                        listed.insert(subject, slot);
+                    }
+                    let has_outside = inputs.0.iter().any(|(topic, _)| {
+                        !(topic.attachments.is_empty() && topic.feeds.is_empty())
+                            && self.is_outside(image.source(topic))
+                    });
+                    due = (has_outside || is_incomplete).then(|| tokio::time::Instant::now() + OUTSIDE);
+                    slots = listed;
+                    checked = inputs;
+                }
+                sleep(PAUSE).await;
+                let changed = match due {
+                    Some(_) => timeout(OUTSIDE, images.changed()).await.unwrap_or(Ok(())),
+                    None => images.changed().await,
+                };
+                if changed.is_err() {
+                    return std::future::pending().await;
+                }
+            }
+        })
+    }
+
+    /// Returns true if a plugin that describes itself does not start now, so that its fields cannot be checked.
+    async fn lacks_description(&self, inputs: &Inputs) -> bool {
+        for topic in Vec::from_iter(inputs.with_plugins()) {
+            for attachment in &topic.attachments {
+                let is_described = !attachment.declared.is_none() && Definition::of_attachment(attachment).is_none();
+                if is_described && self.store.describe(&topic.name, attachment).await.is_none() {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    /// Returns the causes by their subjects and next steps.
+    async fn conflicts(&self, image: &Image, inputs: &Inputs) -> BTreeMap<(ProblemSubject, &'static str), String> {
+        let mut found = BTreeMap::<_, Vec<String>>::new();
+        for topic in Vec::from_iter(inputs.with_plugins()) {
+            for (at, attachment) in topic.attachments.iter().enumerate() {
+                let findings = self.findings(image, topic, at).await.0;
+                let name = attachment.follow.as_ref().map_or(&attachment.plugin.name, |follow| &follow.name);
+                for cause in findings.refusals.into_iter().chain(findings.conflicts) {
+                    found.entry((ProblemSubject::plugin(&topic.name, name), NEXT_STEP)).or_default().push(cause);
+                }
+            }
+            for query in StoredTypes::of_topic(topic) {
+                for cause in self.conflicts_of_query(image, &query).await {
+                    let subject = ProblemSubject::topic_part(&topic.name, "query");
+                    found.entry((subject, NEXT_STEP_OF_QUERY)).or_default().push(cause);
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+        let more = found.len().saturating_sub(MAX_PLUGINS);
+        let rest = (more > 0)
+            .then(|| ((ProblemSubject::Topics, NEXT_STEP), format!("{more} more plugins have the same problem")));
+        let cause = |all: Vec<String>| all.into_iter().take(MAX_FINDINGS).join(". ");
+        found.into_iter().take(MAX_PLUGINS).map(|(subject, all)| (subject, cause(all))).chain(rest).collect()
+    }
+
+    fn is_outside(&self, topic: &Topic) -> bool {
+        let registry = TopicSchemas::of(&topic.name, &topic.config).registry;
+        self.is_outside_registry(registry.as_deref())
+    }
+}

@@ -1,0 +1,187 @@
+//! What a query expects of the schemas of one source, and whether the schema of a record has that.
+//!
+//! A record is readable if its version, or a later one that can stand for it, has the planned columns. So a field that was
+//! added after the record was written has its default, and one that was removed before stops the query.
+
+use super::columns::{KEY, parts_read};
+use super::results::fit_type;
+use super::shapes::{CommonShape, common_shape, describe, shape_of_rows, widen};
+use super::stored::{StoredColumn, columns_read};
+use super::tags::{self, SubjectTags};
+use super::{TopicColumns, Versions};
+use millrace_schema::{Kin, Part, Writer};
+use millrace_sql::Plan;
+use serde::{Deserialize, Serialize};
+use sql_expr::Type;
+use sql_expr::json::{Field, Shape};
+use sql_expr::plan::RecordPart;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The content of `reads` in the config of a step that gets typed records. It can only gain fields.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SourceReads {
+    /// The columns that it reads, with their shapes in the schema.
+    columns: Vec<StoredColumn>,
+    /// Whether it also reads the value as a whole.
+    reads_value: bool,
+    /// Whether no result can lack a tag.
+    pub(super) ignores_tags: bool,
+    /// The fields that it writes under the schema of their record.
+    pub(super) writes: Vec<Field>,
+    /// The fields of its topic, if its results replace the records there.
+    pub(super) replaces: Option<BTreeSet<String>>,
+}
+
+/// The [`millrace_plugins::typed::SchemaCheck`] of a node.
+///
+/// # Errors
+/// Fails with the reason why the step cannot read the first of these versions.
+pub fn check_schema(reads: &serde_json::Value, part: Part, versions: &[Writer], kin: &Kin) -> Result<(), String> {
+    let reads =
+        SourceReads::deserialize(reads).map_err(|error| format!("the plan of the query is not valid: {error}"))?;
+    reads.check(part, versions, kin)
+}
+
+impl SourceReads {
+    /// Returns `None` unless the plan gets the typed records of the topic as they are stored.
+    pub(super) fn new(plan: &Plan, topic: &str, source: &TopicColumns) -> Option<Self> {
+        let mut columns = columns_read(plan, topic, source);
+        columns.retain(|it| if it.field.name == KEY { source.has_typed_keys } else { !source.is_changed });
+        for StoredColumn { field, .. } in columns.iter_mut().filter(|it| !it.is_declared) {
+            source.in_schema.get(&field.name).into_iter().for_each(|shape| field.shape.clone_from(shape));
+        }
+        let reads_value = !source.is_changed && parts_read(plan, topic).any(|it| matches!(it, RecordPart::Value(_)));
+        (source.is_typed || source.has_typed_keys).then(|| Self { columns, reads_value, ..Self::default() })
+    }
+
+    fn check(&self, part: Part, versions: &[Writer], kin: &Kin) -> Result<(), String> {
+        let Some(own) = versions.first() else { return Ok(()) };
+        let Err(cause) = self.compare(part, std::slice::from_ref(own), kin) else { return Ok(()) };
+        let mut with_later = (2..=versions.len()).rev().filter_map(|end| versions.get(..end));
+        match with_later.any(|versions| self.compare(part, versions, kin).is_ok()) {
+            true => Ok(()),
+            false => Err(format!("the {} has the schema {}, in which {cause}", part.name(), own.registered.id)),
+        }
+    }
+
+    /// Compares it with the columns that a plan for these versions would get.
+    fn compare(&self, part: Part, versions: &[Writer], kin: &Kin) -> Result<(), String> {
+        let CommonShape { shape, conflicts, .. } = common_shape(versions);
+        let fields = if let Shape::Row(fields) = &shape { &fields[..] } else { &[] };
+        let columns: Vec<_> = self.columns.iter().filter(|it| (it.field.name == KEY) == (part == Part::Key)).collect();
+        for StoredColumn { field, is_applied, .. } in columns.iter().filter(|it| !it.is_declared) {
+            if let Some(rows) = is_applied.then(|| shape_of_rows(versions)).flatten() {
+                rows.conflict_in(&field.shape).cloned().map_or(Ok(()), Err)?;
+                compare_shapes(&field.name, &field.shape, &rows.shape)?;
+                continue;
+            }
+            if let Some(conflict) = part.of(conflicts.values().next(), conflicts.get(&field.name)) {
+                return Err(conflict.clone());
+            }
+            match part {
+                Part::Key => compare_shapes(KEY, &field.shape, &shape)?,
+                // The schema declares no fields.
+                Part::Value if fields.is_empty() && field.shape.sql_type() == Type::Any => {}
+                Part::Value => compare_field(&field.name, field, fields)?,
+            }
+        }
+        if part == Part::Value {
+            fields.iter().try_for_each(|field| self.compare_result(field))?;
+        }
+        if self.ignores_tags {
+            return Ok(());
+        }
+        // The records of a deleted version still get the tags of the others.
+        let mut kin = kin.clone();
+        kin.deleted.retain(|id| versions.last().is_none_or(|last| last.registered.id != *id));
+        let tags = SubjectTags::new(versions, &Versions { read: Vec::new(), kin })?;
+        let others = fields.iter().filter(|_| self.reads_value && part == Part::Value);
+        for Field { name, shape } in columns.iter().map(|it| &it.field).chain(others) {
+            let planned = columns.iter().find(|it| it.field.name == *name).map(|it| it.column().tags);
+            let present = tags.within(part.of(&[][..], std::slice::from_ref(name)), shape);
+            if let Some(tag) = tags::uncovered(&present, &planned.unwrap_or_default()) {
+                return Err(format!("{name:.200} has the tag {tag:.100}, which the results of the query would lack"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks what the query makes of a field, if its results keep the schema of their record.
+    fn compare_result(&self, Field { name, shape }: &Field) -> Result<(), String> {
+        if self.replaces.as_ref().is_some_and(|known| !known.contains(name)) {
+            return Err(format!("{name:.200} is a new field, which the query would remove"));
+        }
+        match self.writes.iter().find(|it| it.name == *name).map(|it| &it.shape) {
+            Some(own) if fit_type(&own.sql_type(), shape).as_ref() != Some(own) => {
+                Err(format!("{name:.200} is {}, but the query writes {}", describe(shape), describe(own)))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Checks that a query which was planned for a field gets its values from the JSON of a record with these fields.
+pub(super) fn compare_field(path: &str, planned: &Field, present: &[Field]) -> Result<(), String> {
+    let former = |field: &Field| if let Shape::Renamed(names, _) = &field.shape { names.clone() } else { Vec::new() };
+    let known = former(planned);
+    let found = present.iter().find(|it| it.name == planned.name && former(it).iter().all(|name| known.contains(name)));
+    let found = found.ok_or_else(|| format!("{path:.200} is missing or has another name"))?;
+    match present.iter().find(|it| known.contains(&it.name)) {
+        Some(other) => Err(format!("{:.200} is another field than {path:.200}, which once had that name", other.name)),
+        None => compare_shapes(path, &planned.shape, &found.shape),
+    }
+}
+
+fn compare_shapes(path: &str, planned: &Shape, present: &Shape) -> Result<(), String> {
+    match (planned.without_history(), present.without_history()) {
+        (Shape::Array(old), Shape::Array(new)) | (Shape::Map(old), Shape::Map(new)) => compare_shapes(path, old, new),
+        (Shape::Row(old), Shape::Row(new)) => {
+            old.iter().try_for_each(|old| compare_field(&format!("{path}.{}", old.name), old, new))
+        }
+        // A value that is too large is a fault of its own.
+        (old, new) if old.sql_type().is_integer() && new.sql_type().is_integer() => Ok(()),
+        (old, new) if old.sql_type() == Type::Any || widen(old, new).as_ref() == Some(old) => Ok(()),
+        (old, new) => Err(format!("{path:.200} is {}, but the query reads {}", describe(new), describe(old))),
+    }
+}
+
+/// Checks the records that an ad hoc query reads of one topic.
+#[derive(Clone, Debug, Default)]
+pub struct AdHocReads {
+    reads: Arc<SourceReads>,
+    /// The versions of the keys and of the values for which it was planned.
+    planned: [Arc<[Writer]>; 2],
+    verdicts: Vec<(Part, Arc<Writer>, Result<(), String>)>,
+}
+
+impl AdHocReads {
+    /// Returns the check for one topic of a plan.
+    pub fn new(plan: &Plan, topic: &str, source: &TopicColumns) -> Self {
+        let reads = SourceReads { ignores_tags: true, ..SourceReads::new(plan, topic, source).unwrap_or_default() };
+        let values = source.schema.as_ref().map(|schema| Arc::clone(&schema.writers)).unwrap_or_default();
+        Self { reads: reads.into(), planned: [Arc::clone(&source.key_writers), values], verdicts: Vec::new() }
+    }
+
+    /// Fails with the reason if the query cannot read a key or a value with this schema.
+    pub fn check(&mut self, part: Part, writer: &Arc<Writer>) -> Result<(), String> {
+        let is_same = |other: &Writer| (other.registered.id, other.root) == (writer.registered.id, writer.root);
+        let [keys, values] = &self.planned;
+        let planned = part.of(keys, values);
+        let Some(latest) = planned.last().filter(|_| !planned.iter().rev().any(is_same)) else { return Ok(()) };
+        if let Some((.., known)) = self.verdicts.iter().find(|it| it.0 == part && is_same(&it.1)) {
+            return known.clone();
+        }
+        // The plan knows only the latest version of an outside registry.
+        let later = Some(latest).filter(|latest| latest.registered.id > writer.registered.id);
+        let copy = |it: &Writer| Writer::new(Arc::clone(&it.registered), it.registered.schema.record_name(it.root));
+        let versions: Result<Vec<_>, _> = [&**writer].into_iter().chain(later).map(copy).collect();
+        let advice =
+            if later.is_some() { "a declared column is read as it is" } else { "a new run gets the latest columns" };
+        let verdict = self.reads.check(part, &versions.map_err(|error| error.to_string())?, &Kin::default());
+        let verdict = verdict.map_err(|cause| format!("{cause} ({advice})"));
+        self.verdicts.push((part, Arc::clone(writer), verdict.clone()));
+        verdict
+    }
+}
