@@ -46,6 +46,7 @@ use crate::describe::{self, CalendarPeriod, CalendarUnit, Hops, WindowShape};
 use crate::{NewRecord, State};
 use engine::calendar::Unit;
 use engine::keys::{self, Bounds};
+use engine::rejection::Rejection;
 use engine::search::{self, Entry};
 pub use engine::table::Period;
 use engine::table::{Grouping, Shape, WindowsConfig};
@@ -86,7 +87,8 @@ impl TryFrom<WindowsConfig> for Windows {
     fn try_from(config: WindowsConfig) -> Result<Self, String> {
         // A config lives as long as its instance, and this type is `Copy`.
         let zone = config.zone.clone().map(|zone| ZoneName(zone.leak()));
-        Ok(Self { grouping: Grouping::new(config, zones::zone_rules)?, zone })
+        let grouping = Grouping::new(config, zones::zone_rules).map_err(|error| error.to_string())?;
+        Ok(Self { grouping, zone })
     }
 }
 
@@ -281,7 +283,7 @@ impl WindowName {
 }
 
 fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(json).map_err(|_| keys::foreign())
+    serde_json::from_slice(json).map_err(|_| Rejection::ForeignEntry.to_string())
 }
 
 fn unstorable(error: serde_json::Error) -> String {

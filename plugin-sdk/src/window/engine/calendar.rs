@@ -51,11 +51,9 @@ pub struct Calendar {
 }
 
 impl Calendar {
-    /// `rules` is the zone in the format TZif. Without it, the zone is UTC.
-    pub fn new(unit: Unit, rules: Option<&'static [u8]>) -> Result<Self, String> {
-        let zone = rules.map_or(Some(&UTC), tzif::parse);
-        let unreadable = "the plugin cannot read the rules of this time zone; build it with the SDK of this broker";
-        Ok(Self { unit, zone: zone.ok_or(unreadable)? })
+    /// `rules` is the zone in the format TZif. Without it, the zone is UTC. Returns `None` if the rules cannot be read.
+    pub fn new(unit: Unit, rules: Option<&'static [u8]>) -> Option<Self> {
+        Some(Self { unit, zone: rules.map_or(Some(&UTC), tzif::parse)? })
     }
 
     /// Returns the start and the end of the window that contains a timestamp, all in milliseconds. No window starts

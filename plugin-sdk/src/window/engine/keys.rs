@@ -8,6 +8,8 @@
 //!
 //! A guest can also write these keys itself, so each time that is read from them is checked.
 
+use super::rejection::Rejection;
+
 /// The largest timestamp, which is also more than any period.
 pub const LARGEST: i64 = i64::MAX / 8;
 /// The keys of all windows are from the first of these on, and before the second.
@@ -41,7 +43,7 @@ pub fn time(key: &[u8], time: i64) -> Vec<u8> {
 }
 
 /// Returns the key and the bounds in a result of [`window`].
-pub fn read_window(name: &[u8]) -> Result<(&[u8], Bounds), String> {
+pub fn read_window(name: &[u8]) -> Result<(&[u8], Bounds), Rejection> {
     let mut parts = name.splitn(4, |byte| *byte == b'/').skip(1);
     let end = read_digits(parts.next())?;
     let start = read_digits(parts.next())?;
@@ -49,13 +51,13 @@ pub fn read_window(name: &[u8]) -> Result<(&[u8], Bounds), String> {
 }
 
 /// Returns the time in a result of [`time`].
-pub fn read_time(name: &[u8]) -> Result<i64, String> {
+pub fn read_time(name: &[u8]) -> Result<i64, Rejection> {
     read_digits(name.rsplit(|byte| *byte == b'/').next())
 }
 
-pub fn read_sessions(list: &[u8]) -> Result<Vec<Bounds>, String> {
+pub fn read_sessions(list: &[u8]) -> Result<Vec<Bounds>, Rejection> {
     let is_valid = |list: &Vec<Bounds>| list.iter().all(|(start, end)| is_time(start) && is_time(end));
-    serde_json::from_slice(list).ok().filter(is_valid).ok_or_else(foreign)
+    serde_json::from_slice(list).ok().filter(is_valid).ok_or(Rejection::ForeignEntry)
 }
 
 pub fn write_sessions(sessions: &[Bounds]) -> Vec<u8> {
@@ -63,8 +65,8 @@ pub fn write_sessions(sessions: &[Bounds]) -> Vec<u8> {
     format!("[{}]", pairs.join(",")).into_bytes()
 }
 
-fn read_digits(digits: Option<&[u8]>) -> Result<i64, String> {
-    digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok()).filter(is_time).ok_or_else(foreign)
+fn read_digits(digits: Option<&[u8]>) -> Result<i64, Rejection> {
+    digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok()).filter(is_time).ok_or(Rejection::ForeignEntry)
 }
 
 /// Returns true if a window can begin or end at this time. Adding a few periods to it does not overflow.
@@ -81,8 +83,4 @@ fn digits(time: i64) -> [u8; DIGITS] {
         rest /= 10;
     }
     digits
-}
-
-pub fn foreign() -> String {
-    "the state has an entry that is not of these windows; the plugin must begin anew".to_owned()
 }

@@ -5,6 +5,7 @@
 
 pub mod calendar;
 pub mod keys;
+pub mod rejection;
 pub mod search;
 pub mod table;
 pub mod tzif;

@@ -3,6 +3,7 @@
 //! It does not know the values of windows. An [`Addition`] merges them: the SDK does so at once, and the broker asks its guest.
 
 use super::keys::{self, Bounds, LARGEST};
+use super::rejection::Rejection;
 use super::table::{Grouping, Late, Shape};
 
 /// Maximum number of bytes of a key. An entry of the state may have 512 KiB, including times and the value.
@@ -13,8 +14,7 @@ pub type Entry = (Vec<u8>, Vec<u8>);
 
 /// The addition of one value to the windows of one key. No entry is read after it has been written.
 pub trait Addition {
-    /// A text is the reason with which the record is rejected.
-    type Error: From<String>;
+    type Error: From<Rejection>;
 
     fn get(&mut self, name: &[u8]) -> Result<Option<Vec<u8>>, Self::Error>;
     /// Returns the entries from one name on and before another.
@@ -41,12 +41,11 @@ impl Grouping {
         time: i64,
         stream_time: i64,
     ) -> Result<bool, A::Error> {
-        let in_no_window = || format!("the timestamp {time} is in no window");
         if !(0..=LARGEST).contains(&time) {
-            return Err(in_no_window().into());
+            return Err(Rejection::NoWindow { time }.into());
         }
         if key.len() > LONGEST_KEY {
-            return Err(format!("the key has {} bytes; that of a window may have {LONGEST_KEY}", key.len()).into());
+            return Err(Rejection::LongKey { bytes: key.len(), limit: LONGEST_KEY }.into());
         }
         let closed = stream_time.saturating_sub(self.grace);
         let mut search = Search { addition, key, time, closed, grace: self.grace, is_counted: false };
@@ -54,13 +53,12 @@ impl Grouping {
             Shape::Hopping { size, every } => search.hopping(size, every)?,
             Shape::Sliding { size } => search.sliding(size)?,
             Shape::Session { gap } => search.session(gap)?,
-            Shape::Calendar(calendar) => search.update(calendar.window(time).map_err(|_| in_no_window())?)?,
+            Shape::Calendar(calendar) => {
+                search.update(calendar.window(time).map_err(|_| Rejection::NoWindow { time })?)?
+            }
         }
         if !search.is_counted && self.late == Late::Reject {
-            let behind = stream_time.saturating_sub(time);
-            let reason =
-                format!("the record is late: it is {behind} ms behind the stream time, and its windows are closed");
-            return Err(reason.into());
+            return Err(Rejection::Late { behind_ms: stream_time.saturating_sub(time) }.into());
         }
         Ok(search.is_counted)
     }

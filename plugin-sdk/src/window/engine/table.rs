@@ -3,6 +3,7 @@
 use super::calendar::{Calendar, Unit};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
+use std::fmt;
 
 /// The most hopping windows that contain the same record.
 const MOST_OVERLAPPING: i64 = 100;
@@ -68,32 +69,62 @@ pub struct WindowsConfig {
     late: Late,
 }
 
+/// What is wrong with a table. `Z` says why a time zone has no rules.
+#[derive(Debug)]
+pub enum TableError<Z> {
+    ZoneWithoutCalendar,
+    ZeroPeriod,
+    Overlap,
+    NoShape,
+    UnknownZone(Z),
+    UnreadableZone,
+}
+
+impl<Z: fmt::Display> fmt::Display for TableError<Z> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ZoneWithoutCalendar => {
+                f.write_str("only `calendar` windows have a `zone`; write calendar = \"day\", for example")
+            }
+            Self::ZeroPeriod => f.write_str("only `grace` can be 0"),
+            Self::Overlap => write!(f, "`hopping` must be 1 to {MOST_OVERLAPPING} times as long as `every`"),
+            Self::NoShape => {
+                f.write_str("set one of `tumbling`, `hopping` with `every`, `sliding`, `session` and `calendar`")
+            }
+            Self::UnknownZone(error) => write!(f, "{error}"),
+            Self::UnreadableZone => {
+                f.write_str("the plugin cannot read the rules of this time zone; build it with the SDK of this broker")
+            }
+        }
+    }
+}
+
 impl Grouping {
     /// Checks a table. `zone_rules` returns the rules of a time zone in the format TZif, or the reason why there are none.
-    pub fn new(config: WindowsConfig, zone_rules: fn(&str) -> Result<&'static [u8], String>) -> Result<Self, String> {
+    pub fn new<Z>(
+        config: WindowsConfig,
+        zone_rules: fn(&str) -> Result<&'static [u8], Z>,
+    ) -> Result<Self, TableError<Z>> {
         let periods = [config.tumbling, config.hopping, config.every, config.sliding, config.session];
         if config.zone.is_some() && config.calendar.is_none() {
-            return Err("only `calendar` windows have a `zone`; write calendar = \"day\", for example".to_owned());
+            return Err(TableError::ZoneWithoutCalendar);
         }
         let shape = match (periods.map(|period| period.map(|period| period.0)), config.calendar) {
-            (periods, _) if periods.contains(&Some(0)) => return Err("only `grace` can be 0".to_owned()),
+            (periods, _) if periods.contains(&Some(0)) => return Err(TableError::ZeroPeriod),
             ([Some(size), None, None, None, None], None) => Shape::Hopping { size, every: size },
             ([None, Some(size), Some(every), None, None], None) => {
                 if every > size || every.saturating_mul(MOST_OVERLAPPING) < size {
-                    return Err(format!("`hopping` must be 1 to {MOST_OVERLAPPING} times as long as `every`"));
+                    return Err(TableError::Overlap);
                 }
                 Shape::Hopping { size, every }
             }
             ([None, None, None, Some(size), None], None) => Shape::Sliding { size },
             ([None, None, None, None, Some(gap)], None) => Shape::Session { gap },
             ([None, None, None, None, None], Some(unit)) => {
-                Shape::Calendar(Calendar::new(unit, config.zone.as_deref().map(zone_rules).transpose()?)?)
+                let rules = config.zone.as_deref().map(zone_rules).transpose().map_err(TableError::UnknownZone)?;
+                Shape::Calendar(Calendar::new(unit, rules).ok_or(TableError::UnreadableZone)?)
             }
-            _ => {
-                return Err(
-                    "set one of `tumbling`, `hopping` with `every`, `sliding`, `session` and `calendar`".to_owned()
-                );
-            }
+            _ => return Err(TableError::NoShape),
         };
         Ok(Self { shape, grace: config.grace.0, late: config.late })
     }

@@ -1,9 +1,9 @@
 //! Reads the table `window` of a config, with the code of the Rust SDK.
 
-use super::zones::zone_rules;
+use super::zones::{UnknownZone, zone_rules};
 use serde::Deserialize;
 use window_engine::calendar::Calendar;
-use window_engine::table::{Grouping, WindowsConfig};
+use window_engine::table::{Grouping, TableError, WindowsConfig};
 
 /// The windows that a guest has set up.
 #[derive(Clone, Copy, Debug, Deserialize, derive_more::Deref)]
@@ -11,10 +11,10 @@ use window_engine::table::{Grouping, WindowsConfig};
 pub(crate) struct Windows(Grouping);
 
 impl TryFrom<WindowsConfig> for Windows {
-    type Error = String;
+    type Error = TableError<UnknownZone>;
 
-    fn try_from(config: WindowsConfig) -> Result<Self, String> {
-        Grouping::new(config, |name| zone_rules(name).map_err(|error| error.to_string())).map(Self)
+    fn try_from(config: WindowsConfig) -> Result<Self, Self::Error> {
+        Grouping::new(config, zone_rules).map(Self)
     }
 }
 
@@ -41,5 +41,5 @@ impl Windows {
 /// Returns the milliseconds of the longest `day`, `week`, `month` or `year` of a time zone, if both exist.
 pub fn longest_period(unit: &str, zone: Option<&str>) -> Option<i64> {
     let unit = serde_json::from_value(unit.into()).ok()?;
-    Some(Calendar::new(unit, zone.map(zone_rules).transpose().ok()?).ok()?.longest())
+    Some(Calendar::new(unit, zone.map(zone_rules).transpose().ok()?)?.longest())
 }

@@ -26,6 +26,7 @@ use config::Windows;
 use millrace_plugin_types::Fault;
 use wasmtime::component::{ComponentType, LinkerInstance, Lower};
 use window_engine::keys;
+use window_engine::rejection::Rejection;
 
 /// Maximum number of windows that close in one call of a guest, whose memory and time are limited. Each window that a record changes lets another
 /// one close.
@@ -44,7 +45,7 @@ struct Window {
 #[derive(Debug, PartialEq, derive_more::From)]
 enum WindowError {
     /// The guest gets this reason, with which it rejects the record.
-    Rejected(String),
+    Rejected(Rejection),
     /// The call of the guest ends.
     Fault(Fault),
 }
@@ -78,7 +79,7 @@ fn declared(host: &State) -> Result<Windows, Fault> {
 fn for_guest<T>(result: Result<T, WindowError>) -> wasmtime::Result<(Result<T, String>,)> {
     match result {
         Ok(value) => Ok((Ok(value),)),
-        Err(WindowError::Rejected(reason)) => Ok((Err(reason),)),
+        Err(WindowError::Rejected(reason)) => Ok((Err(reason.to_string()),)),
         Err(WindowError::Fault(fault)) => Err(fault.into()),
     }
 }
