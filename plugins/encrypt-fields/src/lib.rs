@@ -94,7 +94,7 @@ fn process_tagged(record: &Record, config: &Config, tags: &Tags<Paths>, header: 
     if !config.decrypts && selected.is_ok() {
         tags.seen_paths.report(|line| millrace::log(Level::Trace, line));
     }
-    selected.map_or_else(Change::Reject, |fields| process_fields(record, config, &fields))
+    selected.map_or_else(|error| Change::Reject(error.to_string()), |fields| process_fields(record, config, &fields))
 }
 
 fn process_fields(record: &Record, config: &Config, fields: &Paths) -> Change {

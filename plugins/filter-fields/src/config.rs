@@ -50,9 +50,8 @@ impl TryFrom<Config> for Filter {
     type Error = String;
 
     fn try_from(config: Config) -> Result<Self, String> {
-        let in_where = |error| format!("`where`, {error}");
-        let (condition, tests) = parse(&config.r#where).map_err(in_where)?;
-        refuse_constant(&config.r#where, &condition, &tests).map_err(in_where)?;
+        let (condition, tests) = parse(&config.r#where).map_err(|error| format!("`where`, {error}"))?;
+        refuse_constant(&config.r#where, &condition, &tests).map_err(|error| format!("`where`, {error}"))?;
         let filter = Self::new(condition, tests, config.invalid, Action::Keep);
         if config.otherwise == Some(Action::Keep) {
             return Err("`otherwise` must be \"drop\" or \"reject\"".to_owned());

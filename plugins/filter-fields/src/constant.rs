@@ -22,12 +22,12 @@ pub(crate) fn refuse_constant(text: &str, condition: &Condition, tests: &[Test])
         if let [_] = results[..] {
             let written = &text[test.source.clone()];
             let message = format!("`{written}` has the same result for every record: {}", rule(&test.operand));
-            return Err(error(text, test.source.start, &message));
+            return Err(error(text, test.source.start, &message).to_string());
         }
     }
     match constant_result(condition, tests) {
-        Some(false) => Err(error(text, 0, "no record can meet this condition, so all would be dropped")),
-        Some(true) => Err(error(text, 0, "every record meets this condition, so none would be dropped")),
+        Some(false) => Err(error(text, 0, "no record can meet this condition, so all would be dropped").to_string()),
+        Some(true) => Err(error(text, 0, "every record meets this condition, so none would be dropped").to_string()),
         None => Ok(()),
     }
 }

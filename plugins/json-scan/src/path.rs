@@ -9,6 +9,7 @@
 //! `$.items[*].sku` or `items.0.sku`, is an error instead of the name of a field that no value has.
 
 use super::{Json, Kind, MAX_DEPTH, Scanner, ValueError};
+use std::fmt;
 
 /// The path of a field.
 #[derive(Clone, Debug, serde::Deserialize)]
@@ -21,9 +22,9 @@ pub struct Path {
 }
 
 impl TryFrom<String> for Path {
-    type Error = String;
+    type Error = PathError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, PathError> {
         Ok(Self { names: parse(&text)?, text })
     }
 }
@@ -48,8 +49,9 @@ impl Path {
 /// Parses a path into its names.
 ///
 /// # Errors
-/// Fails if the path can match no field. The message quotes the path.
-pub fn parse(path: &str) -> Result<Vec<String>, String> {
+/// Fails if the path can match no field.
+pub fn parse(path: &str) -> Result<Vec<String>, PathError> {
+    let error = |mistake| PathError { path: path.to_owned(), mistake };
     // Each name, and whether it has only digits without a backslash.
     let mut names = vec![(String::new(), true)];
     let mut characters = path.chars();
@@ -59,39 +61,69 @@ pub fn parse(path: &str) -> Result<Vec<String>, String> {
                 names.push((String::new(), true));
                 continue;
             }
-            '\\' => (characters.next().ok_or_else(|| format!("the path `{path}` ends with a backslash"))?, false),
+            '\\' => (characters.next().ok_or_else(|| error(Mistake::LastBackslash))?, false),
             '_' | '-' => (character, false),
             _ if character.is_alphanumeric() => (character, character.is_ascii_digit()),
-            _ => return Err(unexpected(path, character)),
+            _ => return Err(error(Mistake::Character(character))),
         };
         let (name, is_number) = names.last_mut().expect("never empty");
         name.push(next);
         *is_number &= is_digit;
     }
     if names.iter().any(|(name, _)| name.is_empty()) {
-        return Err(format!("the path `{path}` contains an empty name; names are separated by one `.`"));
+        return Err(error(Mistake::EmptyName));
     }
     if let Some((number, _)) = names.iter().find(|(_, is_number)| *is_number) {
-        return Err(format!(
-            "unexpected number {number} in the path `{path}`: a path leads to all elements of an array, so write `items.sku` \
-             instead of `items.0.sku`; for a field with this name, write `\\{number}`"
-        ));
+        return Err(error(Mistake::Number(number.clone())));
     }
     if names.len() > MAX_DEPTH as usize {
-        return Err(format!("a path has {} names, but values may be nested {MAX_DEPTH} deep at most", names.len()));
+        return Err(error(Mistake::TooDeep { names: names.len() }));
     }
     Ok(names.into_iter().map(|(name, _)| name).collect())
 }
 
-fn unexpected(path: &str, character: char) -> String {
-    let rule = match character {
-        '$' => "a path starts with a field of the record's value, without `$`",
-        '[' | ']' => "a path selects the elements of arrays without brackets",
-        '*' => "there are no wildcards",
-        '/' => "names are separated by `.`",
-        _ => "names consist of letters, digits, `_` and `-`",
-    };
-    format!("unexpected `{character}` in the path `{path}`: {rule}; in a name, write `\\{character}`")
+/// A path that can match no field.
+#[derive(Debug)]
+pub struct PathError {
+    path: String,
+    mistake: Mistake,
+}
+
+#[derive(Debug)]
+enum Mistake {
+    LastBackslash,
+    EmptyName,
+    Character(char),
+    Number(String),
+    TooDeep { names: usize },
+}
+
+impl fmt::Display for PathError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let path = &self.path;
+        match &self.mistake {
+            Mistake::LastBackslash => write!(f, "the path `{path}` ends with a backslash"),
+            Mistake::EmptyName => write!(f, "the path `{path}` contains an empty name; names are separated by one `.`"),
+            Mistake::Character(character) => {
+                let rule = match character {
+                    '$' => "a path starts with a field of the record's value, without `$`",
+                    '[' | ']' => "a path selects the elements of arrays without brackets",
+                    '*' => "there are no wildcards",
+                    '/' => "names are separated by `.`",
+                    _ => "names consist of letters, digits, `_` and `-`",
+                };
+                write!(f, "unexpected `{character}` in the path `{path}`: {rule}; in a name, write `\\{character}`")
+            }
+            Mistake::Number(number) => write!(
+                f,
+                "unexpected number {number} in the path `{path}`: a path leads to all elements of an array, so write \
+                 `items.sku` instead of `items.0.sku`; for a field with this name, write `\\{number}`"
+            ),
+            Mistake::TooDeep { names } => {
+                write!(f, "a path has {names} names, but values may be nested {MAX_DEPTH} deep at most")
+            }
+        }
+    }
 }
 
 /// A tree of fields. Each node has an entry of type `T`.
@@ -240,7 +272,7 @@ mod tests {
             (&"a.".repeat(200), "empty name"),
             (&vec!["a"; 129].join("."), "128 deep"),
         ] {
-            let error = parse(path).unwrap_err();
+            let error = parse(path).unwrap_err().to_string();
             assert!(error.contains(rule), "{path}: {error}");
         }
     }

@@ -10,6 +10,7 @@ use super::hiding::SeenPaths;
 use super::path::Path;
 use super::{Kind, Scanner, ValueError};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -26,6 +27,18 @@ pub type Hide<'a, E> = &'a dyn Fn(&[u8]) -> Result<Vec<u8>, E>;
 
 /// The number of headers for which the result is kept. Records of one schema mostly have the same.
 const KEPT: usize = 8;
+
+/// A record lacks the header [`HEADER`].
+#[derive(Debug)]
+pub struct UnknownTags;
+
+impl fmt::Display for UnknownTags {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(
+            "its tags are not known: `tags` needs \"millrace.value.format\" = \"registry\" in the config of the topic",
+        )
+    }
+}
 
 /// The tags of a config, and what the plugin has made of the last headers.
 #[derive(Debug)]
@@ -58,15 +71,13 @@ impl<T> Tags<T> {
         header: Option<&[u8]>,
         named: &[Path],
         build: &dyn Fn(Vec<Path>) -> T,
-    ) -> Result<Arc<T>, String> {
-        const UNKNOWN: &str =
-            "its tags are not known: `tags` needs \"millrace.value.format\" = \"registry\" in the config of the topic";
-        let header = header.ok_or(UNKNOWN)?;
+    ) -> Result<Arc<T>, UnknownTags> {
+        let header = header.ok_or(UnknownTags)?;
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, built)) = recent.iter().find(|(known, _)| known == header) {
             return Ok(Arc::clone(built));
         }
-        let mut by_tag: TaggedPaths = serde_json::from_slice(header).or(Err(UNKNOWN))?;
+        let mut by_tag: TaggedPaths = serde_json::from_slice(header).or(Err(UnknownTags))?;
         let mut all = BTreeSet::new();
         for (at, name) in self.names.iter().enumerate() {
             for names in by_tag.remove(name).into_iter().flatten().filter(|names| !names.is_empty()) {

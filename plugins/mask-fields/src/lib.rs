@@ -131,7 +131,7 @@ impl Instance {
         let build = |tagged| Masker::new(self.config.clone(), tagged).expect("the config is valid");
         // Implied paths apply only to change events, so they do not replace tagged ones.
         let named = &self.named.paths[..self.config.fields.len()];
-        let masker = tags.select(header, named, &build).map_err(Change::Reject)?;
+        let masker = tags.select(header, named, &build).map_err(|error| Change::Reject(error.to_string()))?;
         tags.seen_paths.report(|line| millrace::log(Level::Trace, line));
         let masked = self.mask_with(&masker, record, value, out);
         masker.key_watch.report(|line| millrace::log(Level::Warn, line));

@@ -111,7 +111,7 @@ impl Setting {
 
     /// Returns a path.
     pub fn path(&self) -> Result<Path, String> {
-        Path::try_from(self.text()?.to_owned()).map_err(|reason| self.error(&reason))
+        Path::try_from(self.text()?.to_owned()).map_err(|reason| self.error(&reason.to_string()))
     }
 
     /// Returns a list of paths of which none contains another.
@@ -122,7 +122,7 @@ impl Setting {
 
     /// Returns the keys of a table as paths, and its values.
     pub fn by_path(&self) -> Result<(Vec<Path>, Vec<Self>), String> {
-        let parse = |path: String| Path::try_from(path).map_err(|reason| self.error(&reason));
+        let parse = |path: String| Path::try_from(path).map_err(|reason| self.error(&reason.to_string()));
         self.entries()?.into_iter().map(|(path, setting)| Ok((parse(path)?, setting))).collect()
     }
 }

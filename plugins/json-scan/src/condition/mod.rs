@@ -4,7 +4,7 @@
 
 mod parse;
 
-pub use parse::{error, parse};
+pub use parse::{ConditionError, SyntaxError, error, parse};
 
 use super::number::Decimal;
 use super::time::{self, Moment};

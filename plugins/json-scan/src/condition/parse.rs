@@ -12,7 +12,8 @@
 //! text    = "'" … "'" | '"' … '"'
 //! ```
 
-use super::super::{Kind, path};
+use super::super::Kind;
+use super::super::path::{self, PathError};
 use super::{CallerPart, Check, Condition, Decimal, Literal, Meaning, Moment, Number, Operand, Test};
 use std::cmp::Ordering::{Equal, Greater, Less};
 use std::fmt;
@@ -46,8 +47,62 @@ const SIGNS: [&str; 11] = ["==", "!=", "<=", ">=", "<", ">", "(", ")", "[", "]",
 const WORDS: [&str; 11] =
     ["and", "or", "not", "in", "exists", "starts-with", "ends-with", "contains", "true", "false", "null"];
 
+/// A mistake in a condition, and its column, which is counted from 1.
+#[derive(Debug)]
+pub struct ConditionError<M = SyntaxError> {
+    column: usize,
+    mistake: M,
+}
+
+impl<M: fmt::Display> fmt::Display for ConditionError<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "column {}: {}", self.column, self.mistake)
+    }
+}
+
+/// A mistake that the parser finds.
+#[derive(Debug)]
+pub enum SyntaxError {
+    Expected { what: &'static str, found: String },
+    Character(char),
+    NoClosingQuote(char),
+    NotNumber(String),
+    Path(PathError),
+    TooDeep,
+    PartOfGroup,
+    SeveralGroups,
+    OrderOfCaller,
+}
+
+impl fmt::Display for SyntaxError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Expected { what, found } => write!(f, "expected {what}, found {found}"),
+            Self::Character(character) => {
+                let meant = match character {
+                    '=' => "; write `==`",
+                    '&' => "; write `and`",
+                    '|' => "; write `or`",
+                    '!' => "; write `not`",
+                    _ => "",
+                };
+                write!(f, "unexpected `{character}`{meant}")
+            }
+            Self::NoClosingQuote(quote) => write!(f, "the text has no closing {quote}"),
+            Self::NotNumber(word) => write!(f, "`{word}` is not a number; the name of a field is written `\\{word}`"),
+            Self::Path(error) => write!(f, "{error}"),
+            Self::TooDeep => write!(f, "parentheses and `not` are nested more than {MAX_DEPTH} deep"),
+            Self::PartOfGroup => {
+                f.write_str("this would also hold for a part of a group's name; write `$caller.groups == 'NAME'`")
+            }
+            Self::SeveralGroups => f.write_str("the caller has several groups; write `in $caller.groups`"),
+            Self::OrderOfCaller => f.write_str("only `==` and `!=` compare with the caller"),
+        }
+    }
+}
+
 /// Parses a condition and returns it with its tests.
-pub fn parse(text: &str) -> Result<(Condition, Vec<Test>), String> {
+pub fn parse(text: &str) -> Result<(Condition, Vec<Test>), ConditionError> {
     let mut parser = Parser { text, tokens: tokens(text)?, at: 0, tests: Vec::new(), meanings: Vec::new() };
     let condition = parser.any(0)?;
     match parser.peek() {
@@ -78,16 +133,16 @@ impl Parser<'_> {
         is_wanted
     }
 
-    fn expected(&self, what: &str) -> String {
-        self.error(&format!("expected {what}, found {}", self.peek()))
+    fn expected(&self, what: &'static str) -> ConditionError {
+        self.error(SyntaxError::Expected { what, found: self.peek().to_string() })
     }
 
     /// Returns an error at the next token.
-    fn error(&self, message: &str) -> String {
-        error(self.text, self.tokens[self.at].0, message)
+    fn error(&self, mistake: SyntaxError) -> ConditionError {
+        error(self.text, self.tokens[self.at].0, mistake)
     }
 
-    fn any(&mut self, depth: u32) -> Result<Condition, String> {
+    fn any(&mut self, depth: u32) -> Result<Condition, ConditionError> {
         let mut all = vec![self.all(depth)?];
         while self.accept("or") {
             all.push(self.all(depth)?);
@@ -95,7 +150,7 @@ impl Parser<'_> {
         Ok(if all.len() == 1 { all.remove(0) } else { Condition::Any(all) })
     }
 
-    fn all(&mut self, depth: u32) -> Result<Condition, String> {
+    fn all(&mut self, depth: u32) -> Result<Condition, ConditionError> {
         let mut all = vec![self.one(depth)?];
         while self.accept("and") {
             all.push(self.one(depth)?);
@@ -103,9 +158,9 @@ impl Parser<'_> {
         Ok(if all.len() == 1 { all.remove(0) } else { Condition::All(all) })
     }
 
-    fn one(&mut self, depth: u32) -> Result<Condition, String> {
+    fn one(&mut self, depth: u32) -> Result<Condition, ConditionError> {
         if depth > MAX_DEPTH {
-            return Err(self.error(&format!("parentheses and `not` are nested more than {MAX_DEPTH} deep")));
+            return Err(self.error(SyntaxError::TooDeep));
         }
         if self.accept("not") {
             return Ok(Condition::Not(Box::new(self.one(depth + 1)?)));
@@ -117,13 +172,11 @@ impl Parser<'_> {
         self.test()
     }
 
-    fn test(&mut self) -> Result<Condition, String> {
+    fn test(&mut self) -> Result<Condition, ConditionError> {
         let start = self.tokens[self.at].0;
         let operand = self.operand()?;
         if operand == Operand::Caller(CallerPart::Groups) && *self.peek() == Token::Word("contains") {
-            return Err(
-                self.error("this would also hold for a part of a group's name; write `$caller.groups == 'NAME'`")
-            );
+            return Err(self.error(SyntaxError::PartOfGroup));
         }
         let (check, negated) = self.check()?;
         let end = start + self.text[start..self.tokens[self.at].0].trim_end().len();
@@ -134,7 +187,7 @@ impl Parser<'_> {
     }
 
     /// Returns the part of the caller that the next token names, if it is meant to name one.
-    fn caller(&self) -> Result<Option<CallerPart>, String> {
+    fn caller(&self) -> Result<Option<CallerPart>, ConditionError> {
         let unknown = || self.expected("`$caller.name`, `$caller.principal` or `$caller.groups`");
         match self.peek() {
             Token::Word(word) if word.starts_with("$caller") => CallerPart::named(word).map(Some).ok_or_else(unknown),
@@ -142,7 +195,7 @@ impl Parser<'_> {
         }
     }
 
-    fn operand(&mut self) -> Result<Operand, String> {
+    fn operand(&mut self) -> Result<Operand, ConditionError> {
         let operand = match self.peek() {
             _ if let Some(part) = self.caller()? => Operand::Caller(part),
             Token::Word("$key") => Operand::Key,
@@ -152,7 +205,7 @@ impl Parser<'_> {
                 Operand::Header(unescape(name))
             }
             Token::Word(word) if !WORDS.contains(word) && !word.starts_with('$') => {
-                Operand::Field(path::parse(word).map_err(|message| self.error(&message))?)
+                Operand::Field(path::parse(word).map_err(|error| self.error(SyntaxError::Path(error)))?)
             }
             _ => return Err(self.expected("a field, `$key`, `$value`, `$timestamp` or `$header.NAME`")),
         };
@@ -161,7 +214,7 @@ impl Parser<'_> {
     }
 
     /// Parses a check. Returns true with it if it must not hold.
-    fn check(&mut self) -> Result<(Check, bool), String> {
+    fn check(&mut self) -> Result<(Check, bool), ConditionError> {
         if self.accept("exists") {
             return Ok((Check::Exists, false));
         }
@@ -195,10 +248,10 @@ impl Parser<'_> {
                 let check = match self.caller()? {
                     None => Check::Compare(orders, self.literal()?),
                     Some(CallerPart::Groups) => {
-                        return Err(self.error("the caller has several groups; write `in $caller.groups`"));
+                        return Err(self.error(SyntaxError::SeveralGroups));
                     }
                     Some(_) if orders != (Equal..=Equal) => {
-                        return Err(self.error("only `==` and `!=` compare with the caller"));
+                        return Err(self.error(SyntaxError::OrderOfCaller));
                     }
                     Some(part) => {
                         self.at += 1;
@@ -211,7 +264,7 @@ impl Parser<'_> {
         Err(self.expected("a comparison such as `==`, `in` or `exists`"))
     }
 
-    fn list(&mut self) -> Result<Vec<Literal>, String> {
+    fn list(&mut self) -> Result<Vec<Literal>, ConditionError> {
         if !self.accept("[") {
             return Err(self.expected("`[`"));
         }
@@ -222,7 +275,7 @@ impl Parser<'_> {
         if self.accept("]") { Ok(list) } else { Err(self.expected("`,` or `]`")) }
     }
 
-    fn literal(&mut self) -> Result<Literal, String> {
+    fn literal(&mut self) -> Result<Literal, ConditionError> {
         let literal = match self.peek() {
             Token::Text(text) => Literal::Text(text.clone()),
             Token::Number(number, _) => Literal::Number(*number),
@@ -244,9 +297,9 @@ impl Parser<'_> {
     }
 }
 
-/// Returns an error at a byte of the condition. Its column is counted from 1.
-pub fn error(text: &str, offset: usize, message: &str) -> String {
-    format!("column {}: {message}", text[..offset].chars().count() + 1)
+/// Returns an error at a byte of the condition.
+pub fn error<M>(text: &str, offset: usize, mistake: M) -> ConditionError<M> {
+    ConditionError { column: text[..offset].chars().count() + 1, mistake }
 }
 
 /// Removes the backslashes from the name of a header.
@@ -259,7 +312,7 @@ fn unescape(word: &str) -> String {
     out
 }
 
-fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, String> {
+fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, ConditionError> {
     let mut tokens = Vec::new();
     let mut rest = text;
     loop {
@@ -270,19 +323,17 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, String> {
             return Ok(tokens);
         };
         let (token, len) = match first {
-            '\'' | '"' => {
-                quoted(rest, first).ok_or_else(|| error(text, offset, &format!("the text has no closing {first}")))?
-            }
+            '\'' | '"' => quoted(rest, first).ok_or_else(|| error(text, offset, SyntaxError::NoClosingQuote(first)))?,
             '0'..='9' | '-' => {
                 let len = rest.find(|c: char| !c.is_alphanumeric() && !"_.+-".contains(c)).unwrap_or(rest.len());
                 let number = Number::parse(&rest.as_bytes()[..len]).filter(|number| number.as_double().is_finite());
-                let message = || format!("`{0}` is not a number; the name of a field is written `\\{0}`", &rest[..len]);
-                (Token::Number(number.ok_or_else(|| error(text, offset, &message()))?, &rest[..len]), len)
+                let not_number = || error(text, offset, SyntaxError::NotNumber(rest[..len].to_owned()));
+                (Token::Number(number.ok_or_else(not_number)?, &rest[..len]), len)
             }
             _ => match SIGNS.iter().find(|sign| rest.starts_with(**sign)) {
                 Some(sign) => (Token::Sign(sign), sign.len()),
                 None => match word_len(rest) {
-                    0 => return Err(error(text, offset, &unexpected(first))),
+                    0 => return Err(error(text, offset, SyntaxError::Character(first))),
                     len => (Token::Word(&rest[..len]), len),
                 },
             },
@@ -290,18 +341,6 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, String> {
         tokens.push((offset, token));
         rest = &rest[len..];
     }
-}
-
-/// Describes a character that begins no token, with the operator that is probably meant.
-fn unexpected(character: char) -> String {
-    let meant = match character {
-        '=' => "; write `==`",
-        '&' => "; write `and`",
-        '|' => "; write `or`",
-        '!' => "; write `not`",
-        _ => "",
-    };
-    format!("unexpected `{character}`{meant}")
 }
 
 /// Reads a text in quotes. A backslash makes the next character part of the text.
