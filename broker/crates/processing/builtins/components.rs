@@ -9,7 +9,7 @@ use std::process::Command;
 
 /// Compiles components in a folder of the outer build's target directory, and returns the directory that contains them.
 /// `packages` are cargo's arguments that select them; without any, these are the built-in plugins and connectors.
-pub fn build(workspace: &Path, outer_target_dir: &Path, packages: &[&str]) -> Result<PathBuf, String> {
+pub(crate) fn build(workspace: &Path, outer_target_dir: &Path, packages: &[&str]) -> Result<PathBuf, String> {
     let target_dir = outer_target_dir.join("guests");
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);

@@ -179,7 +179,7 @@ impl Encoder {
     ///
     /// # Errors
     /// Fails if the topic has no schema for it, or the registry gives no answer.
-    pub async fn encode(
+    pub(crate) async fn encode(
         &mut self,
         part: Part,
         bytes: &mut Option<Vec<u8>>,

@@ -140,7 +140,11 @@ impl<'a> Layers<'a> {
     }
 
     /// Returns the options of the store whose keys begin at `root`.
-    pub fn store_options(&self, root: &Location, workload: Option<&Credentials>) -> Result<CloudOptions, String> {
+    pub(crate) fn store_options(
+        &self,
+        root: &Location,
+        workload: Option<&Credentials>,
+    ) -> Result<CloudOptions, String> {
         let (endpoint, is_s3) = (self.endpoint(root)?, root.provider == Some(Provider::S3));
         let credentials = match (self.credentials(root), workload) {
             (Some(credentials), _) => credentials,

@@ -106,7 +106,7 @@ fn network(settings: &CatalogSettings, reach: &Reach) -> Result<Network, String>
 
 impl Context {
     /// It blocks.
-    pub fn new(settings: &CatalogSettings, reach: Reach, seams: Seams) -> Result<Self, String> {
+    pub(crate) fn new(settings: &CatalogSettings, reach: Reach, seams: Seams) -> Result<Self, String> {
         if settings.uses_workload && reach.workload.is_none() {
             return Err(format!(
                 "{WORKLOAD}: this node does not lend its identity to connectors; give the connector keys of its own, or \
@@ -144,7 +144,7 @@ impl Context {
         }
     }
 
-    pub fn network(&self) -> Result<&Network, String> {
+    pub(crate) fn network(&self) -> Result<&Network, String> {
         match &self.objects {
             Objects::Network(network) => Ok(network),
             _ => Err("the tables of a warehouse in a directory cannot have files in an object store".to_owned()),
@@ -190,7 +190,7 @@ impl Context {
     }
 
     /// Opens the store of a folder that [`Self::root_of`] has returned. It blocks.
-    pub fn open(&self, root: &Location, layers: &Layers<'_>) -> Result<Arc<dyn Store>, String> {
+    pub(crate) fn open(&self, root: &Location, layers: &Layers<'_>) -> Result<Arc<dyn Store>, String> {
         match (root.directory(), &self.objects) {
             (Some(path), _) => {
                 let disk: Arc<dyn Disk> = Arc::new(SharedDisk);

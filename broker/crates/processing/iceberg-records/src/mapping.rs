@@ -101,7 +101,7 @@ pub(crate) struct Mapping {
 
 impl Mapping {
     /// Returns the mapping and the schema that it needs, or the reason why the table cannot have that.
-    pub fn new(
+    pub(crate) fn new(
         options: &Options,
         table: Option<&TableSchema>,
         record: &OpenedRecord<'_>,

@@ -48,7 +48,7 @@ impl<'a> Provenance<'a> {
 
     /// Fails with the reason unless such dead letters have come from where this one says. `polled` is its topic before
     /// the routers of a source.
-    pub fn check(&mut self, dead_letter: &DeadLetter, polled: &str) -> Result<(), String> {
+    pub(crate) fn check(&mut self, dead_letter: &DeadLetter, polled: &str) -> Result<(), String> {
         let (topic, dead_letter_topic) = (&dead_letter.topic, self.dead_letter_topic);
         if self.trusted.contains(topic) {
             return Ok(());
@@ -76,7 +76,7 @@ impl<'a> Provenance<'a> {
     }
 
     /// Fails with the reason unless a share group that does not read a topic now has done so before.
-    pub fn check_former_queue(&mut self, group: &str, topic: &str) -> Result<(), String> {
+    pub(crate) fn check_former_queue(&mut self, group: &str, topic: &str) -> Result<(), String> {
         let is_declared = self.image.group_config(group).is_some_and(|it| declared_topics(it).any(|it| it == topic));
         match is_declared || self.trusted.contains(topic) || self.has(Relation::GivenUpByQueue(group.to_owned()), topic)
         {

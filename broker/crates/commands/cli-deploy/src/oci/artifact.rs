@@ -43,7 +43,7 @@ struct Descriptor {
 
 impl Artifact {
     /// Describes a component. Fails if it is neither a plugin nor a connector.
-    pub fn of(component: &[u8]) -> Result<Self, String> {
+    pub(crate) fn of(component: &[u8]) -> Result<Self, String> {
         let Interfaces { imports, exports } = plugin_interfaces(component)?;
         let config = json!({
             "architecture": "wasm",

@@ -29,7 +29,7 @@ pub(super) enum Credentials {
 
 impl Credentials {
     /// Returns the credentials for a registry, if Docker has any.
-    pub fn of_docker(host: &str) -> Result<Option<Self>, String> {
+    pub(crate) fn of_docker(host: &str) -> Result<Option<Self>, String> {
         let in_home = || Some(Path::new(&variable("HOME")?).join(".docker"));
         let Some(dir) = variable("DOCKER_CONFIG").map(PathBuf::from).or_else(in_home) else { return Ok(None) };
         let path = dir.join("config.json");

@@ -40,7 +40,7 @@ pub(super) struct Registry<'a> {
 }
 
 impl<'a> Registry<'a> {
-    pub fn open(reference: &'a OciReference, access: Access) -> Result<Self, String> {
+    pub(crate) fn open(reference: &'a OciReference, access: Access) -> Result<Self, String> {
         let (host, repository) = endpoint(reference);
         let root = |scheme: &str| {
             Url::parse(&format!("{scheme}://{host}/v2/")).map_err(|error| format!("the host is invalid: {error}"))
@@ -62,7 +62,7 @@ impl<'a> Registry<'a> {
     }
 
     /// Downloads the manifest. A digest in the reference takes precedence over its tag.
-    pub fn manifest(&mut self) -> Result<Vec<u8>, String> {
+    pub(crate) fn manifest(&mut self) -> Result<Vec<u8>, String> {
         let OciReference { tag, digest, .. } = self.reference;
         let name = digest.map(|digest| format!("sha256:{digest}")).or_else(|| tag.clone()).unwrap_or_default();
         let url = below(&self.base, &format!("manifests/{name}"));
@@ -72,7 +72,7 @@ impl<'a> Registry<'a> {
     }
 
     /// Downloads a blob.
-    pub fn blob(&mut self, digest: ContentHash, size: usize) -> Result<Vec<u8>, String> {
+    pub(crate) fn blob(&mut self, digest: ContentHash, size: usize) -> Result<Vec<u8>, String> {
         let url = below(&self.base, &format!("blobs/sha256:{digest}"));
         let blob = self.fetch(&Call { blob_size: Some(size), ..Call::new("GET", url) })?.body;
         verify("layer", &blob, digest)?;
@@ -83,7 +83,7 @@ impl<'a> Registry<'a> {
     }
 
     /// Uploads a blob, unless the repository has it.
-    pub fn put_blob(&mut self, blob: &[u8]) -> Result<(), String> {
+    pub(crate) fn put_blob(&mut self, blob: &[u8]) -> Result<(), String> {
         let digest = format!("sha256:{}", ContentHash::of(blob));
         let stored = Call::new("HEAD", below(&self.base, &format!("blobs/{digest}")));
         if self.send(&stored)?.status.is_success() {
@@ -97,7 +97,7 @@ impl<'a> Registry<'a> {
     }
 
     /// Uploads the manifest, under the tag of the reference if it has one.
-    pub fn put_manifest(&mut self, manifest: &[u8]) -> Result<(), String> {
+    pub(crate) fn put_manifest(&mut self, manifest: &[u8]) -> Result<(), String> {
         let name = self.reference.tag.clone().unwrap_or_else(|| format!("sha256:{}", ContentHash::of(manifest)));
         let url = below(&self.base, &format!("manifests/{name}"));
         let reply = self.fetch(&Call { body: Some((MANIFEST, manifest)), ..Call::new("PUT", url) })?;

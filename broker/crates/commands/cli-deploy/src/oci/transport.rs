@@ -54,7 +54,7 @@ impl Reply {
     }
 
     /// Returns the URL in the header `Location`, which may be relative.
-    pub fn location(&self) -> Result<Url, String> {
+    pub(crate) fn location(&self) -> Result<Url, String> {
         let location = self.header("location").and_then(|location| self.url.join(location).ok());
         location.ok_or_else(|| format!("{} without a valid Location", self.describe()))
     }
@@ -83,7 +83,7 @@ impl Transport {
 
     /// Sends a request, and follows the redirects of one that only reads. The value of the header `Authorization` is
     /// sent only to the origin of the URL that comes with it.
-    pub fn send(&mut self, call: &Call<'_>, authorization: Option<(&Url, &str)>) -> Result<Reply, String> {
+    pub(crate) fn send(&mut self, call: &Call<'_>, authorization: Option<(&Url, &str)>) -> Result<Reply, String> {
         let mut url = call.url.clone();
         for _ in 0..=MAX_REDIRECTS {
             let own = authorization.filter(|(meant, _)| meant.origin() == url.origin()).map(|(_, value)| value);

@@ -88,12 +88,12 @@ impl Digits {
 }
 
 /// Parses the format of `consume`.
-pub fn to_write(text: &str) -> Result<Format, String> {
+pub(crate) fn to_write(text: &str) -> Result<Format, String> {
     parse(text, false)
 }
 
 /// Parses the format of `produce`.
-pub fn to_read(text: &str) -> Result<Format, String> {
+pub(crate) fn to_read(text: &str) -> Result<Format, String> {
     parse(text, true)
 }
 

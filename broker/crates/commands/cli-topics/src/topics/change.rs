@@ -84,7 +84,7 @@ pub const POINTS: &str =
     "end, an offset, 15m for 15 minutes ago, or a date such as 2026-12-17 or 2026-12-17T08:30 in UTC";
 
 /// Reads the end, an offset, an age or a date.
-pub fn point(text: &str) -> Result<TrimPoint, String> {
+pub(crate) fn point(text: &str) -> Result<TrimPoint, String> {
     match (text, text.parse()) {
         ("end", _) => Ok(TrimPoint::End),
         (_, Ok(offset @ 0..)) => Ok(TrimPoint::Offset(offset)),

@@ -336,7 +336,7 @@ impl IcebergSettings {
     }
 
     /// Fails if a topic has no table, or if two share one only because their names are alike.
-    pub fn check_topics(&self, topics: BTreeSet<&str>) -> Result<(), String> {
+    pub(crate) fn check_topics(&self, topics: BTreeSet<&str>) -> Result<(), String> {
         let mut by_table = BTreeMap::new();
         for topic in topics {
             let table = self.table_of(topic)?;

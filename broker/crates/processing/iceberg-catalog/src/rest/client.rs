@@ -122,7 +122,11 @@ fn headers_in(properties: &Properties) -> HeaderMap {
 }
 
 impl Client {
-    pub fn new(context: &Arc<Context>, settings: &RestSettings, properties: &Properties) -> Result<Self, String> {
+    pub(crate) fn new(
+        context: &Arc<Context>,
+        settings: &RestSettings,
+        properties: &Properties,
+    ) -> Result<Self, String> {
         let network = context.network()?.clone();
         let key = access_key(properties, "rest").or(access_key(properties, "s3")).or(context.workload.clone());
         let signer = settings.signing.as_ref().zip(key).map(|((service, region), key)| {

@@ -56,7 +56,7 @@ fn numbered_depth_first(mut table: NewTable) -> NewTable {
 }
 
 impl Rest {
-    pub fn new(context: Arc<Context>, settings: &RestSettings, properties: &Properties) -> Result<Self, String> {
+    pub(crate) fn new(context: Arc<Context>, settings: &RestSettings, properties: &Properties) -> Result<Self, String> {
         Ok(Self { client: Arc::new(Client::new(&context, settings, properties)?), context })
     }
 

@@ -32,7 +32,7 @@ pub fn column_map(key_id: i32, of: &str) -> Value {
 }
 
 /// Returns the codec for an array of the records of a file, which is how a block is converted.
-pub fn block_codec(mut schema: Value) -> Result<millrace_schema::Schema, String> {
+pub(crate) fn block_codec(mut schema: Value) -> Result<millrace_schema::Schema, String> {
     name_by_id(&mut schema, &mut 0);
     let text = format!(r#"{{"type":"array","items":{schema}}}"#);
     millrace_schema::Schema::parse(millrace_schema::Format::Avro, &text, &[]).map_err(|error| error.to_string())

@@ -27,7 +27,7 @@ impl Routing {
     }
 
     /// Returns the topic that a result names, or why it is none.
-    pub fn named_by(&self, record: &RecordView<'_>) -> Option<Result<String, String>> {
+    pub(crate) fn named_by(&self, record: &RecordView<'_>) -> Option<Result<String, String>> {
         Some(self.routed.topic(record.headers().last(OUTPUT_HEADER.as_bytes())?.value?))
     }
 }

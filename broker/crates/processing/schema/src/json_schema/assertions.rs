@@ -118,7 +118,7 @@ impl AssertionsBuilder {
     }
 
     /// Compiles the keywords of a node whose text is `tree`. Returns `None` if it has none.
-    pub fn add(&mut self, node: &Node, tree: &Tree, draft: Draft) -> Result<Option<Assertion>, String> {
+    pub(crate) fn add(&mut self, node: &Node, tree: &Tree, draft: Draft) -> Result<Option<Assertion>, String> {
         let keywords = match keywords(node, tree, draft) {
             _ if node.boolean == Some(false) || node.kinds.as_ref().is_some_and(|it| it.is_empty()) => json!(false),
             keywords if keywords.is_empty() => return Ok(None),

@@ -53,7 +53,7 @@ pub(super) struct Patterns {
 
 impl Patterns {
     /// Fails with the reason if the pattern is invalid, or if the patterns of the schema are too large.
-    pub fn compile(&mut self, text: &str) -> Result<Arc<Pattern>, String> {
+    pub(crate) fn compile(&mut self, text: &str) -> Result<Arc<Pattern>, String> {
         if let Some(known) = self.known.get(text) {
             return Ok(Arc::clone(known));
         }

@@ -52,7 +52,7 @@ impl<'a> Builder<'a> {
     }
 
     /// Applies an operation to operands that have the types it needs.
-    pub fn apply(self, operation: Operation, operands: Vec<Typed>, ty: Type) -> Result<Typed, String> {
+    pub(crate) fn apply(self, operation: Operation, operands: Vec<Typed>, ty: Type) -> Result<Typed, String> {
         let tags = result_tags(&operands);
         let mut expr = simplify(operation, operands.into_iter().map(|operand| operand.expr).collect());
         if expr.depth() > Expr::MAX_DEPTH || weight(&expr) > MAX_WEIGHT {
@@ -76,22 +76,22 @@ impl<'a> Builder<'a> {
     }
 
     /// Reports the error of a constant, unless no row can reach it, as in `CASE WHEN false THEN 1 / 0 END`.
-    pub fn failure(self, error: sql_expr::Error, ty: Type) -> Result<Typed, String> {
+    pub(crate) fn failure(self, error: sql_expr::Error, ty: Type) -> Result<Typed, String> {
         let is_reachable = self.guard.iter().filter_map(Expr::as_constant).all(|truth| *truth == Value::Boolean(true));
         if is_reachable { Err(error.into()) } else { Ok(Typed::constant(Value::Null, ty)) }
     }
 
     /// Applies an operation whose result is a `BOOLEAN`.
-    pub fn test(self, operation: Operation, operands: Vec<Typed>) -> Result<Typed, String> {
+    pub(crate) fn test(self, operation: Operation, operands: Vec<Typed>) -> Result<Typed, String> {
         self.apply(operation, operands, Type::Boolean)
     }
 
-    pub fn negate_if(self, is_negated: bool, condition: Typed) -> Result<Typed, String> {
+    pub(crate) fn negate_if(self, is_negated: bool, condition: Typed) -> Result<Typed, String> {
         if is_negated { self.test(Operation::Not, vec![condition]) } else { Ok(condition) }
     }
 
     /// Returns `condition IS NOT TRUE` or `condition IS NOT FALSE`.
-    pub fn is_not(self, truth: bool, condition: Typed) -> Result<Typed, String> {
+    pub(crate) fn is_not(self, truth: bool, condition: Typed) -> Result<Typed, String> {
         self.test(Operation::IsDistinct, vec![condition, Typed::constant(Value::Boolean(truth), Type::Boolean)])
     }
 }

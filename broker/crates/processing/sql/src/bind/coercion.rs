@@ -88,23 +88,23 @@ fn has_instant(ty: &Type) -> bool {
 
 impl Builder<'_> {
     /// Applies an implicit cast, and fails if there is none.
-    pub fn coerce(self, value: Typed, to: &Type) -> Result<Typed, String> {
+    pub(crate) fn coerce(self, value: Typed, to: &Type) -> Result<Typed, String> {
         if !is_implicit(&value.ty, to) {
             return Err(format!("this must have the type {to}, but it has the type {}", value.ty));
         }
         self.cast(value, to)
     }
 
-    pub fn cast(self, value: Typed, to: &Type) -> Result<Typed, String> {
+    pub(crate) fn cast(self, value: Typed, to: &Type) -> Result<Typed, String> {
         self.convert(value, to, false)
     }
 
-    pub fn cast_all(self, values: Vec<Typed>, to: &Type) -> Result<Vec<Typed>, String> {
+    pub(crate) fn cast_all(self, values: Vec<Typed>, to: &Type) -> Result<Vec<Typed>, String> {
         values.into_iter().map(|value| self.cast(value, to)).collect()
     }
 
     /// Like [`Self::cast_all`], for values that are compared with each other.
-    pub fn cast_compared(self, values: Vec<Typed>, to: &Type) -> Result<Vec<Typed>, String> {
+    pub(crate) fn cast_compared(self, values: Vec<Typed>, to: &Type) -> Result<Vec<Typed>, String> {
         let is_date = |value: &Typed| match value.expr.as_constant().and_then(Value::as_text) {
             Some(literal) => !literal.contains(':'),
             None => value.ty == Type::Date,
@@ -126,13 +126,13 @@ impl Builder<'_> {
     }
 
     /// Casts values to their common type, and returns that too.
-    pub fn unify(self, values: Vec<Typed>) -> Result<(Vec<Typed>, Type), String> {
+    pub(crate) fn unify(self, values: Vec<Typed>) -> Result<(Vec<Typed>, Type), String> {
         let ty = common_type_of(&values)?;
         Ok((self.cast_all(values, &ty)?, ty))
     }
 
     /// Applies `CAST`, or `TRY_CAST` if `is_try` is set.
-    pub fn convert(self, value: Typed, to: &Type, is_try: bool) -> Result<Typed, String> {
+    pub(crate) fn convert(self, value: Typed, to: &Type, is_try: bool) -> Result<Typed, String> {
         let from = value.ty.clone();
         if from == *to {
             return Ok(value);

@@ -28,7 +28,7 @@ pub(crate) enum Finish {
 }
 
 impl Finish {
-    pub fn apply(self, result: Typed, zone: Option<&str>) -> Result<Typed, String> {
+    pub(crate) fn apply(self, result: Typed, zone: Option<&str>) -> Result<Typed, String> {
         let builder = Builder::new(zone, &[]);
         match (self, &result.ty.clone()) {
             (Self::Unwrap, Type::Row(fields)) if let [_, (_, ty)] = fields.as_slice() => {

@@ -148,7 +148,7 @@ impl Binder<'_> {
     }
 
     /// Applies a function of this module, if an overload has parameters for the arguments.
-    pub fn foreign(&self, name: &str, arguments: &[Typed]) -> Option<Result<Typed, String>> {
+    pub(crate) fn foreign(&self, name: &str, arguments: &[Typed]) -> Option<Result<Typed, String>> {
         if let ("regexp_extract", [_, pattern, ..]) = (name, arguments)
             && pattern.expr.as_constant().is_none()
         {

@@ -45,7 +45,7 @@ fn compared_type(operands: &[Typed; 2]) -> Result<Type, String> {
 
 impl Builder<'_> {
     /// Applies a function or an operator.
-    pub fn call(self, name: &str, arguments: Vec<Typed>) -> Result<Typed, String> {
+    pub(crate) fn call(self, name: &str, arguments: Vec<Typed>) -> Result<Typed, String> {
         if let (Some(comparison), [a, b]) = (comparison(name), arguments.as_slice()) {
             return self.compare(comparison, a.clone(), b.clone());
         }
@@ -86,18 +86,18 @@ impl Builder<'_> {
     }
 
     /// Applies an operation that compares two values.
-    pub fn relate(self, operation: Operation, operands: [Typed; 2]) -> Result<Typed, String> {
+    pub(crate) fn relate(self, operation: Operation, operands: [Typed; 2]) -> Result<Typed, String> {
         let are_times = is_inequality(&operation) && are_undeclared_times(&operands);
         let ty = if are_times { Type::TimestampTz } else { compared_type(&operands)? };
         self.test_in_order(operation, self.cast_compared(operands.into(), &ty)?)
     }
 
-    pub fn compare(self, comparison: Comparison, a: Typed, b: Typed) -> Result<Typed, String> {
+    pub(crate) fn compare(self, comparison: Comparison, a: Typed, b: Typed) -> Result<Typed, String> {
         self.relate(Operation::Compare(comparison), [a, b])
     }
 
     /// Compares two lists of the same length, such as `(a, b) < (1, 2)`.
-    pub fn compare_lists(self, comparison: Comparison, a: Vec<Typed>, b: Vec<Typed>) -> Result<Typed, String> {
+    pub(crate) fn compare_lists(self, comparison: Comparison, a: Vec<Typed>, b: Vec<Typed>) -> Result<Typed, String> {
         // The result is built from the last pair to the first: `(a, b) < (c, d)` is `a < c OR (a <= c AND b < d)`.
         let is_same_length = a.len() == b.len();
         let mut pairs = a.into_iter().zip(b).rev();
@@ -116,7 +116,7 @@ impl Builder<'_> {
     }
 
     /// Returns `value comparison ANY (array)`.
-    pub fn compare_any(self, comparison: Comparison, value: Typed, array: Typed) -> Result<Typed, String> {
+    pub(crate) fn compare_any(self, comparison: Comparison, value: Typed, array: Typed) -> Result<Typed, String> {
         let element = match &array.ty {
             Type::Array(element) => element,
             Type::Any | Type::Unknown => &array.ty,
@@ -130,7 +130,7 @@ impl Builder<'_> {
     }
 
     /// Returns `value IN (list)`. The constants become one array, which a program can search quickly.
-    pub fn is_in(self, value: &Typed, list: Vec<Typed>) -> Result<Typed, String> {
+    pub(crate) fn is_in(self, value: &Typed, list: Vec<Typed>) -> Result<Typed, String> {
         let (mut constants, others): (Vec<_>, Vec<_>) =
             list.into_iter().partition(|item| item.expr.as_constant().is_some());
         let mut tests = Vec::new();
@@ -164,7 +164,7 @@ impl Builder<'_> {
         self.apply(Operation::Case, vec![is_equal, Typed::null(), self.cast(value, &ty)?], ty)
     }
 
-    pub fn array(self, elements: Vec<Typed>) -> Result<Typed, String> {
+    pub(crate) fn array(self, elements: Vec<Typed>) -> Result<Typed, String> {
         if elements.is_empty() {
             return Err("an empty array needs a type; write it as ARRAY[]::TEXT[]".to_owned());
         }
@@ -180,7 +180,7 @@ impl Builder<'_> {
     }
 
     /// Returns whether a text is JSON of one of these kinds.
-    pub fn is_json(self, value: Typed, kinds: &[&str]) -> Result<Typed, String> {
+    pub(crate) fn is_json(self, value: Typed, kinds: &[&str]) -> Result<Typed, String> {
         let text = if value.ty == Type::Json { value } else { self.coerce(value, &Type::Text)? };
         // A text that is no JSON has no kind, which gives false. Only a null text gives null.
         let kind = self.call("jsonb_typeof", vec![self.convert(text.clone(), &Type::Json, true)?])?;

@@ -44,7 +44,7 @@ pub(super) fn are_undeclared_times(values: &[Typed]) -> bool {
 
 impl Builder<'_> {
     /// Makes an `ANY` a row of its [`sort_value`] and itself, so that the least or the greatest one keeps its spelling.
-    pub fn with_sort_value(self, value: Typed) -> Result<Typed, String> {
+    pub(crate) fn with_sort_value(self, value: Typed) -> Result<Typed, String> {
         if value.ty != Type::Any {
             return Ok(value);
         }
@@ -55,7 +55,7 @@ impl Builder<'_> {
     }
 
     /// Applies `greatest` or `least`.
-    pub fn extreme(self, operation: Operation, mut values: Vec<Typed>) -> Result<Typed, String> {
+    pub(crate) fn extreme(self, operation: Operation, mut values: Vec<Typed>) -> Result<Typed, String> {
         if are_undeclared_times(&values) {
             values = self.cast_compared(values, &Type::TimestampTz)?;
         }
@@ -65,7 +65,7 @@ impl Builder<'_> {
     }
 
     /// Applies a comparison to operands that have the types it needs.
-    pub fn test_in_order(self, operation: Operation, mut operands: Vec<Typed>) -> Result<Typed, String> {
+    pub(crate) fn test_in_order(self, operation: Operation, mut operands: Vec<Typed>) -> Result<Typed, String> {
         if is_inequality(&operation) {
             operands = operands.into_iter().map(|operand| sort_value(operand, self.zone)).collect();
         }

@@ -36,7 +36,7 @@ struct Score {
 
 impl Builder<'_> {
     /// Applies the overload of a function that fits the arguments best.
-    pub fn call_overload(self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed, String> {
+    pub(crate) fn call_overload(self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed, String> {
         if name == "substring" && has_pattern_and_escape(&arguments) {
             return Err("substring with a pattern of SIMILAR TO and an escape character is not supported; write \
                         positions as numbers, or use substring(text FROM 'regular expression')"

@@ -232,7 +232,7 @@ impl TopicColumns {
     ///
     /// # Errors
     /// Fails if a column does not mean the same in all versions, or if its type must be declared.
-    pub fn check(&self, topic: &str, plan: &Plan) -> Result<Vec<String>, String> {
+    pub(crate) fn check(&self, topic: &str, plan: &Plan) -> Result<Vec<String>, String> {
         let mut warnings = BTreeSet::new();
         let applied = self.row_read(plan, topic);
         for part in parts_read(plan, topic) {

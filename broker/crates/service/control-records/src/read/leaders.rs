@@ -97,7 +97,7 @@ impl Leaders {
     }
 
     /// Returns an offset of each partition, or why its leader names none.
-    pub async fn offsets(
+    pub(crate) async fn offsets(
         &self,
         partitions: &[PartitionId],
         spec: OffsetSpec,

@@ -103,7 +103,7 @@ impl Scan {
     ///
     /// # Errors
     /// Fails with the reason if the search cannot run.
-    pub fn run(&mut self, cancel: &CancelToken) -> Result<(), String> {
+    pub(crate) fn run(&mut self, cancel: &CancelToken) -> Result<(), String> {
         while let Some(mut piece) = self.pieces.pop_front() {
             while let Some((batch, has_records)) =
                 piece.batches.front().filter(|_| self.selection.wanted(piece.at).is_some())

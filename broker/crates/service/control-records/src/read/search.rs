@@ -51,7 +51,7 @@ impl Search {
     ///
     /// # Errors
     /// Fails with the reason if the plugin cannot run.
-    pub fn judge(&self, batch: &Batch, cancel: &CancelToken) -> Result<Vec<Verdict>, String> {
+    pub(crate) fn judge(&self, batch: &Batch, cancel: &CancelToken) -> Result<Vec<Verdict>, String> {
         let mut verdicts = Vec::new();
         let mut records = TracedRecords::default();
         for record in Records::new(&batch.records_section(), batch.header().records_count).flatten() {
