@@ -1,5 +1,6 @@
 //! The handle of a node's connectors, with what their workers and the operations on them share.
 
+use crate::error::ReadSecretError;
 use crate::lake::{Lake, LakeOptions};
 use crate::typed::SchemaAccess;
 use futures::future::BoxFuture;
@@ -39,14 +40,14 @@ impl Connectors {
     }
 
     /// Returns the secret of a reference such as `${env:NAME}`, if this node allows it.
-    ///
-    /// # Errors
-    /// Fails with the reason.
-    pub fn read_secret<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<String, String>> {
+    pub fn read_secret<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<String, ReadSecretError>> {
         Box::pin(async move {
             let settings = [(String::new(), reference.to_owned())].into();
-            let mut resolved = resolve(&self.io, &self.plugins, &settings).await.map_err(|error| error.to_string())?;
-            resolved.problems.pop().map_or_else(|| Ok(resolved.settings.into_values().collect()), |it| Err(it.reason))
+            let mut resolved = resolve(&self.io, &self.plugins, &settings).await?;
+            match resolved.problems.pop() {
+                Some(problem) => Err(ReadSecretError::Refused(problem)),
+                None => Ok(resolved.settings.into_values().collect()),
+            }
         })
     }
 }

@@ -9,6 +9,17 @@ use millrace_plugin_types::FieldProblem;
 use millrace_topic_io::TopicError;
 use thiserror::Error;
 
+/// The reason why a node cannot read a secret.
+#[derive(Debug, Error)]
+pub enum ReadSecretError {
+    /// The node does not allow the reference, or does not find its secret.
+    #[error("{}", .0.reason)]
+    Refused(FieldProblem),
+    /// The node is stopping.
+    #[error(transparent)]
+    Interrupted(#[from] TopicError),
+}
+
 /// The reason why a request about connectors failed.
 #[derive(Debug, Error)]
 pub enum ConnectError {

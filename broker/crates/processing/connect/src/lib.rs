@@ -105,7 +105,7 @@ mod worker;
 pub use check::Checked;
 pub use class::Described;
 pub use connectors::Connectors;
-pub use error::{ConnectError, TaskError};
+pub use error::{ConnectError, ReadSecretError, TaskError};
 pub use feed::{is_saved_by_sink, topics_of_sink};
 pub use iceberg::{IcebergTable, iceberg_topics};
 pub use lake::LakeOptions;

@@ -18,6 +18,19 @@ pub(crate) const LARGEST_METADATA: usize = 64 << 20;
 /// The most bytes of a namespace, and of a table's name. Each can be the name of a directory.
 const LONGEST_NAME: usize = 255;
 
+/// A name that some catalog or reader would take for a path or a pattern.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum NameError {
+    #[error(
+        "\"{0:.300}\" is not a namespace; use letters, digits, _ and -, and at most {LONGEST_NAME} bytes, with dots \
+         between its levels"
+    )]
+    Namespace(String),
+    #[error("\"{0:.300}\" is not the name of a table; use letters, digits, _ and -, and at most {LONGEST_NAME} bytes")]
+    Table(String),
+}
+
 /// The name of a table with its namespace.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 #[display("{}.{}", self.namespace.join("."), self.name)]
@@ -28,17 +41,13 @@ pub struct TableName {
 
 impl TableName {
     /// Checks a name. Dots separate the levels of the namespace.
-    ///
-    /// # Errors
-    /// Fails for a name that some catalog or reader would take for a path or a pattern.
-    pub fn new(namespace: &str, name: &str) -> Result<Self, String> {
+    pub fn new(namespace: &str, name: &str) -> Result<Self, NameError> {
         let is_word = |word: &str| !word.is_empty() && word.chars().all(|it| it.is_alphanumeric() || "_-".contains(it));
-        let rule = format!("use letters, digits, _ and -, and at most {LONGEST_NAME} bytes");
         if namespace.len() > LONGEST_NAME || !namespace.split('.').all(is_word) {
-            return Err(format!("\"{namespace:.300}\" is not a namespace; {rule}, with dots between its levels"));
+            return Err(NameError::Namespace(namespace.to_owned()));
         }
         if name.len() > LONGEST_NAME || !is_word(name) {
-            return Err(format!("\"{name:.300}\" is not the name of a table; {rule}"));
+            return Err(NameError::Table(name.to_owned()));
         }
         Ok(Self { namespace: namespace.split('.').map(str::to_owned).collect(), name: name.to_owned() })
     }

@@ -26,7 +26,7 @@ mod settings;
 mod tests;
 mod warehouse;
 
-pub use catalog::{Catalog, LoadedTable, NewTable, TableName, open, warehouse_in};
+pub use catalog::{Catalog, LoadedTable, NameError, NewTable, TableName, open, warehouse_in};
 pub use error::{CatalogError, CommitError};
 pub use fields::fields;
 pub use files::Files;

@@ -6,7 +6,7 @@ use crate::plan::Plan;
 use crate::read::{self, Reader};
 use crate::shape::Shape;
 use crate::source::Body;
-use crate::{Mode, Options, RecordColumn, RecordError, names};
+use crate::{Mode, OptionError, Options, RecordColumn, RecordError, names};
 use itertools::Itertools as _;
 use json_scan::{Json, Kind};
 use millrace_iceberg_format::{Cell, Field, Rows, Schema, Span, Type};
@@ -90,17 +90,13 @@ pub(crate) fn check_undecoded_schema(table: &mut Schema, record: &OpenedRecord<'
 }
 
 /// Makes these columns the key of a new table whose fields have their ids.
-pub(crate) fn set(table: &mut Schema, names: &[String]) -> Result<(), String> {
+pub(crate) fn set(table: &mut Schema, names: &[String]) -> Result<(), OptionError> {
     for name in names {
         let Some(column) = table.fields.iter_mut().find(|it| it.name.eq_ignore_ascii_case(name)) else {
-            return Err(format!(
-                "key.columns has {name}, which is no field of the value; correct it, or declare it in columns"
-            ));
+            return Err(OptionError::MissingKeyColumn(name.clone()));
         };
         if !can_identify(&column.of) {
-            return Err(format!(
-                "the column {name} cannot be in the key, because it is nested or a float; change key.columns"
-            ));
+            return Err(OptionError::UnfitKeyColumn(name.clone()));
         }
         column.required = true;
         table.identifier_field_ids.push(column.id);

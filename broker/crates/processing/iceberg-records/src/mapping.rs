@@ -254,7 +254,7 @@ fn evolved(
     }
     let last_id = schema.assign_ids(last_id);
     if chooses_key {
-        key::set(&mut schema, &key)?;
+        key::set(&mut schema, &key).map_err(|error| error.to_string())?;
     }
     if schema.all_fields().len() > MOST_FIELDS {
         return Err(format!(

@@ -1,8 +1,9 @@
 //! The settings that decide what a record becomes.
 
 use crate::shape::{Member, Shape};
-use crate::{evolve, key};
+use crate::{OptionError, evolve, key};
 use millrace_iceberg_format::{FieldId, Schema};
+use std::error::Error;
 use std::str::FromStr;
 
 /// The settings of a [`Mapper`](crate::Mapper).
@@ -27,19 +28,16 @@ pub struct Options {
 }
 
 impl Options {
-    /// Checks that the settings agree with each other.
-    ///
-    /// # Errors
-    /// Fails with a sentence about `key.columns`.
-    pub fn check(&self) -> Result<(), String> {
+    /// Checks that `key.columns` agrees with the other settings.
+    pub fn check(&self) -> Result<(), OptionError> {
         let mut names = self.key_columns.iter().enumerate();
         if let Some((_, name)) =
             names.find(|(at, name)| self.key_columns.iter().take(*at).any(|it| it.eq_ignore_ascii_case(name)))
         {
-            return Err(format!("key.columns has {name} twice"));
+            return Err(OptionError::RepeatedKeyColumn(name.clone()));
         }
         if self.mode == Mode::Append && !self.key_columns.is_empty() {
-            return Err("a table with the mode append has no key; remove mode or key.columns".to_owned());
+            return Err(OptionError::KeyWithAppend);
         }
         Ok(())
     }
@@ -60,7 +58,7 @@ impl Options {
     ///
     /// # Errors
     /// Fails if one of them is missing, nested or a float.
-    pub fn check_key(&self, table: &Schema) -> Result<(), String> {
+    pub fn check_key(&self, table: &Schema) -> Result<(), OptionError> {
         key::set(&mut table.clone(), &self.key_columns)
     }
 }
@@ -88,13 +86,13 @@ pub enum Infinity {
 }
 
 impl FromStr for Infinity {
-    type Err = String;
+    type Err = OptionError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, OptionError> {
         match text {
             "clamp" => Ok(Self::Clamp),
             "extreme" => Ok(Self::Extreme),
-            _ => Err(format!("expected clamp or extreme, found {text:.100}")),
+            _ => Err(OptionError::UnknownWord { words: "clamp or extreme", found: text.to_owned() }),
         }
     }
 }
@@ -112,14 +110,14 @@ pub enum Mode {
 }
 
 impl FromStr for Mode {
-    type Err = String;
+    type Err = OptionError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, OptionError> {
         match text {
             "auto" => Ok(Self::Auto),
             "append" => Ok(Self::Append),
             "upsert" => Ok(Self::Upsert),
-            _ => Err(format!("expected auto, append or upsert, found {text:.100}")),
+            _ => Err(OptionError::UnknownWord { words: "auto, append or upsert", found: text.to_owned() }),
         }
     }
 }
@@ -128,27 +126,27 @@ impl FromStr for Mode {
 #[derive(Clone, Debug, Default)]
 pub struct Columns(pub(crate) Shape);
 
-/// Returns the names and the types in a declaration of columns, or a sentence about its first error.
+/// Returns the names and the types in a declaration of columns, or its first error.
 ///
 /// The SQL planner has the only such function. It is passed as a value, so that a change in the planner does not
 /// rebuild the connectors.
-pub type ColumnParser = fn(&str) -> Result<Vec<(String, sql_expr::Type)>, String>;
+pub type ColumnParser = fn(&str) -> Result<Vec<(String, sql_expr::Type)>, Box<dyn Error + Send + Sync>>;
 
 impl Columns {
     /// Parses a declaration, which may be blank.
     ///
     /// # Errors
     /// Fails if `parser` does, or if a table cannot have these columns.
-    pub fn parse(text: &str, parser: ColumnParser) -> Result<Self, String> {
+    pub fn parse(text: &str, parser: ColumnParser) -> Result<Self, OptionError> {
         if text.trim().is_empty() {
             return Ok(Self::default());
         }
-        let columns = parser(text)?;
+        let columns = parser(text).map_err(OptionError::Declaration)?;
         let members: Vec<_> = columns.iter().map(|(name, ty)| Member::new(name, Shape::declared(ty))).collect();
         let mut table = Schema::default();
-        evolve::fields(&mut table.fields, &members, &Shape::Unknown).map_err(|error| error.to_string())?;
+        evolve::fields(&mut table.fields, &members, &Shape::Unknown)?;
         table.assign_ids(FieldId(0));
-        table.check().map_err(|error| error.to_string())?;
+        table.check()?;
         Ok(Self(Shape::Struct(members)))
     }
 }
@@ -192,12 +190,11 @@ impl RecordColumn {
 }
 
 impl FromStr for RecordColumn {
-    type Err = String;
+    type Err = OptionError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, OptionError> {
         let found = Self::ALL.into_iter().find(|it| it.name().rsplit('_').next() == Some(text));
-        found.ok_or_else(|| {
-            format!("expected key, value, headers, timestamp, topic, partition or offset, found {text:.100}")
-        })
+        let words = "key, value, headers, timestamp, topic, partition or offset";
+        found.ok_or_else(|| OptionError::UnknownWord { words, found: text.to_owned() })
     }
 }

@@ -88,8 +88,8 @@ pub fn parse_columns(text: &str) -> Result<Vec<Column>, SqlError> {
 }
 
 /// Parses a declaration like [`parse_columns`], for crates that do not know the types of the planner.
-pub fn parse_column_types(text: &str) -> Result<Vec<(String, Type)>, String> {
-    let columns = parse_columns(text).map_err(|error| error.to_string())?;
+pub fn parse_column_types(text: &str) -> Result<Vec<(String, Type)>, Box<dyn std::error::Error + Send + Sync>> {
+    let columns = parse_columns(text)?;
     Ok(columns.into_iter().map(|column| (column.field.name, column.field.shape.sql_type())).collect())
 }
 

@@ -105,7 +105,7 @@ impl AccessService {
             .as_ref()
             .zip(self.io.as_ref())
             .ok_or_else(|| problem("this node reads no secrets".to_owned()))?;
-        let secret = connectors.read_secret(reference).await.map_err(problem)?;
+        let secret = connectors.read_secret(reference).await.map_err(|error| problem(error.to_string()))?;
         let secret = secret.trim_start_matches('\u{feff}').to_owned();
         if secret.is_empty() || secret.contains(['\n', '\r']) {
             return Err(problem(format!("{reference} is empty or has several lines")));

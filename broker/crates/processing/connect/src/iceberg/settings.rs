@@ -9,7 +9,7 @@ use millrace_config::suggest::{did_you_mean, nearest};
 use millrace_config::units;
 use millrace_connector_config::{ConnectorSettings, Converter, Topics, check_types};
 use millrace_iceberg::{TableOptions, ignored_property};
-use millrace_iceberg_catalog::TableName;
+use millrace_iceberg_catalog::{NameError, TableName};
 use millrace_iceberg_format::{PartitionSpec, PartitionTerm, Schema};
 use millrace_iceberg_records::{ColumnParser, Columns, Mode, RecordColumn, RemovedFields};
 use millrace_metadata::{Connector, ConnectorKind, IN_TOPIC_FILE, Image, Settings, Topic};
@@ -18,6 +18,8 @@ use millrace_plugin_types::FieldType::{Boolean, Text, Texts};
 use millrace_plugin_types::{Field, FieldProblem, FieldType};
 use millrace_secrets::has_references;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -121,10 +123,10 @@ impl<'a> SettingsReader<'a> {
         self.text(key).eq_ignore_ascii_case("true")
     }
 
-    fn parsed<T: Default>(&mut self, key: &str, parse: impl FnOnce(&'a str) -> Result<T, String>) -> T {
+    fn parsed<T: Default, E: Display>(&mut self, key: &str, parse: impl FnOnce(&'a str) -> Result<T, E>) -> T {
         let parsed = match self.text(key) {
             text if has_references(text) => Err("cannot refer to a secret, because its value is shown".to_owned()),
-            text => parse(text),
+            text => parse(text).map_err(|error| error.to_string()),
         };
         parsed.map_err(|reason| self.problems.push(problem(key, reason))).unwrap_or_default()
     }
@@ -140,7 +142,8 @@ impl<'a> SettingsReader<'a> {
         let items = |text: &'a str| text.split(',').map(str::trim).filter(|item| !item.is_empty());
         let options = millrace_iceberg_records::Options {
             mode: self.parsed("mode", str::parse),
-            key_columns: self.parsed("key.columns", |text| Ok(items(text).map(str::to_owned).collect())),
+            key_columns: self
+                .parsed("key.columns", |text| Ok::<_, Infallible>(items(text).map(str::to_owned).collect())),
             columns: self.parsed("columns", |text| Columns::parse(text, column_parser)),
             record_columns: self.parsed("record.columns", |text| items(text).map(str::parse).collect()),
             ignores_other_fields: self.flag("ignore.other.fields"),
@@ -170,7 +173,7 @@ impl<'a> SettingsReader<'a> {
 
     fn check_expiry(&mut self, partition_by: &str) {
         let terms = PartitionTerm::parse_list(partition_by).unwrap_or_default();
-        let reason = if self.text("mode").parse() != Ok(Mode::Append) {
+        let reason = if !matches!(self.text("mode").parse(), Ok(Mode::Append)) {
             "applies only to tables without a key; set mode to append"
         } else if terms.iter().filter(|term| term.transform.is_of_time()).count() != 1 {
             "deletes whole partitions; give partition.by one hour, day, month or year, such as day(at)"
@@ -181,9 +184,7 @@ impl<'a> SettingsReader<'a> {
     }
 
     fn layout(&mut self) -> TableOptions {
-        let partition_by = self.parsed("partition.by", |text| {
-            PartitionTerm::parse_list(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
-        });
+        let partition_by = self.parsed("partition.by", |text| PartitionTerm::parse_list(text).map(|_| text.to_owned()));
         let options = TableOptions {
             partition_by: self.stored.contains_key("partition.by").then_some(partition_by),
             properties: self.properties(),
@@ -321,7 +322,7 @@ impl IcebergSettings {
         self.table.replace(TOPIC, &self.common.route(topic).replace(['.', '-'], "_"))
     }
 
-    pub fn table_of(&self, topic: &str) -> Result<TableName, String> {
+    pub fn table_of(&self, topic: &str) -> Result<TableName, NameError> {
         TableName::new(&self.namespace, &self.short_name_of(topic))
     }
 
@@ -339,7 +340,7 @@ impl IcebergSettings {
     pub(crate) fn check_topics(&self, topics: BTreeSet<&str>) -> Result<(), String> {
         let mut by_table = BTreeMap::new();
         for topic in topics {
-            let table = self.table_of(topic)?;
+            let table = self.table_of(topic).map_err(|error| error.to_string())?;
             if let Some(other) = by_table.insert(table.clone(), topic)
                 && self.table.contains(TOPIC)
                 && self.common.route(other) != self.common.route(topic)
@@ -380,7 +381,7 @@ impl IcebergSettings {
         let is_missing = |name: &&String| !table.fields.iter().any(|it| it.name.eq_ignore_ascii_case(name));
         let of_key = match self.records.key_columns.iter().find(is_missing) {
             Some(name) => Some(missing_column(name, &table)),
-            None => self.records.check_key(&table).err(),
+            None => self.records.check_key(&table).err().map(|error| error.to_string()),
         };
         let mut terms =
             PartitionTerm::parse_list(self.layout.partition_by.as_deref().unwrap_or_default()).unwrap_or_default();
@@ -433,7 +434,7 @@ mod tests {
 
     fn read(pairs: &[(&str, &str)]) -> (IcebergSettings, Vec<String>) {
         let stored = pairs.iter().map(|(key, text)| ((*key).to_owned(), (*text).to_owned())).collect();
-        let (read, problems) = IcebergSettings::read(&stored, |_| Err("these tests declare no columns".to_owned()));
+        let (read, problems) = IcebergSettings::read(&stored, |_| Err("these tests declare no columns".into()));
         (read, problems.into_iter().map(|problem| problem.field).collect())
     }
 

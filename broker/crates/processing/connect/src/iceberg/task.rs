@@ -108,7 +108,8 @@ impl Tables {
         let own = all.iter().filter(|table| feed.has_table(table.name.name()));
         let mut tables = own.map(|table| (table.name.clone(), Vec::new())).into_map();
         for (at, assigned) in &feed.partitions {
-            tables.entry(settings.table_of(assigned.origin())?).or_default().push(*at);
+            let table = settings.table_of(assigned.origin()).map_err(|error| error.to_string())?;
+            tables.entry(table).or_default().push(*at);
         }
         Ok(tables)
     }

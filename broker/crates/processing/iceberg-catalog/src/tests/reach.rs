@@ -41,7 +41,7 @@ fn a_wrong_setting_is_named_without_its_value() {
         fails(result, words);
     }
     for (namespace, name) in [("", "t"), ("a..b", "t"), ("a", ".."), ("a/b", "t"), ("a", &"t".repeat(256))] {
-        fails(TableName::new(namespace, name), "use letters");
+        fails(TableName::new(namespace, name).map_err(|error| error.to_string()), "use letters");
     }
     fails(opened("warehouse=gs://b workload.identity=true", reach(NoDial)), "does not lend its identity");
     fails(opened(&format!("{rest} ssl.truststore.location=/tls/ca.pem"), reach(NoDial)), "grants.read: /tls/ca.pem");
