@@ -66,10 +66,13 @@ impl ComponentError {
     }
 }
 
+/// The error of a [`ComponentBackup`]. This crate does not know the backup's types.
+pub type ComponentBackupError = Box<dyn std::error::Error + Send + Sync>;
+
 /// The copies of components outside of the cluster.
 pub trait ComponentBackup: Send + Sync {
-    /// Returns a component, or `None` if the backup does not have it. Fails with the reason why it cannot be read.
-    fn find(&self, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, String>>;
+    /// Returns a component, or `None` if the backup does not have it.
+    fn find(&self, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, ComponentBackupError>>;
 }
 
 type Compiled = Shared<BoxFuture<'static, Result<Plugin, ComponentError>>>;
@@ -225,7 +228,7 @@ impl Components {
         let fetched = match backup.find(hash).await {
             Ok(Some(component)) => self.keep_fetched(hash, component).await?,
             Ok(None) => return Ok(false),
-            Err(reason) => Err(reason),
+            Err(error) => Err(error.to_string()),
         };
         if let Err(reason) = fetched {
             tracing::warn!(component = %hash, reason, "a component could not be fetched from the bucket");

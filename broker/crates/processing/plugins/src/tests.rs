@@ -435,7 +435,7 @@ fn a_component_that_no_node_has_comes_from_the_backup_if_it_is_intact() {
     struct OneComponent;
 
     impl ComponentBackup for OneComponent {
-        fn find(&self, _: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
+        fn find(&self, _: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, ComponentBackupError>> {
             Box::pin(std::future::ready(Ok(Some(Bytes::from_static(b"a component")))))
         }
     }

@@ -55,7 +55,7 @@ impl Execution {
             }
             // This comes first, because a step whose state is full would give the advice for a topic file.
             self.check_memory()?;
-            outcome.map_err(|reason| ControlError::Other { kind: ErrorKind::Refused, reason })?;
+            outcome.map_err(|error| ControlError::Other { kind: ErrorKind::Refused, reason: error.to_string() })?;
         }
         self.progress.absent_fields = self.runner.absent_fields();
         Ok(())

@@ -25,7 +25,7 @@ mod tests;
 
 pub use planning::resolve_functions;
 pub use query::SqlQuery;
-pub use runner::{PlanInput, PlanRunner, RunnerOptions, RunnerOutput};
+pub use runner::{PlanInput, PlanRunner, RunnerError, RunnerOptions, RunnerOutput};
 
 use crate::plan::{AdHocReads, SchemaChecks};
 use millrace_access::{Caller, Operation, Resource, ResourceType, rights};

@@ -95,7 +95,8 @@ impl SqlQuery {
     /// Starts the plugins, and finds the ends of the topics. Tasks that read the same topic get the same records.
     async fn start(&mut self) -> Result<(), ControlError> {
         let PreparedQuery { plan, options, times, tables, lane, .. } = &self.prepared;
-        let runner = PlanRunner::start(&self.plugins, plan, options).await.map_err(refused)?;
+        let runner =
+            PlanRunner::start(&self.plugins, plan, options).await.map_err(|error| refused(error.to_string()))?;
         for input in runner.inputs() {
             let has_events = steps_on(plan, &input.topic).any(|step| step.has_events);
             let is_table = tables.contains(&*input.topic);
@@ -214,7 +215,8 @@ impl SqlQuery {
         let _turn = if self.is_follower() { Some(self.records.budget().follower_turn().await) } else { None };
         let (input, reader) = self.readers.get_mut(at).ok_or_else(panicked)?;
         let mut reads = self.prepared.reads.get(&*input.topic).cloned().unwrap_or_default();
-        let check = Box::new(move |part, writer: &_| reads.check(part, writer));
+        let check =
+            Box::new(move |part, writer: &_| reads.check(part, writer).map_err(Box::<dyn std::error::Error>::from));
         let portion = reader.read(partition, (input.position, check), self.prepared.options.halts).await?;
         let input = input.clone();
         let merges = self.prepared.options.follows && reader.partitions() > 1;

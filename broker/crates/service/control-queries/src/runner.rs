@@ -11,8 +11,8 @@ mod time;
 
 use millrace_plugin_host::CallerIdentity;
 use millrace_plugin_host::CancelToken;
-use millrace_plugins::sandbox::{Destination, Portion, Runner, Step, StepOutput};
-use millrace_plugins::{KeyedStore, RecordOrigin, TracedRecords};
+use millrace_plugins::sandbox::{Destination, Portion, Runner, Step, StepError, StepOutput};
+use millrace_plugins::{AttachmentError, KeyedStore, RecordOrigin, TracedRecords};
 pub use start::RunnerOptions;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,6 +22,18 @@ use time::TaskTime;
 const END_OF_TIME: i64 = 1 << 60;
 /// Maximum number of absent fields that are named.
 const NAMED_FIELDS: usize = 10;
+
+/// The reason why a step of a plan cannot run.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum RunnerError {
+    #[error("the step {step} has no plugin")]
+    NoPlugin { step: String },
+    #[error("the step {step} does not start: {source}")]
+    Start { step: String, source: Box<AttachmentError> },
+    #[error("the step {step} cannot continue: {source}")]
+    Stopped { step: String, source: Box<StepError> },
+}
 
 /// A topic that a task reads. A plan can read one topic several times.
 #[derive(Clone, Debug)]
@@ -145,8 +157,8 @@ impl PlanRunner {
     /// Runs one step once. Returns `None` if no step has work. It blocks.
     ///
     /// # Errors
-    /// Fails with the reason if a step cannot run. The runner must then not be used again, nor after it has halted.
-    pub fn work(&mut self, cancel: &CancelToken) -> Result<Option<RunnerOutput>, String> {
+    /// Fails if a step cannot run. The runner must then not be used again, nor after it has halted.
+    pub fn work(&mut self, cancel: &CancelToken) -> Result<Option<RunnerOutput>, RunnerError> {
         let busy = self.runner.busy();
         if let Some((_, fault)) = self.halted.take_if(|(halted, _)| busy <= Some(*halted)) {
             return Ok(Some(RunnerOutput { faults: vec![fault], ..RunnerOutput::default() }));
@@ -157,7 +169,7 @@ impl PlanRunner {
             return Ok(None);
         };
         let StepOutput { mut results, refusals, late, .. } =
-            run.output.map_err(|reason| format!("the step {} cannot continue: {reason}", planned.name))?;
+            run.output.map_err(|error| RunnerError::Stopped { step: planned.name.clone(), source: Box::new(error) })?;
         for plugin in step.sandbox.plugins() {
             plugin
                 .field_reports()

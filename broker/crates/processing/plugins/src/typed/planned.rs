@@ -12,6 +12,7 @@ use millrace_model::lock;
 use millrace_schema::{Kin, Lookups, Part, Query, ReadError, Registered, Relatives, SchemaId, TypeId, Writer};
 use serde_json::Value;
 use std::collections::VecDeque;
+use std::error::Error;
 use std::sync::{Arc, Mutex};
 
 /// The number of verdicts that a step keeps.
@@ -21,7 +22,7 @@ const LATER_VERSIONS: usize = 100;
 
 /// Compares `reads` in the config of a step with the first of some versions, and fails with the difference. The others
 /// are the later versions of its subject.
-pub type SchemaCheck = fn(reads: &Value, Part, versions: &[Writer], &Kin) -> Result<(), String>;
+pub type SchemaCheck = fn(reads: &Value, Part, versions: &[Writer], &Kin) -> Result<(), Box<dyn Error>>;
 
 /// A step of a query that reads typed records.
 #[derive(Debug)]
@@ -151,12 +152,13 @@ impl PlannedStep {
                 let later = lookups.with_ids(later)?;
                 let versions = Vec::from_iter([own].into_iter().chain(later.iter().filter_map(of_topic)));
                 let latest = versions.last().map(std::slice::from_ref).unwrap_or_default();
-                let cause = check(&self.reads, part, &versions, &kin).err();
+                let cause = check(&self.reads, part, &versions, &kin).err().map(|error| error.to_string());
                 cause.map(|cause| Misfit { cause, is_outdated: check(&self.reads, part, latest, &kin).is_err() })
             }
             // It is of another subject, or another message of Protobuf, so a new plan would not know it either.
             None => {
-                let cause = check(&self.reads, part, std::slice::from_ref(writer), &kin).err();
+                let cause =
+                    check(&self.reads, part, std::slice::from_ref(writer), &kin).err().map(|error| error.to_string());
                 cause.map(|cause| Misfit { cause, is_outdated: false })
             }
         };

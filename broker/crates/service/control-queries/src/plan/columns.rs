@@ -2,7 +2,7 @@
 
 use super::results::{GivenSchema, results};
 use super::shapes::{AFTER, CommonShape, common_shape, shape_of_rows, shape_with_times};
-use super::tags::{self, SubjectTags};
+use super::tags::{self, SubjectTags, TooManyTags};
 use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
 use millrace_schema::{Format, Kin, Registered, Writer};
 use millrace_sql::{Column, KeyIndex, Plan, Program, Source, TaskInput};
@@ -83,10 +83,7 @@ impl TopicColumns {
     }
 
     /// Returns the columns of a topic with these configs and schemas.
-    ///
-    /// # Errors
-    /// Fails if the schemas have too many tags.
-    pub fn of(configs: &BTreeMap<String, String>, keys: &Versions, values: &Versions) -> Result<Self, String> {
+    pub fn of(configs: &BTreeMap<String, String>, keys: &Versions, values: &Versions) -> Result<Self, TooManyTags> {
         let TopicSchemas { key, value, .. } = TopicSchemas::of("", configs);
         let mut columns = Self::plain(configs);
         if value.format == RecordFormat::Registry {
@@ -109,7 +106,7 @@ impl TopicColumns {
         Ok(columns)
     }
 
-    fn add_values(&mut self, settings: &PartSchemas, versions: &Versions) -> Result<(), String> {
+    fn add_values(&mut self, settings: &PartSchemas, versions: &Versions) -> Result<(), TooManyTags> {
         const DECLARE: &str = "declare the columns that the query reads";
         (self.is_typed, self.schema) = (true, GivenSchema::new(settings, versions)?);
         let Some(schema) = &self.schema else {

@@ -39,4 +39,5 @@ pub(crate) use results::GivenSchema;
 pub use results::Target;
 pub use steps::{describe_steps, sql_config, step_config, step_plugin};
 pub use stored::StoredTypes;
+pub use tags::TooManyTags;
 pub use topic::{Surroundings, plan_for_broker, plan_topic};

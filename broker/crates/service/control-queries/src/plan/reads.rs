@@ -7,15 +7,16 @@ use super::columns::{KEY, parts_read};
 use super::results::fit_type;
 use super::shapes::{CommonShape, common_shape, describe, shape_of_rows, widen};
 use super::stored::{StoredColumn, columns_read};
-use super::tags::{self, SubjectTags};
+use super::tags::{self, SubjectTags, TooManyTags};
 use super::{TopicColumns, Versions};
-use millrace_schema::{Kin, Part, Writer};
+use millrace_schema::{Kin, Part, ReadError, Writer};
 use millrace_sql::Plan;
 use serde::{Deserialize, Serialize};
 use sql_expr::Type;
 use sql_expr::json::{Field, Shape};
 use sql_expr::plan::RecordPart;
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::sync::Arc;
 
 /// The content of `reads` in the config of a step that gets typed records. It can only gain fields.
@@ -34,14 +35,53 @@ pub(crate) struct SourceReads {
     pub(super) replaces: Option<BTreeSet<String>>,
 }
 
+/// What a schema has in place of that which a query was planned for.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(super) enum Difference {
+    /// One of the conflicts of a [`CommonShape`].
+    #[error("{0}")]
+    Conflict(String),
+    #[error(transparent)]
+    Tags(#[from] TooManyTags),
+    #[error("{name:.200} has the tag {tag:.100}, which the results of the query would lack")]
+    NewTag { name: String, tag: String },
+    #[error("{0:.200} is a new field, which the query would remove")]
+    NewField(String),
+    #[error("{0:.200} is missing or has another name")]
+    Missing(String),
+    #[error("{name:.200} is another field than {path:.200}, which once had that name")]
+    ReusedName { name: String, path: String },
+    #[error("{path:.200} is {present}, but the query reads {planned}")]
+    ReadType { path: String, present: String, planned: String },
+    #[error("{name:.200} is {present}, but the query writes {planned}")]
+    WrittenType { name: String, present: String, planned: String },
+}
+
+/// A key or a value whose schema a query cannot read.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("the {} has the schema {id}, in which {difference}", .part.name())]
+pub(crate) struct Misfit {
+    part: Part,
+    id: i32,
+    difference: Difference,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the plan of the query is not valid: {0}")]
+struct InvalidPlan(serde_json::Error);
+
 /// The [`millrace_plugins::typed::SchemaCheck`] of a node.
 ///
 /// # Errors
 /// Fails with the reason why the step cannot read the first of these versions.
-pub fn check_schema(reads: &serde_json::Value, part: Part, versions: &[Writer], kin: &Kin) -> Result<(), String> {
-    let reads =
-        SourceReads::deserialize(reads).map_err(|error| format!("the plan of the query is not valid: {error}"))?;
-    reads.check(part, versions, kin)
+pub fn check_schema(
+    reads: &serde_json::Value,
+    part: Part,
+    versions: &[Writer],
+    kin: &Kin,
+) -> Result<(), Box<dyn Error>> {
+    let reads = SourceReads::deserialize(reads).map_err(InvalidPlan)?;
+    Ok(reads.check(part, versions, kin)?)
 }
 
 impl SourceReads {
@@ -56,29 +96,29 @@ impl SourceReads {
         (source.is_typed || source.has_typed_keys).then(|| Self { columns, reads_value, ..Self::default() })
     }
 
-    fn check(&self, part: Part, versions: &[Writer], kin: &Kin) -> Result<(), String> {
+    fn check(&self, part: Part, versions: &[Writer], kin: &Kin) -> Result<(), Misfit> {
         let Some(own) = versions.first() else { return Ok(()) };
-        let Err(cause) = self.compare(part, std::slice::from_ref(own), kin) else { return Ok(()) };
+        let Err(difference) = self.compare(part, std::slice::from_ref(own), kin) else { return Ok(()) };
         let mut with_later = (2..=versions.len()).rev().filter_map(|end| versions.get(..end));
-        match with_later.any(|versions| self.compare(part, versions, kin).is_ok()) {
-            true => Ok(()),
-            false => Err(format!("the {} has the schema {}, in which {cause}", part.name(), own.registered.id)),
+        if with_later.any(|versions| self.compare(part, versions, kin).is_ok()) {
+            return Ok(());
         }
+        Err(Misfit { part, id: own.registered.id, difference })
     }
 
     /// Compares it with the columns that a plan for these versions would get.
-    fn compare(&self, part: Part, versions: &[Writer], kin: &Kin) -> Result<(), String> {
+    fn compare(&self, part: Part, versions: &[Writer], kin: &Kin) -> Result<(), Difference> {
         let CommonShape { shape, conflicts, .. } = common_shape(versions);
         let fields = if let Shape::Row(fields) = &shape { &fields[..] } else { &[] };
         let columns: Vec<_> = self.columns.iter().filter(|it| (it.field.name == KEY) == (part == Part::Key)).collect();
         for StoredColumn { field, is_applied, .. } in columns.iter().filter(|it| !it.is_declared) {
             if let Some(rows) = is_applied.then(|| shape_of_rows(versions)).flatten() {
-                rows.conflict_in(&field.shape).cloned().map_or(Ok(()), Err)?;
+                rows.conflict_in(&field.shape).cloned().map(Difference::Conflict).map_or(Ok(()), Err)?;
                 compare_shapes(&field.name, &field.shape, &rows.shape)?;
                 continue;
             }
             if let Some(conflict) = part.of(conflicts.values().next(), conflicts.get(&field.name)) {
-                return Err(conflict.clone());
+                return Err(Difference::Conflict(conflict.clone()));
             }
             match part {
                 Part::Key => compare_shapes(KEY, &field.shape, &shape)?,
@@ -102,20 +142,20 @@ impl SourceReads {
             let planned = columns.iter().find(|it| it.field.name == *name).map(|it| it.column().tags);
             let present = tags.within(part.of(&[][..], std::slice::from_ref(name)), shape);
             if let Some(tag) = tags::uncovered(&present, &planned.unwrap_or_default()) {
-                return Err(format!("{name:.200} has the tag {tag:.100}, which the results of the query would lack"));
+                return Err(Difference::NewTag { name: name.clone(), tag: tag.to_owned() });
             }
         }
         Ok(())
     }
 
     /// Checks what the query makes of a field, if its results keep the schema of their record.
-    fn compare_result(&self, Field { name, shape }: &Field) -> Result<(), String> {
+    fn compare_result(&self, Field { name, shape }: &Field) -> Result<(), Difference> {
         if self.replaces.as_ref().is_some_and(|known| !known.contains(name)) {
-            return Err(format!("{name:.200} is a new field, which the query would remove"));
+            return Err(Difference::NewField(name.clone()));
         }
         match self.writes.iter().find(|it| it.name == *name).map(|it| &it.shape) {
             Some(own) if fit_type(&own.sql_type(), shape).as_ref() != Some(own) => {
-                Err(format!("{name:.200} is {}, but the query writes {}", describe(shape), describe(own)))
+                Err(Difference::WrittenType { name: name.clone(), present: describe(shape), planned: describe(own) })
             }
             _ => Ok(()),
         }
@@ -123,18 +163,18 @@ impl SourceReads {
 }
 
 /// Checks that a query which was planned for a field gets its values from the JSON of a record with these fields.
-pub(super) fn compare_field(path: &str, planned: &Field, present: &[Field]) -> Result<(), String> {
+pub(super) fn compare_field(path: &str, planned: &Field, present: &[Field]) -> Result<(), Difference> {
     let former = |field: &Field| if let Shape::Renamed(names, _) = &field.shape { names.clone() } else { Vec::new() };
     let known = former(planned);
     let found = present.iter().find(|it| it.name == planned.name && former(it).iter().all(|name| known.contains(name)));
-    let found = found.ok_or_else(|| format!("{path:.200} is missing or has another name"))?;
+    let found = found.ok_or_else(|| Difference::Missing(path.to_owned()))?;
     match present.iter().find(|it| known.contains(&it.name)) {
-        Some(other) => Err(format!("{:.200} is another field than {path:.200}, which once had that name", other.name)),
+        Some(other) => Err(Difference::ReusedName { name: other.name.clone(), path: path.to_owned() }),
         None => compare_shapes(path, &planned.shape, &found.shape),
     }
 }
 
-fn compare_shapes(path: &str, planned: &Shape, present: &Shape) -> Result<(), String> {
+fn compare_shapes(path: &str, planned: &Shape, present: &Shape) -> Result<(), Difference> {
     match (planned.without_history(), present.without_history()) {
         (Shape::Array(old), Shape::Array(new)) | (Shape::Map(old), Shape::Map(new)) => compare_shapes(path, old, new),
         (Shape::Row(old), Shape::Row(new)) => {
@@ -143,8 +183,21 @@ fn compare_shapes(path: &str, planned: &Shape, present: &Shape) -> Result<(), St
         // A value that is too large is a fault of its own.
         (old, new) if old.sql_type().is_integer() && new.sql_type().is_integer() => Ok(()),
         (old, new) if old.sql_type() == Type::Any || widen(old, new).as_ref() == Some(old) => Ok(()),
-        (old, new) => Err(format!("{path:.200} is {}, but the query reads {}", describe(new), describe(old))),
+        (old, new) => {
+            Err(Difference::ReadType { path: path.to_owned(), present: describe(new), planned: describe(old) })
+        }
     }
+}
+
+/// Why an ad hoc query cannot read a key or a value.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum AdHocMisfit {
+    #[error(transparent)]
+    Schema(#[from] ReadError),
+    #[error("{0} (a declared column is read as it is)")]
+    EarlierVersion(Misfit),
+    #[error("{0} (a new run gets the latest columns)")]
+    LaterVersion(Misfit),
 }
 
 /// Checks the records that an ad hoc query reads of one topic.
@@ -153,7 +206,7 @@ pub struct AdHocReads {
     reads: Arc<SourceReads>,
     /// The versions of the keys and of the values for which it was planned.
     planned: [Arc<[Writer]>; 2],
-    verdicts: Vec<(Part, Arc<Writer>, Result<(), String>)>,
+    verdicts: Vec<(Part, Arc<Writer>, Result<(), AdHocMisfit>)>,
 }
 
 impl AdHocReads {
@@ -164,8 +217,8 @@ impl AdHocReads {
         Self { reads: reads.into(), planned: [Arc::clone(&source.key_writers), values], verdicts: Vec::new() }
     }
 
-    /// Fails with the reason if the query cannot read a key or a value with this schema.
-    pub fn check(&mut self, part: Part, writer: &Arc<Writer>) -> Result<(), String> {
+    /// Fails if the query cannot read a key or a value with this schema.
+    pub(crate) fn check(&mut self, part: Part, writer: &Arc<Writer>) -> Result<(), AdHocMisfit> {
         let is_same = |other: &Writer| (other.registered.id, other.root) == (writer.registered.id, writer.root);
         let [keys, values] = &self.planned;
         let planned = part.of(keys, values);
@@ -177,10 +230,8 @@ impl AdHocReads {
         let later = Some(latest).filter(|latest| latest.registered.id > writer.registered.id);
         let copy = |it: &Writer| Writer::new(Arc::clone(&it.registered), it.registered.schema.record_name(it.root));
         let versions: Result<Vec<_>, _> = [&**writer].into_iter().chain(later).map(copy).collect();
-        let advice =
-            if later.is_some() { "a declared column is read as it is" } else { "a new run gets the latest columns" };
-        let verdict = self.reads.check(part, &versions.map_err(|error| error.to_string())?, &Kin::default());
-        let verdict = verdict.map_err(|cause| format!("{cause} ({advice})"));
+        let with_advice = if later.is_some() { AdHocMisfit::EarlierVersion } else { AdHocMisfit::LaterVersion };
+        let verdict = self.reads.check(part, &versions?, &Kin::default()).map_err(with_advice);
         self.verdicts.push((part, Arc::clone(writer), verdict.clone()));
         verdict
     }

@@ -1,7 +1,7 @@
 //! Makes the results of a plan fit what their topic stores: plain JSON, a derived schema, or a schema that is given.
 
 use super::shapes::{common_shape, describe};
-use super::tags::{self, SubjectTags};
+use super::tags::{self, SubjectTags, TooManyTags};
 use super::{Planned, Versions, avro};
 use millrace_config::kafka_keys::PartSchemas;
 use millrace_schema::{FieldTypes, Format, Type as SchemaType, Writer};
@@ -36,7 +36,7 @@ pub struct GivenSchema {
 }
 
 impl GivenSchema {
-    pub fn new(settings: &PartSchemas, versions: &Versions) -> Result<Option<Self>, String> {
+    pub fn new(settings: &PartSchemas, versions: &Versions) -> Result<Option<Self>, TooManyTags> {
         let writers = versions.writers(settings);
         let tags = SubjectTags::new(&writers, versions)?;
         Ok((!writers.is_empty()).then(|| Self { writers: writers.into(), tags }))

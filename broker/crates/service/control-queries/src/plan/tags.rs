@@ -13,18 +13,23 @@ const MAX_TAGS: usize = 100;
 /// The tags of a column, by the paths within it.
 pub(super) type ColumnTags = BTreeMap<Vec<String>, BTreeSet<String>>;
 
+/// The versions of a subject have more tags than a query can follow.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("its schemas have {0} different tags, and a query can follow {MAX_TAGS}")]
+pub struct TooManyTags(usize);
+
 /// Each tag of a subject with its fields.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SubjectTags(Arc<[(String, TaggedFields)]>);
 
 impl SubjectTags {
     /// `writers` are those of the versions, the latest last.
-    pub fn new(writers: &[Writer], Versions { kin, .. }: &Versions) -> Result<Self, String> {
+    pub fn new(writers: &[Writer], Versions { kin, .. }: &Versions) -> Result<Self, TooManyTags> {
         let tags = kin.tags();
         let alone = Kin::default();
         let mut all = Vec::new();
         if tags.len() > MAX_TAGS {
-            return Err(format!("its schemas have {} different tags, and a query can follow {MAX_TAGS}", tags.len()));
+            return Err(TooManyTags(tags.len()));
         }
         // An earlier version is searched for the fields that the latest one lacks, which a file can declare.
         for (age, writer) in writers.iter().rev().filter(|it| !kin.deleted.contains(&it.registered.id)).enumerate() {

@@ -1,7 +1,7 @@
 //! Starts the plugins of a plan, and connects them.
 
 use super::time::TaskTime;
-use super::{PlanInput, PlanRunner, PlannedStep};
+use super::{PlanInput, PlanRunner, PlannedStep, RunnerError};
 use crate::plan::step_config;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, Limits, LookupTable, PluginReference, Stage};
 use millrace_model::SharedSort as _;
@@ -35,8 +35,8 @@ impl PlanRunner {
     /// Starts the steps of a plan, and begins its first phase.
     ///
     /// # Errors
-    /// Fails with the reason if a plugin does not start.
-    pub async fn start(plugins: &Plugins, plan: &Plan, options: &RunnerOptions) -> Result<Self, String> {
+    /// Fails if a plugin does not start.
+    pub async fn start(plugins: &Plugins, plan: &Plan, options: &RunnerOptions) -> Result<Self, RunnerError> {
         let phases = phases(plan);
         let (topics, inputs) = inputs(plan, &phases);
         let mut runner = Runner::default();
@@ -55,9 +55,10 @@ impl PlanRunner {
             for (at, step) in task.steps.iter().enumerate() {
                 let name = step.name.clone();
                 let attachment =
-                    attachment(plugins, step, options).ok_or_else(|| format!("the step {name} has no plugin"))?;
+                    attachment(plugins, step, options).ok_or_else(|| RunnerError::NoPlugin { step: name.clone() })?;
                 let started = plugins.sandbox(&topics, &[attachment], Purpose::Query).await;
-                let mut started = started.map_err(|(_, error)| format!("the step {name} does not start: {error}"))?;
+                let mut started =
+                    started.map_err(|(_, error)| RunnerError::Start { step: name.clone(), source: Box::new(error) })?;
                 if let Some(name) = &step.table {
                     started.set_table(0, table(name));
                 }

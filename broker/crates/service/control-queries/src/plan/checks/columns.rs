@@ -98,7 +98,8 @@ impl SchemaChecks {
             let TopicSchemas { registry, key, value, .. } = TopicSchemas::of(name, configs);
             let keys = self.versions(image, registry.as_deref(), &key).await?;
             let values = self.versions(image, registry.as_deref(), &value).await?;
-            let mut columns = TopicColumns::of(configs, &keys, &values).map_err(|reason| unusable(name, &reason))?;
+            let mut columns =
+                TopicColumns::of(configs, &keys, &values).map_err(|error| unusable(name, &error.to_string()))?;
             query.into_iter().for_each(|query| StoredTypes::of(query).describe(&mut columns));
             Ok(columns)
         })
@@ -120,7 +121,7 @@ impl SchemaChecks {
             };
             let versions = self.versions(image, registry.as_deref(), &value).await?;
             let is_outside = self.is_outside_registry(registry.as_deref());
-            Ok(match GivenSchema::new(&value, &versions).map_err(|reason| unusable(name, &reason))? {
+            Ok(match GivenSchema::new(&value, &versions).map_err(|error| unusable(name, &error.to_string()))? {
                 Some(given) if is_outside || given.record_name() != Some(&record_name(file)) => {
                     Target::Latest(subject, given)
                 }

@@ -11,6 +11,7 @@ use millrace_plugin_host::CancelToken;
 use millrace_plugins::{RecordOrigin, TracedRecords};
 use millrace_schema::{Part, Writer};
 use std::collections::{BTreeMap, VecDeque};
+use std::error::Error;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
@@ -53,8 +54,8 @@ impl Backlog {
     }
 }
 
-/// Fails with the reason if a query cannot read a key or a value with this schema.
-pub type WriterCheck = Box<dyn FnMut(Part, &Arc<Writer>) -> Result<(), String> + Send>;
+/// Fails if a query cannot read a key or a value with this schema.
+pub type WriterCheck = Box<dyn FnMut(Part, &Arc<Writer>) -> Result<(), Box<dyn Error>> + Send>;
 
 /// The records of one read.
 pub struct Portion {
@@ -220,6 +221,7 @@ impl Portion {
         let [key, value] = decoder.decode(record, false);
         let mut writers = Part::BOTH.into_iter().zip([&key.writer, &value.writer]);
         let misfit = writers.find_map(|(part, writer)| (self.check)(part, writer.as_ref()?).err());
+        let misfit = misfit.map(|error| error.to_string());
         if let Some(reason) = value.problem.as_ref().or(key.problem.as_ref()).or(misfit.as_ref()) {
             self.fault(partition, offset..offset.next(), reason);
             return Ok(());
