@@ -347,7 +347,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Lookup(options) => state::lookup(&options, output),
         Command::Group(command) => groups::run(&command, output),
         Command::Transaction(command) => transactions::run(&command, output),
-        Command::User(command) => access::user::run(&command, |dir| kafka_credentials(&OsDisk, dir), output),
+        Command::User(command) => access::user::run(&command, |dir| Ok(kafka_credentials(&OsDisk, dir)?), output),
         Command::Acl(command) => return access::acl::run(&command, output),
         Command::Quota(command) => access::quota::run(&command, output),
         Command::Connection(command) => access::connection::run(&command, output),

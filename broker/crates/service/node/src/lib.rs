@@ -34,7 +34,7 @@ pub use crate::bucket::{
     BucketCheck, BucketCheckError, RestoreFailure, RestoreMode, RestoreOptions, Restored, check_bucket, open_backup,
     restore,
 };
-pub use crate::dirs::adopt::{is_kafka_record, kafka_credentials};
+pub use crate::dirs::adopt::{KafkaLogError, is_kafka_record, kafka_credentials};
 pub use control::Control;
 pub use millrace_server::faults;
 pub use running::Running;

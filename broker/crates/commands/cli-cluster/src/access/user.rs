@@ -23,12 +23,13 @@ use millrace_metadata::security::{Acl, Operation, Pattern, Permission, QuotaName
 use millrace_model::SystemRandom;
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// Reads the credentials by user from a copy of Kafka's metadata log, or fails with the reason.
-pub type KafkaCredentials = fn(&Path) -> Result<BTreeMap<String, Credentials>, String>;
+/// Reads the credentials by user from a copy of Kafka's metadata log.
+pub type KafkaCredentials = fn(&Path) -> Result<BTreeMap<String, Credentials>, Box<dyn Error>>;
 
 /// The most bytes of a password.
 const LONGEST_PASSWORD: usize = 4096;

@@ -4,6 +4,7 @@
 //! may contain the retention of a topic.
 
 use super::kraft::{self, MetadataRecord};
+use super::log_error::KafkaLogError;
 use super::security::KafkaSecurity;
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::record::Records;
@@ -48,11 +49,11 @@ pub(super) struct KafkaTopic {
 
 impl KafkaMetadata {
     /// Reads the log in this directory. Returns `None` if the directory does not exist.
-    pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, String> {
+    pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, KafkaLogError> {
         let names = match disk.list(dir) {
             Ok(names) => names,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(error.into()),
         };
         let mut replay = Replay::default();
         let snapshots = names.iter().filter_map(|name| {
@@ -154,10 +155,10 @@ struct Replay {
 }
 
 impl Replay {
-    fn batch(&mut self, batch: &Batch) -> Result<(), String> {
+    fn batch(&mut self, batch: &Batch) -> Result<(), KafkaLogError> {
         let (base, next) = (batch.header().base_offset.get(), batch.header().next_offset().get());
         if base > self.next {
-            return Err(format!("the records from offset {} to {base} are missing", self.next));
+            return Err(KafkaLogError::Gap { start: self.next, end: base });
         }
         if next > self.next {
             self.apply_batch(batch, self.next)?;
@@ -167,20 +168,20 @@ impl Replay {
     }
 
     /// Applies the records of a batch from this offset on.
-    fn apply_batch(&mut self, batch: &Batch, from: i64) -> Result<(), String> {
+    fn apply_batch(&mut self, batch: &Batch, from: i64) -> Result<(), KafkaLogError> {
         let header = batch.header();
         if header.attributes.is_control() {
             return Ok(());
         }
         if header.attributes.codec() != 0 {
-            return Err(format!("the batch at offset {} is compressed", header.base_offset));
+            return Err(KafkaLogError::Compressed(header.base_offset));
         }
         for record in Records::new(&batch.records_section(), header.records_count) {
-            let record = record.map_err(|error| error.to_string())?;
+            let record = record?;
             if header.base_offset.get().saturating_add(i64::from(record.offset_delta())) < from {
                 continue;
             }
-            let value = record.value().ok_or("a record has no value")?;
+            let value = record.value().ok_or(KafkaLogError::NoValue)?;
             self.record(kraft::read(value)?);
         }
         Ok(())
@@ -216,47 +217,48 @@ struct Batches {
 }
 
 impl Batches {
-    fn open(disk: &dyn Disk, path: &Path) -> Result<Self, String> {
-        let file = disk.open(path, Open::Read).map_err(|error| format!("{}: {error}", path.display()))?;
-        let len = file.len().map_err(|error| format!("{}: {error}", path.display()))?;
+    fn open(disk: &dyn Disk, path: &Path) -> Result<Self, KafkaLogError> {
+        let failed = |source| KafkaLogError::Open { path: path.to_owned(), source };
+        let file = disk.open(path, Open::Read).map_err(failed)?;
+        let len = file.len().map_err(failed)?;
         Ok(Self { file, len, position: 0 })
     }
 
-    fn each(&mut self, mut take: impl FnMut(&Batch) -> Result<(), String>) -> Result<(), String> {
+    fn each(&mut self, mut take: impl FnMut(&Batch) -> Result<(), KafkaLogError>) -> Result<(), KafkaLogError> {
         while let Some(batch) = self.next()? {
-            batch.check_crc().map_err(|error| error.to_string())?;
+            batch.check_crc()?;
             take(&batch)?;
         }
         Ok(())
     }
 
-    fn next(&mut self) -> Result<Option<Batch>, String> {
+    fn next(&mut self) -> Result<Option<Batch>, KafkaLogError> {
         let left = self.len - self.position;
         if left == 0 {
             return Ok(None);
         }
         // An incomplete batch at the end can be the result of a power loss or of damage. Only Kafka could tell the
         // difference.
-        let torn = || format!("the file ends within a batch, at {}", self.position);
+        let torn = || KafkaLogError::Torn { position: self.position };
         if left < HEADER_LEN as u64 {
             return Err(torn());
         }
-        let header = BatchHeader::parse(&self.bytes(HEADER_LEN)?).map_err(|error| error.to_string())?;
+        let header = BatchHeader::parse(&self.bytes(HEADER_LEN)?)?;
         let len = header.total_len();
         if len as u64 > left {
             return Err(torn());
         }
         if len > MAX_BATCH {
-            return Err(format!("a batch of {len} bytes"));
+            return Err(KafkaLogError::LargeBatch(len));
         }
         let mut bytes = self.bytes(len)?.into();
         self.position += len as u64;
-        Batch::split_from(&mut bytes).map(Some).map_err(|error| error.to_string())
+        Ok(Some(Batch::split_from(&mut bytes)?))
     }
 
-    fn bytes(&self, len: usize) -> Result<Vec<u8>, String> {
+    fn bytes(&self, len: usize) -> Result<Vec<u8>, KafkaLogError> {
         let mut bytes = vec![0; len];
-        let read = self.file.read_at(self.position, &mut bytes).map_err(|error| error.to_string())?;
-        if read < len { Err("the file became shorter".to_owned()) } else { Ok(bytes) }
+        let read = self.file.read_at(self.position, &mut bytes)?;
+        if read < len { Err(KafkaLogError::Shrunk) } else { Ok(bytes) }
     }
 }

@@ -7,6 +7,7 @@
 //!
 //! Records of an unknown version are errors, because their fields may have another meaning.
 
+use super::log_error::KafkaLogError;
 use super::security::{self, SecurityRecord};
 use millrace_model::TopicId;
 use millrace_model::wire::{Reader, WireError};
@@ -65,9 +66,9 @@ pub fn is_kafka_record(value: &[u8]) -> bool {
 }
 
 /// Parses the value of a record.
-pub(super) fn read(value: &[u8]) -> Result<MetadataRecord, String> {
+pub(super) fn read(value: &[u8]) -> Result<MetadataRecord, KafkaLogError> {
     let mut from = Reader::new(value).flexible(true);
-    let cut = |_| "a record ends before its fields do".to_owned();
+    let cut = |_| KafkaLogError::ShortRecord;
     let frame = from.varint().map_err(cut)?;
     let (kind, version) = (from.varint().map_err(cut)?, from.varint().map_err(cut)?);
     let known = match kind {
@@ -76,7 +77,7 @@ pub(super) fn read(value: &[u8]) -> Result<MetadataRecord, String> {
     };
     let matters = matches!(kind, 2..=5 | 9 | 15 | 23..=25) || security::KINDS.contains(&kind);
     if frame != 1 || matters && version > known {
-        return Err(format!("a record of kind {kind} has version {version} in frame {frame}"));
+        return Err(KafkaLogError::UnknownVersion { kind, version, frame });
     }
     record(&mut from, kind).map_err(cut)
 }

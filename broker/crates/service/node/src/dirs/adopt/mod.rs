@@ -18,6 +18,7 @@ mod configs;
 mod kafka;
 mod kraft;
 mod left_behind;
+mod log_error;
 mod plugins;
 mod security;
 mod survey;
@@ -25,6 +26,7 @@ mod survey;
 mod tests;
 
 pub use kraft::is_kafka_record;
+pub use log_error::KafkaLogError;
 pub use security::kafka_credentials;
 
 use crate::base::{CLUSTER_DIR, StartError};
@@ -137,7 +139,8 @@ impl Adoption<'_> {
         let path = kafka_log(self.disk, self.dirs.first().path(), self.keys);
         let kafka = match KafkaMetadata::read(self.disk, &path) {
             Ok(kafka) => kafka?,
-            Err(reason) => {
+            Err(error) => {
+                let reason = error.to_string();
                 tracing::warn!(directory = %path.display(), reason, "Kafka's metadata log cannot be read, so no config, ACL, user or quota is adopted");
                 return None;
             }

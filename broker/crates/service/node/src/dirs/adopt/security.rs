@@ -5,6 +5,7 @@
 
 use super::Adoption;
 use super::kafka::{KAFKA_METADATA_DIR, KafkaMetadata};
+use super::log_error::KafkaLogError;
 use crate::base::StartError;
 use millrace_cluster::ProposeError;
 use millrace_config::credential::Credentials;
@@ -166,9 +167,9 @@ impl Adoption<'_> {
 ///
 /// # Errors
 /// Fails if there is no such log, or if it is damaged.
-pub fn kafka_credentials(disk: &dyn Disk, dir: &Path) -> Result<BTreeMap<String, Credentials>, String> {
+pub fn kafka_credentials(disk: &dyn Disk, dir: &Path) -> Result<BTreeMap<String, Credentials>, KafkaLogError> {
     let log = if dir.ends_with(KAFKA_METADATA_DIR) { dir.to_owned() } else { dir.join(KAFKA_METADATA_DIR) };
-    let kafka = KafkaMetadata::read(disk, &log)?.ok_or(format!("it has no directory {KAFKA_METADATA_DIR}"))?;
+    let kafka = KafkaMetadata::read(disk, &log)?.ok_or(KafkaLogError::NoDirectory(KAFKA_METADATA_DIR))?;
     let mut users = BTreeMap::<_, Credentials>::new();
     for ((user, mechanism), credential) in kafka.security.credentials {
         users.entry(user).or_default().insert(mechanism, credential);

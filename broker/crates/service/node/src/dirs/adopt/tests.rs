@@ -497,7 +497,7 @@ fn a_directory_of_a_cluster_that_lost_its_identity_and_the_copy_of_it_is_refused
 }
 
 fn kafka_metadata(disk: &SimDisk) -> Result<Option<KafkaMetadata>, String> {
-    KafkaMetadata::read(disk, &Path::new(DATA).join(KAFKA_METADATA_DIR))
+    KafkaMetadata::read(disk, &Path::new(DATA).join(KAFKA_METADATA_DIR)).map_err(|error| error.to_string())
 }
 
 fn log(disk: &SimDisk, name: &str, bytes: &[u8]) {
