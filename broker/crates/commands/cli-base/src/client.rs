@@ -238,15 +238,15 @@ impl Client {
         self.send(method, path, "application/json", body.map(Value::to_string).unwrap_or_default().into()).map(drop)
     }
 
-    /// Sends a PUT request with a component. If the component itself is invalid, the inner result has the reason,
+    /// Sends a PUT request with a component. If the component itself is invalid, the inner result has the refusal,
     /// because the caller knows the file that names the component.
     ///
     /// # Errors
     /// Fails like [`Client::get`].
-    pub fn put_checked(&self, path: &str, body: Vec<u8>) -> Result<Result<(), String>, CliError> {
+    pub fn put_checked(&self, path: &str, body: Vec<u8>) -> Result<Result<(), ErrorAnswer>, CliError> {
         let (status, bytes) = self.exchange("PUT", path, "application/wasm", body)?;
         match serde_json::from_slice::<ErrorAnswer>(&bytes) {
-            Ok(answer) if answer.kind == ErrorKind::InvalidComponent => Ok(Err(answer.error)),
+            Ok(answer) if answer.kind == ErrorKind::InvalidComponent => Ok(Err(answer)),
             _ if status.is_success() => Ok(Ok(())),
             _ => Err(self.refused(status, &bytes)),
         }

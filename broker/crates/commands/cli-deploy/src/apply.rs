@@ -231,7 +231,7 @@ pub fn upload(bundle: &Bundle, client: &Client) -> Result<(), CliError> {
     for component in &bundle.components {
         let answer = client.put_checked(&format!("/v1/components/{}", component.hash), component.bytes.clone())?;
         // A problem with a component names the file that contains its path.
-        answer.map_err(|reason| Problems::from(component.refused(&reason)))?;
+        answer.map_err(|refusal| Problems::from(component.refused(&refusal.error)))?;
     }
     Ok(())
 }

@@ -19,15 +19,20 @@ pub struct JsonHeader {
 #[serde(try_from = "Value", into = "Value")]
 pub struct Bytes(pub Vec<u8>);
 
-impl TryFrom<Value> for Bytes {
-    type Error = String;
+/// JSON that stands for no [`Bytes`].
+#[derive(Debug, thiserror::Error)]
+#[error("expected a text, null or {{\"hex\": \"ff00\"}}, not {0}")]
+pub struct NotBytes(Value);
 
-    fn try_from(value: Value) -> Result<Self, String> {
+impl TryFrom<Value> for Bytes {
+    type Error = NotBytes;
+
+    fn try_from(value: Value) -> Result<Self, NotBytes> {
         let bytes = match &value {
             Value::String(text) => Some(text.clone().into_bytes()),
             _ => value.get("hex").and_then(Value::as_str).and_then(from_hex),
         };
-        bytes.map(Self).ok_or_else(|| format!("expected a text, null or {{\"hex\": \"ff00\"}}, not {value}"))
+        bytes.map(Self).ok_or(NotBytes(value))
     }
 }
 

@@ -8,6 +8,7 @@ use millrace_cli_base::kafka::{Kafka, Record};
 use millrace_cli_base::output::{MOST_LISTED, Output, printable};
 use millrace_config::client::path_segment;
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas};
+use millrace_model::Offset;
 use millrace_protocol::ErrorCode;
 use millrace_schema::{Input, Lookups, Part, ReadError, wire};
 use std::collections::BTreeMap;
@@ -33,6 +34,16 @@ pub fn configs_of<'a>(
 
 fn is_typed(schemas: &TopicSchemas, part: Part) -> bool {
     part.of(&schemas.key, &schemas.value).format == RecordFormat::Registry
+}
+
+/// A key or a value that stays bytes.
+#[derive(Debug, thiserror::Error)]
+#[error("the {} at {partition}:{offset} cannot be decoded: {source}", .part.name())]
+pub struct Undecodable {
+    part: Part,
+    partition: i32,
+    offset: Offset,
+    source: ReadError,
 }
 
 /// Turns the typed keys and values of a topic into JSON.
@@ -87,20 +98,15 @@ impl<'a> Reader<'a> {
         &'f mut self,
         kafka: &'f mut Kafka,
         record: &'f mut Record,
-    ) -> LocalBoxFuture<'f, Result<Result<(), String>, CliError>> {
+    ) -> LocalBoxFuture<'f, Result<Result<(), Undecodable>, CliError>> {
         Box::pin(async move {
             let mut outcome = Ok(());
             for part in Part::BOTH {
                 match self.json_of(kafka, record, part).await? {
                     Ok(None) => {}
                     Ok(json) => *part.of(&mut record.key, &mut record.value) = json,
-                    Err(error) => {
-                        outcome = Err(format!(
-                            "the {} at {}:{} cannot be decoded: {error}",
-                            part.name(),
-                            record.partition,
-                            record.offset
-                        ))
+                    Err(source) => {
+                        outcome = Err(Undecodable { part, partition: record.partition, offset: record.offset, source });
                     }
                 }
             }

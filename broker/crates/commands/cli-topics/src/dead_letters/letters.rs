@@ -44,11 +44,16 @@ impl DeadLetterTopic {
     }
 }
 
+/// A text that does not name a record.
+#[derive(Debug, thiserror::Error)]
+#[error("write PARTITION:OFFSET, such as 0:17")]
+pub struct NotPartitionAndOffset;
+
 /// Parses `PARTITION:OFFSET`.
-pub fn partition_and_offset(text: &str) -> Result<(i32, Offset), String> {
+pub fn partition_and_offset(text: &str) -> Result<(i32, Offset), NotPartitionAndOffset> {
     match text.split_once(':').map(|(partition, offset)| (partition.parse(), offset.parse())) {
         Some((Ok(partition @ 0..), Ok(offset @ 0..))) => Ok((partition, Offset::new(offset))),
-        _ => Err("write PARTITION:OFFSET, such as 0:17".to_owned()),
+        _ => Err(NotPartitionAndOffset),
     }
 }
 
