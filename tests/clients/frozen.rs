@@ -8,11 +8,12 @@
 //! | `frozen-11.tar.gz` | the release `9b67c7eb` | users, owners, schemas, typed records and a queue. It needs logins, so `tests/security/frozen.rs` uses it |
 //! | `frozen-12.tar.gz` | the release `f772af23` | a query with state, several segments, a compacted topic, a bucket and an Iceberg table. `frozen_bucket.rs` uses it |
 //! | `frozen-13.tar.gz` | metadata version 13 | topic configs, the offsets of a group, a queue of a file, and a share group that a worker of the HTTP port has created. It has no component |
+//! | `frozen-13-bucket.tar.xz` | the release `2fd10a71` | the same as `frozen-12.tar.gz`, two plugins with states, and a queue. `frozen_bucket.rs` uses it |
 //!
 //! An archive must never be written again. `MILLRACE_BLESS=1` creates one that is missing, with the binary in `MILLRACE_BIN`. Build that with
-//! `examples/deploy/build-release`, because components contain the paths of their sources. The binaries that wrote the archives 11 and 12
-//! were built elsewhere, so these paths were first replaced in them by neutral ones of the same length. For 12, the hashes of the two
-//! components of SQL were replaced as well, because a restore checks them.
+//! `examples/deploy/build-release`, because components contain the paths of their sources. The binaries that wrote the archive 11 and those
+//! with a bucket were built elsewhere, so these paths were first replaced in them by neutral ones of the same length. For the archives
+//! with a bucket, the hashes of the components were replaced as well, because a restore checks them.
 
 use crate::aggregates::{apply, expect_values, read};
 use crate::commands::done;
