@@ -1,7 +1,6 @@
 //! Errors in configurations, with their places.
 
 use itertools::Itertools as _;
-use millrace_model::SharedSort as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Write as _};
@@ -89,7 +88,7 @@ impl Problems {
     /// # Errors
     /// Fails with the problems.
     pub fn check(mut problems: Vec<Problem>) -> Result<(), Self> {
-        problems.shared_sort_by(|a, b| (&a.place.file, a.place.line).cmp(&(&b.place.file, b.place.line)));
+        problems.sort_by(|a, b| (&a.place.file, a.place.line).cmp(&(&b.place.file, b.place.line)));
         problems.dedup();
         if problems.is_empty() { Ok(()) } else { Err(Self(problems)) }
     }

@@ -1,7 +1,7 @@
 //! Assignment of replicas to brokers.
 
 use crate::{Broker, Partition};
-use millrace_model::{NodeId, SharedSort as _};
+use millrace_model::NodeId;
 use std::collections::BTreeMap;
 
 /// Assigns the replicas of `count` new partitions to brokers, with the goals of Kafka's `StripedReplicaPlacer`. In this order:
@@ -57,7 +57,7 @@ fn candidates<'a>(brokers: impl IntoIterator<Item = &'a Broker>, seed: u64) -> V
             (*number, broker)
         })
         .collect();
-    numbered.shared_sort_by_key(|(number, broker)| (*number, broker.rack(), broker.id()));
+    numbered.sort_by_key(|(number, broker)| (*number, broker.rack(), broker.id()));
     let width = u64::try_from(numbered.len()).unwrap_or(u64::MAX).max(1);
     numbered.rotate_left(usize::try_from(seed % width).unwrap_or(0));
     let candidate = |(_, broker): (usize, &'a Broker)| Candidate {

@@ -4,7 +4,6 @@
 use crate::names::CHANGELOGS;
 use crate::spread::Placed;
 use crate::{Command, ElectionKind, Image, Move, NO_LEADER, Topic};
-use millrace_model::SharedSort as _;
 use std::sync::Arc;
 
 /// The most partitions of changelogs that are copied to other brokers at the same time.
@@ -52,7 +51,7 @@ impl Image {
     fn move_of_changelog(&self, one: Placed<'_>) -> Option<Move> {
         let source = self.source_of_changelog(one.topic)?.partition(one.at.partition)?;
         let (before, mut after) = (one.partition.target(), source.target());
-        after.shared_sort_by_key(|broker| *broker != source.leader);
+        after.sort_by_key(|broker| *broker != source.leader);
         (before != after && one.has_leader() && source.leader != NO_LEADER).then_some(Move {
             at: one.at,
             before,

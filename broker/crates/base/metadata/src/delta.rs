@@ -1,7 +1,7 @@
 //! The difference between two images, from which the rest of the broker updates itself.
 
 use crate::{Connector, Image, Partition, Topic};
-use millrace_model::{PartitionId, SharedSort as _};
+use millrace_model::PartitionId;
 use std::sync::Arc;
 
 /// The change of one topic, partition or connector.
@@ -86,7 +86,7 @@ impl Delta {
             }
             _ => topics.extend(Change::of(before, after)),
         });
-        topics.shared_sort_by_key(|change| !matches!(change, Change::Removed(_)));
+        topics.sort_by_key(|change| !matches!(change, Change::Removed(_)));
         let mut connectors = Vec::new();
         old.connectors.differences(&new.connectors, |before, after| connectors.extend(Change::of(before, after)));
         Self { topics, connectors }

@@ -5,7 +5,7 @@
 
 use crate::spread::{Layout, Placed, replaced};
 use crate::{ApplyError, Command, ElectionKind, Image, InternalFactors, Move, Reassignment};
-use millrace_model::{IntoOrdered as _, NodeId, PartitionId, SharedSort as _, TopicId};
+use millrace_model::{IntoOrdered as _, NodeId, PartitionId, TopicId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -147,8 +147,7 @@ impl Image {
             let (before, successor) = (partition.target(), partition.adding.last()?);
             let mut after = replaced(&before, *successor, *id);
             // The drain may have chosen another preferred leader.
-            after
-                .shared_sort_by_key(|broker| partition.former.iter().position(|it| it == broker).unwrap_or(usize::MAX));
+            after.sort_by_key(|broker| partition.former.iter().position(|it| it == broker).unwrap_or(usize::MAX));
             Some(Move { at, before, after })
         };
         self.placed().filter(|one| one.partition.removing.contains(id)).filter_map(cancel).collect()

@@ -4,7 +4,7 @@
 //! adds a rack or makes the brokers more even, so that planning again after some of the moves comes to an end.
 
 use crate::{Image, Move, NO_LEADER, Partition, Topic};
-use millrace_model::{IntoOrdered as _, NodeId, SharedSort as _, TopicId, TopicPartition};
+use millrace_model::{IntoOrdered as _, NodeId, TopicId, TopicPartition};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -138,7 +138,7 @@ impl<'a> Layout<'a> {
         let Some(to) = self.destination(&now, Some(from)) else { return false };
         let mut after = replaced(&now, from, to);
         if now.first() == Some(&from) && !one.is_pinned() {
-            after.shared_sort_by_key(|broker| (!self.open.contains(broker), self.leaders.total(*broker)));
+            after.sort_by_key(|broker| (!self.open.contains(broker), self.leaders.total(*broker)));
         }
         self.set(one, after);
         true
@@ -217,7 +217,7 @@ impl<'a> Layout<'a> {
         let Some(from) = after.first().copied().filter(|from| self.open.contains(from)) else { return false };
         let evens = |to: &NodeId| self.open.contains(to) && self.leaders.evens(one.at.topic, from, *to, lead);
         let best = after.iter().copied().filter(evens).min_by_key(|to| self.leaders.total(*to));
-        after.shared_sort_by_key(|broker| Some(*broker) != best);
+        after.sort_by_key(|broker| Some(*broker) != best);
         self.set(one, after)
     }
 }

@@ -4,7 +4,6 @@
 //! Offsets and lag have the names of `kafka_exporter`, and log sizes and replication those of Kafka's JMX exporter, so
 //! existing dashboards and alerts work.
 
-use millrace_model::SharedSort as _;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeLabelSet, EncodeLabelValue, EncodeMetric, LabelValueEncoder,
@@ -287,7 +286,7 @@ impl Snapshot {
 
     fn encode_clients(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let mut sorted: Vec<_> = self.clients.iter().collect();
-        sorted.shared_sort_by_key(|((name, _), _)| name);
+        sorted.sort_by_key(|((name, _), _)| name);
         for series in sorted.chunk_by(|((one, _), _), ((other, _), _)| one == other) {
             let Some(((name, _), _)) = series.first() else { continue };
             let each = series.iter().map(|((_, labels), value)| {

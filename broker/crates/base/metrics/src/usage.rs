@@ -1,7 +1,6 @@
 //! The figures of `millrace plugin top`.
 
 use super::RecordBalance;
-use millrace_model::SharedSort as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -51,7 +50,7 @@ impl PluginUsage {
             all.entry(key).and_modify(|sum| sum.add(&one)).or_insert(one);
         }
         let mut all: Vec<_> = all.into_values().collect();
-        all.shared_sort_by(|one, other| other.seconds.total_cmp(&one.seconds));
+        all.sort_by(|one, other| other.seconds.total_cmp(&one.seconds));
         all
     }
 

@@ -1,7 +1,7 @@
 //! The broker's basic types: ids, offsets, epochs, timestamps, and views of
 //! Kafka's record batches (message format v2).
 //!
-//! It also has the sorts and the `join_all` that other crates share off the path of a record (`model/ordering.rs`,
+//! It also has the `into_map` and the `join_all` that other crates share off the path of a record (`model/ordering.rs`,
 //! `model/join.rs`).
 //!
 //! This crate does not depend on requests, files, sockets or plugins. A view checks its
@@ -55,7 +55,7 @@ pub use join::join_all;
 pub use log_limiter::LogLimiter;
 pub use millis::{duration_of, millis};
 pub use mutex::lock;
-pub use ordering::{IntoOrdered, SharedSort};
+pub use ordering::IntoOrdered;
 pub use partitioner::{partition_of_key, usual_partitions_of_key};
 pub use platform::uses_linux_calls;
 pub use problem_subject::ProblemSubject;

@@ -23,7 +23,7 @@ pub use trend::LagTrend;
 /// The beginning of the error of a connector's task in which some parts need an operator, while the others go on.
 pub const PARTLY_STOPPED: &str = "a part of the task has stopped, and the rest goes on: ";
 
-use millrace_model::{NodeId, ProblemSubject, SharedSort as _, Timestamp, lock, millis};
+use millrace_model::{NodeId, ProblemSubject, Timestamp, lock, millis};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -151,7 +151,7 @@ impl Problems {
     pub fn list(&self, now: Timestamp) -> Vec<Problem> {
         let board = self.board();
         let mut reports: Vec<&Report> = board.reports.values().filter(|report| report.is_current()).collect();
-        reports.shared_sort_by_key(|report| (report.code, &report.subject, report.since));
+        reports.sort_by_key(|report| (report.code, &report.subject, report.since));
         let problem = |same: &[&Report]| {
             let (report, others) = same.split_first()?;
             let more = if others.is_empty() { String::new() } else { format!(" (and {} more like it)", others.len()) };

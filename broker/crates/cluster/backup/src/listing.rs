@@ -4,7 +4,7 @@
 
 use millrace_bucket::keys::{self, Key};
 use millrace_bucket::{Bucket, BucketError, Head, Point, PointOrigin};
-use millrace_model::{SharedSort as _, join_all};
+use millrace_model::join_all;
 
 /// The bucket keeps thousands of points that thinning has removed from the head. So only the newest ones are all read.
 const RECENT_POINTS: usize = 100;
@@ -87,9 +87,7 @@ fn sample<T>(mut items: Vec<T>) -> Vec<T> {
 
 /// Removes the points whose numbers were used again, after a failed attempt or by a later incarnation.
 fn keep_one_history(points: &mut Vec<ListedPoint>) {
-    points.shared_sort_by_key(|it| {
-        (it.origin.reference.incarnation, it.origin.reference.number, it.origin.reference.time)
-    });
+    points.sort_by_key(|it| (it.origin.reference.incarnation, it.origin.reference.number, it.origin.reference.time));
     points.reverse();
     let mut successor = u64::MAX;
     points.retain(|it| {

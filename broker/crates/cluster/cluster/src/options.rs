@@ -4,7 +4,7 @@ use super::progress::StartProgress;
 use super::requests::NodeRequests;
 use millrace_config::kafka_keys::QuorumOptions;
 use millrace_metadata::{BrokerRegistration, MetadataVersion};
-use millrace_model::{Clock, NodeId, SharedSort as _};
+use millrace_model::{Clock, NodeId};
 use millrace_peer::Peers;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ impl OtherNodes {
     /// Returns the seeds in an order that does not depend on the file.
     pub(super) fn sorted_seeds(&self) -> Vec<String> {
         let mut seeds = self.seeds.clone();
-        seeds.shared_sort();
+        seeds.sort();
         seeds.dedup();
         seeds
     }

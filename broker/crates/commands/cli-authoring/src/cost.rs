@@ -7,7 +7,6 @@ use crate::project::Project;
 use crate::records::{JsonRecord, encode};
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::Output;
-use millrace_model::SharedSort as _;
 use millrace_plugin_host::{Answer, Applied, CancelToken, KeyedStore, OnRejection, Records, RuntimeOptions, Stores};
 use millrace_plugin_types::Fault;
 use rustix::time::{ClockId, clock_gettime};
@@ -112,7 +111,7 @@ fn nanoseconds(mut work: impl FnMut() -> Done) -> Result<f64, CliError> {
             time => times.push(time.as_secs_f64() * 1e9 / f64::from(repeats)),
         }
     }
-    times.shared_sort_by(f64::total_cmp);
+    times.sort_by(f64::total_cmp);
     Ok(times.get(ROUNDS / 2).copied().unwrap_or_default())
 }
 

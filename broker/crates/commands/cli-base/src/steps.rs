@@ -4,7 +4,7 @@ use crate::client::{Client, Connection};
 use crate::error::CliError;
 use millrace_api::{AttachmentInfo, TopicInfo};
 use millrace_metadata::{Follow, REPARTITION_PREFIX, query_of_internal, topic_of_file};
-use millrace_model::{IntoOrdered as _, SharedSort as _};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeMap;
 
 /// A plugin of a topic file.
@@ -55,7 +55,7 @@ impl FileStep {
 pub fn topics_of_file(name: &str, connection: &Connection) -> Result<Vec<TopicInfo>, CliError> {
     let mut topics = Client::new(connection)?.topics()?;
     topics.retain(|topic| topic_of_file(&topic.name) == topic_of_file(name));
-    topics.shared_sort_by_key(|topic| topic.name != name);
+    topics.sort_by_key(|topic| topic.name != name);
     if topics.first().is_none_or(|topic| topic.name != name) {
         return Err(no_topic(name));
     }

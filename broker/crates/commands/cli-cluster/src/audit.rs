@@ -9,7 +9,7 @@ use millrace_cli_base::kafka::Record;
 use millrace_cli_base::output::{Output, Paint, printable};
 use millrace_config::units;
 use millrace_metadata::AUDIT_TOPIC;
-use millrace_model::{Offset, SharedSort as _};
+use millrace_model::Offset;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ pub fn run(options: &AuditOptions, output: &mut Output) -> Result<(), CliError> 
                 kafka.read(AUDIT_TOPIC, partition, first.max(stored.start)..stored.end, &mut keep).await?;
                 records.extend(last);
             }
-            records.shared_sort_by_key(|record| record.time_ms);
+            records.sort_by_key(|record| record.time_ms);
             records.drain(..records.len().saturating_sub(most));
             let text: String = records.iter().map(|it| shown(it, options.connection.http.json, output)).collect();
             if !output.write(text.as_bytes()) || !options.follow {

@@ -15,7 +15,7 @@ use millrace_config::units::{show_age, show_bytes};
 use millrace_files::component::read_component;
 use millrace_files::oci::OciReference;
 use millrace_files::topic::check_plugin_version;
-use millrace_model::{Clock, SharedSort as _, SystemClock, Timestamp};
+use millrace_model::{Clock, SystemClock, Timestamp};
 use millrace_plugin_host::{Interfaces, bundled_files};
 use millrace_plugin_types::{Effect, RefusalInfo};
 use std::path::{Path, PathBuf};
@@ -178,7 +178,7 @@ pub fn refusals(options: &RefusalsOptions, output: &mut Output) -> Result<(), Cl
             later => later?,
         };
         refusals.extend(later.refusals.into_iter().map(|refusal| (topic.clone(), refusal)));
-        refusals.shared_sort_by_key(|(_, refusal)| refusal.time_ms);
+        refusals.sort_by_key(|(_, refusal)| refusal.time_ms);
         answer.unanswered.retain(|broker| later.unanswered.iter().all(|other| other.id != broker.id));
         answer.unanswered.extend(later.unanswered);
     }

@@ -16,7 +16,7 @@ use crate::store::{LARGEST, LARGEST_VERSIONED, PAGE, prefix_of};
 use crate::{Condition, Listed, Object, Store, StoreError, Version, keys};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use millrace_model::{ContentHash, Offload, SharedSort as _};
+use millrace_model::{ContentHash, Offload};
 use millrace_storage::io::{Disk, Lock, Open};
 use std::io::{self, ErrorKind, IoSlice};
 use std::ops::Range;
@@ -294,7 +294,7 @@ impl Files {
         let visible = names.iter().filter(|name| !name.starts_with('.'));
         let mut keys = Vec::from_iter(visible.flat_map(|name| [format!("{prefix}{name}"), format!("{prefix}{name}/")]));
         keys.retain(|key| key.as_str() > after || key.ends_with('/') && after.starts_with(key.as_str()));
-        keys.shared_sort();
+        keys.sort();
         for key in keys {
             if page.len() == PAGE {
                 break;

@@ -13,7 +13,7 @@ use millrace_dead_letter_format::topic::missing_configs;
 use millrace_metadata::Connector;
 use millrace_model::record::NewRecord;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Offset, PartitionId, SharedSort as _};
+use millrace_model::{Offset, PartitionId};
 use millrace_plugin_host::RoutePartition;
 use millrace_plugin_host::connector::Failure;
 use millrace_topic_io::output::{Batches, Output, OutputBatch};
@@ -36,7 +36,7 @@ pub(crate) fn refused_records<'a>(
     refused: &'a mut Vec<Refused>,
     records: impl Iterator<Item = Original<'a>>,
 ) -> Vec<RefusedRecord<'a>> {
-    refused.shared_sort();
+    refused.sort();
     refused.dedup_by_key(|it| it.source);
     let mut rest = refused.iter().peekable();
     let end = refused.last().map_or(0, |last| last.source + 1);

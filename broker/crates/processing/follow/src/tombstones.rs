@@ -22,7 +22,7 @@ use millrace_metadata::Topic;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{NewRecord, RecordView};
-use millrace_model::{Batch, BatchError, Offset, PartitionId, ProblemSubject, SharedSort as _, Timestamp, TopicId};
+use millrace_model::{Batch, BatchError, Offset, PartitionId, ProblemSubject, Timestamp, TopicId};
 use millrace_partition::{AppendCondition, AppendError, Origin, PartitionHandle, ReadRequest};
 use millrace_problems::{Code, Slot};
 use millrace_schema::{Part, wire};
@@ -290,7 +290,7 @@ fn find_hidden(
     for records in keys.into_values().filter(|records| records.len() > 1) {
         let mut records = Vec::from_iter(records);
         let mut versions = Versions::default();
-        records.shared_sort_by_key(|(_, last)| last.offset);
+        records.sort_by_key(|(_, last)| last.offset);
         let mut deleted_at = BTreeMap::new();
         let mut written_at = BTreeMap::new();
         for ((partition, _), last) in &records {

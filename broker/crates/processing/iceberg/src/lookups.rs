@@ -11,7 +11,6 @@ use crate::scan::Scan;
 use crate::writer::Writer;
 use futures::StreamExt;
 use millrace_iceberg_format::{Cell, Changes, Lookup, Operation, Rows, Schema, Span};
-use millrace_model::SharedSort as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most rows that wait for their new keys. An upsert follows its deletion closely, also in another partition.
@@ -75,7 +74,7 @@ impl Writer {
             }
             refused.append(&mut part.refused);
         }
-        refused.shared_sort_by_key(|it| it.index);
+        refused.sort_by_key(|it| it.index);
         refused.truncate(if tolerates { usize::MAX } else { 1 });
         Ok(refused)
     }

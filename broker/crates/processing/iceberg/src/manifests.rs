@@ -12,7 +12,6 @@ use millrace_iceberg_format::{
     DataFile, ManifestContent, ManifestEntry, ManifestFile, Snapshot, Status, TableMetadata, write_manifest,
     write_manifest_list,
 };
-use millrace_model::SharedSort as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -73,7 +72,7 @@ pub async fn write(
     // Spark's streaming reader skips added files that follow a new manifest with existing ones.
     writer
         .manifests
-        .shared_sort_by_key(|it| it.listed.added_snapshot_id != snapshot.snapshot_id || it.listed.added_files == 0);
+        .sort_by_key(|it| it.listed.added_snapshot_id != snapshot.snapshot_id || it.listed.added_files == 0);
     let listed = Vec::from_iter(writer.manifests.iter().map(|it| it.listed.clone()));
     writer.uploads.push((snapshot.manifest_list.clone(), write_manifest_list(snapshot, &listed)?));
     storage.upload(&mut writer.uploads).await?;
@@ -87,7 +86,7 @@ impl ManifestWriter<'_> {
             .into_iter()
             .partition(|it| it.listed.deleted_files > 0 || it.files.iter().any(|id| self.removed.contains(id)));
         let mut count = added.len() + merged.iter().map(|it| it.files.len()).sum::<usize>();
-        others.shared_sort_by_key(|it| it.files.len());
+        others.sort_by_key(|it| it.files.len());
         for manifest in others {
             if count > 0 && manifest.files.len() <= count.clamp(FEW_FILES, self.capacity / 2) {
                 count += manifest.files.len();

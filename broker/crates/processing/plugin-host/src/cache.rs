@@ -5,7 +5,7 @@
 //! running the broker's own binary. Components that another engine compiled have other names and are never loaded.
 
 use millrace_model::batch::crc;
-use millrace_model::{ContentHash, SharedSort as _, lock};
+use millrace_model::{ContentHash, lock};
 use sha2::{Digest, Sha256};
 use std::fs::{self, File};
 use std::hash::{Hash, Hasher};
@@ -138,7 +138,7 @@ impl Cache {
             Some((metadata.modified().ok()?, metadata.len(), entry.path()))
         };
         let mut files: Vec<_> = fs::read_dir(&self.dir)?.flatten().filter_map(describe).collect();
-        files.shared_sort();
+        files.sort();
         let mut size = 0;
         for (_, length, path) in files.iter().rev() {
             size += length;

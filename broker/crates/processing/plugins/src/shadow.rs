@@ -20,7 +20,7 @@ use millrace_cluster::PluginError;
 use millrace_metadata::{Attachment, Limits, Stage, Topic};
 use millrace_metrics::Metrics;
 use millrace_model::record::{RecordView, Records};
-use millrace_model::{Batch, SharedSort as _, lock, rewrite};
+use millrace_model::{Batch, lock, rewrite};
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::{CancelToken, Lane, Stores};
 use millrace_plugin_types::{ForeignJson, PluginTotals, ShadowReport};
@@ -175,7 +175,7 @@ impl Side {
             Err(_) if types.session.is_some_and(|session| session.is_pending()) => return None,
             Ok(Processed { batch: changed, mut dead_letters, .. }) => {
                 let kept = changed.as_ref().unwrap_or(batch);
-                dead_letters.shared_sort_by_key(|dead_letter| dead_letter.index);
+                dead_letters.sort_by_key(|dead_letter| dead_letter.index);
                 Output {
                     section: rewrite::plain_records(kept, limit).unwrap_or_default(),
                     count: kept.header().records_count,
@@ -272,7 +272,7 @@ fn differences(old: &(&str, Vec<RecordView<'_>>), new: &(&str, Vec<RecordView<'_
             kinds.extend(changed_fields(old.value(), new.value()).unwrap_or_else(|| vec!["another value".to_owned()]));
         }
     }
-    kinds.shared_sort();
+    kinds.sort();
     kinds.dedup();
     kinds
 }

@@ -10,7 +10,6 @@ use millrace_metadata::schemas::{
     Definition, GLOBAL_SCOPE, Mode, NewVersion, RuleSet, SchemaMetadata, SchemaReference, SchemaRefusal, SchemaType,
     Schemas, SubjectConfig, Version, qualify, split,
 };
-use millrace_model::SharedSort as _;
 use millrace_schema::{Format, Schema, limits};
 use std::sync::Arc;
 
@@ -233,7 +232,7 @@ fn normal_form(
     references: &[SchemaReference],
 ) -> Option<(String, Vec<SchemaReference>)> {
     let (text, mut sorted) = (schema.normalized(), references.to_vec());
-    sorted.shared_sort_by(|one, other| (&one.subject, one.version).cmp(&(&other.subject, other.version)));
+    sorted.sort_by(|one, other| (&one.subject, one.version).cmp(&(&other.subject, other.version)));
     sorted.dedup();
     let given = texts(schemas, context, references).ok()?;
     let keeps_meaning = |references: &Vec<SchemaReference>| {

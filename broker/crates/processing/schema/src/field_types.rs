@@ -5,7 +5,7 @@
 use crate::{Format, Schema, TimeUnit, Type, TypeId, ValueError, json};
 use json_scan::types::{Field as Described, Type as Named};
 use json_scan::{Json, Kind, Scanner};
-use millrace_model::{IntoOrdered as _, SharedSort as _};
+use millrace_model::IntoOrdered as _;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -87,7 +87,7 @@ impl<'a> FieldTypes<'a> {
                 elements.filter_map(|id| if let Type::Array(element) = self.get(id) { Some(*element) } else { None });
             fields.iter().copied().chain(elements).flat_map(|of| self.described_of(path, of, texts)).collect()
         });
-        all.shared_sort_by_key(|it| {
+        all.sort_by_key(|it| {
             (it.of == Named::Unknown, it.of == Named::String, it.of == Named::Bytes, it.refuses.is_empty())
         });
         all.dedup();

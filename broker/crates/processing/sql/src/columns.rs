@@ -5,7 +5,6 @@
 //! used.
 
 use crate::bind::{Tags, Typed};
-use millrace_model::SharedSort as _;
 use sha2::{Digest, Sha256};
 use sql_expr::json::Shape;
 use sql_expr::plan::RecordPart;
@@ -162,7 +161,7 @@ impl Columns {
     /// Returns the columns in the order in which rows store them, each once.
     pub fn sorted(&self, ids: impl IntoIterator<Item = Id>) -> Vec<Id> {
         let mut ids: Vec<_> = ids.into_iter().collect();
-        ids.shared_sort_by_key(|id| (self[*id].fingerprint, *id));
+        ids.sort_by_key(|id| (self[*id].fingerprint, *id));
         ids.dedup();
         ids
     }
@@ -171,7 +170,7 @@ impl Columns {
     pub fn names(&self, ids: &[Id]) -> String {
         const MAX_NAMES: usize = 8;
         let mut ids = ids.to_vec();
-        ids.shared_sort();
+        ids.sort();
         let mut names: Vec<_> = ids.iter().map(|id| self[*id].name.replace(char::is_control, " ")).collect();
         names.dedup();
         let more = names.split_off(names.len().min(MAX_NAMES)).len();

@@ -9,7 +9,7 @@ use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
 use millrace_metadata::{Image, Topic};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::OwnedRecord;
-use millrace_model::{Offset, PartitionId, SharedSort as _};
+use millrace_model::{Offset, PartitionId};
 
 /// The header of such a tombstone.
 pub const HEADER: &str = "__millrace.hidden";
@@ -55,7 +55,7 @@ pub async fn with_deletions(
     }
     let (mut all, mut records) = ([chunk.owned_records()?, hidden].concat(), BatchBuilder::new());
     all.retain(|(offset, _)| *offset < next);
-    all.shared_sort_by_key(|(offset, _)| *offset);
+    all.sort_by_key(|(offset, _)| *offset);
     for (_, record) in &all {
         record.lend(|record| record.append_to(&mut records))?;
     }

@@ -8,7 +8,6 @@ use crate::rustls::crypto::{CryptoProvider, ring};
 use crate::rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 use crate::store::{self, Entries};
 use millrace_config::kafka_keys::{Store, TlsSettings};
-use millrace_model::SharedSort as _;
 use std::sync::Arc;
 
 /// Settings with the bytes of their stores. Two values are equal if no file has changed between them.
@@ -91,7 +90,7 @@ impl Material {
         let position = |suite: &SupportedCipherSuite| listed.iter().position(|it| *it == name(suite));
         if !listed.is_empty() {
             provider.cipher_suites.retain(|suite| position(suite).is_some());
-            provider.cipher_suites.shared_sort_by_key(position);
+            provider.cipher_suites.sort_by_key(position);
         }
         Arc::new(provider)
     }
@@ -107,7 +106,7 @@ pub(crate) fn default_provider() -> CryptoProvider {
     #[expect(deprecated, reason = "ring has no post-quantum key exchange, but the alternative is a large C library")]
     let mut provider = ring::default_provider();
     // AES-128 has ten rounds where AES-256 has fourteen.
-    provider.cipher_suites.shared_sort_by_key(|suite| !name(suite).contains("AES_128"));
+    provider.cipher_suites.sort_by_key(|suite| !name(suite).contains("AES_128"));
     provider
 }
 

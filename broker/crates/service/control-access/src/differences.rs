@@ -4,7 +4,7 @@ use millrace_api::{Action, Difference};
 use millrace_config::quota;
 use millrace_files::access::rights;
 use millrace_metadata::security::{ScramMechanism, Security, Subject};
-use millrace_model::{IntoOrdered as _, SharedSort as _};
+use millrace_model::IntoOrdered as _;
 use millrace_secrets::HIDDEN;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +46,7 @@ pub(super) fn between(before: &Security, after: &Security) -> Vec<Difference> {
     for token in before.tokens.values().filter(|token| !after.tokens.contains_key(&token.id)) {
         push(subject(&token.owner), "delegation token".to_owned(), [Some(token.id.clone()), None]);
     }
-    all.shared_sort_by(|a, b| a.topic.cmp(&b.topic));
+    all.sort_by(|a, b| a.topic.cmp(&b.topic));
     all
 }
 

@@ -7,7 +7,7 @@ use millrace_cluster::ProposeError;
 use millrace_control::ControlError;
 use millrace_control::requests::require_revision;
 use millrace_metadata::{Goal, Image, Move};
-use millrace_model::{NodeId, SharedSort as _};
+use millrace_model::NodeId;
 use serde_json::json;
 
 /// The partitions that move at the same time.
@@ -50,7 +50,7 @@ impl ClusterService {
             Some(MoveInfo { topic, partition: at.partition.get(), before, after })
         };
         let mut moves: Vec<_> = plan.moves.into_iter().filter_map(info).collect();
-        moves.shared_sort();
+        moves.sort();
         let pinned = image.topics().map(|topic| topic.pinned.len()).sum();
         Ok(MovesAnswer { moves, moving: plan.moving, stalled: plan.stalled, pinned, done, revision })
     }

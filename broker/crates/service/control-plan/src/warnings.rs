@@ -7,7 +7,6 @@ use millrace_metadata::{
     Attachment, Command, Conflict, DELETE_ON_DISABLE, DependentPart, Follow, Image, Property, REMOTE_STORAGE, Stage,
     Topic, topic_of_file,
 };
-use millrace_model::SharedSort as _;
 use std::collections::BTreeMap;
 
 /// Returns the warnings about a topic that is created or changed. `image` has it as it is planned.
@@ -119,7 +118,7 @@ pub(super) fn of_shared_outputs(desired: &[Desired], before: &Image) -> Vec<Stri
     }
     let mut warnings = Vec::new();
     for ((_, output), mut writers) in by_output {
-        writers.shared_sort_by_key(|it| it.place.line);
+        writers.sort_by_key(|it| it.place.line);
         for (at, later) in writers.iter().enumerate() {
             let Some(earlier) = writers.iter().take(at).rfind(|it| it.is_new || later.is_new) else { continue };
             let first = earlier.name;

@@ -6,7 +6,7 @@ use millrace_api::{AttachmentFilter, AttachmentInfo, AttachmentStatus, Page, Pag
 use millrace_control::stats::{halts, usage_of};
 use millrace_metadata::{Attachment, Topic};
 use millrace_metrics::PluginUsage;
-use millrace_model::{ProblemSubject, SharedSort as _};
+use millrace_model::ProblemSubject;
 use millrace_problems::Problem;
 use std::collections::BTreeMap;
 
@@ -112,7 +112,7 @@ impl PluginService {
                 all.push(Listed { topic, position, attachment, title, problems, names });
             }
         }
-        all.shared_sort_by_key(|it| !it.is_halted());
+        all.sort_by_key(|it| !it.is_halted());
         page.select(all, |it| it.names.as_str()).map(|it| it.describe(&by_topic))
     }
 }

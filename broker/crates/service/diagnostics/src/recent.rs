@@ -1,6 +1,6 @@
 //! The last lines of the log, in the form that a support bundle has.
 
-use millrace_model::{SharedSort as _, lock};
+use millrace_model::lock;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Mutex;
 
@@ -35,7 +35,7 @@ impl Recent {
 
     fn lines(&self) -> Vec<String> {
         let mut all: Vec<_> = self.warnings.iter().chain(&self.others).collect();
-        all.shared_sort_by_key(|(number, _)| *number);
+        all.sort_by_key(|(number, _)| *number);
         all.into_iter().map(|(_, line)| line.clone()).collect()
     }
 }

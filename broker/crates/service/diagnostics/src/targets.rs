@@ -3,7 +3,6 @@
 //! Operators name a layer as a module, `millrace::cluster`. Its code is in a crate, whose target is `millrace_cluster`.
 //! `millrace` alone needs no translation, because a directive selects all targets that begin with its own.
 
-use millrace_model::SharedSort as _;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
 
@@ -19,7 +18,7 @@ pub fn log_filter(directives: &str) -> Result<EnvFilter, ParseError> {
 pub(crate) fn expand(directives: &str) -> Vec<String> {
     // `millrace::audit` and `millrace_audit` are the same target. Changes at run time have the first form, so it must come last.
     let mut directives: Vec<_> = directives.split(',').collect();
-    directives.shared_sort_by_key(|directive| directive.matches("::").count());
+    directives.sort_by_key(|directive| directive.matches("::").count());
     directives.into_iter().flat_map(translate).collect()
 }
 

@@ -1,6 +1,5 @@
 //! Which files of a directory are topic, connector and access files.
 
-use millrace_model::SharedSort as _;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -13,7 +12,7 @@ pub fn is_toml(path: &Path) -> bool {
 pub fn visible(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = dir.read_dir()?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     paths.retain(|path| !name(path).starts_with('.'));
-    paths.shared_sort();
+    paths.sort();
     Ok(paths)
 }
 

@@ -9,7 +9,7 @@ use millrace_control::PluginStore;
 use millrace_follow::TaskStarts;
 use millrace_metadata::{Attachment, ContentHash, HostGrants, Topic};
 use millrace_metrics::PluginUsage;
-use millrace_model::{Offload, SharedSort as _, TopicId, join_all, lock};
+use millrace_model::{Offload, TopicId, join_all, lock};
 use millrace_partition::Partitions;
 use millrace_plugin_host::Need;
 use millrace_plugin_types::{RefusalInfo, ShadowReport};
@@ -157,7 +157,7 @@ impl PluginStore for SharedPlugins {
                     Err(reason) => answer.unanswered.push(UnansweredBroker { id: node.get(), reason }),
                 }
             }
-            answer.refusals.shared_sort_by_key(|refusal| refusal.time_ms);
+            answer.refusals.sort_by_key(|refusal| refusal.time_ms);
             answer
         }
         .boxed()

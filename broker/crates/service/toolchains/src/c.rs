@@ -3,7 +3,6 @@
 use crate::component::{componentize, module_path};
 use crate::tool::run;
 use crate::{BuildError, Sources};
-use millrace_model::SharedSort as _;
 use std::path::Path;
 
 const INSTALL_C: &str = "run `apt install clang lld wasi-libc libclang-rt-dev-wasm32`, or set WASI_SDK_PATH to the directory of \
@@ -17,7 +16,7 @@ pub(crate) fn build(sources: &Sources) -> Result<(), BuildError> {
     let files = std::fs::read_dir(&sources.dir).map_err(|error| BuildError::of_path(&sources.dir, error))?;
     let mut files: Vec<_> = files.flatten().map(|file| Path::new(".").join(file.file_name())).collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "c"));
-    files.shared_sort();
+    files.sort();
     let mut clang = sources.command(&program);
     let module = module_path()?;
     clang.args([target, "-O2", "-Wall", "-msimd128", "-mbulk-memory", "-mexec-model=reactor"]);

@@ -7,7 +7,7 @@ use super::{Backup, Source, unless_outage};
 use millrace_bucket::keys::{self, Key};
 use millrace_bucket::{BucketError, Manifest, Part, StoreError};
 use millrace_metadata::{Archive, ManifestRef, PartName};
-use millrace_model::{Offset, SharedSort as _, TopicPartition};
+use millrace_model::{Offset, TopicPartition};
 use millrace_storage::LogState;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -68,7 +68,7 @@ impl Backup {
             }
             chain.parts.extend(manifest.parts.iter().filter(|part| overlaps(part.start, part.end)));
         }
-        chain.parts.shared_sort_by_key(|part| part.end);
+        chain.parts.sort_by_key(|part| part.end);
         Ok(chain)
     }
 

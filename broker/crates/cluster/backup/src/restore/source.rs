@@ -4,7 +4,7 @@ use super::{RestoreError, fault};
 use millrace_bucket::{Point, TopicPoint};
 use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
 use millrace_metadata::{Archive, InternalTopic, Topic};
-use millrace_model::{LeaderEpoch, Offset, PartitionId, SharedSort as _, TopicPartition};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicPartition};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -93,7 +93,7 @@ pub(super) fn must_be_local(name: &str, settings: &TopicSettings) -> bool {
 /// downloaded up to `budget` bytes, those that are not tiered first.
 pub(super) fn choose_history(sources: &mut [Source], must_be_local: impl Fn(&Source) -> bool, mut budget: u64) {
     let mut sources = Vec::from_iter(sources);
-    sources.shared_sort_by_key(|source| (source.archive.has_history, source.archive.bytes));
+    sources.sort_by_key(|source| (source.archive.has_history, source.archive.bytes));
     for source in sources {
         let is_optional = source.archive.manifest.is_some() && !must_be_local(source);
         source.archive.has_history = is_optional && source.archive.bytes > budget;
@@ -112,7 +112,7 @@ pub(super) fn limit_parts(
     budget: u64,
 ) {
     let mut downloaded = Vec::from_iter(sources.iter_mut().zip(counts));
-    downloaded.shared_sort_by_key(|(_, count)| *count);
+    downloaded.sort_by_key(|(_, count)| *count);
     let mut left = budget / BYTES_PER_PART;
     for (source, count) in downloaded {
         if !source.archive.has_history && !must_be_local(source) {

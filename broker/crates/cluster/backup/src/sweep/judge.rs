@@ -7,7 +7,7 @@
 use millrace_bucket::keys::Key;
 use millrace_bucket::{Head, Point, PointRef, Stream, StreamId};
 use millrace_metadata::{Archive, PartName};
-use millrace_model::{IntoOrdered as _, SharedSort as _, TopicId, TopicPartition};
+use millrace_model::{IntoOrdered as _, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the oldest restore point of each incarnation.
@@ -35,7 +35,7 @@ impl OldestPoint {
         }
         let mut streams = point.streams;
         for stream in &mut streams {
-            stream.packs.shared_sort_by_key(|pack| pack.number);
+            stream.packs.sort_by_key(|pack| pack.number);
         }
         Self { incarnation, index: point.index, archives, streams }
     }

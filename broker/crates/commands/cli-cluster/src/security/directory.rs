@@ -15,7 +15,7 @@ use millrace_cli_base::error::CliError;
 use millrace_cli_base::private;
 use millrace_config::HostPort;
 use millrace_files::{NodeOptions, Overrides};
-use millrace_model::{SharedSort as _, SystemRandom};
+use millrace_model::SystemRandom;
 use millrace_tls::{Authority, Validity};
 use std::fs::{self, OpenOptions};
 use std::io::{ErrorKind, Write as _};
@@ -150,7 +150,7 @@ impl Directory {
             return Err(CliError::of_path(&self.path, "no directory in it has a node.toml")
                 .next("copy the directories of the nodes back"));
         }
-        nodes.shared_sort_by_key(|(_, node)| node.node_id);
+        nodes.sort_by_key(|(_, node)| node.node_id);
         Ok(nodes)
     }
 
@@ -172,7 +172,7 @@ impl Directory {
     fn issue(&self, dir: &Path, addresses: &[&HostPort], lifetime: Duration) -> Result<(), CliError> {
         let mut hosts: Vec<_> =
             addresses.iter().map(|it| it.host.as_str()).chain(["localhost", "127.0.0.1", "::1"]).collect();
-        hosts.shared_sort();
+        hosts.sort();
         hosts.dedup();
         // It begins an hour ago, for clocks that are behind.
         let validity = Validity::seconds_from_now(-3600, i64::try_from(lifetime.as_secs()).unwrap_or(i64::MAX));

@@ -11,7 +11,7 @@ use millrace_cli_base::output::{Output, Paint, printable};
 use millrace_cli_base::steps::with_internal_topics;
 use millrace_config::client::path_segment;
 use millrace_metadata::{PLUGIN_LOGS, topic_of_file};
-use millrace_model::{Offset, SharedSort as _};
+use millrace_model::Offset;
 use millrace_plugins::connector_subject;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -106,7 +106,7 @@ fn tail_over_http(subject: &str, options: &TailOptions, output: &mut Output) -> 
         let lines = answers.iter_mut().flat_map(|(_, answer)| std::mem::take(&mut answer.lines));
         let mut logs: Vec<PluginLog> = lines.filter_map(|line| serde_json::from_value(line).ok()).collect();
         if answers.len() > 1 {
-            logs.shared_sort_by_key(|log| log.time_ms);
+            logs.sort_by_key(|log| log.time_ms);
         }
         let last = logs.iter().skip(logs.len().saturating_sub(most));
         let text: String = last.map(|log| shown(log, http.json, output)).collect();

@@ -12,7 +12,6 @@ use millrace_cli_base::output::Output;
 use millrace_cli_base::steps::no_topic;
 use millrace_config::client::path_segment;
 use millrace_metadata::topic_of_file;
-use millrace_model::SharedSort as _;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -148,7 +147,7 @@ fn find_aggregate(client: &Client, plugin: &FollowerName) -> Result<(String, Str
     let mut topics = client.topics()?;
     let wanted = plugin.topic.as_str();
     topics.retain(|topic| topic.name == wanted || topic_of_file(&topic.name) == wanted);
-    topics.shared_sort_by_key(|topic| topic.name != wanted);
+    topics.sort_by_key(|topic| topic.name != wanted);
     let is_chosen = |name: &String| plugin.name.as_ref().is_none_or(|chosen| chosen == name);
     let has_it = |topic: &&TopicInfo| {
         let mut steps = topic.plugins.iter().filter_map(|attached| attached.follow.as_ref());

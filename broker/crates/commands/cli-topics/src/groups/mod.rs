@@ -14,7 +14,7 @@ use millrace_client::{Client, ClientError};
 use millrace_config::client::path_segment;
 use millrace_config::units::show_age;
 use millrace_group_reader as read;
-use millrace_model::{IntoOrdered as _, SharedSort as _};
+use millrace_model::IntoOrdered as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::cmp::Reverse;
@@ -150,7 +150,7 @@ fn list(ListOptions { sort, connection }: &ListOptions, output: &mut Output) -> 
         let each = groups.into_iter().map(|group| listed(kafka.client(), summaries.remove(&group.name), group));
         let mut groups: Vec<ListedGroup> = futures::stream::iter(each).buffered(DESCRIBED_AT_ONCE).collect().await;
         if let Some(column) = *sort {
-            groups.shared_sort_by_key(|group| Reverse(group.figure(column)));
+            groups.sort_by_key(|group| Reverse(group.figure(column)));
         }
         if connection.http.json {
             return output.json(&groups);

@@ -14,7 +14,7 @@ use millrace_config::builtin::{BUILTIN_SUFFIX, QUERY_STEP};
 use millrace_config::client::path_segment;
 use millrace_config::units::{show_age, show_bytes, timestamp_text};
 use millrace_metadata::{QUERY_STAGE, query_of_internal, topic_of_file};
-use millrace_model::{Clock as _, IntoOrdered as _, Offset, SharedSort as _, SystemClock};
+use millrace_model::{Clock as _, IntoOrdered as _, Offset, SystemClock};
 use millrace_protocol::messages::BrokerId;
 use millrace_protocol::messages::metadata_response::MetadataResponsePartition;
 use serde_json::json;
@@ -173,7 +173,7 @@ fn head(topic: &TopicInfo, all: &[TopicInfo], output: &mut Output) {
     let mut own =
         Vec::from_iter(all.iter().filter(|it| it.name != topic.name && topic_of_file(&it.name) == topic.name));
     own.retain(|internal| query_of_internal(&internal.name).is_none());
-    own.shared_sort_by_key(|internal| position(&internal.name));
+    own.sort_by_key(|internal| position(&internal.name));
     for internal in own {
         output.line(format!("  on the internal topic {}:", internal.name));
         plugins(internal, "    ", output);
@@ -182,7 +182,7 @@ fn head(topic: &TopicInfo, all: &[TopicInfo], output: &mut Output) {
         output.line(format!("  the query of {results} reads it"));
     }
     let mut joins = Vec::from_iter(&topic.joins);
-    joins.shared_sort_by_key(|join| position(&join.internal_topic));
+    joins.sort_by_key(|join| position(&join.internal_topic));
     for join in joins {
         output.line(format!("  the plugin {} of {} reads {}", join.name, join.topic, inputs_of(join, &steps)));
     }

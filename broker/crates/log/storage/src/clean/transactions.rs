@@ -8,7 +8,7 @@
 use crate::StorageError;
 use crate::segment::{Access, Segment};
 use crate::transactions::AbortedTransaction;
-use millrace_model::{BatchHeader, Offset, ProducerId, SharedSort as _};
+use millrace_model::{BatchHeader, Offset, ProducerId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ pub(super) fn aborted(
         let entries = segment.aborted(Access::WAITS)?;
         found.extend(entries.iter().filter(|entry| entry.first_offset < upto && entry.last_offset >= from));
     }
-    found.shared_sort_by_key(|entry| entry.first_offset);
+    found.sort_by_key(|entry| entry.first_offset);
     Ok(found.into())
 }
 

@@ -16,7 +16,7 @@ use crate::io::{Disk, overlapped};
 use crate::log::LOST_END;
 use crate::{DeletedDir, StorageError};
 use millrace_model::Offset;
-use millrace_model::{IntoOrdered as _, PartitionId, SharedSort as _, TopicId, TopicPartition};
+use millrace_model::{IntoOrdered as _, PartitionId, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -159,7 +159,7 @@ impl DataDirs {
         for (&(topic, at, is_only), mut found) in replicas.iter().zip(overlapped(&*self.first.disk, replicas, find)) {
             let recorded = before.get(&at).map_or(self.first.id(), String::as_str);
             let expected = self.with_id(recorded);
-            found.shared_sort_by_key(|(index, _)| Some(*index) != expected);
+            found.sort_by_key(|(index, _)| Some(*index) != expected);
             // With an empty directory for the partition, the operator accepts the loss.
             let is_empty = |(_, dir): &(_, &DataDir)| {
                 dir.disk.list(&dir.partition_path(topic, at.partition)).is_ok_and(|names| names.is_empty())

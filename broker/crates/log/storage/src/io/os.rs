@@ -5,7 +5,7 @@
 use super::handover::may_block;
 use super::mapping::OsMapping;
 use super::{Disk, DiskFile, Lock, Mapping, Open, Stat, removal};
-use millrace_model::{SharedSort as _, uses_linux_calls};
+use millrace_model::uses_linux_calls;
 use rustix::fs::{FallocateFlags, FileType, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::Resource;
@@ -138,7 +138,7 @@ impl Disk for OsDisk {
         for entry in may_block(|| std::fs::read_dir(path).map(Vec::from_iter))? {
             names.extend(entry?.file_name().into_string());
         }
-        names.shared_sort();
+        names.sort();
         Ok(names)
     }
 

@@ -9,7 +9,6 @@
 
 use super::handover::lock;
 use super::{Disk, DiskFile, Lock, Mapping, Open, Stat, is_full};
-use millrace_model::SharedSort as _;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
@@ -136,7 +135,7 @@ impl ReservingDisk {
     /// Creates it without accessing the disk: the first [`Disk::restore_reserve`] sets the space aside. `priority` gets the path of a file within its
     /// directory. If it returns `None`, the reserve has no effect on that file.
     pub fn new(disk: Arc<dyn Disk>, mut dirs: Vec<PathBuf>, priority: fn(&Path) -> Option<Priority>) -> Self {
-        dirs.shared_sort_by_key(|dir| std::cmp::Reverse(dir.as_os_str().len()));
+        dirs.sort_by_key(|dir| std::cmp::Reverse(dir.as_os_str().len()));
         let reserve = |dir| {
             Arc::new(Reserve {
                 disk: Arc::clone(&disk),

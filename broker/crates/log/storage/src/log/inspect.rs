@@ -6,7 +6,7 @@ use crate::io::{Open, overlapped, read_if_exists};
 use crate::segment::{Dir, Evidence, Health, Kind, Segment};
 use crate::summary::{self, AbortedSum, SegmentState, Summary};
 use crate::transactions::ENTRY;
-use millrace_model::{IntoOrdered as _, Offset, SharedSort as _};
+use millrace_model::{IntoOrdered as _, Offset};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -60,9 +60,9 @@ impl Names {
                 _ => {}
             }
         }
-        sorted.segments.shared_sort();
-        sorted.snapshots.shared_sort();
-        sorted.start_markers.shared_sort();
+        sorted.segments.sort();
+        sorted.snapshots.sort();
+        sorted.start_markers.sort();
         sorted.companions = companions.into_set();
         sorted
     }

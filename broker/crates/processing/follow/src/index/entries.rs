@@ -15,7 +15,7 @@ use crate::FollowError;
 use crate::changelog::expiry_of;
 use json_scan::key::without_spaces;
 use millrace_model::record::{RecordView, Records};
-use millrace_model::{Offset, PartitionId, SharedSort as _, Timestamp};
+use millrace_model::{Offset, PartitionId, Timestamp};
 use millrace_plugins::{KeyedStore, StoredValue};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -253,7 +253,7 @@ impl Selection<'_> {
             name.strip_prefix(prefix.as_slice()).map(|spelling| spellings.push(spelling.to_vec())).is_some()
         };
         self.store.visit_from(&prefix, &mut visit).map_err(FollowError::State)?;
-        spellings.shared_sort();
+        spellings.sort();
         let mut queries = spellings.into_iter().map(|key| IndexQuery { key: Some(key), ..self.query.clone() });
         queries.try_for_each(|query| self.add_range(&query, None))
     }

@@ -10,7 +10,6 @@
 //! far from those of the others.
 
 use super::{Merge, Run};
-use millrace_model::SharedSort as _;
 use std::cmp::Reverse;
 
 /// One of this many runs of a full index stays as it is. With the joined ones, the index is then at most half full.
@@ -27,7 +26,7 @@ impl Merge {
             self.kept -= run.bytes.len();
             (run.entries, run.bytes) = (Vec::new(), Vec::new());
         }
-        runs.shared_sort_by_key(|run| run.offsets.start);
+        runs.sort_by_key(|run| run.offsets.start);
         let span = runs.first().zip(runs.last()).map_or(0, |(first, last)| last.offsets.end.since(first.offsets.start));
         let widest = span / i64::try_from(early).unwrap_or(1) + 1;
         runs.dedup_by(|run, previous| {

@@ -13,7 +13,7 @@ use millrace_dead_letters::follow::{Origin, collect, reference};
 use millrace_metadata::{StepInput, topic_of_file};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::{NewRecord, Records};
-use millrace_model::{Batch, Compression, IntoOrdered as _, Offset, SharedSort as _};
+use millrace_model::{Batch, Compression, IntoOrdered as _, Offset};
 use millrace_partition::{RecordOffsets, RecordRejection};
 use millrace_plugins::{Processed, RecordOrigins};
 use millrace_topic_io::output::OutputBatch;
@@ -52,7 +52,7 @@ impl Task {
             return Ok(());
         }
         // Several outputs may refuse the same record.
-        dead_letters.shared_sort_by_key(|refusal| refusal.index);
+        dead_letters.sort_by_key(|refusal| refusal.index);
         dead_letters.dedup_by_key(|refusal| refusal.index);
         let now = self.io.clock.now();
         let rejections = dead_letters.clone();

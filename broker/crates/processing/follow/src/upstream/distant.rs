@@ -6,7 +6,7 @@
 use super::{Activity, HELD, Survey, add};
 use crate::lineage::Feeder;
 use millrace_metadata::{Image, StepName, topic_of_file};
-use millrace_model::{SharedSort as _, TopicId, lock};
+use millrace_model::{TopicId, lock};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -57,7 +57,7 @@ impl DistantSurveys {
 /// Describes the slowest plugin that has long been paused, or has open windows that nothing closes.
 fn standing(survey: &Survey, image: &Image) -> Option<(String, String)> {
     let mut all: Vec<_> = survey.partitions.iter().filter(|(_, it)| it.unchanged_since.elapsed() >= HELD.0).collect();
-    all.shared_sort_by_key(|(_, it)| it.progress.time);
+    all.sort_by_key(|(_, it)| it.progress.time);
     all.into_iter().find_map(|((topic, name, _), it)| {
         let chain = image.topic(topic)?.chain_of(name);
         let mut steps = chain.iter().filter_map(|step| Some((*step, step.follow.as_ref()?)));

@@ -3,7 +3,7 @@
 use super::client::texts;
 use crate::files::Lease;
 use crate::properties::Properties;
-use millrace_model::{SharedSort as _, Timestamp};
+use millrace_model::Timestamp;
 use serde_json::Value;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -26,7 +26,7 @@ pub(super) fn read(of_catalog: &Properties, answer: &Value, now: Timestamp) -> L
     let vended = vended.filter_map(|it| Some((it.get("prefix")?.as_str()?.to_owned(), texts(it.get("config")))));
     let mut layers = vec![(String::new(), of_catalog.clone()), (String::new(), texts(answer.get("config")))];
     layers.extend(vended);
-    layers.shared_sort_by_key(|(prefix, _)| prefix.len());
+    layers.sort_by_key(|(prefix, _)| prefix.len());
     let of_table = || layers.iter().skip(1).flat_map(|(_, layer)| layer);
     let expiries = of_table().filter(|(key, _)| EXPIRIES.iter().any(|name| key.starts_with(name)));
     let left = expiries.filter_map(|(_, text)| text.parse::<i64>().ok()).min().map(|at| at.saturating_sub(now.get()));

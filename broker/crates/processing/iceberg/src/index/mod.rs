@@ -16,7 +16,6 @@ use crate::storage::Storage;
 use crate::{Environment, TableError};
 use futures::StreamExt;
 use millrace_iceberg_format::{Content, FieldId, KeyColumns, Rows, Schema, Span};
-use millrace_model::SharedSort as _;
 use siphasher::sip128::SipHasher13;
 use std::collections::BTreeSet;
 use std::io;
@@ -103,7 +102,7 @@ pub fn merge_last(
 
 /// Like [`mergeable`], after it has moved the smallest runs to the end.
 fn smallest_tier(runs: &mut [Arc<Run>]) -> usize {
-    runs.shared_sort_by_key(|it| std::cmp::Reverse(it.entries));
+    runs.sort_by_key(|it| std::cmp::Reverse(it.entries));
     mergeable(runs)
 }
 

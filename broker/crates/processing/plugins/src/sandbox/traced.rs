@@ -4,7 +4,7 @@ use millrace_model::builder::{BuildError, Section};
 use millrace_model::codec::Compression;
 use millrace_model::record::encode::{HeaderSource, RecordParts};
 use millrace_model::record::{NewRecord, RecordView, Records};
-use millrace_model::{Batch, BatchBuilder, SharedSort as _, Timestamp};
+use millrace_model::{Batch, BatchBuilder, Timestamp};
 use millrace_plugin_host::RecordOrigin;
 use std::collections::BTreeMap;
 
@@ -90,7 +90,7 @@ impl TracedRecords {
             *time = record.timestamp_delta().max(*time);
             all.push((*time, record, trace));
         }
-        all.shared_sort_by_key(|(time, ..)| *time);
+        all.sort_by_key(|(time, ..)| *time);
         Self::copy_of(&mut all.into_iter().map(|(_, record, trace)| (record, trace)))
     }
 

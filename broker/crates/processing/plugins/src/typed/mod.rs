@@ -35,7 +35,6 @@ pub(crate) use yield_point::YieldPoint;
 
 use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
 use millrace_metadata::{Attachment, FaultPolicy, Image, Property, REPARTITION_PREFIX, Stage, Traits};
-use millrace_model::SharedSort as _;
 use millrace_model::record::encode::RecordParts;
 use millrace_model::record::{RecordError, RecordView};
 use millrace_schema::{Catalog, CatalogError, Catalogs, Lookups, Part, ReadError, Relatives, Subject, Writer};
@@ -238,7 +237,7 @@ impl Typing {
         let later = LaterSteps::of(topic_of, attachments, place.later);
         // The records can lose their schemas on the way to those steps, so their tags are found here.
         traits.tags.extend(later.with_tags.iter().flat_map(|it| it.tags.clone()));
-        traits.tags.shared_sort();
+        traits.tags.sort();
         traits.tags.dedup();
         let origin = topic_of(place.origin);
         Arc::new(Self { stage, source, origin, targets, traits, later, tagged: Default::default() })

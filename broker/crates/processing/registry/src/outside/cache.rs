@@ -1,7 +1,6 @@
 //! The answers of a registry, each for its time, and all within a limit.
 
 use crate::SchemaAnswer;
-use millrace_model::SharedSort as _;
 use millrace_schema::{CatalogError, Query, Registered};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,7 +80,7 @@ impl Cache {
     fn shrink(&mut self) {
         let rank = |entry: &Entry| (matches!(entry.answer, Ok(Some(_))), entry.used);
         let mut all: Vec<_> = self.entries.iter().map(|(query, entry)| (rank(entry), query.clone())).collect();
-        all.shared_sort();
+        all.sort();
         for ((is_schema, _), query) in all {
             if self.bytes <= if is_schema { MOST_BYTES / 8 * 7 } else { MOST_BYTES / 4 * 3 } {
                 return;

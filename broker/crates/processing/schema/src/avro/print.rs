@@ -6,7 +6,6 @@ use super::defaults::Comparison;
 use super::model::{Field, Model, Name, Node, Shape, Title};
 use crate::json_tree::{self, Members, Tree, java_order};
 use crate::{Type, TypeId, limits};
-use millrace_model::SharedSort as _;
 use std::collections::BTreeSet;
 
 /// A type with one of these names is always written with its namespace.
@@ -95,7 +94,7 @@ impl Printer<'_> {
         let mut members = members(attributes, self.properties(&node.properties, node.logical.as_deref()));
         let mut aliases: Vec<_> = title.aliases.iter().map(|alias| (title.spell(alias), alias)).collect();
         if self.is_normalized {
-            aliases.shared_sort_by(|(one, _), (other, _)| java_order(one, other));
+            aliases.sort_by(|(one, _), (other, _)| java_order(one, other));
         }
         if !aliases.is_empty() {
             members.push(("aliases".to_owned(), list(aliases.iter().map(|(_, alias)| relative(alias, namespace)))));
@@ -107,7 +106,7 @@ impl Printer<'_> {
         let (mut aliases, mut default) =
             (Vec::from_iter(field.aliases.iter().map(String::as_str)), field.default.clone());
         if self.is_normalized {
-            aliases.shared_sort_by(|one, other| java_order(one, other));
+            aliases.sort_by(|one, other| java_order(one, other));
             default = default.map(|default| {
                 // With other digits, a default could belong to another branch of a union, or to none.
                 let (sorted, typed) = (default.sorted(), self.typed(default.sorted(), field.of));
@@ -136,7 +135,7 @@ impl Printer<'_> {
             Some(_) => &["logicalType"],
         };
         let mut sorted = json_tree::sorted(properties);
-        sorted.shared_sort_by_key(|(name, _)| !leading.contains(&name.as_str()));
+        sorted.sort_by_key(|(name, _)| !leading.contains(&name.as_str()));
         sorted
     }
 

@@ -2,7 +2,7 @@
 
 use super::{ConnectSchema, Count, Evidence, Kind, NUMBER, Notation, adjusted, squashed};
 use crate::{Format, TimeUnit};
-use millrace_model::{IntoOrdered as _, SharedSort as _};
+use millrace_model::IntoOrdered as _;
 use std::collections::BTreeSet;
 
 /// The first number for a field that a transform has added to a row. A table of PostgreSQL has at most 1,600 columns.
@@ -147,7 +147,7 @@ fn labels(fields: &[Pair<'_>], format: Format) -> Vec<String> {
     // Protobuf refuses names that differ only in case and underscores.
     let key = |label: &str| if format == Format::Protobuf { squashed(label) } else { label.to_owned() };
     let mut order = Vec::from_iter(fields.iter().enumerate());
-    order.shared_sort_by_key(|(_, (field, earlier))| (earlier.is_none(), adjusted(&field.field) != field.field));
+    order.sort_by_key(|(_, (field, earlier))| (earlier.is_none(), adjusted(&field.field) != field.field));
     let mut taken = BTreeSet::new();
     let mut choose = |(field, earlier): &Pair<'_>| {
         let wanted = earlier.map_or_else(|| adjusted(&field.field), |earlier| earlier.label().to_owned());
@@ -155,7 +155,7 @@ fn labels(fields: &[Pair<'_>], format: Format) -> Vec<String> {
         [wanted.clone()].into_iter().chain(others).find(|label| taken.insert(key(label))).unwrap_or_default()
     };
     let mut chosen = Vec::from_iter(order.into_iter().map(|(at, pair)| (at, choose(pair))));
-    chosen.shared_sort();
+    chosen.sort();
     chosen.into_iter().map(|(_, label)| label).collect()
 }
 

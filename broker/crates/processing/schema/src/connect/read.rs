@@ -6,7 +6,6 @@ use super::{
     DATE, DECIMAL, NANOS, NULL_OF, PRECISION, SCALE, TIME, TIMESTAMP, UTC, UUID, VARIABLE_DECIMAL, ZONED_TIMESTAMP,
 };
 use crate::{Field, Format, Schema, TimeUnit, Type, TypeId};
-use millrace_model::SharedSort as _;
 
 /// The depth below which a value counts as any JSON. A level is two of the JSON of a [`ConnectSchema`].
 const DEPTH: usize = 32;
@@ -99,7 +98,7 @@ impl<'a> Reader<'a> {
     fn fields(&mut self, record: &str, fields: &[Field], outer: &Note) -> Vec<ConnectSchema> {
         let (notes, none) = (self.notes.records.get(record).unwrap_or(&outer.fields), Note::default());
         let mut fields = Vec::from_iter(fields.iter().map(|it| (it, notes.get(&it.name).unwrap_or(&none))));
-        fields.shared_sort_by_key(|(_, note)| note.index);
+        fields.sort_by_key(|(_, note)| note.index);
         let field = |(field, note): (&Field, &Note)| ConnectSchema {
             field: note.original_name.as_ref().unwrap_or(&field.name).clone(),
             label: note.original_name.as_ref().map(|_| field.name.clone()),

@@ -5,7 +5,7 @@
 
 use super::graph::{Combinator, Graph, Kind, Node, NodeId};
 use crate::{Field, SchemaError, TimeUnit, Type, TypeId, Types};
-use millrace_model::{IntoOrdered as _, SharedSort as _};
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const ROOT: TypeId = TypeId(0);
@@ -89,7 +89,7 @@ pub(super) fn unnamed_fields(node: &Node) -> impl Iterator<Item = NodeId> {
 /// Returns the properties as they were written.
 pub(super) fn properties(node: &Node) -> Vec<(&str, NodeId)> {
     let mut own = Vec::from_iter(node.object.iter().flat_map(|rules| &rules.properties));
-    own.shared_sort_by_key(|(_, (position, _))| position);
+    own.sort_by_key(|(_, (position, _))| position);
     let ignored = node.ignored.iter().map(|(name, id)| (&**name, *id));
     own.into_iter().map(|(name, (_, id))| (&**name, *id)).chain(ignored).collect()
 }
@@ -289,7 +289,7 @@ impl<'g> Builder<'g> {
                 nodes.entry(name).or_default().push(id);
             }
         }
-        names.shared_sort_by_key(|(index, _)| index.unwrap_or(u64::MAX));
+        names.sort_by_key(|(index, _)| index.unwrap_or(u64::MAX));
         let mut fields = Vec::new();
         for (_, name) in names {
             let nodes = nodes.remove(name).unwrap_or_default();

@@ -6,7 +6,7 @@ use super::graph::{ArrayRules, Combinator, Graph, Kind, Node, NodeId};
 use super::walk;
 use json_scan::Kind as JsonKind;
 use json_scan::types::{Field, Type};
-use millrace_model::{IntoOrdered as _, SharedSort as _};
+use millrace_model::IntoOrdered as _;
 use regex_syntax::hir::{Class, Hir, HirKind};
 use serde_json::{Map, Value, json};
 
@@ -241,7 +241,7 @@ fn numbers(nodes: &[&Node]) -> Vec<Value> {
         all.extend(multiples.filter_map(|it| format!("{it:.12e}").parse::<f64>().ok()));
         all.extend(bounds.iter().filter_map(|it| it.as_f64()).map(|other| f64::midpoint(bound, other)));
     }
-    all.shared_sort_by(|one, other| one.abs().total_cmp(&other.abs()));
+    all.sort_by(|one, other| one.abs().total_cmp(&other.abs()));
     all.dedup();
     let number = |it: f64| if it.fract() == 0.0 && it.abs() < 9e15 { json!(it as i64) } else { json!(it) };
     all.into_iter().map(number).chain(bounds.into_iter().map(|it| Value::Number(it.clone()))).collect()

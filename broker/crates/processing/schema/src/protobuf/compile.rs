@@ -7,7 +7,7 @@ use super::sources::Sources;
 use super::tree::{self, FieldType, Label};
 use crate::SchemaError;
 use itertools::Itertools as _;
-use millrace_model::{IntoOrdered as _, SharedSort as _};
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 type Compiled<T> = Result<T, SchemaError>;
@@ -142,7 +142,7 @@ impl<'a> Compiler<'a> {
     fn message(&mut self, scope: ScopeId, written: &tree::Message) -> Compiled<Message> {
         let name = self.names.full_name(scope);
         let mut sorted: Vec<_> = written.all_fields().collect();
-        sorted.shared_sort_by_key(|(field, _)| field.number);
+        sorted.sort_by_key(|(field, _)| field.number);
         if let Some([(one, _), (other, _)]) = sorted.array_windows().find(|[one, other]| one.0.number == other.0.number)
         {
             let fields = format!("{} and {}", one.name, other.name);

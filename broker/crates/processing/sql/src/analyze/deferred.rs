@@ -12,7 +12,6 @@ use crate::bind::{Tags, Typed};
 use crate::columns::{Columns, Id, without_repeats};
 use crate::exprs::{NULL, TRUE, used_columns};
 use crate::tree::{Call, KeyedKind, Node, Op};
-use millrace_model::SharedSort as _;
 use serde_json::to_string;
 use sql_expr::json::Shape;
 use sql_expr::plan::{AggregateCall, OverCall, SortKey};
@@ -258,7 +257,7 @@ impl Frame<'_> {
     pub fn add_over(&self, node: &mut Node, ids: &BTreeSet<Id>, columns: &mut Columns) {
         let mut remaining: Vec<_> = self.deferred.iter().filter(|(id, _)| ids.contains(id)).collect();
         // A row number or a rank comes last, where a filter can make it a top-N.
-        remaining.shared_sort_by_key(|(id, call)| (call.shared_window().is_some(), std::cmp::Reverse(**id)));
+        remaining.sort_by_key(|(id, call)| (call.shared_window().is_some(), std::cmp::Reverse(**id)));
         while let Some((id, first)) = remaining.pop() {
             let DeferredKind::Over { keys, order, call } = &first.kind else { continue };
             let window_inputs = keys + order.len();

@@ -6,7 +6,6 @@ use crate::exprs::{
     comparison, flipped, is_not_null, is_timestamp, shifted, untyped, used_columns, without_implicit_cast,
 };
 use crate::tree::{Clock, Join, Method, Node, Op};
-use millrace_model::SharedSort as _;
 use sql_expr::{Comparison, Expr, Interval, Operation};
 
 /// Maximum number of pairs of times that are tried for a join.
@@ -109,7 +108,7 @@ impl Planner<'_> {
             _ => false,
         };
         // The ends of two windows are tried first.
-        candidates.shared_sort_by_key(|bounds| !bounds.times.iter().all(is_end));
+        candidates.sort_by_key(|bounds| !bounds.times.iter().all(is_end));
         candidates.truncate(MAX_CANDIDATES);
         candidates
     }

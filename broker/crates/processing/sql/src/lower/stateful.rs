@@ -8,7 +8,6 @@ use crate::columns::{Id, Window};
 use crate::exprs::used_columns;
 use crate::tree::{Core, Join, Keyed, KeyedKind, Method, Node, Op, only_filters};
 use crate::{Place, SqlError, StateBound, StepState, TaskInput, TaskOutput, duration_text};
-use millrace_model::SharedSort as _;
 use sql_expr::aggregate::AggregateFunction;
 use sql_expr::plan::{self as plan, AggregateCall, Input, JoinKind, Output, Stateful};
 
@@ -94,7 +93,7 @@ impl Lowering<'_> {
     /// Keeps the calls that are needed, in an order that does not depend on the order of `SELECT`.
     fn prune_calls<T>(&self, calls: &mut Vec<(Id, T)>, needed: &[Id]) {
         calls.retain(|(id, _)| needed.contains(id));
-        calls.shared_sort_by_key(|(id, _)| self.columns[*id].fingerprint);
+        calls.sort_by_key(|(id, _)| self.columns[*id].fingerprint);
     }
 
     /// Returns the columns of a row that an operator with state gets: the keys, and then the others in their order.

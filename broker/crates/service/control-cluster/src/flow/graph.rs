@@ -1,7 +1,7 @@
 //! The whole flow, with the rates of its edges and the order in which its parts are shown.
 
 use millrace_api::{FlowEdge, FlowPart, PartState, UnansweredBroker};
-use millrace_model::{IntoOrdered as _, SharedSort as _};
+use millrace_model::IntoOrdered as _;
 use std::cmp::Reverse;
 
 /// The longest time between two counters of which a rate is made, in milliseconds.
@@ -54,7 +54,7 @@ impl Graph {
                 it.records_per_second = rate;
             }
         }
-        self.edges.shared_sort_by_key(|edge| Reverse(edge.weight()));
+        self.edges.sort_by_key(|edge| Reverse(edge.weight()));
         // A part is as busy as its busiest edge, and one without edges comes last.
         let mut weights = vec![None; self.parts.len()];
         for edge in &self.edges {
@@ -64,7 +64,7 @@ impl Graph {
         }
         let gravity = |part: &Part| Some(part.shown.state).filter(|state| *state >= PartState::Warning);
         let mut ranked: Vec<_> = self.parts.iter().map(gravity).zip(weights).zip(0..).collect();
-        ranked.shared_sort_by_key(|(rank, _)| Reverse(*rank));
+        ranked.sort_by_key(|(rank, _)| Reverse(*rank));
         self.order = ranked.into_iter().map(|(_, part)| part).collect();
     }
 }

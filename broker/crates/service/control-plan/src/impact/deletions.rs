@@ -11,7 +11,7 @@ use millrace_config::kafka_keys::{TopicSettings, declared_topics, held_bytes};
 use millrace_control::Guard;
 use millrace_control::stats::{ClusterStats, Logs, count, has_letters_of_connector};
 use millrace_metadata::{Command, Image, Topic};
-use millrace_model::{IntoOrdered as _, NodeId, PartitionId, SharedSort as _};
+use millrace_model::{IntoOrdered as _, NodeId, PartitionId};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -268,7 +268,7 @@ impl Deletions<'_> {
     /// for those that are too many, or that the caller may not describe.
     fn named(&self, topic: &Topic, mut readers: Unread) -> Vec<(String, Option<u64>)> {
         readers.retain(|(_, offsets)| *offsets != Some(0));
-        readers.shared_sort_by_key(|(_, offsets)| std::cmp::Reverse(*offsets));
+        readers.sort_by_key(|(_, offsets)| std::cmp::Reverse(*offsets));
         let visible = readers.iter().filter(|(reader, _)| {
             let resource = match reader.kind {
                 ReaderKind::Mirror => Resource::connector(&reader.group),

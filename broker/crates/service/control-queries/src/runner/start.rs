@@ -4,7 +4,6 @@ use super::time::TaskTime;
 use super::{PlanInput, PlanRunner, PlannedStep, RunnerError};
 use crate::plan::step_config;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, Limits, LookupTable, PluginReference, Stage};
-use millrace_model::SharedSort as _;
 use millrace_plugin_host::CallerIdentity;
 use millrace_plugins::sandbox::{self, Destination, Purpose, Runner};
 use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY};
@@ -120,7 +119,7 @@ fn inputs(plan: &Plan, phases: &[usize]) -> (Vec<Arc<str>>, Vec<PlanInput>) {
             inputs.push(PlanInput { topic, position, phase, task });
         }
     }
-    inputs.shared_sort_by_key(|input| input.phase);
+    inputs.sort_by_key(|input| input.phase);
     (topics, inputs)
 }
 

@@ -7,7 +7,7 @@ use millrace_access::Caller;
 use millrace_api::{FailedReceipt, ReceiptFault};
 use millrace_control::requests::invalid;
 use millrace_control::{ControlError, required};
-use millrace_model::{NodeId, PartitionId, SharedSort as _, join_all};
+use millrace_model::{NodeId, PartitionId, join_all};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::jobs::{JobAction, JobReceipt, JobsRequest, ReceiptError};
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ impl RecordService {
             sending.push(send(&queue, leader, request, indexes));
         }
         failed.extend(join_all(sending).await.into_iter().flatten());
-        failed.shared_sort_by_key(|it| it.index);
+        failed.sort_by_key(|it| it.index);
         if action == JobAction::Renew && failed.len() < receipts.len() {
             // A worker with a long job still is a consumer. The locks are renewed whatever the coordinator says.
             let member = self.members.of(&queue, &*required(&self.io)?.random);

@@ -7,7 +7,7 @@ use millrace_access::{Operation, Resource, rights};
 use millrace_api::{RecordOrder, RecordsQuery, TrialOutcome, TrialRecord, TrialResult};
 use millrace_control::{ControlError, required};
 use millrace_metadata::is_merged;
-use millrace_model::{Batch, SharedSort as _};
+use millrace_model::Batch;
 use millrace_plugins::RecordOrigin;
 use millrace_plugins::sandbox::{Portion, Trace};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ fn merged(topics: Vec<(Option<String>, Vec<Found>)>) -> Vec<(Option<String>, Fou
             all.push((time, topic.clone(), found));
         }
     }
-    all.shared_sort_by_key(|(time, ..)| *time);
+    all.sort_by_key(|(time, ..)| *time);
     all.into_iter().map(|(_, topic, found)| (topic, found)).collect()
 }
 

@@ -21,7 +21,6 @@ use millrace_control::stats::{
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PartialPage, required};
 use millrace_group_reader as read;
 use millrace_metadata::{CONSUMER_OFFSETS, Image};
-use millrace_model::SharedSort as _;
 use millrace_share::Queues;
 use millrace_topic_io::TopicIo;
 use serde_json::json;
@@ -205,7 +204,7 @@ fn add_partitions_without_offset(image: &Image, positions: &mut Vec<GroupPositio
         }
     }
     positions.append(&mut missing);
-    positions.shared_sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+    positions.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
 }
 
 async fn find(client: &Client, name: &str) -> Result<Option<FoundGroup>, ClientError> {
@@ -225,7 +224,7 @@ pub(crate) fn summary(
     is_shown: impl Fn(&str) -> bool,
 ) -> GroupSummary {
     let mut shown: Vec<_> = report.topics.iter().filter(|it| is_shown(&it.topic)).collect();
-    shown.shared_sort_by_key(|it| std::cmp::Reverse(it.lag));
+    shown.sort_by_key(|it| std::cmp::Reverse(it.lag));
     let lag = shown.iter().try_fold(0_u64, |sum, it| Some(sum.saturating_add(it.lag?)));
     let lag = lag.filter(|_| !shown.is_empty());
     let (name, mut topics) = (&report.group.name, accounts.topics_of(&report.group.name));

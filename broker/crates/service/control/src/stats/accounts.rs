@@ -17,7 +17,7 @@ use millrace_api::{Backlog, GroupOwner, Hold, OpenTransaction, UnansweredBroker}
 use millrace_dead_letter_format::Progress;
 use millrace_group_reader::lag_in;
 use millrace_metadata::{Image, TargetState, Topic};
-use millrace_model::{NodeId, Offset, PartitionId, ProblemSubject, SharedSort as _, TopicId, join_all};
+use millrace_model::{NodeId, Offset, PartitionId, ProblemSubject, TopicId, join_all};
 use millrace_problems::Code;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -154,7 +154,7 @@ impl LeaderFacts {
         let answered = queries.into_iter().zip(report.backlogs).filter_map(|(query, answer)| Some((query, answer?)));
         self.backlogs.extend(answered);
         report.problems.retain(|it| rank(&it.code).is_some());
-        report.problems.shared_sort_by_key(|it| rank(&it.code));
+        report.problems.sort_by_key(|it| rank(&it.code));
         for problem in report.problems {
             let subject = match problem.about {
                 Some(ProblemSubject::Task { connector, .. }) if problem.code == Code::TaskFailed.name() => {
@@ -244,7 +244,7 @@ impl ClusterStats {
                 topics.entry(position.topic.name.clone()).or_default().push(account);
             }
             for accounts in partitions.values_mut().flat_map(BTreeMap::values_mut) {
-                accounts.shared_sort_by_key(|it| it.partition);
+                accounts.sort_by_key(|it| it.partition);
             }
             groups.unanswered = unanswered;
             let mut accounts = Accounts { groups, partitions };

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use millrace_api::reports::{OpenTransactionReport, ReportRequest};
 use millrace_api::{Hold, OpenTransaction, TransactionInfo, TransactionPartition, UnansweredBroker};
 use millrace_metadata::TRANSACTION_STATE;
-use millrace_model::{IntoOrdered as _, NodeId, SharedSort as _};
+use millrace_model::{IntoOrdered as _, NodeId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -133,7 +133,7 @@ fn joined(coordinated: Vec<TransactionInfo>, open: Vec<OpenTransactionReport>, s
         }
     }
     let mut all = Vec::from_iter(all.into_values());
-    all.shared_sort_by_key(|it| Reverse(it.age_ms));
+    all.sort_by_key(|it| Reverse(it.age_ms));
     all
 }
 

@@ -19,7 +19,6 @@ use millrace_config::listeners::listener_of;
 use millrace_config::properties::Properties;
 use millrace_config::suggest::did_you_mean;
 use millrace_config::{FileLocation, Problem, Problems, kafka_keys};
-use millrace_model::SharedSort as _;
 use providers::Providers;
 use std::path::Path;
 
@@ -141,7 +140,7 @@ impl<'a> KafkaFile<'a> {
                 self.warnings.push(properties.place(LISTENERS).problem(reason));
             }
         }
-        self.warnings.shared_sort_by_key(|warning| warning.place.line);
+        self.warnings.sort_by_key(|warning| warning.place.line);
         self.warnings
     }
 

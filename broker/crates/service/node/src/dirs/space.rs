@@ -4,7 +4,7 @@
 use millrace_config::units::show_bytes;
 use millrace_metadata::security::Owner;
 use millrace_metadata::{ConnectorKind, Image};
-use millrace_model::{NodeId, SharedSort as _};
+use millrace_model::NodeId;
 use millrace_problems::owner_subject;
 use millrace_storage::data_dir::margin;
 use std::cmp::Reverse;
@@ -55,7 +55,7 @@ pub(super) fn waiting_owners(
 /// The largest waits below the margin, the next one below half of it, and so on. Nobody waits who has less than is
 /// still free, because other files have filled that volume.
 fn choose(mut used: Vec<(&String, u64)>, (total, free): (u64, u64)) -> Vec<(&String, u64)> {
-    used.shared_sort_by_key(|(_, bytes)| Reverse(*bytes));
+    used.sort_by_key(|(_, bytes)| Reverse(*bytes));
     let margins = std::iter::successors(Some(margin(total)), |margin| Some(margin / 2));
     let waiting = used.into_iter().zip(margins).filter(|((_, bytes), margin)| free < *margin && free < *bytes);
     waiting.map(|(owner, _)| owner).collect()

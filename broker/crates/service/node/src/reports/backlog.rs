@@ -17,9 +17,7 @@ use millrace_client::AbortedProducers;
 use millrace_metadata::Image;
 use millrace_model::record::Records;
 use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{
-    Batch, Clock, LeaderEpoch, NodeId, Offset, PartitionId, SharedSort as _, Timestamp, join_all, lock, rewrite,
-};
+use millrace_model::{Batch, Clock, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, join_all, lock, rewrite};
 use millrace_partition::{PartitionHandle, Partitions, ReadRequest, View};
 use millrace_server::clients::RecentClients;
 use millrace_view::{Reading, StoredBatch, ViewError, Views};
@@ -182,7 +180,7 @@ impl BacklogCounter {
         let mut searches: Vec<_> = queries.iter().map(|query| self.begin(image, clients, query)).collect();
         let (until, mut bytes, mut read_bytes) = (Instant::now() + BUDGET.0, 0, READ_BYTES.0);
         let mut open: Vec<&mut Search> = searches.iter_mut().flatten().filter(|search| !search.is_done()).collect();
-        open.shared_sort_by_key(|search| search.is_new);
+        open.sort_by_key(|search| search.is_new);
         'turns: while !open.is_empty() {
             for search in &mut open {
                 if bytes >= BUDGET.1 || Instant::now() >= until {

@@ -22,7 +22,7 @@ use millrace_coordinator::share_state::StateKey;
 use millrace_coordinator::transactions::TxnCoordinator;
 use millrace_coordinator::txn::{ListTxns, TxnDescription, TxnState};
 use millrace_metrics::ProcessUsage;
-use millrace_model::{Clock, IntoOrdered as _, SharedSort as _, Timestamp, TopicId, join_all};
+use millrace_model::{Clock, IntoOrdered as _, Timestamp, TopicId, join_all};
 use millrace_partition::{Directory, PartitionHandle, TopicPartitions};
 use millrace_protocol::queues::QueueCounts;
 use millrace_server::clients::{RecentClients, SeenClient};
@@ -197,7 +197,7 @@ impl NodeReporter {
         for partition in held {
             let producers = partition.producers().unwrap_or_default().into_iter();
             let mut open = Vec::from_iter(producers.filter_map(|it| Some((it.transaction_start?, it))));
-            open.shared_sort_by_key(|(first, _)| *first);
+            open.sort_by_key(|(first, _)| *first);
             all.extend(open.into_iter().take(MOST_OPEN).map(|(first, producer)| OpenTransactionReport {
                 topic: partition.topic().to_string(),
                 partition: partition.index().get(),

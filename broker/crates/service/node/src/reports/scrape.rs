@@ -14,7 +14,7 @@ use millrace_metrics::{
     CommittedOffset, MOST_SERIES, Metrics, PartitionSample, QueueSample, ReaderSample, ReplicationSample, SchemaSample,
     Snapshot,
 };
-use millrace_model::{IntoOrdered as _, NodeId, PartitionId, SharedSort as _, lock};
+use millrace_model::{IntoOrdered as _, NodeId, PartitionId, lock};
 use millrace_partition::{PartitionHandle, Partitions};
 use millrace_problems::Code;
 use millrace_server::telemetry::Telemetry;
@@ -115,7 +115,7 @@ impl Scraper {
             }
         };
         drop(tokio::time::timeout(self.cluster.stretch(GROUPS_WITHIN), collect).await);
-        samples.shared_sort_by(|one, other| one.names.cmp(&other.names));
+        samples.sort_by(|one, other| one.names.cmp(&other.names));
         samples
     }
 

@@ -9,7 +9,6 @@
 use super::{RequestContext, TABLE, encode};
 use crate::service::{Answer, Call};
 use millrace_metadata::{Feature, MetadataVersion};
-use millrace_model::SharedSort as _;
 use millrace_protocol::messages::ApiVersionsRequest;
 use millrace_protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
@@ -49,7 +48,7 @@ pub(super) fn handle(cx: RequestContext, request: ApiVersionsRequest) -> ApiVers
             || image.subscriptions().next().is_some()
     };
     let mut keys: Vec<ApiVersion> = TABLE.iter().map(|api| api.key).filter(is_announced).map(line).collect();
-    keys.shared_sort_by_key(|key| key.api_key);
+    keys.sort_by_key(|key| key.api_key);
     let response = ApiVersionsResponse::default().with_api_keys(keys);
     if cx.version < 3 {
         return response;

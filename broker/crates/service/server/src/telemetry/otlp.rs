@@ -3,7 +3,6 @@
 //! Source: `opentelemetry/proto/metrics/v1/metrics.proto`. Few of its fields are needed, so they are read by their numbers.
 
 use super::Series;
-use millrace_model::SharedSort as _;
 
 /// The most labels of a point, and the most characters of a name or a label.
 const MOST_LABELS: usize = 8;
@@ -135,6 +134,6 @@ fn read_point(point: &[u8]) -> Option<(Vec<(String, String)>, f64)> {
         }
         Some(())
     })?;
-    labels.shared_sort();
+    labels.sort();
     Some((labels, value))
 }

@@ -6,7 +6,7 @@ use crate::archiver::upload::PATIENCE;
 use millrace_bucket::Manifest;
 use millrace_bucket::keys::{self, Key};
 use millrace_metadata::{ManifestRef, PartName};
-use millrace_model::{Offset, SharedSort as _};
+use millrace_model::Offset;
 use millrace_storage::LogState;
 use std::cmp::Reverse;
 
@@ -26,7 +26,7 @@ pub(super) async fn find_earlier(
     candidates
         .retain(|(name, _)| *name != lost && name.version <= lost.version && name.incarnation <= lost.incarnation);
     // Of several uploads of one version, the last one is that which the metadata has named.
-    candidates.shared_sort_by_key(|(name, _)| Reverse(*name));
+    candidates.sort_by_key(|(name, _)| Reverse(*name));
     let versions: Vec<Vec<(PartName, u64)>> =
         candidates.chunk_by(|a, b| version_of(&a.0) == version_of(&b.0)).map(<[_]>::to_vec).collect();
     for version in versions.into_iter().take(MAX_VERSIONS) {

@@ -3,7 +3,7 @@
 //! Both assign every partition of every subscribed topic to exactly one subscriber. Like Kafka's, they ignore racks.
 
 use crate::group::records::Partitions;
-use millrace_model::{IntoOrdered as _, SharedSort as _, TopicId};
+use millrace_model::{IntoOrdered as _, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ fn range(assignees: &[Assignee], shares: &[Share]) -> Vec<Partitions> {
     for share in shares {
         let mut readers: Vec<(usize, &Assignee)> =
             share.readers.iter().filter_map(|place| Some((*place, assignees.get(*place)?))).collect();
-        readers.shared_sort_by_key(|(_, assignee)| (assignee.instance.is_none(), &assignee.instance, &assignee.member));
+        readers.sort_by_key(|(_, assignee)| (assignee.instance.is_none(), &assignee.instance, &assignee.member));
         let count = i32::try_from(readers.len()).unwrap_or(i32::MAX);
         let (each, mut extra) = (
             share.partitions.checked_div(count).unwrap_or_default(),
@@ -96,7 +96,7 @@ fn uniform(assignees: &[Assignee], shares: &[Share]) -> Vec<Partitions> {
     }
     // Topics with few subscribers come first, because they leave the least choice.
     let mut order: Vec<&Share> = shares.iter().collect();
-    order.shared_sort_by_key(|share| share.readers.len());
+    order.sort_by_key(|share| share.readers.len());
     for share in order {
         let taken = taken.remove(&share.topic).unwrap_or_default();
         let mut queue: BTreeSet<(usize, usize)> =

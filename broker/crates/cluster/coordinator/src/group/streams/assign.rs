@@ -5,7 +5,7 @@
 
 use super::plan::Shape;
 use super::tasks::{Task, Tasks};
-use millrace_model::{IntoOrdered as _, SharedSort as _};
+use millrace_model::IntoOrdered as _;
 use millrace_protocol::StrBytes;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,7 +120,7 @@ impl<'a> Layout<'a> {
             for (at, member) in self.members.iter().enumerate() {
                 let mut claimed: Vec<_> = claim(member).iter().filter_map(|task| tasks.get_key_value(task)).collect();
                 // A member that has too many keeps those with state, and some of each subtopology.
-                claimed.shared_sort_by_key(|(task, has_state)| (!**has_state, task.1));
+                claimed.sort_by_key(|(task, has_state)| (!**has_state, task.1));
                 for (task, _) in claimed {
                     if !self.holders.contains_key(task) && self.has_room(at, tasks.len(), larger) {
                         larger += usize::from(self.counts(at).0 == quota);

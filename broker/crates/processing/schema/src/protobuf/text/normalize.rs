@@ -10,7 +10,7 @@ use crate::protobuf::plan::Kind;
 use crate::protobuf::tree::{
     Block, Enum, Field, FieldType, File, Label, Message, SHARING_RANGES, Setting, Span, Syntax, Value,
 };
-use millrace_model::{IntoOrdered as _, SharedSort as _};
+use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
@@ -34,7 +34,7 @@ pub fn normalize(names: &Names<'_>, file: &File, rules: Rules) -> Result<File, S
         (file.clone(), Resolver { names, scope: ScopeId::default(), rules }.inside(&file.package));
     file.syntax = file.syntax.filter(|syntax| *syntax != Syntax::Proto2);
     for imports in [&mut file.imports, &mut file.public_imports, &mut file.option_imports] {
-        imports.shared_sort();
+        imports.sort();
         imports.dedup();
     }
     resolver.message(&mut file.top)?;
@@ -81,7 +81,7 @@ impl<'a> Resolver<'a> {
             self.options(&mut oneof.options);
             self.fields(&mut oneof.fields, &kept)?;
         }
-        message.oneofs.shared_sort_by_key(|oneof| oneof.fields.first().map(|field| field.number));
+        message.oneofs.sort_by_key(|oneof| oneof.fields.first().map(|field| field.number));
         for (spans, mut options) in take(&mut message.extensions) {
             self.options(&mut options);
             let statements = sorted_spans(vec![spans]);
@@ -91,7 +91,7 @@ impl<'a> Resolver<'a> {
                 message.extensions.extend(statements.into_iter().map(|span| (span, options.clone())));
             }
         }
-        message.extensions.shared_sort_by(|one, other| one.0.cmp(&other.0));
+        message.extensions.sort_by(|one, other| one.0.cmp(&other.0));
         self.extends(&mut message.extends)?;
         message.messages.iter_mut().try_for_each(|nested| self.inside(&nested.name).message(nested))?;
         message.enums.iter_mut().for_each(|it| self.inside(&it.name).enumeration(it));
@@ -114,7 +114,7 @@ impl<'a> Resolver<'a> {
 
     /// `kept` has the messages that stay declared. A field of any other entry becomes a map.
     fn fields(self, fields: &mut [Field], kept: &BTreeSet<ScopeId>) -> Normalized {
-        fields.shared_sort_by_key(|field| field.number);
+        fields.sort_by_key(|field| field.number);
         for field in fields {
             // The default of bytes can look like a number, because it is stored without quotes.
             let is_bytes = matches!(&field.of, FieldType::Named(name) if name == "bytes");
@@ -267,7 +267,7 @@ impl<'a> Resolver<'a> {
                         *name = format!("[{}]", self.names.qualified(scope, &field.name));
                     }
                 }
-                entries.shared_sort_by(|one, other| one.0.cmp(&other.0));
+                entries.sort_by(|one, other| one.0.cmp(&other.0));
                 // Two spellings of an extension have become one.
                 entries.dedup_by(|later, earlier| {
                     let is_same = later.0 == earlier.0;
@@ -290,6 +290,6 @@ fn sorted_spans(statements: Vec<Vec<Span>>) -> Vec<Vec<Span>> {
         name => vec![name],
     };
     let mut statements: Vec<_> = statements.into_iter().flatten().map(shortest).collect();
-    statements.shared_sort();
+    statements.sort();
     statements
 }

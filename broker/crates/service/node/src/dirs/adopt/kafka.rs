@@ -8,7 +8,7 @@ use super::log_error::KafkaLogError;
 use super::security::KafkaSecurity;
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::record::Records;
-use millrace_model::{Batch, BatchHeader, SharedSort as _, TopicId};
+use millrace_model::{Batch, BatchHeader, TopicId};
 use millrace_storage::io::{Disk, DiskFile, Open};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -66,7 +66,7 @@ impl KafkaMetadata {
         }
         let segments = names.iter().filter_map(|name| Some((name.strip_suffix(".log")?.parse::<i64>().ok()?, name)));
         let mut segments: Vec<_> = segments.collect();
-        segments.shared_sort();
+        segments.sort();
         for (_, name) in segments {
             Batches::open(disk, &dir.join(name))?.each(|batch| replay.batch(batch))?;
         }

@@ -2,7 +2,7 @@
 
 use super::kafka::{KAFKA_METADATA, KafkaMetadata, KafkaTopic};
 use millrace_metadata::MAX_PARTITIONS_PER_COMMAND;
-use millrace_model::{LeaderEpoch, SharedSort as _, TopicId};
+use millrace_model::{LeaderEpoch, TopicId};
 use millrace_storage::data_dir::{DataDirs, PartitionDir};
 use millrace_storage::{GenerationStart, StorageError};
 use std::collections::BTreeMap;
@@ -58,7 +58,7 @@ pub(super) fn topics(dirs: &DataDirs, kafka: Option<&KafkaMetadata>) -> Result<V
         Some(Found { plugins, ..whole(known(&name, id), name, id, &epochs)? })
     });
     let mut topics: Vec<_> = topics.collect();
-    topics.shared_sort_by_key(|topic| !topic.known);
+    topics.sort_by_key(|topic| !topic.known);
     Ok(topics)
 }
 
