@@ -8,7 +8,6 @@ use super::messages::{Heartbeat, HeartbeatResponse, NodeRequest, max_level};
 use super::network::{CallError, ask_over};
 use super::quorum::Quorum;
 use super::types::{Member, node_id};
-use futures::FutureExt as _;
 use futures::stream::{FuturesOrdered, StreamExt as _};
 use millrace_metadata::BrokerEpoch;
 use millrace_model::{NodeId, lock};
@@ -379,6 +378,6 @@ impl Quorum {
                 tracing::warn!(%node, %error, "the node could not be added to the metadata group; trying again");
             }
         };
-        tokio::spawn(task.boxed());
+        tokio::spawn(task);
     }
 }

@@ -11,7 +11,6 @@ use super::network::{CallError, ask_over};
 use super::pace::millis;
 use super::quorum::Quorum;
 use super::types::{Member, node_id};
-use futures::FutureExt as _;
 use millrace_model::{IntoOrdered as _, NodeId, ProblemSubject};
 use millrace_peer::{PeerError, SharedConnection};
 use millrace_problems::{Code, Slot};
@@ -49,7 +48,7 @@ pub(super) async fn run(quorum: Arc<Quorum>) {
             quorum.links.forget(node);
         }
         for node in others {
-            running.entry(node).or_insert_with(|| tasks.spawn(Prober::new(&quorum, node).run().boxed()));
+            running.entry(node).or_insert_with(|| tasks.spawn(Prober::new(&quorum, node).run()));
         }
         while tasks.try_join_next().is_some() {}
         if metrics.changed().await.is_err() {
@@ -176,7 +175,7 @@ impl Prober {
         if connected.since.elapsed() >= RENEWAL && self.renewal.is_empty() {
             let quorum = Arc::clone(&self.quorum);
             let node = self.node;
-            self.renewal.spawn(async move { quorum.connect_for_probes(node, quorum.pace.request()).await }.boxed());
+            self.renewal.spawn(async move { quorum.connect_for_probes(node, quorum.pace.request()).await });
         }
         Ok(connected)
     }

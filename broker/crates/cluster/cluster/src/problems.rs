@@ -57,8 +57,7 @@ impl ClusterHandle {
     pub fn disks(&self) -> &Disks {
         if self.quorum().is_some() && self.problems().disks().begin_asking() {
             let cluster = self.clone();
-            let asking: BoxFuture<'static, ()> = Box::pin(async move { cluster.ask_for_disks().await });
-            tokio::spawn(asking);
+            tokio::spawn(async move { cluster.ask_for_disks().await });
         }
         self.problems().disks()
     }

@@ -24,7 +24,6 @@ use super::sessions::Sessions;
 use super::snapshot::SnapshotFile;
 use super::types::{LogId, Member, Raft};
 use super::{controller, founding, heartbeats, lease, probes, returning, rollback, survivors};
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_metadata::{ApplyError, BrokerEpoch, BrokerRegistration, Command, Response};
 use millrace_model::{LogLimiter, NodeId, ProblemSubject, Random};
@@ -408,7 +407,7 @@ impl ClusterHandle {
 }
 
 fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
-    tokio::spawn(task.boxed()).abort_handle()
+    tokio::spawn(task).abort_handle()
 }
 
 /// Returns connections for a node without other nodes: every attempt fails.

@@ -12,7 +12,6 @@ use super::heartbeats::INTERVAL;
 use super::messages::{NodeRequest, VoterChange};
 use super::quorum::Quorum;
 use super::types::{Member, node_id};
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_metadata::Command;
 use millrace_model::{IntoOrdered as _, NodeId};
@@ -259,7 +258,7 @@ impl Quorum {
                 tracing::warn!(%node, %error, "the change of a member was not stored; trying again");
             }
         };
-        tokio::spawn(task.boxed());
+        tokio::spawn(task);
     }
 
     /// Returns the Raft id and the changed member if the new address of a member has to be stored, because a node that is only a
@@ -295,7 +294,7 @@ impl Quorum {
                 Err(error) => tracing::warn!(node = %id, %error, "a removed node is still a member; trying again"),
             }
         };
-        tokio::spawn(task.boxed());
+        tokio::spawn(task);
     }
 
     /// Returns the Raft id, the node id and the directory of the next node to be retired. Nodes that a recovery has given up remain.

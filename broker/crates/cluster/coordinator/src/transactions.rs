@@ -13,7 +13,6 @@ use super::txn::records::TxnRecord;
 use super::txn::{
     AddPartitions, EndTxn, InitProducer, ListTxns, ProducerIdentity, TxnDescription, TxnError, TxnOptions, WriteMarkers,
 };
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_cluster::ProposeError;
 use millrace_metadata::TRANSACTION_STATE;
@@ -267,7 +266,7 @@ impl TxnRuntime {
             tokio::select! {
                 biased;
                 work = to_do.recv() => match work {
-                    Some(work) => drop(running.spawn(Arc::clone(&self).end_transaction(work).boxed())),
+                    Some(work) => drop(running.spawn(Arc::clone(&self).end_transaction(work))),
                     None => return,
                 },
                 _ = running.join_next(), if !running.is_empty() => {}

@@ -12,7 +12,6 @@
 
 use super::error::PeerError;
 use super::shared::SharedConnection;
-use futures::FutureExt as _;
 use millrace_model::lock;
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -67,7 +66,7 @@ impl Connections {
             places: Arc::new(Semaphore::new(MOST_CONNECTIONS)),
             opening: Arc::new(Semaphore::new(MOST_OPENING)),
         });
-        tokio::spawn(close_idle(Arc::downgrade(&pool)).boxed());
+        tokio::spawn(close_idle(Arc::downgrade(&pool)));
         pool
     }
 

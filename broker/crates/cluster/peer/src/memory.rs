@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use super::dial::{Dial, PeerStream};
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -162,8 +161,8 @@ impl Dial for Machine {
             let ((near_reader, near_writer), (far_reader, far_writer)) =
                 (tokio::io::split(near), tokio::io::split(far));
             let (there, back) = ((name.clone(), address.clone()), (address, name));
-            tokio::spawn(network.clone().forward(there.clone(), there.clone(), near_reader, far_writer).boxed());
-            tokio::spawn(network.forward(back, there, far_reader, near_writer).boxed());
+            tokio::spawn(network.clone().forward(there.clone(), there.clone(), near_reader, far_writer));
+            tokio::spawn(network.forward(back, there, far_reader, near_writer));
             Ok(Box::new(ours) as Box<dyn PeerStream>)
         })
     }

@@ -4,7 +4,6 @@
 //! connection to a name, and no deadline cancels a look-up. A stale result does no harm, because every connection checks who has answered.
 
 use super::dial::Dial;
-use futures::FutureExt as _;
 use millrace_model::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -104,6 +103,6 @@ impl Names {
                 }
             });
         };
-        tokio::spawn(task.boxed());
+        tokio::spawn(task);
     }
 }

@@ -167,7 +167,7 @@ impl Peers {
         if self.connections(address, Some(node)).is_empty() {
             let peers = self.clone();
             let address = address.to_owned();
-            tokio::spawn(async move { drop(peers.lease(&address, Some(node), CONNECT_TIMEOUT).await) }.boxed());
+            tokio::spawn(async move { drop(peers.lease(&address, Some(node), CONNECT_TIMEOUT).await) });
         }
     }
 
@@ -214,7 +214,7 @@ impl Peers {
                     let _permit = permit;
                     pool.add(&target, peers.connect_now(&target, node, deadline - Instant::now())).await
                 };
-                tokio::spawn(opening.boxed()).await.map_err(|error| unreachable(address, error.into()))??
+                tokio::spawn(opening).await.map_err(|error| unreachable(address, error.into()))??
             }
         };
         let used = began.elapsed().saturating_sub(self.round_trips.to_connect(address));
@@ -285,7 +285,7 @@ impl Peers {
                 Some((opened, Instant::now()))
             };
             let kept = &mut state.addresses.entry(key).or_default().late;
-            kept.get_or_insert_with(|| late.unwrap_or_else(|| tokio::spawn(go_on.boxed())));
+            kept.get_or_insert_with(|| late.unwrap_or_else(|| tokio::spawn(go_on)));
         }
         Err(timed_out(address))
     }

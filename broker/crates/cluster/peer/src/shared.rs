@@ -9,7 +9,6 @@ use super::frames::{Frames, send_frame};
 use super::introduction::Welcome;
 use super::request::{AnyRequest, RawResponse, newest_version};
 use bytes::{Bytes, BytesMut};
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_model::{NodeId, lock};
 use millrace_protocol::node;
@@ -48,7 +47,7 @@ impl SharedConnection {
     pub(super) fn new(stream: Box<dyn PeerStream>, welcome: Welcome) -> Self {
         let (requests, queue) = mpsc::unbounded_channel();
         let unanswered = Arc::<AtomicUsize>::default();
-        let task = tokio::spawn(run(stream, queue, Arc::clone(&unanswered)).boxed()).abort_handle();
+        let task = tokio::spawn(run(stream, queue, Arc::clone(&unanswered))).abort_handle();
         Self { inner: Arc::new(ConnectionState { welcome, next: AtomicI32::new(1), unanswered, requests, task }) }
     }
 

@@ -54,7 +54,6 @@ pub use lost_records::{report_lost_records, report_old_logs};
 pub use repair::{CopyReport, CopyRequest, copies, other_replicas, repair};
 
 use fetcher::{Fetcher, Throttles};
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::ReplicationOptions;
@@ -95,7 +94,7 @@ async fn follow(cluster: ClusterHandle, partitions: Partitions, options: Replica
         let (changes, received) = mpsc::unbounded_channel();
         let (cluster, partitions, throttles) = (cluster.clone(), partitions.clone(), Arc::clone(&throttles));
         let fetcher = Fetcher { cluster, partitions, throttles, options, leader };
-        Running { changes, partitions: 0, task: tokio::spawn(fetcher.run(received).boxed()) }
+        Running { changes, partitions: 0, task: tokio::spawn(fetcher.run(received)) }
     };
     let mut known = Arc::<Image>::default();
     loop {

@@ -77,7 +77,7 @@ impl ChunkCache {
             awaited: Pool::new("downloads", DOWNLOADS),
             ahead: Pool::new("downloads", DOWNLOADS),
         });
-        tokio::spawn(expire(Arc::downgrade(&cache)).boxed());
+        tokio::spawn(expire(Arc::downgrade(&cache)));
         cache
     }
 

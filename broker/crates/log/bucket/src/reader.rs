@@ -184,7 +184,7 @@ impl ArchiveReader {
         let bytes = self.chunks.capacity() / 2;
         let window = lock(&self.cursors).advance(archive.at, start..chunk.end, end, bytes);
         if let Some(window) = window {
-            tokio::spawn(Arc::clone(self).read_ahead(archive, chunk.end, window).boxed());
+            tokio::spawn(Arc::clone(self).read_ahead(archive, chunk.end, window));
         }
         let aborted = if slice.is_empty() { Vec::new() } else { index.aborted(wanted.from, end).collect() };
         Ok(ArchivedBatches { slice, aborted, chunk: start..chunk.end })

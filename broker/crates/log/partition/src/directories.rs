@@ -6,7 +6,6 @@ use super::error::AppendError;
 use super::handle::{Partition, PartitionHandle};
 use super::partitions::Partitions;
 use super::state::Location;
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_config::kafka_keys::Cordon;
 use millrace_metadata::Assignment;
@@ -122,7 +121,7 @@ impl Partitions {
             job.await;
             hung.send_if_modified(|hung| hung.remove(&dir));
         };
-        tokio::spawn(task.boxed());
+        tokio::spawn(task);
         None
     }
 
@@ -162,7 +161,7 @@ impl Partitions {
         // A move in its last step cannot be cancelled, so the log moves back.
         location.future = Some(to).filter(|to| *to != location.arriving.unwrap_or(location.dir));
         if location.future.is_some() && !std::mem::replace(&mut location.has_mover, true) {
-            tokio::spawn(self.clone().keep_moving(Arc::clone(partition.inner())).boxed());
+            tokio::spawn(self.clone().keep_moving(Arc::clone(partition.inner())));
         }
     }
 

@@ -7,7 +7,6 @@
 use super::error::AppendError;
 use super::handle::{Partition, PartitionHandle};
 use super::partitions::Partitions;
-use futures::FutureExt as _;
 use futures::future::{BoxFuture, join};
 use millrace_model::{Offset, Timestamp, TopicPartition};
 use millrace_storage::data_dir::Checkpoint;
@@ -46,7 +45,7 @@ impl PartitionTasks {
     {
         self.0.retain(|_, task| !task.is_finished());
         for partition in partitions {
-            self.0.entry(partition.id()).or_insert_with(|| tokio::spawn(work(partition).boxed()));
+            self.0.entry(partition.id()).or_insert_with(|| tokio::spawn(work(partition)));
         }
     }
 }

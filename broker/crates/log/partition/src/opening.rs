@@ -22,7 +22,6 @@ use super::opening_queue::{OpeningQueue, PartitionName, names_of};
 use super::parallel::in_parallel;
 use super::partitions::{JOBS, Partitions};
 use super::state::{Start, syncs_each_record};
-use futures::FutureExt as _;
 use futures::future::{BoxFuture, join};
 use millrace_metadata::{Assignment, Image};
 use millrace_model::{IntoOrdered as _, PartitionId, TopicId, TopicPartition, join_all, lock};
@@ -206,7 +205,7 @@ impl OpeningBatch {
     }
 
     fn spawn(self) {
-        tokio::spawn(self.open().boxed());
+        tokio::spawn(self.open());
     }
 
     /// Opens those of the partitions that this node has now.

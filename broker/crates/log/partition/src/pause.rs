@@ -17,7 +17,6 @@ pub(super) mod flag;
 use super::handle::PartitionHandle;
 use super::partitions::Partitions;
 use super::state::Appended;
-use futures::FutureExt as _;
 use millrace_metadata::Archive;
 use millrace_model::{LeaderEpoch, Offset};
 use std::time::Duration;
@@ -122,7 +121,7 @@ impl Partitions {
             expiry.await;
             partitions.resume(number);
         };
-        let timer = tokio::spawn(task.boxed());
+        let timer = tokio::spawn(task);
         Some((Pause { partitions: self.clone(), number, timer: timer.abort_handle() }, self.cuts()))
     }
 

@@ -6,7 +6,6 @@
 use super::handle::PartitionHandle;
 use super::opening::OpeningBatch;
 use super::partitions::{LocalPartitions, Partitions};
-use futures::FutureExt as _;
 use millrace_model::{IntoOrdered as _, TopicId, TopicPartition, join_all};
 use millrace_storage::DeletedDir;
 use millrace_storage::data_dir::DirIndex;
@@ -46,7 +45,7 @@ impl Partitions {
             drop(unfinished);
             successors.open().await;
         };
-        tokio::spawn(task.boxed());
+        tokio::spawn(task);
     }
 }
 
@@ -101,6 +100,6 @@ impl LocalPartitions {
                 }
             }
         };
-        tokio::spawn(task.boxed());
+        tokio::spawn(task);
     }
 }

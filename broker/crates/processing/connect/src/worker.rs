@@ -6,7 +6,6 @@ use crate::ledger::Ledger;
 use crate::owner::{self, Owner};
 use crate::retry::retried;
 use crate::typed::SchemaAccess;
-use futures::FutureExt as _;
 use millrace_access::Denied;
 use millrace_client::Producer;
 use millrace_cluster::ProposeError;
@@ -259,7 +258,7 @@ impl Worker {
                 _ = propose(&io, name, ConnectorChange::CaughtUp(id)) => {}
             }
         };
-        tokio::spawn(report.boxed());
+        tokio::spawn(report);
     }
 
     /// Returns a producer that has fenced all earlier ones of this task, if this run is still the current one afterwards.

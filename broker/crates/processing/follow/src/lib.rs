@@ -196,7 +196,7 @@ impl FollowStage {
                         let mut wanted: Vec<_> = self.processed(&topics).keys().map(|at| at.topic).collect();
                         wanted.dedup();
                         if let Some(readers) = self.readers.upgrade().filter(|_| asking.is_empty() && !wanted.is_empty()) {
-                            asking.spawn(Clearance::ask(readers, Arc::clone(&known), wanted).boxed());
+                            asking.spawn(Clearance::ask(readers, Arc::clone(&known), wanted));
                         }
                         deletion = Instant::now() + DELETION_INTERVAL;
                     }
@@ -260,7 +260,7 @@ impl FollowStage {
         let remains = |name: &String| change.after().is_some_and(|after| after.followed_since.contains_key(name));
         for (_, follow) in topic.followers().filter(|(_, it)| it.query.is_some() && !remains(&it.name)) {
             for (index, _) in topic.numbered().filter(|(_, it)| it.leader == self.io.cluster.node_id()) {
-                retiring.spawn(query::retire(Arc::clone(&self.io), follow.group(&topic.name), index).boxed());
+                retiring.spawn(query::retire(Arc::clone(&self.io), follow.group(&topic.name), index));
             }
         }
     }

@@ -14,7 +14,6 @@
 use crate::FollowError;
 use crate::backoff::{Attempt, Backoff};
 use crate::task::Task;
-use futures::FutureExt as _;
 use millrace_client::{CoordinatorKind, Producer};
 use millrace_metadata::{Command, Image, QueryBuild, QueryChange, Topic};
 use millrace_model::record::NewRecord;
@@ -65,7 +64,7 @@ impl Clearing {
         }
         let mut running = JoinSet::new();
         let number = build.number;
-        running.spawn(OldRows { io: Arc::clone(io), topic: Arc::clone(topic), build, led: led.clone() }.run().boxed());
+        running.spawn(OldRows { io: Arc::clone(io), topic: Arc::clone(topic), build, led: led.clone() }.run());
         Some(Self { build: number, led, _running: running })
     }
 }

@@ -11,7 +11,6 @@ use crate::portion::time_on_network;
 use crate::progress::Progress;
 use crate::task::Task;
 use distant::{DistantSurveys, Overdue};
-use futures::FutureExt as _;
 use millrace_client::OffsetSpec;
 use millrace_metadata::{Follow, Image};
 use millrace_model::{IntoOrdered as _, LeaderEpoch, PartitionId, Timestamp, TopicId, duration_of};
@@ -196,7 +195,7 @@ impl Watcher {
         let mut task = JoinSet::new();
         let surveying =
             async move { run(&io, (topic, &follow), &sender, lists_holders.then_some(&held), &shared, distant).await };
-        task.spawn(surveying.boxed());
+        task.spawn(surveying);
         Self { surveys, read, overdue, _task: task }
     }
 

@@ -64,10 +64,9 @@ impl BlockingClient {
     /// fails like [`exchange`](crate::exchange), or with the error of `dial`.
     pub fn send(&self, request: Request<Bytes>, limit: usize, time: Duration) -> Result<Response<Bytes>, Error> {
         let (server, (done, result)) = (Arc::clone(&self.server), std::sync::mpsc::channel());
-        let work: BoxFuture<'static, ()> = Box::pin(async move {
+        self.handle.spawn(async move {
             drop(done.send(timeout(time, server.exchange(request, limit)).await.unwrap_or(Err(Error::TimedOut))));
         });
-        self.handle.spawn(work);
         result.recv().map_err(|_| Error::Connect(io::Error::other("the task of the request has panicked")))?
     }
 }

@@ -6,7 +6,6 @@
 //! - The rows from a view can be those of its earlier plugins. So their counts, sizes and offsets need READ on the source.
 //! - A caller gets metadata only: no file, no credential and no setting of a connector.
 
-use futures::future::BoxFuture;
 use millrace_access::{Caller, Denied, Operation, RecordHolder, Right, rights};
 use millrace_api::ErrorKind;
 use millrace_config::client::get;
@@ -168,36 +167,34 @@ impl CatalogService {
     }
 
     /// Loads a table if the caller may read it. Unless the caller has asked for this table, a refusal only leaves it out.
-    fn open<'a>(
-        &'a self,
-        image: &'a Image,
-        caller: &'a Caller,
-        connector: &'a Connector,
-        table: &'a IcebergTable,
+    async fn open(
+        &self,
+        image: &Image,
+        caller: &Caller,
+        connector: &Connector,
+        table: &IcebergTable,
         is_asked: bool,
-    ) -> BoxFuture<'a, Result<Option<LoadedTable>, ControlError>> {
-        Box::pin(async move {
-            if !self.admits(caller, &self.rights(image, caller, connector, &table.topics).await, is_asked)? {
-                return Ok(None);
-            }
-            let loaded = required(&self.connectors)?.load_iceberg_table(connector, table).await;
-            if loaded.is_err() && !self.guard.may_see_errors(caller, connector) {
-                let reason = format!(
-                    "this node cannot load the table {}; a user with READ on its connector is told the cause",
-                    table.name
-                );
-                return Err(ControlError::Other { kind: ErrorKind::Unavailable, reason });
-            }
-            let Some(loaded) = loaded? else { return Ok(None) };
-            let mut former = Vec::from_iter(iceberg_topics(&loaded)?.into_iter().map(|(_, name)| name));
-            // No ACL says who may see the rows of another program.
-            if former.is_empty() && loaded.metadata.current_snapshot_id.is_some() {
-                return Ok(None);
-            }
-            former.retain(|topic| !table.topics.contains(topic));
-            let rights = self.rights(image, caller, connector, &former).await;
-            Ok(self.admits(caller, &rights, is_asked)?.then_some(loaded))
-        })
+    ) -> Result<Option<LoadedTable>, ControlError> {
+        if !self.admits(caller, &self.rights(image, caller, connector, &table.topics).await, is_asked)? {
+            return Ok(None);
+        }
+        let loaded = required(&self.connectors)?.load_iceberg_table(connector, table).await;
+        if loaded.is_err() && !self.guard.may_see_errors(caller, connector) {
+            let reason = format!(
+                "this node cannot load the table {}; a user with READ on its connector is told the cause",
+                table.name
+            );
+            return Err(ControlError::Other { kind: ErrorKind::Unavailable, reason });
+        }
+        let Some(loaded) = loaded? else { return Ok(None) };
+        let mut former = Vec::from_iter(iceberg_topics(&loaded)?.into_iter().map(|(_, name)| name));
+        // No ACL says who may see the rows of another program.
+        if former.is_empty() && loaded.metadata.current_snapshot_id.is_some() {
+            return Ok(None);
+        }
+        former.retain(|topic| !table.topics.contains(topic));
+        let rights = self.rights(image, caller, connector, &former).await;
+        Ok(self.admits(caller, &rights, is_asked)?.then_some(loaded))
     }
 
     /// A refusal names a topic only to those who may know it.

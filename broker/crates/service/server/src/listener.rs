@@ -6,7 +6,6 @@ use super::handshakes::Handshakes;
 use super::limits::{Options, Shared};
 use super::net::Listener;
 use super::service::{ConnectionInfo, Service};
-use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture, select_all};
 use std::io;
 use std::net::SocketAddr;
@@ -78,8 +77,8 @@ async fn accept_until_stop<L: Listener>(
         }
         let (service, shared) = (Arc::clone(&service), Arc::clone(&shared));
         match info.entrance.gate.clone() {
-            Some(gate) => tasks.spawn(handshakes.begin((stream, gate), service, shared, info).boxed()),
-            None if info.sasl.is_some() => tasks.spawn(handshakes.begin_login(stream, service, shared, info).boxed()),
+            Some(gate) => tasks.spawn(handshakes.begin((stream, gate), service, shared, info)),
+            None if info.sasl.is_some() => tasks.spawn(handshakes.begin_login(stream, service, shared, info)),
             None => tasks.spawn(Connection::new(stream, service, shared, info)),
         };
     }

@@ -5,7 +5,6 @@
 
 use super::service::{Call, ConnectionInfo, Region, Reply};
 use bytes::Bytes;
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_access::Identity;
 use millrace_model::lock;
@@ -84,7 +83,7 @@ pub(super) struct StandIns {
 
 impl StandIns {
     pub(super) fn of(&self, sender: Sender) -> Arc<ConnectionInfo> {
-        self.sweeping.get_or_init(|| drop(tokio::spawn(sweep(Arc::downgrade(&self.table)).boxed())));
+        self.sweeping.get_or_init(|| drop(tokio::spawn(sweep(Arc::downgrade(&self.table)))));
         let mut table = lock(&self.table);
         if table.len() >= MOST && !table.contains_key(&sender) {
             let entries = table.iter().map(|(sender, (_, used))| (sender, sender.principal.as_str(), *used));

@@ -2,7 +2,6 @@
 
 use super::Points;
 use super::messages::Request;
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +22,7 @@ impl Points {
                 return Err("the requests to the bucket fail".to_owned());
             }
             let deadline = Instant::now() + limit;
-            let asking = tokio::spawn(async move { self.demand_until(deadline).await }.boxed());
+            let asking = tokio::spawn(async move { self.demand_until(deadline).await });
             match timeout_at(deadline, asking).await {
                 Ok(Ok(outcome)) => outcome,
                 _ => Err(format!("the controller has not made a restore point within {limit:?}")),

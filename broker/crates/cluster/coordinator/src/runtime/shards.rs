@@ -10,7 +10,6 @@ use super::machine::{CoordinatorError, DeletedTopic, Machine};
 use super::partition_log::PartitionLog;
 use super::shard::{Shard, ShardContext};
 use arc_swap::ArcSwap;
-use futures::FutureExt as _;
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::{ApplyError, Change, Command, Delta, Image, NewTopic, Placement, Response, Topic};
 use millrace_model::{
@@ -394,7 +393,7 @@ impl<M: Machine> Shards<M> {
 fn spawn(tasks: &mut JoinSet<()>, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
     // Tasks that have ended need no memory any more.
     while tasks.try_join_next().is_some() {}
-    tasks.spawn(task.boxed())
+    tasks.spawn(task)
 }
 
 /// Returns the running shard of a leadership.

@@ -97,7 +97,7 @@ impl Appender {
         }
         let (jobs, pauses): (VecDeque<_>, Vec<_>) = appends.into_iter().map(|it| (it.job, it.pause)).unzip();
         let jobs = Arc::new(Mutex::new(jobs));
-        let task = tokio::spawn(run_in_turn(Arc::clone(&jobs)).boxed());
+        let task = tokio::spawn(run_in_turn(Arc::clone(&jobs)));
         self.timer.as_mut().reset(deadline);
         tokio::select! {
             biased;

@@ -16,7 +16,6 @@ mod sources;
 pub use sources::{CopyReport, CopyRequest, copies, other_replicas};
 
 use attempt::{Attempt, Hole, Search};
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_model::{Offset, ProblemSubject, TopicPartition};
@@ -65,7 +64,7 @@ pub fn repair(cluster: ClusterHandle, partitions: Partitions) -> BoxFuture<'stat
                 };
                 repairs.insert(
                     repair.handle.id(),
-                    Running { task: tokio::spawn(repair.run(Arc::clone(&turns)).boxed()), problems },
+                    Running { task: tokio::spawn(repair.run(Arc::clone(&turns))), problems },
                 );
             }
             repairs.retain(|at, _| partitions.replica(*at).is_some());

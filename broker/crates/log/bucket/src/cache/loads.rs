@@ -51,7 +51,7 @@ impl<K: Ord + Copy + Send + 'static, V: Clone + Send + Sync + 'static> Loads<K, 
                     lock(&loads).remove(&key);
                 }
             };
-            tokio::spawn(task.boxed());
+            tokio::spawn(task);
         }
         load.map(|result| result.unwrap_or_else(|_| Err(stopped()))).boxed()
     }

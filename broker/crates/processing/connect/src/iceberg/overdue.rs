@@ -4,7 +4,6 @@ use super::settings::IcebergSettings;
 use crate::lake::Lake;
 use crate::owner::Owner;
 use crate::worker::Worker;
-use futures::future::BoxFuture;
 use millrace_config::units::show_age;
 use millrace_iceberg_catalog::LoadedTable;
 use millrace_iceberg_records::Mode;
@@ -79,22 +78,20 @@ impl Probe for OverdueErasure {
 }
 
 /// Returns when a table of the sink can have deleted rows, or cannot be loaded.
-fn await_deleted_rows(io: Arc<TopicIo>, lake: Arc<Lake>, sink: Arc<Connector>) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let owner = Owner::new(&io, &sink.spec);
-        let settings = IcebergSettings::of(&sink, &lake);
-        while owner.check_config().is_ok() {
-            let Ok(open) = lake.catalog_of(&sink).await else { return };
-            let tables = settings.tables(&io.cluster.image(), &sink, &owner);
-            for table in tables {
-                let Ok(loaded) = table.load(&open).await else { return };
-                if loaded.as_ref().is_some_and(can_have_deleted_rows) {
-                    return;
-                }
+async fn await_deleted_rows(io: Arc<TopicIo>, lake: Arc<Lake>, sink: Arc<Connector>) {
+    let owner = Owner::new(&io, &sink.spec);
+    let settings = IcebergSettings::of(&sink, &lake);
+    while owner.check_config().is_ok() {
+        let Ok(open) = lake.catalog_of(&sink).await else { return };
+        let tables = settings.tables(&io.cluster.image(), &sink, &owner);
+        for table in tables {
+            let Ok(loaded) = table.load(&open).await else { return };
+            if loaded.as_ref().is_some_and(can_have_deleted_rows) {
+                return;
             }
-            sleep(RELOAD).await;
         }
-    })
+        sleep(RELOAD).await;
+    }
 }
 
 /// A table without a key loses rows only by a truncation, or through another engine.

@@ -4,7 +4,6 @@ use crate::FollowError;
 use crate::lineage::{Feeder, Lineage};
 use crate::task::Task;
 use crate::upstream::{HELD, PAUSE};
-use futures::FutureExt as _;
 use millrace_metadata::{Follow, Image};
 use millrace_model::TopicId;
 use millrace_problems::{Code, Slot};
@@ -41,7 +40,7 @@ impl Requests {
         let (sender, latest) = watch::channel(None);
         let held = of.io.cluster.problems().slot(Code::TimeHeld, of.subject());
         let mut task = JoinSet::new();
-        task.spawn(run(Arc::clone(&of.io), (of.at.topic, of.chain.main.follow.clone()), sender, held).boxed());
+        task.spawn(run(Arc::clone(&of.io), (of.at.topic, of.chain.main.follow.clone()), sender, held));
         Self { latest, _task: task }
     }
 }

@@ -194,22 +194,20 @@ impl Client {
         self.authorized(server, path, Some(body.to_string().into()), token).await
     }
 
-    fn authorized<'a>(
-        &'a self,
-        server: &'a Server,
-        path: &'a str,
+    async fn authorized(
+        &self,
+        server: &Server,
+        path: &str,
         body: Option<Bytes>,
         of_table: Option<String>,
-    ) -> BoxFuture<'a, Result<Answer, CommitError>> {
-        Box::pin(async move {
-            let token = if of_table.is_some() { of_table } else { self.token(None).await? };
-            let answer = self.send(server, path, body.clone(), token).await?;
-            if !answer.refuses_the_token() && answer.status != StatusCode::FORBIDDEN {
-                return Ok(answer);
-            }
-            let token = self.token(Some(&answer)).await?;
-            if token == answer.token { Ok(answer) } else { self.send(server, path, body, token).await }
-        })
+    ) -> Result<Answer, CommitError> {
+        let token = if of_table.is_some() { of_table } else { self.token(None).await? };
+        let answer = self.send(server, path, body.clone(), token).await?;
+        if !answer.refuses_the_token() && answer.status != StatusCode::FORBIDDEN {
+            return Ok(answer);
+        }
+        let token = self.token(Some(&answer)).await?;
+        if token == answer.token { Ok(answer) } else { self.send(server, path, body, token).await }
     }
 
     async fn send(

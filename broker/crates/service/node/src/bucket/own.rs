@@ -170,14 +170,12 @@ pub struct RunningBucket {
 
 impl RunningBucket {
     /// Waits a few seconds for the controller to claim a new bucket, because no topic can be tiered before that.
-    pub fn wait_for_claim(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let mut images = self.context.cluster.watch();
-            let is_settled = |image: &Arc<Image>| image.bucket().is_some();
-            if self.is_checked {
-                let _ = timeout(START_TIME, async { images.wait_for(is_settled).await.is_ok() }).await;
-            }
-        })
+    pub async fn wait_for_claim(&self) {
+        let mut images = self.context.cluster.watch();
+        let is_settled = |image: &Arc<Image>| image.bucket().is_some();
+        if self.is_checked {
+            let _ = timeout(START_TIME, async { images.wait_for(is_settled).await.is_ok() }).await;
+        }
     }
 
     /// Tries for a few seconds to get a last restore point.

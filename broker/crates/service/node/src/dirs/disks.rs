@@ -26,25 +26,23 @@ pub fn with_reserves(disk: Arc<dyn Disk>, options: &NodeOptions) -> Arc<dyn Disk
 }
 
 /// Tells the cluster whether all data directories are cordoned, if the node file or the directories say otherwise than the metadata.
-pub fn announce_cordon(cluster: ClusterHandle, partitions: Partitions) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let (mut images, id) = (cluster.watch(), cluster.node_id());
-        loop {
-            let image = Arc::clone(&images.borrow_and_update());
-            partitions.nearly_in_line_with(image.index()).await;
-            let cordon = partitions.cordon();
-            let cordoned = partitions.paths().into_iter().all(|dir| cordon.has(dir));
-            let differs = image.broker(id).is_some_and(|it| it.cordoned != cordoned);
-            if differs
-                && !images.has_changed().unwrap_or(true)
-                && cluster.propose(Command::SetCordoned { id, cordoned }).await.is_err()
-            {
-                tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-            } else if images.changed().await.is_err() {
-                return;
-            }
+pub async fn announce_cordon(cluster: ClusterHandle, partitions: Partitions) {
+    let (mut images, id) = (cluster.watch(), cluster.node_id());
+    loop {
+        let image = Arc::clone(&images.borrow_and_update());
+        partitions.nearly_in_line_with(image.index()).await;
+        let cordon = partitions.cordon();
+        let cordoned = partitions.paths().into_iter().all(|dir| cordon.has(dir));
+        let differs = image.broker(id).is_some_and(|it| it.cordoned != cordoned);
+        if differs
+            && !images.has_changed().unwrap_or(true)
+            && cluster.propose(Command::SetCordoned { id, cordoned }).await.is_err()
+        {
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        } else if images.changed().await.is_err() {
+            return;
         }
-    })
+    }
 }
 
 /// Returns the priority of a file, given its path within a data directory.

@@ -1,6 +1,5 @@
 //! Tells the cluster what the node's file says about the configs that decide elections (`metadata/node_configs.rs`).
 
-use futures::future::BoxFuture;
 use millrace_cluster::{ClusterHandle, ProposeError};
 use millrace_config::kafka_keys::BrokerKeys;
 use millrace_metadata::{ApplyError, Command, ConfigOf, Image, MetadataVersion, SHARED_CONFIGS};
@@ -36,17 +35,15 @@ pub(super) async fn share(cluster: &ClusterHandle, file: &BrokerKeys) -> Result<
 }
 
 /// Reports the file once the cluster has metadata version 14, unless the start of the node has done that.
-pub fn report_after_upgrade(cluster: ClusterHandle, file: BrokerKeys) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        if cluster.watch().wait_for(|image| image.version() >= MetadataVersion::V14).await.is_err() {
-            return;
-        }
-        while let Some(command) = command_for(&cluster.image(), cluster.node_id(), &file) {
-            let Err(error) = cluster.propose(command).await else { return };
-            tracing::debug!(%error, "the configs of the node file were not reported; trying again");
-            tokio::time::sleep(PAUSE).await;
-        }
-    })
+pub async fn report_after_upgrade(cluster: ClusterHandle, file: BrokerKeys) {
+    if cluster.watch().wait_for(|image| image.version() >= MetadataVersion::V14).await.is_err() {
+        return;
+    }
+    while let Some(command) = command_for(&cluster.image(), cluster.node_id(), &file) {
+        let Err(error) = cluster.propose(command).await else { return };
+        tracing::debug!(%error, "the configs of the node file were not reported; trying again");
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 fn shared(file: &BrokerKeys) -> BTreeMap<String, String> {

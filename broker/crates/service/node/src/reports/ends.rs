@@ -4,7 +4,6 @@
 //! A scrape sends each leader one request, and waits only briefly. The last answer stands in for a leader that is slow or
 //! down, and for a partition without a leader, whose end does not move.
 
-use futures::FutureExt as _;
 use millrace_api::reports::{Report, ReportRequest};
 use millrace_cluster::{Channel, ClusterHandle};
 use millrace_metadata::NO_LEADER;
@@ -41,7 +40,7 @@ impl PartitionEnds {
         }
         let mut requests = Vec::new();
         for (leader, topics) in by_leader {
-            requests.push(tokio::spawn(self.clone().ask(cluster.clone(), leader, topics).boxed()));
+            requests.push(tokio::spawn(self.clone().ask(cluster.clone(), leader, topics)));
         }
         drop(timeout(cluster.stretch(SCRAPE_WAIT), join_all(requests)).await);
 

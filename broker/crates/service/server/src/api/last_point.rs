@@ -5,7 +5,6 @@
 
 use super::Context;
 use crate::context::RestorePoints;
-use futures::FutureExt;
 use millrace_cluster::{ClusterHandle, ProposeError};
 use millrace_metadata::{Command, DeletionStep, Response, RestoreChange};
 use millrace_model::TopicId;
@@ -39,7 +38,7 @@ pub(super) async fn delete(
     let limit = (MAX_WAIT + context.cluster.round_trip() * ROUND_TRIPS).min(timeout / 2);
     // A task opens the topics again even if the client has gone.
     let steps = save_and_delete(context.cluster.clone(), points, to_save, delete, limit);
-    let outcome = tokio::spawn(steps.boxed()).await;
+    let outcome = tokio::spawn(steps).await;
     outcome.unwrap_or_else(|_| Err(ProposeError::Stopped { reason: "the node shuts down".to_owned() }))
 }
 
@@ -54,7 +53,7 @@ async fn save_and_delete(
     let begin = DeletionStep::Begin { topics: topics.clone(), broker: cluster.broker_epoch() };
     if let Err(error) = cluster.propose(command(begin)).await {
         // The command may take effect all the same.
-        tokio::spawn(keep_proposing(cluster, command(DeletionStep::End { topics, is_saved: false })).boxed());
+        tokio::spawn(keep_proposing(cluster, command(DeletionStep::End { topics, is_saved: false })));
         return Err(error);
     }
     let is_saved = save(&*points, limit).await;
@@ -62,7 +61,7 @@ async fn save_and_delete(
     // The client may restore the topic as soon as it has the response, so that waits for the first attempt.
     let end = command(DeletionStep::End { topics, is_saved });
     if deleted.is_err() || cluster.propose(end.clone()).await.is_err() {
-        tokio::spawn(keep_proposing(cluster, end).boxed());
+        tokio::spawn(keep_proposing(cluster, end));
     }
     deleted
 }

@@ -11,7 +11,6 @@
 
 use super::create_topics::default_topic;
 use super::{Context, RequestContext, broker_ids, text};
-use futures::FutureExt as _;
 use millrace_access::{Operation, Resource};
 use millrace_metadata::{
     ApplyError, CONSUMER_OFFSETS, Command, Image, InternalTopic, Response, TRANSACTION_STATE, Topic, check_topic_name,
@@ -210,7 +209,7 @@ fn create_missing<'a>(cx: &RequestContext, image: &Image, names: impl Iterator<I
             }
         }
     };
-    tokio::spawn(task.boxed());
+    tokio::spawn(task);
 }
 
 /// Logs why topics are not created, at most once in [`REPORT_EVERY`], because clients repeat their requests.

@@ -4,7 +4,6 @@ use super::topics::{self, Selection};
 use super::{Effect, Fault, Faults, responses};
 use crate::api::{KafkaApi, refuse};
 use crate::service::{Answer, Call, ConnectionInfo, Service};
-use futures::FutureExt as _;
 use millrace_model::lock;
 use millrace_protocol::ApiKey;
 use millrace_protocol::messages::FetchRequest;
@@ -57,7 +56,7 @@ impl FaultyApi {
                     connections.cut();
                 }
             };
-            tokio::spawn(task.boxed());
+            tokio::spawn(task);
         }
         Self { api, faults, connections }
     }

@@ -1,30 +1,27 @@
 //! The problem of a node without an authorizer in a cluster that has ACLs, for example after a takeover from Kafka.
 
-use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::security::Acls;
 use millrace_model::ProblemSubject;
 use millrace_problems::Code;
 
 /// Lists the problem while the cluster has ACLs.
-pub fn watch_unenforced_acls(cluster: ClusterHandle) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let slot = cluster.problems().slot(Code::AclsNotEnforced, ProblemSubject::node(cluster.node_id()));
-        let mut images = cluster.watch();
-        loop {
-            if images.borrow_and_update().security().acls == Acls::default() {
-                slot.clear();
-            } else {
-                slot.report(
-                    "the cluster has ACLs, but this node has no authorizer, so it \
-                 ignores them and every client may do everything",
-                    "set authorizer.class.name and super.users in the [config] table \
-                 of the node file, and restart the node",
-                );
-            }
-            if images.changed().await.is_err() {
-                return std::future::pending().await;
-            }
+pub async fn watch_unenforced_acls(cluster: ClusterHandle) {
+    let slot = cluster.problems().slot(Code::AclsNotEnforced, ProblemSubject::node(cluster.node_id()));
+    let mut images = cluster.watch();
+    loop {
+        if images.borrow_and_update().security().acls == Acls::default() {
+            slot.clear();
+        } else {
+            slot.report(
+                "the cluster has ACLs, but this node has no authorizer, so it \
+             ignores them and every client may do everything",
+                "set authorizer.class.name and super.users in the [config] table \
+             of the node file, and restart the node",
+            );
         }
-    })
+        if images.changed().await.is_err() {
+            return std::future::pending().await;
+        }
+    }
 }

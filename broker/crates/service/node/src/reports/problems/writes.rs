@@ -1,7 +1,6 @@
 //! Lists that clients cannot write to this node.
 
 use super::INTERVAL;
-use futures::future::BoxFuture;
 use millrace_model::ProblemSubject;
 use millrace_problems::Code;
 use millrace_server::Context;
@@ -9,15 +8,13 @@ use std::sync::Arc;
 
 /// Keeps the problem current until it is dropped. Its subject is the node, because subjects are labels of a metric, and
 /// clients choose their ids.
-pub fn watch_writes(context: Arc<Context>) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let slot = context.cluster.problems().slot(Code::WritesStalled, ProblemSubject::node(context.node));
-        loop {
-            tokio::time::sleep(INTERVAL).await;
-            match context.stalled_writes.check() {
-                Some((cause, next_step)) => slot.report(cause, next_step),
-                None => slot.clear(),
-            }
+pub async fn watch_writes(context: Arc<Context>) {
+    let slot = context.cluster.problems().slot(Code::WritesStalled, ProblemSubject::node(context.node));
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        match context.stalled_writes.check() {
+            Some((cause, next_step)) => slot.report(cause, next_step),
+            None => slot.clear(),
         }
-    })
+    }
 }
