@@ -176,14 +176,10 @@ impl Output {
 
     /// Writes a value as JSON.
     pub fn json(&mut self, value: &impl Serialize) -> Result<(), CliError> {
-        self.write_json(&to_json(value)?);
-        Ok(())
-    }
-
-    fn write_json(&mut self, compact: &[u8]) {
-        let compact = String::from_utf8_lossy(compact);
-        let text = if self.is_diverted { compact.into_owned() } else { indented(&compact) };
+        let text = if self.is_diverted { serde_json::to_string(value) } else { serde_json::to_string_pretty(value) };
+        let text = text.map_err(CliError::new)?;
         self.write_exactly(in_json(&(text + "\n")).as_bytes());
+        Ok(())
     }
 
     /// With `--json`, writes a value on one line.
@@ -295,48 +291,6 @@ pub fn to_json(value: &impl Serialize) -> Result<Vec<u8>, CliError> {
     serde_json::to_vec(value).map_err(CliError::new)
 }
 
-/// Lays out compact JSON as `serde_json::to_string_pretty` does, which would compile a second serializer for each type.
-/// Its keys keep their order and its numbers their digits, so a schema stays the same for a registry.
-pub fn indented(compact: &str) -> String {
-    let mut text = String::with_capacity(compact.len() * 2);
-    let mut depth = 0_usize;
-    let mut is_in_string = false;
-    let mut chars = compact.chars().peekable();
-    let break_line = |text: &mut String, depth: usize| {
-        text.push('\n');
-        text.extend(std::iter::repeat_n("  ", depth));
-    };
-    while let Some(char) = chars.next() {
-        // JSON allows some control characters in strings, and a terminal does not.
-        if is_in_string && char.is_control() {
-            text.push_str(&format!("\\u{:04x}", u32::from(char)));
-            continue;
-        }
-        if !is_in_string && matches!(char, ']' | '}') {
-            depth = depth.saturating_sub(1);
-            break_line(&mut text, depth);
-        }
-        text.push(char);
-        match char {
-            '"' => is_in_string = !is_in_string,
-            '\\' if is_in_string => text.extend(chars.next()),
-            _ if is_in_string => {}
-            ':' => text.push(' '),
-            ',' => break_line(&mut text, depth),
-            '[' | '{' => match chars.next_if(|next| matches!(next, ']' | '}')) {
-                // An empty array or object stays on its line.
-                Some(end) => text.push(end),
-                None => {
-                    depth += 1;
-                    break_line(&mut text, depth);
-                }
-            },
-            _ => {}
-        }
-    }
-    text
-}
-
 /// Returns `before → after`, or the value that exists if there is only one.
 fn change(difference: &Difference) -> String {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
@@ -417,15 +371,6 @@ mod tests {
             assert_eq!(shown.lines().count() == 2, width.is_none(), "{shown}");
             let letters = |text: &str| text.chars().filter(|char| char.is_alphanumeric()).count();
             assert_eq!(letters(&shown), letters("topicconfig") + letters(name) + letters(config), "{shown}");
-        }
-    }
-
-    #[test]
-    fn json_is_laid_out_as_serde_does_it() {
-        let texts = ["", "a: [1, {}]", "\"", "\\", "\\\",é\n\u{1}"];
-        let nested = serde_json::json!({"a\":": [[], {}, [[1.5, null]], {"b": {}}], "texts": texts, "z": []});
-        for value in [nested, Value::Null, Value::from("]"), Value::Array(Vec::new())] {
-            assert_eq!(indented(&value.to_string()), serde_json::to_string_pretty(&value).unwrap());
         }
     }
 

@@ -8,11 +8,12 @@ use millrace_api::{ClusterSupport, NodeSupport};
 use millrace_cli_base::client::{Client, Connection, parse};
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::escape::in_json;
-use millrace_cli_base::output::{Output, counted, indented, printable, to_json};
+use millrace_cli_base::output::{Output, counted, printable};
 use millrace_cli_base::private;
 use millrace_config::units::{show_bytes, timestamp_text};
 use millrace_model::{Clock, Compression, SystemClock, codec};
-use serde_json::json;
+use serde::Serialize;
+use serde_json::{Value, json};
 use std::io;
 use std::path::PathBuf;
 
@@ -122,14 +123,14 @@ impl SupportBundle {
             _ => Err(self.client.refused(status, &body)),
         };
         if let Some(cluster) = self.or_missing("the metadata, the problems and all nodes", cluster) {
-            self.add_json("cluster/metadata.json", to_json(&cluster.metadata));
-            self.add_json("cluster/problems.json", to_json(&cluster.problems));
+            self.add_json("cluster/metadata.json", Ok(&cluster.metadata));
+            self.add_json("cluster/problems.json", Ok(&cluster.problems));
             for node in cluster.nodes {
                 self.add_node(&format!("node-{node}"), &format!("?node={node}"));
             }
         }
         for (name, route) in ROUTES {
-            self.add_json(&format!("cluster/{name}.json"), self.client.get_bytes(route));
+            self.add_json(&format!("cluster/{name}.json"), self.client.get::<Value>(route));
         }
         Ok(())
     }
@@ -137,7 +138,7 @@ impl SupportBundle {
     fn add_node(&mut self, folder: &str, query: &str) {
         let node = self.client.get::<NodeSupport>(&format!("/v1/support/node{query}"));
         let Some(NodeSupport { state, metrics, log }) = self.or_missing(folder, node) else { return };
-        self.add_json(&format!("{folder}/state.json"), to_json(&state));
+        self.add_json(&format!("{folder}/state.json"), Ok(&state));
         let lines: String = log.iter().map(|line| format!("{}\n", in_json(line))).collect();
         self.add(&format!("{folder}/log.jsonl"), &lines);
         let name = format!("{folder}/metrics.txt");
@@ -147,9 +148,10 @@ impl SupportBundle {
         }
     }
 
-    fn add_json(&mut self, name: &str, json: Result<Vec<u8>, CliError>) {
+    fn add_json(&mut self, name: &str, value: Result<impl Serialize, CliError>) {
+        let json = value.and_then(|value| serde_json::to_string_pretty(&value).map_err(CliError::new));
         if let Some(json) = self.or_missing(name, json) {
-            self.add(name, &in_json(&(indented(&String::from_utf8_lossy(&json)) + "\n")));
+            self.add(name, &in_json(&(json + "\n")));
         }
     }
 

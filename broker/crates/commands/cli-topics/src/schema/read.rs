@@ -5,7 +5,7 @@ use clap::Args;
 use millrace_api::ErrorKind;
 use millrace_cli_base::client::Connection;
 use millrace_cli_base::error::CliError;
-use millrace_cli_base::output::{Output, cell, indented, joined, printable};
+use millrace_cli_base::output::{Output, cell, joined, printable};
 use millrace_config::client::path_segment;
 use millrace_config::registries::context_named;
 use millrace_registry::outside::Document;
@@ -152,4 +152,60 @@ pub(super) fn show(options: &ShowOptions, output: &mut Output) -> Result<(), Cli
     let text = if document.format() == Format::Protobuf.name() { document.schema } else { indented(&document.schema) };
     text.lines().for_each(|line| output.line(joined(line.split('\t').map(printable), "\t")));
     Ok(())
+}
+
+/// Indents the text of a schema. A pass through `serde_json` would sort its keys and round its numbers, and the registry would
+/// take the result for another schema.
+fn indented(compact: &str) -> String {
+    let mut text = String::with_capacity(compact.len() * 2);
+    let mut depth = 0_usize;
+    let mut is_in_string = false;
+    let mut chars = compact.chars().peekable();
+    let break_line = |text: &mut String, depth: usize| {
+        text.push('\n');
+        text.extend(std::iter::repeat_n("  ", depth));
+    };
+    while let Some(char) = chars.next() {
+        // JSON allows some control characters in strings, and a terminal does not.
+        if is_in_string && char.is_control() {
+            text.push_str(&format!("\\u{:04x}", u32::from(char)));
+            continue;
+        }
+        if !is_in_string && matches!(char, ']' | '}') {
+            depth = depth.saturating_sub(1);
+            break_line(&mut text, depth);
+        }
+        text.push(char);
+        match char {
+            '"' => is_in_string = !is_in_string,
+            '\\' if is_in_string => text.extend(chars.next()),
+            _ if is_in_string => {}
+            ':' => text.push(' '),
+            ',' => break_line(&mut text, depth),
+            '[' | '{' => match chars.next_if(|next| matches!(next, ']' | '}')) {
+                // An empty array or object stays on its line.
+                Some(end) => text.push(end),
+                None => {
+                    depth += 1;
+                    break_line(&mut text, depth);
+                }
+            },
+            _ => {}
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_schema_is_indented_as_serde_does_it() {
+        let texts = ["", "a: [1, {}]", "\"", "\\", "\\\",é\n\u{1}"];
+        let nested = serde_json::json!({"a\":": [[], {}, [[1.5, null]], {"b": {}}], "texts": texts, "z": []});
+        for value in [nested, Value::Null, Value::from("]"), Value::Array(Vec::new())] {
+            assert_eq!(indented(&value.to_string()), serde_json::to_string_pretty(&value).unwrap());
+        }
+    }
 }
