@@ -29,7 +29,7 @@ impl SchemaFiles {
         for (id, file) in (1..).zip(parse_schemas(others, std::slice::from_ref(topic))?) {
             let failed = |reason: String| -> Problem { file.path.place.problem(reason) };
             let path = Path::new(&file.path.place.file).with_file_name(&file.path.value);
-            let text = read_schema(&path).map_err(failed)?;
+            let text = read_schema(&path).map_err(|error| failed(error.to_string()))?;
             let mut used = Vec::new();
             for reference in &file.references {
                 let missing = || {

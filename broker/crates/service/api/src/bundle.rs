@@ -14,8 +14,8 @@ use millrace_files::topic::{Component, SourceFile, TopicFile, parse_all, read_fi
 use millrace_metadata::ContentHash;
 use std::path::{Path, PathBuf};
 
-/// Downloads a component from an OCI registry, or fails with the reason.
-pub type Pull<'a> = &'a mut dyn FnMut(&OciReference) -> Result<Vec<u8>, String>;
+/// Downloads a component from an OCI registry, or fails with a problem at the place that names it.
+pub type Pull<'a> = &'a mut dyn FnMut(&OciReference, &FileLocation) -> Result<Vec<u8>, Problem>;
 
 /// Topic files with the content of their components.
 #[derive(Clone, Debug, Default)]
@@ -61,10 +61,12 @@ impl Bundle {
     /// # Errors
     /// Fails like [`Bundle::read`], and for each component in an OCI registry.
     pub fn of_node(topics: &Located<PathBuf>) -> Result<Self, Problems> {
-        check_topics(&topics.value).map_err(|reason| topics.place.problem(reason))?;
-        Self::new(read_files(&[&topics.value])?, &topics.place, &mut |reference: &OciReference| {
-            Err(reference.not_pulled())
-        })
+        check_topics(&topics.value).map_err(|error| topics.place.problem(error.to_string()))?;
+        Self::new(
+            read_files(&[&topics.value])?,
+            &topics.place,
+            &mut |reference: &OciReference, place: &FileLocation| Err(place.problem(reference.not_pulled())),
+        )
     }
 
     fn new(files: Vec<SourceFile>, source: &FileLocation, pull: Pull<'_>) -> Result<Self, Problems> {
@@ -97,7 +99,7 @@ impl Bundle {
         SchemaFile { path: Located { value: path, place }, .. }: &SchemaFile,
     ) -> Result<(), Problem> {
         let dir = Path::new(&place.file).parent().unwrap_or(Path::new(""));
-        let text = read_schema(&dir.join(path)).map_err(|reason| place.problem(reason))?;
+        let text = read_schema(&dir.join(path)).map_err(|error| place.problem(error.to_string()))?;
         let schema = SchemaText { file: place.file.clone(), path: path.clone(), text };
         if !self.request.schemas.contains(&schema) {
             self.request.schemas.push(schema);
@@ -110,10 +112,12 @@ impl Bundle {
         let dir = Path::new(&place.file).parent().unwrap_or(Path::new(""));
         let (path, bytes) = match value {
             Component::Registered { .. } => return Ok(()),
-            Component::File(path) => (path.clone(), read_component(&dir.join(path))),
-            Component::Oci(reference) => (reference.to_string(), pull(reference)),
+            Component::File(path) => {
+                let bytes = read_component(&dir.join(path)).map_err(|error| place.problem(error.to_string()))?;
+                (path.clone(), bytes)
+            }
+            Component::Oci(reference) => (reference.to_string(), pull(reference, place)?),
         };
-        let bytes = bytes.map_err(|reason| place.problem(reason))?;
         let hash = ContentHash::of(&bytes);
         let upload = Upload { file: place.file.clone(), path: path.clone(), hash, size: bytes.len() as u64 };
         if !self.request.components.contains(&upload) {

@@ -11,7 +11,7 @@ use millrace_connector_config::is_free_class;
 use millrace_control::requests::require_revision;
 use millrace_control::rollout::share;
 use millrace_control::{ControlError, required};
-use millrace_files::topic::{check_plugin_name, check_plugin_version};
+use millrace_files::component::{PluginNameError, check_plugin_name, check_plugin_version};
 use millrace_metadata::{ApplyError, Command, ContentHash, Image, Plugin, PluginReference, Stage};
 use millrace_plugins::Kind;
 use millrace_secrets::HIDDEN;
@@ -75,10 +75,10 @@ impl PluginService {
         component: Bytes,
     ) -> Result<PluginInfo, ControlError> {
         self.guard.authorize(caller, Operation::Write, Resource::plugin(name))?;
-        check_plugin_name(name).map_err(ControlError::PluginName)?;
-        check_plugin_version(version).map_err(ControlError::PluginName)?;
+        check_plugin_name(name)?;
+        check_plugin_version(version)?;
         if version.split('.').count() != 3 || version.ends_with(BUILTIN_SUFFIX) {
-            return Err(ControlError::PluginName(format!("{version:?} is not a complete version: write 1.2.3")));
+            return Err(PluginNameError::IncompleteVersion(version.to_owned()).into());
         }
         // Topic files that name a first-party plugin without a version must continue to get that plugin. An optional
         // one can be pushed to every build, whether that contains it or not.

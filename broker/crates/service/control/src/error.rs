@@ -6,6 +6,7 @@ use millrace_client::RelayError;
 use millrace_cluster::{PluginError, PluginErrorKind, ProposeError};
 use millrace_config::{Problem, Problems};
 use millrace_connect::ConnectError;
+use millrace_files::component::PluginNameError;
 use millrace_metadata::{ApplyError, ContentHash};
 use millrace_partition::RecordRejection;
 use millrace_plugins::ComponentError;
@@ -40,8 +41,8 @@ pub enum ControlError {
     #[error("the plugins of {topic} cannot be rolled back: {reason}")]
     Rollback { topic: String, reason: String },
     /// The name or the version of a plugin is invalid.
-    #[error("{0}")]
-    PluginName(String),
+    #[error(transparent)]
+    PluginName(#[from] PluginNameError),
     #[error("{0} is the name of a plugin that is part of Millrace; choose another name")]
     ReservedName(String),
     #[error("{0} is part of Millrace and cannot be deleted")]

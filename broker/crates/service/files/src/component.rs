@@ -4,26 +4,38 @@ use crate::document::{Located, Section};
 use crate::oci::{self, OciReference};
 use millrace_metadata::PluginReference;
 use millrace_plugin_types::MAX_COMPONENT;
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The reason why a file is not read as a component.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum ComponentFileError {
+    #[error("{path}: {source}")]
+    Io { path: PathBuf, source: io::Error },
+    #[error("{0} is not a file")]
+    NotFile(PathBuf),
+    #[error("{path} has {size} bytes; the maximum is {MAX_COMPONENT}")]
+    TooLarge { path: PathBuf, size: u64 },
+    #[error("{0} is not a WebAssembly component")]
+    NotWasm(PathBuf),
+}
 
 /// Reads a component file. Checks only that it is WebAssembly; the broker compiles it.
-///
-/// # Errors
-/// Fails with the reason, without a place.
-pub fn read_component(path: &Path) -> Result<Vec<u8>, String> {
-    let shown = path.display();
-    let stat = std::fs::metadata(path).map_err(|error| format!("{shown}: {error}"))?;
+pub fn read_component(path: &Path) -> Result<Vec<u8>, ComponentFileError> {
+    let unreadable = |source| ComponentFileError::Io { path: path.to_owned(), source };
+    let stat = std::fs::metadata(path).map_err(unreadable)?;
     // Reading a pipe or a device may never end.
     if !stat.is_file() {
-        return Err(format!("{shown} is not a file"));
+        return Err(ComponentFileError::NotFile(path.to_owned()));
     }
     let size = stat.len();
     if size > MAX_COMPONENT as u64 {
-        return Err(format!("{shown} has {size} bytes; the maximum is {MAX_COMPONENT}"));
+        return Err(ComponentFileError::TooLarge { path: path.to_owned(), size });
     }
-    let bytes = std::fs::read(path).map_err(|error| format!("{shown}: {error}"))?;
+    let bytes = std::fs::read(path).map_err(unreadable)?;
     if !bytes.starts_with(b"\0asm") {
-        return Err(format!("{shown} is not a WebAssembly component"));
+        return Err(ComponentFileError::NotWasm(path.to_owned()));
     }
     Ok(bytes)
 }
@@ -93,7 +105,7 @@ pub(super) fn component(section: &Section<'_, '_>) -> Option<Located<Component>>
     }
 }
 
-fn registered(text: &str) -> Result<Component, String> {
+fn registered(text: &str) -> Result<Component, PluginNameError> {
     let (name, version) = text.split_once('@').map_or((text, None), |(name, version)| (name, Some(version)));
     check_plugin_name(name)?;
     if let Some(version) = version.filter(|_| text != PluginReference::iceberg().to_string()) {
@@ -102,27 +114,33 @@ fn registered(text: &str) -> Result<Component, String> {
     Ok(Component::Registered { name: name.to_owned(), version: version.map(str::to_owned) })
 }
 
+/// What is wrong with the name or the version of a plugin.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum PluginNameError {
+    #[error("{0:?} is not a plugin name: lower-case letters, digits and '-', at most 64")]
+    Name(String),
+    #[error("{0:?} is not a version: write 1, 1.2 or 1.2.3")]
+    Version(String),
+    #[error("{0:?} is not a complete version: write 1.2.3")]
+    IncompleteVersion(String),
+}
+
 /// Checks a plugin's name.
-///
-/// # Errors
-/// Fails with the rules for names.
-pub fn check_plugin_name(name: &str) -> Result<(), String> {
+pub fn check_plugin_name(name: &str) -> Result<(), PluginNameError> {
     let legal = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     if name.is_empty() || name.len() > 64 || !name.bytes().all(legal) {
-        return Err(format!("{name:?} is not a plugin name: lower-case letters, digits and '-', at most 64"));
+        return Err(PluginNameError::Name(name.to_owned()));
     }
     Ok(())
 }
 
 /// Checks a plugin's version, which may have one to three parts, and then `+builtin`.
-///
-/// # Errors
-/// Fails with examples of valid versions.
-pub fn check_plugin_version(version: &str) -> Result<(), String> {
+pub fn check_plugin_version(version: &str) -> Result<(), PluginNameError> {
     let number = |part: &str| !part.is_empty() && part.len() <= 9 && part.bytes().all(|byte| byte.is_ascii_digit());
     let parts: Vec<&str> = version.strip_suffix("+builtin").unwrap_or(version).split('.').collect();
     if parts.len() > 3 || !parts.into_iter().all(number) {
-        return Err(format!("{version:?} is not a version: write 1, 1.2 or 1.2.3"));
+        return Err(PluginNameError::Version(version.to_owned()));
     }
     Ok(())
 }

@@ -143,11 +143,11 @@ pub(super) fn read(section: &Section<'_, '_>, has_next: bool) -> Option<FollowOp
     }
     let from = match section.text("from") {
         None => StartAt::Beginning,
-        Some(from) => start_at(&from.value).map_err(|reason| section.complain("from", reason)).ok()?,
+        Some(from) => start_at(&from.value).map_err(|error| section.complain("from", error.to_string())).ok()?,
     };
     let name = section.text("name").map(|name| name.value);
-    if let Some(Err(reason)) = name.as_deref().map(check_plugin_name) {
-        section.complain("name", reason);
+    if let Some(Err(error)) = name.as_deref().map(check_plugin_name) {
+        section.complain("name", error.to_string());
     }
     let (state, table) = (size(section, "state"), read_table(section));
     let (keep, rate, standby) = (section.flag("keep"), section.count("rate"), section.is_on("standby"));
@@ -241,19 +241,18 @@ pub(super) fn time_options(section: &Section<'_, '_>) -> TimeOptions {
     TimeOptions { keeps_late, idle_timeout_ms: idle("idle-timeout"), upstream_idle_ms: idle("upstream-idle") }
 }
 
+/// A text that names no record at which a plugin can begin.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a plugin cannot begin at {0:?}; write beginning, now, an offset, or a time in UTC such as 2026-12-17T08:30")]
+pub struct InvalidStart(String);
+
 /// Parses the record at which a plugin begins.
-///
-/// # Errors
-/// Fails with the valid forms.
-pub fn start_at(text: &str) -> Result<StartAt, String> {
+pub fn start_at(text: &str) -> Result<StartAt, InvalidStart> {
     match (text, text.parse()) {
         ("beginning", _) => Ok(StartAt::Beginning),
         ("now", _) => Ok(StartAt::Now),
         (_, Ok(offset @ 0..)) => Ok(StartAt::Offset(offset)),
-        _ => units::timestamp(text).map(StartAt::Time).ok_or_else(|| {
-            let forms = "beginning, now, an offset, or a time in UTC such as 2026-12-17T08:30";
-            format!("a plugin cannot begin at {text:?}; write {forms}")
-        }),
+        _ => units::timestamp(text).map(StartAt::Time).ok_or_else(|| InvalidStart(text.to_owned())),
     }
 }
 

@@ -50,7 +50,7 @@ pub use config_lines::ConfigLines;
 pub use console::is_path_prefix;
 pub use document::Located;
 pub use environment::Environment;
-pub use log_format::LogFormat;
+pub use log_format::{LogFormat, UnknownLogFormat};
 pub use node_options::NodeOptions;
 pub use overrides::Overrides;
 pub use topic::TopicFile;

@@ -10,18 +10,20 @@ pub enum LogFormat {
     Json,
 }
 
+/// A text that names no [`LogFormat`].
+#[derive(Debug, thiserror::Error)]
+#[error("the formats are text and json")]
+pub struct UnknownLogFormat;
+
 impl LogFormat {
     pub(crate) const KEY: &str = "log-format";
 
     /// Reads the name of a format.
-    ///
-    /// # Errors
-    /// Fails with the names that exist.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, UnknownLogFormat> {
         match text {
             "text" => Ok(Self::Text),
             "json" => Ok(Self::Json),
-            _ => Err("the formats are text and json".to_owned()),
+            _ => Err(UnknownLogFormat),
         }
     }
 }

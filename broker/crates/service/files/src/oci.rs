@@ -37,33 +37,48 @@ pub fn parse_digest(text: &str) -> Option<ContentHash> {
     text.strip_prefix("sha256:").filter(|digits| !digits.contains(char::is_uppercase))?.parse().ok()
 }
 
-impl FromStr for OciReference {
-    type Err = String;
+/// What is wrong with a reference. It quotes nothing, because the text may contain a password.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum ReferenceError {
+    #[error("{FORMS}")]
+    Form,
+    #[error("a reference has no user or password; store them with `docker login`")]
+    Login,
+    #[error("the host is neither HOST nor HOST:PORT; {FORMS}")]
+    Host,
+    #[error("a repository has at most 255 lower-case letters and digits, with '/', '.', '_' or '-' between them")]
+    Repository,
+    #[error("a tag has 1 to 128 letters, digits, '_', '.' and '-', and does not begin with '.' or '-'")]
+    Tag,
+    #[error("a digest is sha256: and 64 lower-case hexadecimal digits")]
+    Digest,
+    #[error("the reference has neither a tag nor a digest; {FORMS}")]
+    NoVersion,
+}
 
-    /// The errors quote nothing, because the text may contain a password.
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (host, rest) = text.strip_prefix(SCHEME).and_then(|it| it.split_once('/')).ok_or(FORMS)?;
+impl FromStr for OciReference {
+    type Err = ReferenceError;
+
+    fn from_str(text: &str) -> Result<Self, ReferenceError> {
+        let (host, rest) = text.strip_prefix(SCHEME).and_then(|it| it.split_once('/')).ok_or(ReferenceError::Form)?;
         if host.contains('@') {
-            return Err("a reference has no user or password; store them with `docker login`".to_owned());
+            return Err(ReferenceError::Login);
         }
         if !is_host(host) {
-            return Err(format!("the host is neither HOST nor HOST:PORT; {FORMS}"));
+            return Err(ReferenceError::Host);
         }
         let (named, digest) = rest.split_once('@').map_or((rest, None), |(named, digest)| (named, Some(digest)));
         let (repository, tag) = named.split_once(':').map_or((named, None), |(name, tag)| (name, Some(tag)));
         if repository.len() > 255 || !repository.split('/').all(is_part_of_repository) {
-            let rule =
-                "a repository has at most 255 lower-case letters and digits, with '/', '.', '_' or '-' between them";
-            return Err(rule.to_owned());
+            return Err(ReferenceError::Repository);
         }
         if tag.is_some_and(|tag| !is_tag(tag)) {
-            let rule = "a tag has 1 to 128 letters, digits, '_', '.' and '-', and does not begin with '.' or '-'";
-            return Err(rule.to_owned());
+            return Err(ReferenceError::Tag);
         }
-        let rule = "a digest is sha256: and 64 lower-case hexadecimal digits";
-        let digest = digest.map(|digest| parse_digest(digest).ok_or(rule)).transpose()?;
+        let digest = digest.map(|digest| parse_digest(digest).ok_or(ReferenceError::Digest)).transpose()?;
         if tag.is_none() && digest.is_none() {
-            return Err(format!("the reference has neither a tag nor a digest; {FORMS}"));
+            return Err(ReferenceError::NoVersion);
         }
         Ok(Self { host: host.to_owned(), repository: repository.to_owned(), tag: tag.map(str::to_owned), digest })
     }
@@ -130,7 +145,7 @@ mod tests {
             ("oci://h/a@sha256:12", "a digest is"),
             ("oci://h/a", "neither a tag nor a digest"),
         ] {
-            let reason = text.parse::<OciReference>().unwrap_err();
+            let reason = text.parse::<OciReference>().unwrap_err().to_string();
             assert!(reason.contains(rule) && !reason.contains("secret"), "{text}: {reason}");
         }
     }

@@ -4,7 +4,7 @@ use super::document::{Located, Section};
 use crate::overrides::Overrides;
 use millrace_config::{FileLocation, Problem};
 use millrace_secrets::secret_file::read_token;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 /// The paths of a node's options.
@@ -77,20 +77,25 @@ fn check_directory(path: &Path) -> Result<(), String> {
     }
 }
 
+/// The reason why topic files cannot be read from a directory.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum TopicsError {
+    #[error("there is no directory {0}; create it with a topic file, or omit the option")]
+    Missing(PathBuf),
+    #[error("{0} is not a directory")]
+    NotDirectory(PathBuf),
+    #[error("{dir}: {source}")]
+    Io { dir: PathBuf, source: io::Error },
+}
+
 /// Checks that topic files can be read from this directory.
-///
-/// # Errors
-/// Fails with the reason and advice.
-pub fn check_topics(dir: &Path) -> Result<(), String> {
-    let shown = dir.display();
-    match dir.read_dir() {
-        Ok(_) => Ok(()),
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            Err(format!("there is no directory {shown}; create it with a topic file, or omit the option"))
-        }
-        Err(error) if error.kind() == ErrorKind::NotADirectory => Err(format!("{shown} is not a directory")),
-        Err(error) => Err(format!("{shown}: {error}")),
-    }
+pub fn check_topics(dir: &Path) -> Result<(), TopicsError> {
+    dir.read_dir().map(drop).map_err(|source| match source.kind() {
+        ErrorKind::NotFound => TopicsError::Missing(dir.to_owned()),
+        ErrorKind::NotADirectory => TopicsError::NotDirectory(dir.to_owned()),
+        _ => TopicsError::Io { dir: dir.to_owned(), source },
+    })
 }
 
 #[cfg(test)]

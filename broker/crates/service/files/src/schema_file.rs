@@ -22,8 +22,8 @@ use millrace_config::{FileLocation, Problem, Problems};
 use millrace_metadata::schemas::{Compatibility, DEFAULT_CONTEXT, SchemaReference, SchemaType, qualify, split};
 use millrace_model::IntoOrdered as _;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
-use std::path::Path;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 
 /// The most bytes that are read of a schema. The largest one has a quarter of them, unless it is UTF-16.
 const LARGEST: u64 = 4 << 20;
@@ -60,16 +60,18 @@ pub fn describes_schemas(text: &str) -> bool {
         && !["topic", "connector", "user", "role", "quota"].iter().any(|it| has_key(text, it))
 }
 
+/// A text that names no language of schemas.
+#[derive(Debug, thiserror::Error)]
+#[error("must be avro, protobuf or json")]
+pub struct UnknownSchemaType;
+
 /// Returns the language with this name.
-///
-/// # Errors
-/// Fails with the names.
-pub fn type_named(name: &str) -> Result<SchemaType, String> {
+pub fn type_named(name: &str) -> Result<SchemaType, UnknownSchemaType> {
     match &*name.to_ascii_lowercase() {
         "avro" => Ok(SchemaType::Avro),
         "protobuf" => Ok(SchemaType::Protobuf),
         "json" => Ok(SchemaType::Json),
-        _ => Err("must be avro, protobuf or json".to_owned()),
+        _ => Err(UnknownSchemaType),
     }
 }
 
@@ -83,19 +85,30 @@ pub fn type_of_path(path: &Path) -> Option<SchemaType> {
     }
 }
 
+/// The reason why the file of a schema cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum SchemaFileError {
+    #[error("{0}: {1}")]
+    Io(PathBuf, #[source] io::Error),
+    #[error("{0}: the file has 4 MiB or more, and a schema can have 1 MiB")]
+    TooLarge(PathBuf),
+    #[error("{0}: the file {1}")]
+    NotText(PathBuf, #[source] text_lines::NotText),
+    #[error("{0}: the file is empty")]
+    Empty(PathBuf),
+}
+
 /// Returns the text of a schema, the same however an editor has saved it. It blocks.
-///
-/// # Errors
-/// Fails with the path and the reason.
-pub fn read_schema(path: &Path) -> Result<String, String> {
-    let (failed, mut bytes) = (|reason: String| format!("{}: {reason}", path.display()), Vec::new());
+pub fn read_schema(path: &Path) -> Result<String, SchemaFileError> {
+    let mut bytes = Vec::new();
     let read = std::fs::File::open(path).and_then(|file| file.take(LARGEST).read_to_end(&mut bytes));
-    if read.map_err(|error| failed(error.to_string()))? as u64 == LARGEST {
-        return Err(failed("the file has 4 MiB or more, and a schema can have 1 MiB".to_owned()));
+    if read.map_err(|error| SchemaFileError::Io(path.to_owned(), error))? as u64 == LARGEST {
+        return Err(SchemaFileError::TooLarge(path.to_owned()));
     }
-    let text = text_lines::to_text(&bytes).map_err(|error| failed(format!("the file {error}")))?;
+    let text = text_lines::to_text(&bytes).map_err(|error| SchemaFileError::NotText(path.to_owned(), error))?;
     if text.trim().is_empty() {
-        return Err(failed("the file is empty".to_owned()));
+        return Err(SchemaFileError::Empty(path.to_owned()));
     }
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }

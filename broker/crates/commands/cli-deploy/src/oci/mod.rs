@@ -15,6 +15,7 @@ use artifact::Artifact;
 use millrace_api::bundle::Bundle;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::{Output, printable};
+use millrace_config::FileLocation;
 use millrace_config::units::show_bytes;
 use millrace_files::oci::OciReference;
 use millrace_model::ContentHash;
@@ -39,11 +40,11 @@ pub struct Pulled {
 pub fn read_bundle(paths: &[PathBuf], output: &mut Output) -> Result<(Bundle, Vec<Pulled>), CliError> {
     // Each reference is resolved once, so all files get the same component even if its tag moves meanwhile.
     let mut known = BTreeMap::new();
-    let bundle = Bundle::read(paths, &mut |reference: &OciReference| {
+    let bundle = Bundle::read(paths, &mut |reference: &OciReference, place: &FileLocation| {
         let outcome = known.entry(reference.clone()).or_insert_with(|| pull(reference));
         match outcome {
             Ok((_, component)) => Ok(component.clone()),
-            Err(reason) => Err(printable(&format!("{reference}: {reason}"))),
+            Err(reason) => Err(place.problem(printable(&format!("{reference}: {reason}")))),
         }
     })?;
     let pulled: Vec<Pulled> = known.into_values().flatten().map(|(pulled, _)| pulled).collect();

@@ -27,6 +27,7 @@ use millrace_metadata::security::{Acl, Permission, Quota, QuotaEntity, ResourceT
 use millrace_model::IntoOrdered as _;
 use rights::{Resources, Rights};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
 /// The tables with which an access file begins.
 const KINDS: [&str; 3] = ["user", "role", "quota"];
@@ -87,30 +88,38 @@ pub fn parse_access(files: &[SourceFile]) -> Result<Vec<AccessFile>, Problems> {
     Ok(all.into_values().collect())
 }
 
+/// What is wrong with the name of a user or a role.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum NameError {
+    #[error("a name has 1 to {LONGEST_NAME} bytes")]
+    Length,
+    #[error("{0:?} has a control character, or a space at an end")]
+    Characters(String),
+    #[error("write the name without its type: {bare}")]
+    Principal { bare: String },
+    #[error("no role stands for all users; that is the user \"*\"")]
+    RoleOfAll,
+}
+
 /// Checks the name of a user or a role.
-///
-/// # Errors
-/// Fails with the reason and advice.
-pub fn check_name(name: &str) -> Result<(), String> {
+pub fn check_name(name: &str) -> Result<(), NameError> {
     if name.is_empty() || name.len() > LONGEST_NAME {
-        Err(format!("a name has 1 to {LONGEST_NAME} bytes"))
+        Err(NameError::Length)
     } else if name.trim() != name || name.contains(char::is_control) {
-        Err(format!("{name:?} has a control character, or a space at an end"))
+        Err(NameError::Characters(name.to_owned()))
     } else if let Some(Subject::User(bare) | Subject::Role(bare)) = Subject::of_principal(name) {
-        Err(format!("write the name without its type: {bare}"))
+        Err(NameError::Principal { bare })
     } else {
         Ok(())
     }
 }
 
 /// Returns the principal of a role.
-///
-/// # Errors
-/// Fails if the name is invalid.
-pub fn role(name: &str) -> Result<String, String> {
+pub fn role(name: &str) -> Result<String, NameError> {
     check_name(name)?;
     if name == "*" {
-        return Err("no role stands for all users; that is the user \"*\"".to_owned());
+        return Err(NameError::RoleOfAll);
     }
     Ok(format!("Group:{name}"))
 }
@@ -240,16 +249,17 @@ fn read_rule(table: &Section<'_, '_>, principal: &str, permission: Permission, r
         table.complain_of_table(format!("the file makes more than {MOST_ACLS} ACLs; use prefixes such as \"logs-*\""));
         return Vec::new();
     }
-    rights::check_operations(&operations, &resources).unwrap_or_else(|reason| table.complain("operation", reason));
+    rights::check_operations(&operations, &resources)
+        .unwrap_or_else(|error| table.complain("operation", error.to_string()));
     rights::acls(principal, permission, &operations, &resources, &hosts)
 }
 
 /// Reads a string or a list of strings, and parses each.
-fn each<T>(section: &Section<'_, '_>, key: &'static str, parse: impl Fn(&str) -> Result<T, String>) -> Vec<T> {
+fn each<T, E: Display>(section: &Section<'_, '_>, key: &'static str, parse: impl Fn(&str) -> Result<T, E>) -> Vec<T> {
     let is_list = section.json(key).is_some_and(|found| found.value.is_array());
     let texts = if is_list { section.texts(key) } else { section.one_or_more_texts(key) };
     let texts = texts.map(|texts| texts.value).unwrap_or_default();
-    texts.iter().filter_map(|text| parse(text).map_err(|reason| section.complain(key, reason)).ok()).collect()
+    texts.iter().filter_map(|text| parse(text).map_err(|error| section.complain(key, error.to_string())).ok()).collect()
 }
 
 fn read_quotas(section: &Section<'_, '_>, is_of_address: bool) -> BTreeMap<String, Quota> {

@@ -39,6 +39,25 @@ const OPERATIONS: [(&str, Operation); 14] = [
     ("two-phase-commit", Operation::TwoPhaseCommit),
 ];
 
+/// What is wrong with a part of an ACL. Each variant has only the beginning of a long text.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum AclError {
+    #[error("{text:?} {fault}")]
+    Resources { text: String, fault: &'static str },
+    #[error("there is no operation {text:?}{hint}")]
+    Operation { text: String, hint: String },
+    #[error("{0:?} is not an IP address, a network such as 10.0.0.0/8, or \"*\"")]
+    Host(String),
+    #[error(
+        "a {} has no operation {}; it has {} and all",
+        type_name(*kind),
+        operation_name(*operation),
+        operations_of(*kind).iter().copied().map(operation_name).join(", ")
+    )]
+    NoEffect { kind: ResourceType, operation: Operation },
+}
+
 /// The resources of one type that have a name or a prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resources {
@@ -55,7 +74,7 @@ impl Resources {
     ///
     /// # Errors
     /// Fails if no resource could match.
-    pub fn parse(kind: ResourceType, text: &str) -> Result<Self, String> {
+    pub fn parse(kind: ResourceType, text: &str) -> Result<Self, AclError> {
         let (pattern, name) = match text.strip_suffix('*') {
             Some(prefix) if !prefix.is_empty() => (Pattern::Prefixed, prefix),
             _ => (Pattern::Literal, text),
@@ -84,7 +103,7 @@ impl Resources {
             _ => None,
         };
         match fault {
-            Some(fault) => Err(format!("{:?} {fault}", format!("{text:.250}"))),
+            Some(fault) => Err(AclError::Resources { text: format!("{text:.250}"), fault }),
             None => Ok(Self { kind, pattern, name: name.to_owned() }),
         }
     }
@@ -152,17 +171,14 @@ pub fn acls(
 }
 
 /// Reads an operation, also in the spellings of Kafka: `DescribeConfigs` and `DESCRIBE_CONFIGS`.
-///
-/// # Errors
-/// Fails with the known operations.
-pub fn operation(text: &str) -> Result<Operation, String> {
+pub fn operation(text: &str) -> Result<Operation, AclError> {
     let letters = |text: &str| text.replace(['-', '_'], "").to_lowercase();
     let found = OPERATIONS.into_iter().find(|(name, _)| letters(name) == letters(text));
     found.map(|(_, operation)| operation).ok_or_else(|| {
         let names = OPERATIONS.map(|(name, _)| name);
         let hint = Some(did_you_mean(text, names)).filter(|hint| !hint.is_empty());
         let hint = hint.unwrap_or_else(|| format!("; the operations are {}", names.join(", ")));
-        format!("there is no operation {:?}{hint}", format!("{text:.50}"))
+        AclError::Operation { text: format!("{text:.50}"), hint }
     })
 }
 
@@ -180,26 +196,21 @@ pub fn type_name(kind: ResourceType) -> &'static str {
 ///
 /// # Errors
 /// Fails unless it is an IP address, a network or `*`.
-pub fn host(text: &str) -> Result<String, String> {
+pub fn host(text: &str) -> Result<String, AclError> {
     let (address, prefix) = text.split_once('/').unwrap_or((text, "0"));
     let fits = |address: IpAddr| prefix.parse::<u8>().is_ok_and(|it| it <= if address.is_ipv4() { 32 } else { 128 });
     if text == "*" || address.parse().is_ok_and(fits) {
         return Ok(text.to_owned());
     }
-    Err(format!("{:?} is not an IP address, a network such as 10.0.0.0/8, or \"*\"", format!("{text:.100}")))
+    Err(AclError::Host(format!("{text:.100}")))
 }
 
 /// Refuses an operation that nothing asks for on a resource, because such an ACL has no effect.
-///
-/// # Errors
-/// Fails with the operations of that resource type.
-pub fn check_operations(operations: &[Operation], resources: &[Resources]) -> Result<(), String> {
+pub fn check_operations(operations: &[Operation], resources: &[Resources]) -> Result<(), AclError> {
     for kind in resources.iter().map(|it| it.kind).into_set() {
         let known = operations_of(kind);
         if let Some(other) = operations.iter().find(|it| **it != Operation::All && !known.contains(it)) {
-            let names = known.iter().copied().map(operation_name).join(", ");
-            let (kind, other) = (type_name(kind), operation_name(*other));
-            return Err(format!("a {kind} has no operation {other}; it has {names} and all"));
+            return Err(AclError::NoEffect { kind, operation: *other });
         }
     }
     Ok(())
