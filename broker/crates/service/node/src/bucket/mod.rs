@@ -10,4 +10,4 @@ mod store_faults;
 
 pub use own::{BucketCheck, BucketCheckError, OpenBucket, RunningBucket, check_bucket};
 pub use read_replicas::SourceBuckets;
-pub use restore::{PausedPlugin, RestoreFailure, RestoreMode, RestoreOptions, Restored, open_backup, restore};
+pub use restore::{RestoreFailure, RestoreMode, RestoreOptions, Restored, open_backup, restore};

@@ -11,7 +11,6 @@ mod scrape;
 mod support;
 
 pub use backlog::BacklogCounter;
-pub use ends::PartitionEnds;
 pub use reporter::NodeReporter;
 pub use scrape::Scraper;
 pub use support::ShownOptions;

@@ -5,5 +5,4 @@ pub mod gates;
 mod jwks;
 mod logins;
 
-pub use certificates::Certificates;
 pub use logins::Logins;
