@@ -48,6 +48,6 @@ fn serve_reads_variables_below_its_options() {
 fn a_registry_without_an_optional_plugin_says_how_to_add_it() {
     for name in millrace_config::builtin::OPTIONAL {
         let error = millrace_config::component::newest(&millrace_metadata::Image::default(), name, None).unwrap_err();
-        assert!(error.ends_with(&format!("plugins/optional/add {name}")), "{error}");
+        assert!(error.to_string().ends_with(&format!("plugins/optional/add {name}")), "{error}");
     }
 }

@@ -203,16 +203,26 @@ pub struct CloudOptions {
     pub proxy: Option<Proxy>,
 }
 
+/// The reason why a bucket cannot be named in the host of its store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum VirtualHostError {
+    #[error("the endpoint is an IP address, which cannot have the bucket in its host; write a name")]
+    IpAddress,
+    #[error("the name of the bucket cannot be a part of a host name")]
+    BucketName,
+}
+
 /// Returns the URL of a bucket that is named in the host of its store.
 ///
 /// # Errors
-/// Fails with the reason if the two make no host name.
-pub fn virtual_host(endpoint: &HttpUrl, bucket: &str) -> Result<HttpUrl, &'static str> {
+/// Fails if the two make no host name.
+pub fn virtual_host(endpoint: &HttpUrl, bucket: &str) -> Result<HttpUrl, VirtualHostError> {
     if endpoint.address.host.parse::<IpAddr>().is_ok() {
-        return Err("the endpoint is an IP address, which cannot have the bucket in its host; write a name");
+        return Err(VirtualHostError::IpAddress);
     }
     let url = endpoint.to_string().replacen("://", &format!("://{bucket}."), 1);
-    url.parse().map_err(|_| "the name of the bucket cannot be a part of a host name")
+    url.parse().map_err(|_| VirtualHostError::BucketName)
 }
 
 /// How a node logs in at an object store.

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
+use thiserror::Error;
 
 /// A host and a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,12 +42,22 @@ impl fmt::Display for HostPort {
     }
 }
 
-impl FromStr for HostPort {
-    type Err = String;
+/// A text that is no [`HostPort`].
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{text:?} is not an address; write it as \"127.0.0.1:9092\"{}", example_of_ipv6(text))]
+pub struct InvalidHostPort {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let ipv6 = if text.matches(':').count() > 1 && !text.contains('/') { " or \"[::1]:9092\"" } else { "" };
-        let wrong = || format!("{text:?} is not an address; write it as \"127.0.0.1:9092\"{ipv6}");
+fn example_of_ipv6(text: &str) -> &'static str {
+    if text.matches(':').count() > 1 && !text.contains('/') { " or \"[::1]:9092\"" } else { "" }
+}
+
+impl FromStr for HostPort {
+    type Err = InvalidHostPort;
+
+    fn from_str(text: &str) -> Result<Self, InvalidHostPort> {
+        let wrong = || InvalidHostPort { text: text.to_owned() };
         let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
         let port = port.parse().map_err(|_| wrong())?;
         let host = match host.strip_prefix('[') {

@@ -23,6 +23,6 @@ pub mod suggest;
 pub mod topic_name;
 pub mod units;
 
-pub use host_port::HostPort;
+pub use host_port::{HostPort, InvalidHostPort};
 pub use problem::{FileLocation, Problem, Problems};
 pub use state_limits::StateLimits;

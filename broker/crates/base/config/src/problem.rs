@@ -33,8 +33,8 @@ impl FileLocation {
     }
 
     /// Creates a problem at this place.
-    pub fn problem(&self, reason: impl Into<String>) -> Problem {
-        Problem { place: self.clone(), column: 0, reason: reason.into() }
+    pub fn problem(&self, reason: impl ToString) -> Problem {
+        Problem { place: self.clone(), column: 0, reason: reason.to_string() }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The notation of quotas in access files and commands.
 
-use crate::units;
-use millrace_metadata::security::{Quota, QuotaEntity, QuotaName};
+use crate::units::{self, InvalidQuantity};
+use millrace_metadata::security::{InvalidQuota, Quota, QuotaEntity, QuotaName};
 use std::net::IpAddr;
 use thiserror::Error;
 
@@ -29,6 +29,28 @@ pub enum EntityError {
     Combination,
     #[error("{start:?} is not an IP address or \"*\"")]
     Address { start: String },
+}
+
+/// The reason why an entity cannot have a quota.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum QuotaError {
+    #[error(transparent)]
+    Size(#[from] InvalidQuantity),
+    #[error("write a number")]
+    NotANumber,
+    #[error("there is no such quota")]
+    UnknownKey,
+    #[error("an ip has only connection-rate, and nothing else has that")]
+    OfOtherEntity,
+    #[error("a quota is greater than 0; without one there is no limit")]
+    NotPositive,
+    #[error("write a whole number of connections a second")]
+    Connections,
+    #[error("a share is at most 100 percent")]
+    ShareTooLarge,
+    #[error(transparent)]
+    Kafka(#[from] InvalidQuota),
 }
 
 /// Returns the entity with these names, of which `*` is the default.
@@ -71,10 +93,10 @@ pub fn entity_of_kafka<'a>(parts: impl IntoIterator<Item = (&'a str, Option<&'a 
 ///
 /// # Errors
 /// Fails if it is no positive number, or if the entity does not have this quota.
-pub fn parse(key: &str, text: &str, is_of_address: bool) -> Result<Quota, String> {
+pub fn parse(key: &str, text: &str, is_of_address: bool) -> Result<Quota, QuotaError> {
     let value = match key.ends_with("_byte_rate") {
         true => units::bytes(text.trim_end_matches("/s"))? as f64,
-        false => text.parse().map_err(|_| "write a number")?,
+        false => text.parse().map_err(|_| QuotaError::NotANumber)?,
     };
     check_value(key, value, is_of_address).map(|()| Quota::new(value))
 }
@@ -83,22 +105,22 @@ pub fn parse(key: &str, text: &str, is_of_address: bool) -> Result<Quota, String
 ///
 /// # Errors
 /// Fails like those.
-pub fn check(of: &QuotaEntity, key: &str, value: f64) -> Result<(), String> {
+pub fn check(of: &QuotaEntity, key: &str, value: f64) -> Result<(), QuotaError> {
     of.check()?;
     check_value(key, value, of.ip.is_some())?;
-    of.quota(key, value).map(drop)
+    of.quota(key, value)?;
+    Ok(())
 }
 
-fn check_value(key: &str, value: f64, is_of_address: bool) -> Result<(), String> {
-    let fault = match key {
-        _ if KEYS.iter().all(|(_, known)| *known != key) => "there is no such quota",
-        _ if is_of_address != (key == OF_ADDRESS) => "an ip has only connection-rate, and nothing else has that",
-        _ if !(value.is_finite() && value > 0.0) => "a quota is greater than 0; without one there is no limit",
-        OF_ADDRESS if value.fract() != 0.0 || value > i32::MAX.into() => "write a whole number of connections a second",
-        OF_USER if value > 100.0 => "a share is at most 100 percent",
-        _ => return Ok(()),
-    };
-    Err(fault.to_owned())
+fn check_value(key: &str, value: f64, is_of_address: bool) -> Result<(), QuotaError> {
+    match key {
+        _ if KEYS.iter().all(|(_, known)| *known != key) => Err(QuotaError::UnknownKey),
+        _ if is_of_address != (key == OF_ADDRESS) => Err(QuotaError::OfOtherEntity),
+        _ if !(value.is_finite() && value > 0.0) => Err(QuotaError::NotPositive),
+        OF_ADDRESS if value.fract() != 0.0 || value > i32::MAX.into() => Err(QuotaError::Connections),
+        OF_USER if value > 100.0 => Err(QuotaError::ShareTooLarge),
+        _ => Ok(()),
+    }
 }
 
 /// Returns the key in a file of a quota with Kafka's key, and its value as a file has it.

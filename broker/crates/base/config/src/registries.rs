@@ -85,7 +85,7 @@ impl RegistrySettings {
             let found = properties.get(&format!("{PREFIX}{key}")).or_else(|| properties.get(key));
             found.map(|text| text.trim()).filter(|text| !text.is_empty())
         };
-        let urls = urls(get(URL).unwrap_or_default()).map_err(|reason| problem(URL, reason))?;
+        let urls = urls(get(URL).unwrap_or_default())?;
         let login = login(&get)?;
         let is_exposed = |url: &&HttpUrl| login.is_some() && !url.has_tls && !url.address.is_loopback();
         if let Some(url) = urls.iter().find(is_exposed).filter(|_| get(ALLOW_PLAINTEXT) != Some("true")) {
@@ -118,12 +118,16 @@ pub fn context_named(text: &str) -> Result<String, InvalidContext> {
     Ok(format!(".{name}"))
 }
 
-fn urls(text: &str) -> Result<Vec<HttpUrl>, &'static str> {
-    let all = list_items(text).map(str::parse).collect::<Result<Vec<HttpUrl>, _>>()?;
+fn urls(text: &str) -> Result<Vec<HttpUrl>, FieldProblem> {
+    let all = list_items(text).map(str::parse).collect::<Result<Vec<HttpUrl>, _>>();
+    let all = all.map_err(|error| problem(URL, error))?;
     if all.iter().any(|url| url.path.contains(['?', '#'])) {
-        return Err("must be a URL without ? and #");
+        return Err(problem(URL, "must be a URL without ? and #"));
     }
-    if all.is_empty() { Err("missing: write the address of the registry, such as https://host:8081") } else { Ok(all) }
+    if all.is_empty() {
+        return Err(problem(URL, "missing: write the address of the registry, such as https://host:8081"));
+    }
+    Ok(all)
 }
 
 fn login<'a>(get: &dyn Fn(&str) -> Option<&'a str>) -> Result<Option<RegistryLogin>, FieldProblem> {

@@ -2,16 +2,27 @@
 
 use json_scan::calendar::{Date, UtcTime};
 use std::time::Duration;
+use thiserror::Error;
 
 /// The most bytes in the text of a duration. It bounds the recursion over its parts.
 const LONGEST_DURATION: usize = 100;
+
+/// A text that is not the size or the duration that it should be.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum InvalidQuantity {
+    #[error("{0:?} is not a size; write it as \"16MiB\"")]
+    Size(String),
+    #[error("{0:?} is not a duration; write it as \"20ms\", \"1h30m\" or \"7d\"")]
+    Duration(String),
+}
 
 /// Parses a number of bytes, optionally with one of the units B, KB, KiB, MB, MiB, GB and GiB.
 ///
 /// # Errors
 /// Fails with an example of a valid size.
-pub fn bytes(text: &str) -> Result<u64, String> {
-    let wrong = || format!("{text:?} is not a size; write it as \"16MiB\"");
+pub fn bytes(text: &str) -> Result<u64, InvalidQuantity> {
+    let wrong = || InvalidQuantity::Size(text.to_owned());
     let size = text.trim();
     let (number, unit) = size.split_at(size.find(|c: char| !c.is_ascii_digit()).unwrap_or(size.len()));
     let factor = match unit.trim().to_lowercase().as_str() {
@@ -32,12 +43,12 @@ pub fn bytes(text: &str) -> Result<u64, String> {
 ///
 /// # Errors
 /// Fails with examples of valid durations.
-pub fn duration(text: &str) -> Result<Duration, String> {
+pub fn duration(text: &str) -> Result<Duration, InvalidQuantity> {
     Some(text.trim())
         .filter(|text| text.len() <= LONGEST_DURATION)
         .and_then(microseconds)
         .map(Duration::from_micros)
-        .ok_or_else(|| format!("{text:?} is not a duration; write it as \"20ms\", \"1h30m\" or \"7d\""))
+        .ok_or_else(|| InvalidQuantity::Duration(text.to_owned()))
 }
 
 fn microseconds(text: &str) -> Option<u64> {

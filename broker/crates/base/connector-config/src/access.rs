@@ -4,11 +4,13 @@ use super::classes::plugin_of;
 use super::foreign::{ConnectorTraits, Translation};
 use super::{CLASS, items, typed};
 use millrace_config::bucket::{Credentials, WORKLOAD_VARIABLES};
+use millrace_config::client::problem;
 use millrace_metadata::{ICEBERG, Settings};
-use millrace_plugin_types::{Address, AttachmentOptions, FieldProblem, Grants};
-use millrace_secrets::SecretSources;
+use millrace_plugin_types::{Address, AttachmentOptions, FieldProblem, Grants, InvalidAddress};
+use millrace_secrets::{SecretError, SecretSources, SourceError};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
+use thiserror::Error;
 
 /// Directories through which a connector could reach the memory or the disks of the broker. On macOS, every file has a
 /// second path below the last one, which is no link.
@@ -75,21 +77,57 @@ pub struct Resolved {
     pub traits: ConnectorTraits,
 }
 
+/// The reason why a node does not grant an address, a path or a variable.
+#[derive(Debug, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum GrantError {
+    #[error("this node does not allow {subject} (`{key}` in [connectors] of its config)")]
+    NotAllowed { subject: String, key: &'static str },
+    #[error(transparent)]
+    Address(#[from] InvalidAddress),
+    #[error("{0} has a name; write an IP address, such as 0.0.0.0")]
+    ListensOnName(String),
+    #[error("{0} is not an absolute path")]
+    Relative(String),
+    #[error("{path}: {source}")]
+    Unreadable { path: String, source: io::Error },
+    #[error("{path} would expose {}, which no connector may reach", private.display())]
+    PrivatePath { path: String, private: PathBuf },
+    #[error("{path} has a link or .. in it; write {}", real.display())]
+    Indirect { path: String, real: PathBuf },
+    #[error("{path} is not a {wanted}")]
+    WrongKind { path: String, wanted: &'static str },
+    #[error("the variable {0} has a secret of the node, which no connector may read; use another")]
+    PrivateVariable(String),
+}
+
+/// The reason why an attachment does not get its grants or its secrets on a node.
+#[derive(Debug, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum AttachmentAccessError {
+    #[error("network: {0}")]
+    Network(#[source] GrantError),
+    #[error("dirs: {0}")]
+    Dirs(#[source] GrantError),
+    #[error("env.{name}: {source}")]
+    Variable { name: String, source: SecretError },
+    #[error(transparent)]
+    Config(#[from] serde_json::Error),
+    #[error("a secret of its config cannot be read: {0}")]
+    Secret(#[from] SecretError),
+}
+
 /// Reads a path of a grant or of the policy.
 ///
 /// # Errors
 /// Fails if it is relative.
-pub fn absolute_path(text: &str) -> Result<PathBuf, String> {
-    Some(PathBuf::from(text)).filter(|path| path.is_absolute()).ok_or_else(|| format!("{text} is not an absolute path"))
+pub fn absolute_path(text: &str) -> Result<PathBuf, GrantError> {
+    Some(PathBuf::from(text)).filter(|path| path.is_absolute()).ok_or_else(|| GrantError::Relative(text.to_owned()))
 }
 
 /// Returns true if nothing has this name, not even a broken link.
 fn is_missing(path: &Path) -> bool {
     fs::symlink_metadata(path.components().as_path()).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
-}
-
-fn narrowed(subject: impl std::fmt::Display, key: &str) -> String {
-    format!("this node does not allow {subject} (`{key}` in [connectors] of its config)")
 }
 
 impl ConnectorPolicy {
@@ -117,8 +155,8 @@ impl ConnectorPolicy {
     pub fn resolve(&self, stored: &Settings) -> Resolved {
         let mut resolved = Resolved::default();
         for (key, text) in stored {
-            let text = millrace_secrets::substitute(self, text, &mut resolved.secrets).unwrap_or_else(|reason| {
-                resolved.problems.push(FieldProblem { field: key.clone(), reason });
+            let text = millrace_secrets::substitute(self, text, &mut resolved.secrets).unwrap_or_else(|error| {
+                resolved.problems.push(problem(key, error));
                 text.clone()
             });
             resolved.secrets.extend(super::fields::secrets_of(key, &text));
@@ -129,14 +167,14 @@ impl ConnectorPolicy {
             resolved.limit_client_keys();
         }
         // Grants are read as they are stored, so that `plan` shows all of them.
-        fn granted<T>(
+        fn granted<T, E: ToString>(
             (stored, problems): (&Settings, &mut Vec<FieldProblem>),
             key: &str,
-            check: impl Fn(&str) -> Result<T, String>,
+            check: impl Fn(&str) -> Result<T, E>,
         ) -> Vec<T> {
             let field = format!("grants.{key}");
-            let checked: Result<_, _> = items(stored.get(&field).map_or("", String::as_str)).map(check).collect();
-            checked.map_err(|reason| problems.push(FieldProblem { field, reason })).unwrap_or_default()
+            let checked: Result<_, E> = items(stored.get(&field).map_or("", String::as_str)).map(check).collect();
+            checked.map_err(|error| problems.push(problem(&field, error))).unwrap_or_default()
         }
         let problems = &mut resolved.problems;
         let readable = self.read.as_ref().map(|read| [&read[..], self.write.as_deref().unwrap_or_default()].concat());
@@ -173,19 +211,23 @@ impl ConnectorPolicy {
     ///
     /// # Errors
     /// Fails with the key and the reason.
-    pub fn grant(&self, wanted: &millrace_metadata::Grants, secrets: &mut Vec<String>) -> Result<Grants, String> {
+    pub fn grant(
+        &self,
+        wanted: &millrace_metadata::Grants,
+        secrets: &mut Vec<String>,
+    ) -> Result<Grants, AttachmentAccessError> {
         let mut grants = Grants::default();
         for text in &wanted.network {
             let checked = address(text, "network", self.network.as_ref());
-            grants.network.push(checked.map_err(|reason| format!("network: {reason}"))?);
+            grants.network.push(checked.map_err(AttachmentAccessError::Network)?);
         }
         for text in &wanted.dirs {
             let checked = self.path(text, "read", self.read.as_ref(), Path::is_dir);
-            grants.read.push(checked.map_err(|reason| format!("dirs: {reason}"))?);
+            grants.read.push(checked.map_err(AttachmentAccessError::Dirs)?);
         }
         for (name, text) in &wanted.env {
-            let value =
-                millrace_secrets::substitute(self, text, secrets).map_err(|reason| format!("env.{name}: {reason}"))?;
+            let value = millrace_secrets::substitute(self, text, secrets)
+                .map_err(|source| AttachmentAccessError::Variable { name: name.clone(), source })?;
             secrets.extend(millrace_secrets::in_setting(name, &value));
             grants.env.push((name.clone(), value));
         }
@@ -196,11 +238,10 @@ impl ConnectorPolicy {
     ///
     /// # Errors
     /// Fails if a secret cannot be read, or if this node does not allow it.
-    pub fn read_secrets(&self, options: &mut AttachmentOptions) -> Result<(), String> {
+    pub fn read_secrets(&self, options: &mut AttachmentOptions) -> Result<(), AttachmentAccessError> {
         if millrace_secrets::has_references(&options.config) {
-            let mut config = serde_json::from_str(&options.config).map_err(|error| error.to_string())?;
-            let read = millrace_secrets::substitute_all(self, &mut config, &mut options.secrets);
-            read.map_err(|reason| format!("a secret of its config cannot be read: {reason}"))?;
+            let mut config = serde_json::from_str(&options.config)?;
+            millrace_secrets::substitute_all(self, &mut config, &mut options.secrets)?;
             options.config = config.to_string();
         }
         Ok(())
@@ -210,58 +251,58 @@ impl ConnectorPolicy {
     fn path(
         &self,
         text: &str,
-        key: &str,
+        key: &'static str,
         allowed: Option<&Vec<PathBuf>>,
         is_of_kind: fn(&Path) -> bool,
-    ) -> Result<PathBuf, String> {
+    ) -> Result<PathBuf, GrantError> {
         let path = absolute_path(text)?;
         let real = match path.parent().zip(path.file_name()).filter(|_| is_missing(&path) && is_of_kind(&path)) {
             Some((parent, name)) => fs::canonicalize(parent).map(|parent| parent.join(name)),
             None => fs::canonicalize(&path),
         };
-        let real = real.map_err(|error| format!("{text}: {error}"));
         let resolved = |paths: &[PathBuf]| paths.iter().filter_map(|it| fs::canonicalize(it).ok()).collect::<Vec<_>>();
         if allowed.is_some_and(|dirs| !resolved(dirs).iter().any(|dir| real.as_ref().unwrap_or(&path).starts_with(dir)))
         {
-            return Err(narrowed(text, key));
+            return Err(GrantError::NotAllowed { subject: text.to_owned(), key });
         }
-        let real = real?;
+        let real = real.map_err(|source| GrantError::Unreadable { path: text.to_owned(), source })?;
         if let Some(private) = resolved(&self.private).iter().find(|it| it.starts_with(&real) || real.starts_with(it)) {
-            return Err(format!("{text} would expose {}, which no connector may reach", private.display()));
+            return Err(GrantError::PrivatePath { path: text.to_owned(), private: private.clone() });
         }
         // A connector that can replace a link could lead the grant elsewhere.
         if key != "secrets" && real != path {
-            return Err(format!("{text} has a link or .. in it; write {}", real.display()));
+            return Err(GrantError::Indirect { path: text.to_owned(), real });
         }
         let wanted = if key == "secrets" { "file" } else { "directory" };
-        is_of_kind(&real).then_some(real).ok_or_else(|| format!("{text} is not a {wanted}"))
+        is_of_kind(&real).then_some(real).ok_or_else(|| GrantError::WrongKind { path: text.to_owned(), wanted })
     }
 }
 
 impl SecretSources for ConnectorPolicy {
-    fn variable(&self, name: &str) -> Result<Option<String>, String> {
+    fn variable(&self, name: &str) -> Result<Option<String>, SourceError> {
         if self.private_variables.iter().any(|private| private == name) {
-            return Err(format!(
-                "the variable {name} has a secret of the node, which no connector may read; use another"
-            ));
+            return Err(GrantError::PrivateVariable(name.to_owned()).into());
         }
-        match self.env.as_ref().is_none_or(|names| names.iter().any(|allowed| allowed == name)) {
-            true => Ok(std::env::var(name).ok()),
-            false => Err(narrowed(format!("the variable {name}"), "env")),
+        if self.env.as_ref().is_some_and(|names| names.iter().all(|allowed| allowed != name)) {
+            return Err(GrantError::NotAllowed { subject: format!("the variable {name}"), key: "env" }.into());
         }
+        Ok(std::env::var(name).ok())
     }
 
-    fn file(&self, path: &str) -> Result<PathBuf, String> {
-        self.path(path, "secrets", self.secrets.as_ref().or(self.read.as_ref()), Path::is_file)
+    fn file(&self, path: &str) -> Result<PathBuf, SourceError> {
+        Ok(self.path(path, "secrets", self.secrets.as_ref().or(self.read.as_ref()), Path::is_file)?)
     }
 }
 
-fn address(text: &str, key: &str, allowed: Option<&Vec<Address>>) -> Result<Address, String> {
-    let address: Address = text.parse()?;
+fn address(text: &str, key: &'static str, allowed: Option<&Vec<Address>>) -> Result<Address, GrantError> {
+    let address = text.parse::<Address>()?;
     if key == "listen" && address.ip().is_none() {
-        return Err(format!("{text} has a name; write an IP address, such as 0.0.0.0"));
+        return Err(GrantError::ListensOnName(text.to_owned()));
     }
-    Some(address).filter(|it| allowed.is_none_or(|all| all.contains(it))).ok_or_else(|| narrowed(text, key))
+    if allowed.is_some_and(|all| !all.contains(&address)) {
+        return Err(GrantError::NotAllowed { subject: text.to_owned(), key });
+    }
+    Ok(address)
 }
 
 #[cfg(test)]

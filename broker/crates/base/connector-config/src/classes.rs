@@ -1,9 +1,9 @@
 //! The Java classes of Kafka Connect and Debezium, and the plugins that stand for them.
 
 use millrace_config::builtin::{
-    BUILTIN_SUFFIX, JAVA_CONNECTORS, JAVA_TRANSFORMS, OPTIONAL_CLASSES, OPTIONAL_TRANSFORMS, SIMILAR_PLUGINS,
+    BUILTIN_SUFFIX, JAVA_CONNECTORS, JAVA_TRANSFORMS, OPTIONAL_CLASSES, OPTIONAL_TRANSFORMS,
 };
-use millrace_config::component;
+use millrace_config::component::{self, MissingPlugin};
 use millrace_metadata::{ICEBERG, Image, MIRROR, Plugin, PluginReference};
 
 /// Returns the plugin that stands for the class of a Java connector.
@@ -74,12 +74,12 @@ pub fn is_free_class(class: &str) -> bool {
 ///
 /// # Errors
 /// Fails with the reason if the plugin store has no such plugin.
-pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, String> {
+pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, MissingPlugin> {
     let (name, version) = plugin_of(class);
     // The names of plugins have no capital letters.
     if name.contains(|it: char| it.is_ascii_uppercase()) {
         let found = standing_for(image, class.trim()).or_else(|| optional_transform(image, class.trim()));
-        return found.unwrap_or_else(|| Err(instead_of(class.trim())));
+        return found.unwrap_or_else(|| Err(MissingPlugin::JavaClass { class: class.trim().to_owned() }));
     }
     match version.and_then(|version| image.plugin(name, version)) {
         Some(exact) => Ok(exact.reference()),
@@ -101,38 +101,31 @@ pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, String
 ///
 /// # Errors
 /// Fails like [`find_plugin`].
-pub fn find_plugin_of_config(image: &Image, class: &str, url: Option<&str>) -> Result<PluginReference, String> {
+pub fn find_plugin_of_config(image: &Image, class: &str, url: Option<&str>) -> Result<PluginReference, MissingPlugin> {
     let database = url.and_then(|url| url.trim().strip_prefix("jdbc:")?.split(':').next());
     let of_database = database.and_then(|database| standing_for(image, &format!("{}:{database}", class.trim())));
     of_database.unwrap_or_else(|| find_plugin(image, class))
 }
 
 /// Returns the plugin that stands for a class, or how to add it. Returns `None` if no plugin is known to do that.
-fn standing_for(image: &Image, class: &str) -> Option<Result<PluginReference, String>> {
+fn standing_for(image: &Image, class: &str) -> Option<Result<PluginReference, MissingPlugin>> {
     // Such a plugin gets passwords. So only the versions count that an administrator has pushed, or that the binary contains.
     let declaring = image.plugins().filter(|plugin| plugin.java_classes.iter().any(|it| it == class));
     if let Some(newest) = declaring.max_by_key(|plugin| component::numbers(&plugin.version)) {
         return Some(Ok(newest.reference()));
     }
     let name = optional_plugin_for(class)?;
-    Some(contained(image, name).map(Plugin::reference).map_err(|_| component::how_to_add(name)))
+    Some(contained(image, name).map(Plugin::reference).map_err(|_| MissingPlugin::Optional(name.to_owned())))
 }
 
 /// Does the same for the class of a transform, which no plugin can declare.
-fn optional_transform(image: &Image, class: &str) -> Option<Result<PluginReference, String>> {
+fn optional_transform(image: &Image, class: &str) -> Option<Result<PluginReference, MissingPlugin>> {
     let (_, name) = OPTIONAL_TRANSFORMS.iter().find(|(known, _)| *known == class)?;
     let found = contained(image, name).or_else(|_| component::newest(image, name, None));
     Some(found.map(Plugin::reference))
 }
 
 /// Returns the version of an optional plugin that the binary contains.
-fn contained<'i>(image: &'i Image, name: &str) -> Result<&'i Plugin, String> {
+fn contained<'i>(image: &'i Image, name: &str) -> Result<&'i Plugin, MissingPlugin> {
     component::registered(image, name, Some(&format!("1{BUILTIN_SUFFIX}")))
-}
-
-/// Returns what to use instead of a Java class.
-fn instead_of(class: &str) -> String {
-    let others = "`millrace connector plugins` and `millrace plugin list` show what there is";
-    let advice = SIMILAR_PLUGINS.iter().find(|(java, _)| class.contains(java)).map_or(others, |(_, advice)| advice);
-    format!("{class} is not the name of a plugin, and Java classes cannot run here; {advice}")
 }

@@ -20,7 +20,7 @@ mod transforms;
 mod typed;
 mod withheld;
 
-pub use access::{ConnectorPolicy, Resolved, absolute_path};
+pub use access::{AttachmentAccessError, ConnectorPolicy, GrantError, Resolved, absolute_path};
 pub use classes::{find_plugin, find_plugin_of_config, is_database_class, is_free_class};
 pub use converters::{Converter, SCHEMA_PLUGIN};
 pub use creation::{TopicCreation, is_of_creation_group};
@@ -31,7 +31,7 @@ pub use fields::{
 pub use foreign::{ConnectorTraits, Translation};
 pub use mirror::{CopiedAccess, MirrorSettings, mirror_fields};
 pub use mirror_schemas::CopiedSchemas;
-pub use mirror_security::{granted_security, mirror_security};
+pub use mirror_security::{MirrorAccessError, granted_security, mirror_security};
 pub use routed::{MOST_ROUTED_TOPICS, ROUTED_TOPICS, RoutedTopics};
 pub use router::Router;
 pub use transforms::{Action, Predicate, Step, Transform, unlisted_transforms};
@@ -50,6 +50,7 @@ use millrace_model::{Compression, NodeId};
 use millrace_plugin_types::{ConnectorLimits, FieldProblem, Limits};
 use regex::{Regex, RegexBuilder};
 use std::time::Duration;
+use thiserror::Error;
 
 /// The key that names the plugin.
 pub const CLASS: &str = "connector.class";
@@ -148,8 +149,8 @@ impl<'a> Reader<'a> {
         Self { settings, traits: ConnectorTraits::default(), problems: Vec::new() }
     }
 
-    fn complain(&mut self, key: &str, reason: impl Into<String>) {
-        self.problems.push(FieldProblem { field: key.to_owned(), reason: reason.into() });
+    fn complain(&mut self, key: &str, reason: impl ToString) {
+        self.problems.push(FieldProblem { field: key.to_owned(), reason: reason.to_string() });
     }
 
     /// Returns a setting. An empty one counts as missing.
@@ -157,7 +158,7 @@ impl<'a> Reader<'a> {
         self.settings.get(key).map(|text| text.trim()).filter(|text| !text.is_empty())
     }
 
-    fn parsed<T>(&mut self, key: &str, parse: impl FnOnce(&str) -> Result<T, String>) -> Option<T> {
+    fn parsed<T, E: ToString>(&mut self, key: &str, parse: impl FnOnce(&str) -> Result<T, E>) -> Option<T> {
         parse(self.text(key)?).map_err(|reason| self.complain(key, reason)).ok()
     }
 
@@ -211,19 +212,20 @@ impl<'a> Reader<'a> {
         if let Some(pattern) = self.parsed("topics.regex", whole_names) {
             return Topics::Matching(pattern);
         }
-        let name = |name: &str| check_topic_name(name).map(|()| name.to_owned()).map_err(|error| error.to_string());
+        let name = |name: &str| check_topic_name(name).map(|()| name.to_owned());
         Topics::Named(self.parsed("topics", |text| items(text).map(name).collect()).unwrap_or_default())
     }
 
     fn limits(&mut self) -> ConnectorLimits {
         let memory = self.parsed("limits.memory", |text| {
-            let memory = units::bytes(text)?;
+            let memory = units::bytes(text).map_err(|error| error.to_string())?;
             Limits { memory, ..Limits::default() }.check().map(|()| memory).map_err(|error| error.to_string())
         });
         let mut time = |key, most| {
             let within = |time: &Duration| (Duration::from_millis(10)..=Duration::from_secs(most)).contains(time);
             self.parsed(key, |text| {
-                Some(units::duration(text)?).filter(within).ok_or(format!("must be 10ms to {most}s"))
+                let parsed = units::duration(text).map_err(|error| error.to_string())?;
+                Some(parsed).filter(within).ok_or(format!("must be 10ms to {most}s"))
             })
         };
         ConnectorLimits {
@@ -298,15 +300,20 @@ impl ConnectorSettings {
     }
 }
 
+/// A text that cannot be the name of a connector.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("the name of a connector has 1 to 200 bytes, and no control characters")]
+pub struct InvalidConnectorName;
+
 /// Checks the name of a connector.
 ///
 /// # Errors
 /// Fails with the rule that the name breaks.
-pub fn check_connector_name(name: &str) -> Result<(), String> {
-    match name.is_empty() || name.len() > 200 || name.contains(char::is_control) {
-        true => Err("the name of a connector has 1 to 200 bytes, and no control characters".to_owned()),
-        false => Ok(()),
+pub fn check_connector_name(name: &str) -> Result<(), InvalidConnectorName> {
+    if name.is_empty() || name.len() > 200 || name.contains(char::is_control) {
+        return Err(InvalidConnectorName);
     }
+    Ok(())
 }
 
 #[cfg(test)]

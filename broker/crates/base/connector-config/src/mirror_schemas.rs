@@ -1,14 +1,14 @@
 //! The settings with which a mirror imports the schemas of its source: those of Confluent's clients, after `source.cluster.`.
 
 use super::fields::{Definition, field};
-use super::mirror_security::{check_files, check_network, check_real_files};
+use super::mirror_security::{MirrorAccessError, check_files, check_network, check_real_files};
 use super::{Reader, Resolved};
 use millrace_config::client::{SECRET_KEYS, refusal};
 use millrace_config::registries::{RegistrySettings, SECRETS, context_named};
 use millrace_metadata::Settings;
 use millrace_plugin_types::FieldType::{Boolean, Integer, Password, Text, Texts};
 use millrace_plugin_types::{Field, FieldProblem};
-use millrace_secrets::{has_references, without};
+use millrace_secrets::has_references;
 use std::time::Duration;
 
 const ENABLED: &str = "sync.schemas.enabled";
@@ -73,10 +73,7 @@ impl CopiedSchemas {
         if !is_inbound {
             reader.complain(ENABLED, "schemas can only be imported into the cluster that runs the mirror");
         }
-        Some(Self {
-            interval: reader.seconds(INTERVAL),
-            context: reader.parsed(CONTEXT, |text| context_named(text).map_err(|error| error.to_string())),
-        })
+        Some(Self { interval: reader.seconds(INTERVAL), context: reader.parsed(CONTEXT, context_named) })
     }
 
     /// Reads the connection to the registry from a config that is `stored` with references to its secrets, and `resolved` with their values.
@@ -109,10 +106,10 @@ impl CopiedSchemas {
     ///
     /// # Errors
     /// Fails with the first problem, without secrets.
-    pub fn granted_registry(stored: &Settings, config: &Resolved) -> Result<RegistrySettings, String> {
+    pub fn granted_registry(stored: &Settings, config: &Resolved) -> Result<RegistrySettings, MirrorAccessError> {
         let read = config.problems.first().cloned().map_or_else(|| Self::registry(stored, &config.settings), Err);
-        let read = read.map_err(|it| format!("{}: {}", it.field, it.reason));
-        let checked = read.and_then(|settings| check_real_files(config, settings.tls.files()).map(|()| settings));
-        checked.map_err(|reason| without(&config.secrets, &reason))
+        let settings = read.map_err(|problem| MirrorAccessError::of(config, vec![problem]))?;
+        check_real_files(config, settings.tls.files())?;
+        Ok(settings)
     }
 }

@@ -8,9 +8,33 @@ use millrace_config::client::{ClientSecurity, Login, SECRET_KEYS, TokenSource, i
 use millrace_metadata::Settings;
 use millrace_plugin_types::{Address, Field, FieldProblem, FieldType};
 use millrace_secrets::{has_references, without};
+use std::io;
 use std::path::{Component, Path, PathBuf};
+use thiserror::Error;
 
 const PROTOCOL: &str = "security.protocol";
+
+/// The reason why a task of a mirror cannot reach the other cluster or its registry from this node. It has no secret.
+#[derive(Debug, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum MirrorAccessError {
+    #[error("{}", .0.first().map(|first| format!("{}: {}", first.field, first.reason)).unwrap_or_default())]
+    Settings(Vec<FieldProblem>),
+    #[error("{file}: {source}")]
+    Unreadable { file: String, source: io::Error },
+    #[error("grants.read: {file} is not a file in these directories")]
+    NotGranted { file: String },
+}
+
+impl MirrorAccessError {
+    /// Returns the error for these problems of a config. Their reasons may quote its secrets.
+    pub(super) fn of(config: &Resolved, mut problems: Vec<FieldProblem>) -> Self {
+        for problem in &mut problems {
+            problem.reason = without(&config.secrets, &problem.reason);
+        }
+        Self::Settings(problems)
+    }
+}
 
 /// Returns the beginning of the keys of the other cluster.
 const fn prefix(is_inbound: bool) -> &'static str {
@@ -87,11 +111,16 @@ pub(super) fn check_files(stored: &Settings, files: impl IntoIterator<Item = Pat
 }
 
 /// Like [`check_files`], after the links on this node were followed. It blocks.
-pub(super) fn check_real_files(config: &Resolved, files: impl IntoIterator<Item = PathBuf>) -> Result<(), String> {
-    for file in files {
-        let real = std::fs::canonicalize(&file).map_err(|error| format!("{}: {error}", file.display()))?;
-        if !real.is_file() || !config.grants.read.iter().any(|dir| real.starts_with(dir)) {
-            return Err(format!("grants.read: {} is not a file in these directories", file.display()));
+pub(super) fn check_real_files(
+    config: &Resolved,
+    files: impl IntoIterator<Item = PathBuf>,
+) -> Result<(), MirrorAccessError> {
+    for path in files {
+        let file = without(&config.secrets, &path.to_string_lossy());
+        match std::fs::canonicalize(&path) {
+            Ok(real) if real.is_file() && config.grants.read.iter().any(|dir| real.starts_with(dir)) => {}
+            Ok(_) => return Err(MirrorAccessError::NotGranted { file }),
+            Err(source) => return Err(MirrorAccessError::Unreadable { file, source }),
         }
     }
     Ok(())
@@ -119,21 +148,18 @@ pub fn granted_security(
     stored: &Settings,
     config: &Resolved,
     is_inbound: bool,
-) -> Result<Option<ClientSecurity>, String> {
+) -> Result<Option<ClientSecurity>, MirrorAccessError> {
     let protocol = stored.get(&format!("{}{PROTOCOL}", prefix(is_inbound))).map_or("", |text| text.trim());
     if protocol.is_empty() || protocol.eq_ignore_ascii_case("PLAINTEXT") {
         return Ok(None);
     }
-    let first =
-        |problems: &[FieldProblem]| problems.iter().take(1).map(|it| format!("{}: {}", it.field, it.reason)).collect();
-    let checked = || {
-        if !config.problems.is_empty() {
-            return Err(first(&config.problems));
-        }
-        let security = mirror_security(stored, &config.settings, is_inbound).map_err(|problems| first(&problems))?;
-        check_real_files(config, security.files()).map(|()| Some(security))
-    };
-    checked().map_err(|reason: String| without(&config.secrets, &reason))
+    if !config.problems.is_empty() {
+        return Err(MirrorAccessError::of(config, config.problems.clone()));
+    }
+    let security = mirror_security(stored, &config.settings, is_inbound);
+    let security = security.map_err(|problems| MirrorAccessError::of(config, problems))?;
+    check_real_files(config, security.files())?;
+    Ok(Some(security))
 }
 
 /// Returns true if a key decides who gets the password of a mirror, or whether it is encrypted on its way.
@@ -184,7 +210,7 @@ mod tests {
         let stored = config(&[("ssl.truststore.location", file.to_str().unwrap()), ("grants.read", dir)]);
         let check = || granted_security(&stored, &ConnectorPolicy::default().resolve(&stored), true);
         std::os::unix::fs::symlink(other.path(), &file).unwrap();
-        assert!(check().unwrap_err().ends_with("is not a file in these directories"));
+        assert!(check().unwrap_err().to_string().ends_with("is not a file in these directories"));
         std::fs::remove_file(&file).unwrap();
         std::fs::write(&file, "").unwrap();
         assert!(check().unwrap().is_some());

@@ -297,8 +297,8 @@ pub enum ApplyError {
 }
 
 impl ApplyError {
-    pub(crate) fn request(reason: impl Into<String>) -> Self {
-        Self::Request { reason: reason.into() }
+    pub(crate) fn request(reason: impl ToString) -> Self {
+        Self::Request { reason: reason.to_string() }
     }
 }
 

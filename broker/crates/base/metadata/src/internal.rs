@@ -13,6 +13,7 @@ use ConfigLimit::{AtLeast, Exactly};
 use millrace_model::{IntoOrdered as _, TopicId};
 use std::collections::BTreeMap;
 use std::fmt;
+use thiserror::Error;
 
 /// What the brokers keep in a topic of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +47,16 @@ pub enum ConfigLimit {
     Exactly(&'static str),
     /// This number, larger ones, and the negative ones that stand for no limit.
     AtLeast(i64),
+}
+
+/// A config that a client cannot give to an internal topic.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum InternalConfigError {
+    #[error("{}", kind.refusal(topic, &format!("its {key} must be {limit}")))]
+    BeyondLimit { kind: InternalTopic, topic: String, key: String, limit: ConfigLimit },
+    #[error("{}", kind.refusal(topic, &format!("its {key} cannot be changed")))]
+    Fixed { kind: InternalTopic, topic: String, key: String },
 }
 
 type Limit = (&'static str, ConfigLimit);
@@ -190,19 +201,21 @@ impl InternalTopic {
     /// Checks the configs that a client wants the topic to have. Those that stay as they are pass.
     ///
     /// # Errors
-    /// Fails with a message that names the config and its limit.
-    pub fn check_configs(self, name: &str, before: &Settings, after: &Settings) -> Result<(), String> {
+    /// Fails with the first config that the topic cannot have.
+    pub fn check_configs(self, name: &str, before: &Settings, after: &Settings) -> Result<(), InternalConfigError> {
         for key in after.keys().chain(before.keys()).filter(|key| before.get(*key) != after.get(*key)) {
             let limit = self.limits().find_map(|(limited, limit)| (limited == key).then_some(limit));
-            let reason = match (limit, after.get(key)) {
-                (Some(limit), Some(value)) if !limit.admits(value) => format!("its {key} must be {limit}"),
-                (Some(Exactly(only)), None) => format!("its {key} must be {only}"),
-                (None, value) if !is_tunable(key) && (value.is_some() || self == Self::Repartition) => {
-                    format!("its {key} cannot be changed")
-                }
+            let broken = match (limit, after.get(key)) {
+                (Some(limit), Some(value)) if !limit.admits(value) => Some(limit),
+                (Some(Exactly(_)), None) => limit,
+                (None, value) if !is_tunable(key) && (value.is_some() || self == Self::Repartition) => None,
                 _ => continue,
             };
-            return Err(self.refusal(name, &reason));
+            let topic = name.to_owned();
+            return Err(match broken {
+                Some(limit) => InternalConfigError::BeyondLimit { kind: self, topic, key: key.clone(), limit },
+                None => InternalConfigError::Fixed { kind: self, topic, key: key.clone() },
+            });
         }
         Ok(())
     }

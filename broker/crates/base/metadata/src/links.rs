@@ -12,6 +12,7 @@ use millrace_model::{IntoOrdered as _, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use thiserror::Error;
 
 /// What must hold for a [`Command::All`](crate::Command::All) to take effect, at its place among the commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +34,38 @@ pub enum Precondition {
         /// The limit in bytes.
         most: u64,
     },
+}
+
+/// The reason why an attachment cannot use a topic as it wants to.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum LinkError {
+    #[error("the topic {0} does not exist; create it, or apply its topic file as well")]
+    Missing(String),
+    #[error("{0} is a view, to which nothing can be written")]
+    OutputIsView(String),
+    #[error("{0} is a mirror topic; promote it, or choose another")]
+    OutputIsMirror(String),
+    #[error("only its query writes to {0}; choose another topic, such as a source of that query")]
+    OutputHasQuery(String),
+    #[error(
+        "records would return from {0} to this topic without end; choose another topic, or remove the plugin that leads back"
+    )]
+    OutputLeadsBack(String),
+    #[error("{0} is a view, which has no log; copy it to a topic at the follow stage of its source")]
+    InputIsView(String),
+    #[error("{0} is an internal topic; name one of your own")]
+    InputIsInternal(String),
+    #[error(
+        "the results of this plugin reach {0}, so they would return to it without end; write them to another topic"
+    )]
+    InputGetsResults(String),
+    #[error("{target} gets dead letters of the produce stage from {of}, so it cannot have plugins at that stage")]
+    DeadLettersPassPlugins { target: String, of: String },
+    #[error("{why}; set \"{key}\" = \"{value}\" for {table}")]
+    TableLacksConfig { table: String, key: &'static str, value: String, why: &'static str },
+    #[error("records can be deleted only if the topic's cleanup.policy contains delete")]
+    CannotDelete,
 }
 
 /// A topic that another one needs.
@@ -136,7 +169,7 @@ impl Image {
     }
 
     /// Runs all checks of this module for an attachment to a topic.
-    pub fn check_links(&self, topic: &str, attachment: &Attachment) -> Result<(), String> {
+    pub fn check_links(&self, topic: &str, attachment: &Attachment) -> Result<(), LinkError> {
         attachment.targets().try_for_each(|output| self.check_output(topic, output))?;
         self.check_produce_stage(topic, attachment)?;
         attachment.lookup_table().map_or(Ok(()), |table| self.check_table(table))?;
@@ -146,45 +179,37 @@ impl Image {
     }
 
     /// Checks that a plugin of a topic can write to an output.
-    pub fn check_output(&self, topic: &str, output: &str) -> Result<(), String> {
-        match self.topic(output) {
-            None => Err(missing(output)),
-            Some(it) if it.view_of.is_some() => Err(format!("{output} is a view, to which nothing can be written")),
-            Some(it) if it.is_mirror() => Err(format!("{output} is a mirror topic; promote it, or choose another")),
-            Some(it) if it.build.is_some() => {
-                Err(format!("only its query writes to {output}; choose another topic, such as a source of that query"))
-            }
-            Some(_) if self.leads_to(output, topic) => Err(format!(
-                "records would return from {output} to this topic without end; choose another topic, or remove the plugin that leads back"
-            )),
-            Some(_) => Ok(()),
-        }
+    pub fn check_output(&self, topic: &str, output: &str) -> Result<(), LinkError> {
+        let error = match self.topic(output) {
+            None => LinkError::Missing,
+            Some(found) if found.view_of.is_some() => LinkError::OutputIsView,
+            Some(found) if found.is_mirror() => LinkError::OutputIsMirror,
+            Some(found) if found.build.is_some() => LinkError::OutputHasQuery,
+            Some(_) if self.leads_to(output, topic) => LinkError::OutputLeadsBack,
+            Some(_) => return Ok(()),
+        };
+        Err(error(output.to_owned()))
     }
 
     /// Checks that an aggregate of a topic can read an input.
-    pub fn check_input(&self, topic: &str, input: &str) -> Result<(), String> {
-        match self.topic(input) {
-            None => Err(missing(input)),
-            Some(it) if it.view_of.is_some() => Err(format!(
-                "{input} is a view, which has no log; copy it to a topic at the follow stage of its source"
-            )),
-            Some(_) if input.starts_with("__") => Err(format!("{input} is an internal topic; name one of your own")),
-            Some(_) if self.leads_to(topic, input) => Err(format!(
-                "the results of this plugin reach {input}, so they would return to it without end; write them to another topic"
-            )),
-            Some(_) => Ok(()),
-        }
+    pub fn check_input(&self, topic: &str, input: &str) -> Result<(), LinkError> {
+        let error = match self.topic(input) {
+            None => LinkError::Missing,
+            Some(found) if found.view_of.is_some() => LinkError::InputIsView,
+            Some(_) if input.starts_with("__") => LinkError::InputIsInternal,
+            Some(_) if self.leads_to(topic, input) => LinkError::InputGetsResults,
+            Some(_) => return Ok(()),
+        };
+        Err(error(input.to_owned()))
     }
 
     /// Checks that the dead letters of the produce stage pass no plugins. These could drop them, or make the producer's batch wait for itself.
-    pub fn check_produce_stage(&self, topic: &str, attachment: &Attachment) -> Result<(), String> {
+    pub fn check_produce_stage(&self, topic: &str, attachment: &Attachment) -> Result<(), LinkError> {
         if attachment.stage != Stage::Produce {
             return Ok(());
         }
         let refused = |target: &str, of: &str| {
-            Err(format!(
-                "{target} gets dead letters of the produce stage from {of}, so it cannot have plugins at that stage"
-            ))
+            Err(LinkError::DeadLettersPassPlugins { target: target.to_owned(), of: of.to_owned() })
         };
         let target = attachment.dead_letter_topic.as_ref().and_then(|target| self.topic(target));
         if let Some(target) = target.filter(|it| it.attachments.iter().any(|it| it.stage == Stage::Produce)) {
@@ -195,20 +220,20 @@ impl Image {
     }
 
     /// Checks that a topic can be this table.
-    pub fn check_table(&self, table: &LookupTable) -> Result<(), String> {
+    pub fn check_table(&self, table: &LookupTable) -> Result<(), LinkError> {
         let name = &table.topic;
-        match self.topic(name).ok_or_else(|| missing(name))?.lacks_for(table) {
+        match self.topic(name).ok_or_else(|| LinkError::Missing(name.clone()))?.lacks_for(table) {
             None => Ok(()),
-            Some((key, value, why)) => Err(format!("{why}; set \"{key}\" = \"{value}\" for {name}")),
+            Some((key, value, why)) => Err(LinkError::TableLacksConfig { table: name.clone(), key, value, why }),
         }
     }
 
     /// Checks that processed records can be deleted from a topic, if the attachment does that.
-    pub fn check_deletion(&self, topic: &str, follow: &Follow) -> Result<(), String> {
-        match follow.deletes_processed && self.topic(topic).and_then(|it| it.has_policy("delete")) == Some(false) {
-            true => Err("records can be deleted only if the topic's cleanup.policy contains delete".to_owned()),
-            false => Ok(()),
+    pub fn check_deletion(&self, topic: &str, follow: &Follow) -> Result<(), LinkError> {
+        if follow.deletes_processed && self.topic(topic).and_then(|found| found.has_policy("delete")) == Some(false) {
+            return Err(LinkError::CannotDelete);
         }
+        Ok(())
     }
 
     /// Returns the most bytes that one broker needs for states and tables if it leads all its partitions, and keeps at most `of_partition`
@@ -346,8 +371,4 @@ fn links(topic: &str, attachment: &Attachment) -> std::vec::IntoIter<(String, &'
     all.extend(follow.filter(|it| it.state_bytes.is_some()).map(|it| (it.changelog(topic), "the state")));
     all.extend(follow.into_iter().flat_map(Follow::open_inputs).map(|input| (input.topic.clone(), "an input")));
     all.into_iter()
-}
-
-fn missing(topic: &str) -> String {
-    format!("the topic {topic} does not exist; create it, or apply its topic file as well")
 }

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use thiserror::Error;
 
 /// The header in which a plugin names the topic of its result.
 pub const OUTPUT_HEADER: &str = "millrace.output";
@@ -20,19 +21,22 @@ pub struct RoutedOutputs {
     pub max: u32,
 }
 
+/// The header [`OUTPUT_HEADER`] of a result names no ordinary topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("the header {OUTPUT_HEADER} gives no valid topic name; it may have letters, digits, '.', '_' and '-'")]
+pub struct InvalidOutputHeader;
+
 impl RoutedOutputs {
     /// Returns the topic for a value of the header.
     ///
     /// # Errors
-    /// Fails with the reason if that is no name of an ordinary topic.
-    pub fn topic(&self, value: &[u8]) -> Result<String, String> {
+    /// Fails if that is no name of an ordinary topic.
+    pub fn topic(&self, value: &[u8]) -> Result<String, InvalidOutputHeader> {
         let name = self.pattern.replacen('*', &String::from_utf8_lossy(value), 1);
         if !value.is_empty() && check_topic_name(&name).is_ok() && !name.starts_with("__") {
             return Ok(name);
         }
-        Err(format!(
-            "the header {OUTPUT_HEADER} gives no valid topic name; it may have letters, digits, '.', '_' and '-'"
-        ))
+        Err(InvalidOutputHeader)
     }
 
     /// Returns true if some value of the header gives this name.

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
+use thiserror::Error;
 
 /// A host and a port. The host is a name in lower case, or an IP address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,14 +34,21 @@ impl From<SocketAddr> for Address {
     }
 }
 
-impl FromStr for Address {
-    type Err = String;
+/// A text that is no [`Address`].
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{text:?} is not an address: write HOST:PORT")]
+pub struct InvalidAddress {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Address {
+    type Err = InvalidAddress;
+
+    fn from_str(text: &str) -> Result<Self, InvalidAddress> {
         let parsed = text.rsplit_once(':').and_then(|(host, port)| Some(Self::new(host, port.parse().ok()?)));
         let is_name = |host: &str| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
         let is_valid = |it: &Self| it.port > 0 && !it.host.is_empty() && (it.ip().is_some() || is_name(&it.host));
-        parsed.filter(is_valid).ok_or_else(|| format!("{text:?} is not an address: write HOST:PORT"))
+        parsed.filter(is_valid).ok_or_else(|| InvalidAddress { text: text.to_owned() })
     }
 }
 

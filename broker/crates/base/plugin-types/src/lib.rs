@@ -16,7 +16,7 @@ pub mod tls;
 pub use fault::{Fault, MOST_RESULTS};
 pub use fields::{Field, FieldProblem, FieldType};
 pub use foreign::ForeignJson;
-pub use grants::{Address, Grants};
+pub use grants::{Address, Grants, InvalidAddress};
 pub use limits::{AttachmentOptions, ConnectorLimits, LEAST_HOST_MEMORY, LimitError, Limits, MAX_COMPONENT};
 pub use offset::ConnectorOffset;
 pub use refusal::{Effect, RecordPlace, RefusalInfo};

@@ -9,12 +9,14 @@
 //!
 //! This crate does not know which files and variables a node allows: the caller of [`substitute`] decides that.
 
+mod error;
 mod resolve;
 pub mod secret_file;
 mod statement;
 mod texts;
 pub mod withheld;
 
+pub use error::{ReadError, SecretError, SourceError, TokenFileError};
 pub use resolve::{SecretSources, substitute, substitute_all};
 pub use statement::hide_in_statement;
 pub use texts::only_refers;

@@ -1,5 +1,6 @@
 //! Replaces the references to secrets by their values. All functions here block.
 
+use crate::error::{SecretError, SourceError};
 use crate::secret_file;
 use serde_json::Value;
 use std::path::PathBuf;
@@ -13,30 +14,30 @@ pub trait SecretSources {
     ///
     /// # Errors
     /// Fails if the variable may not be read.
-    fn variable(&self, name: &str) -> Result<Option<String>, String>;
+    fn variable(&self, name: &str) -> Result<Option<String>, SourceError>;
 
     /// Returns the real path of a file.
     ///
     /// # Errors
     /// Fails if the file does not exist or may not be read.
-    fn file(&self, path: &str) -> Result<PathBuf, String>;
+    fn file(&self, path: &str) -> Result<PathBuf, SourceError>;
 }
 
 /// Replaces `${env:NAME}` and `${file:PATH:KEY}`, the notation of Kafka's config providers. Other uses of `${` remain.
 ///
 /// # Errors
 /// Fails if a secret cannot be read, or if `sources` does not allow it.
-pub fn substitute(sources: &dyn SecretSources, mut text: &str, secrets: &mut Vec<String>) -> Result<String, String> {
+pub fn substitute(
+    sources: &dyn SecretSources,
+    mut text: &str,
+    secrets: &mut Vec<String>,
+) -> Result<String, SecretError> {
     let mut done = String::new();
     while let Some((before, (reference, after))) =
         text.split_once("${").and_then(|(a, b)| Some((a, b.split_once('}')?)))
     {
         let secret = match reference.split_once(':') {
-            Some(("env", name)) => Some(
-                sources
-                    .variable(name)?
-                    .ok_or_else(|| format!("the variable {name} is not set in the environment of the broker"))?,
-            ),
+            Some(("env", name)) => Some(sources.variable(name)?.ok_or_else(|| SecretError::Unset(name.to_owned()))?),
             Some(("file", place)) => Some(property(sources, place)?),
             _ => None,
         };
@@ -44,7 +45,7 @@ pub fn substitute(sources: &dyn SecretSources, mut text: &str, secrets: &mut Vec
         secrets.extend(secret);
         if secrets.iter().map(|secret| secret.len() as u64).sum::<u64>() > ALL_SECRETS {
             secrets.pop();
-            return Err(format!("the secrets of a config may have {ALL_SECRETS} bytes together"));
+            return Err(SecretError::TooLarge { limit: ALL_SECRETS });
         }
         text = after;
     }
@@ -55,7 +56,11 @@ pub fn substitute(sources: &dyn SecretSources, mut text: &str, secrets: &mut Vec
 ///
 /// # Errors
 /// Fails like [`substitute`].
-pub fn substitute_all(sources: &dyn SecretSources, value: &mut Value, secrets: &mut Vec<String>) -> Result<(), String> {
+pub fn substitute_all(
+    sources: &dyn SecretSources,
+    value: &mut Value,
+    secrets: &mut Vec<String>,
+) -> Result<(), SecretError> {
     match value {
         Value::String(text) => substitute(sources, text, secrets).map(|done| *text = done),
         Value::Array(items) => items.iter_mut().try_for_each(|item| substitute_all(sources, item, secrets)),
@@ -65,9 +70,12 @@ pub fn substitute_all(sources: &dyn SecretSources, value: &mut Value, secrets: &
 }
 
 /// Returns the value of a line `KEY=VALUE` in a file, or without a key the whole file.
-fn property(sources: &dyn SecretSources, place: &str) -> Result<String, String> {
+fn property(sources: &dyn SecretSources, place: &str) -> Result<String, SecretError> {
     let (file, key) = place.split_once(':').map_or((place, None), |(file, key)| (file, Some(key)));
     let path = sources.file(file)?;
-    let Some(key) = key else { return secret_file::whole(&path).map_err(|reason| format!("{file}: {reason}")) };
-    secret_file::value(&path, file, key)?.ok_or_else(|| format!("{file} has no line {key}=…"))
+    let Some(key) = key else {
+        return secret_file::whole(&path).map_err(|source| SecretError::Unreadable { file: file.to_owned(), source });
+    };
+    secret_file::value(&path, file, key)?
+        .ok_or_else(|| SecretError::NoLine { file: file.to_owned(), key: key.to_owned() })
 }

@@ -1,5 +1,6 @@
 //! Reads files with passwords, tokens and keys, however an editor has saved them. No error or warning has a part of a secret.
 
+use crate::error::{ReadError, SecretError, TokenFileError};
 use itertools::Itertools as _;
 use millrace_config::client::TokenSource;
 use millrace_config::properties::Properties;
@@ -11,29 +12,23 @@ use std::path::Path;
 /// The most bytes of a file.
 pub(crate) const LARGEST: u64 = 1 << 20;
 
-fn bytes(source: impl Read) -> Result<Vec<u8>, String> {
+fn bytes(source: impl Read) -> Result<Vec<u8>, ReadError> {
     let mut bytes = Vec::new();
-    let length = source.take(LARGEST + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
-    (length as u64 <= LARGEST)
-        .then_some(bytes)
-        .ok_or_else(|| format!("a file of secrets cannot have more than {LARGEST} bytes"))
-}
-
-fn open(path: &Path) -> Result<File, String> {
-    File::open(path).map_err(|error| error.to_string())
+    let length = source.take(LARGEST + 1).read_to_end(&mut bytes)?;
+    (length as u64 <= LARGEST).then_some(bytes).ok_or(ReadError::TooLarge { limit: LARGEST })
 }
 
 /// Returns the text of a source, without a byte order mark.
 ///
 /// # Errors
-/// Fails if it cannot be read, is too large, or is neither UTF-8 nor UTF-16. The reason does not name the source.
-pub fn text(source: impl Read) -> Result<String, String> {
-    Ok(text_lines::to_text(&bytes(source)?).map_err(|error| format!("the file {error}"))?.into_owned())
+/// Fails if it cannot be read, is too large, or is neither UTF-8 nor UTF-16.
+pub fn text(source: impl Read) -> Result<String, ReadError> {
+    Ok(text_lines::to_text(&bytes(source)?)?.into_owned())
 }
 
 /// Returns a whole file, without the white space around it.
-pub(crate) fn whole(path: &Path) -> Result<String, String> {
-    let text = text(open(path)?)?;
+pub(crate) fn whole(path: &Path) -> Result<String, ReadError> {
+    let text = text(File::open(path)?)?;
     if let Ok((line, secret)) = numbered(&text).filter(|(_, line)| !line.trim().is_empty()).exactly_one() {
         warn_of_syntax(&path.to_string_lossy(), line, None, secret.trim());
     }
@@ -41,24 +36,24 @@ pub(crate) fn whole(path: &Path) -> Result<String, String> {
 }
 
 /// Returns the first line of a file, without the white space around it.
-fn first_line(path: &Path) -> Result<String, String> {
-    let secret = lines(&text(open(path)?)?).next().unwrap_or_default().trim().to_owned();
+fn first_line(path: &Path) -> Result<String, ReadError> {
+    let secret = lines(&text(File::open(path)?)?).next().unwrap_or_default().trim().to_owned();
     warn_of_syntax(&path.to_string_lossy(), 1, None, &secret);
     Ok(secret)
 }
 
 /// Returns the value of a key. If the file is called `*.properties`, Java's rules apply. Any other one has lines `KEY=VALUE`, in which a
 /// backslash is an ordinary character. Blanks at the end of a line do not count, as in the configs of Kafka Connect.
-pub(crate) fn value(path: &Path, name: &str, key: &str) -> Result<Option<String>, String> {
-    let named = |reason: String| format!("{name}: {reason}");
+pub(crate) fn value(path: &Path, name: &str, key: &str) -> Result<Option<String>, SecretError> {
+    let named = |source: ReadError| SecretError::Unreadable { file: name.to_owned(), source };
     let checked = |line, secret: &str| {
         warn_of_syntax(name, line, Some(key), secret);
         secret.to_owned()
     };
-    let file = open(path).map_err(named)?;
+    let file = File::open(path).map_err(|error| named(error.into()))?;
     // A link, as Kubernetes makes them, may have another name than its target.
     if name.to_ascii_lowercase().ends_with(".properties") {
-        let properties = Properties::parse(name, &bytes(file).map_err(named)?).map_err(|it| it.to_string())?;
+        let properties = Properties::parse(name, &bytes(file).map_err(named)?).map_err(SecretError::Properties)?;
         return Ok(properties.trimmed(key).map(|secret| checked(properties.place(key).line, secret)));
     }
     let text = text(file).map_err(named)?;
@@ -92,11 +87,10 @@ fn lines(text: &str) -> impl Iterator<Item = &str> {
 ///
 /// # Errors
 /// Fails if the file cannot be read or its first line is empty.
-pub fn read_token(path: &Path) -> Result<String, String> {
-    let shown = path.display();
-    match first_line(path).map_err(|reason| format!("{shown}: {reason}"))? {
+pub fn read_token(path: &Path) -> Result<String, TokenFileError> {
+    match first_line(path).map_err(|source| TokenFileError::Unreadable { path: path.to_owned(), source })? {
         token if !token.is_empty() => Ok(token),
-        _ => Err(format!("{shown} contains no token; write a long random text into its first line")),
+        _ => Err(TokenFileError::Empty(path.to_owned())),
     }
 }
 
@@ -104,9 +98,9 @@ pub fn read_token(path: &Path) -> Result<String, String> {
 ///
 /// # Errors
 /// Fails with the path and the reason.
-pub fn read_bearer_token(path: &Path) -> Result<Hidden, String> {
-    let text = whole(path).map_err(|reason| format!("{}: {reason}", path.display()))?;
-    TokenSource::checked(&text).ok_or_else(|| format!("{} must contain one token and nothing else", path.display()))
+pub fn read_bearer_token(path: &Path) -> Result<Hidden, TokenFileError> {
+    let text = whole(path).map_err(|source| TokenFileError::Unreadable { path: path.to_owned(), source })?;
+    TokenSource::checked(&text).ok_or_else(|| TokenFileError::NotOneToken(path.to_owned()))
 }
 
 #[cfg(test)]
@@ -120,7 +114,7 @@ mod tests {
             [text.into(), text.replace('\n', "").into(), Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes))]
         {
             std::fs::write(&file, bytes).unwrap();
-            assert_eq!(read_token(file.path()).as_deref(), Ok("töken"));
+            assert_eq!(read_token(file.path()).unwrap(), "töken");
         }
     }
 }

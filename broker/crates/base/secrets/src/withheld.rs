@@ -9,6 +9,7 @@ use crate::{HIDDEN, only_refers};
 use itertools::Itertools as _;
 use millrace_metadata::Attachment;
 use serde_json::{Value, json};
+use thiserror::Error;
 
 /// What an exported file has in place of a secret.
 pub const PLACEHOLDER: &str = "${hidden:fill-in}";
@@ -18,6 +19,18 @@ pub fn refusal(cause: &str) -> String {
     format!(
         "{PLACEHOLDER} stands for a secret that was not exported, and {cause}; write the secret, or a reference such as ${{env:NAME}}"
     )
+}
+
+/// The reason why a placeholder of an attachment cannot be replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum UnfilledPlaceholder {
+    #[error("{}", refusal("the topic has no one plugin with this component, stage and name"))]
+    NoPlugin,
+    #[error("{}", refusal("the plugin has no secret in its place"))]
+    NoSecret,
+    #[error("{}", refusal("the change could send it to another address"))]
+    MayRedirect,
 }
 
 /// Returns a config with placeholders for its secrets.
@@ -87,7 +100,11 @@ pub fn settings(attachment: &Attachment) -> Value {
 ///
 /// # Errors
 /// Fails with the reason if a placeholder remains.
-pub fn restore(new: &mut Attachment, earlier: &[Attachment], present: &[Attachment]) -> Result<(), String> {
+pub fn restore(
+    new: &mut Attachment,
+    earlier: &[Attachment],
+    present: &[Attachment],
+) -> Result<(), UnfilledPlaceholder> {
     let given = settings(new);
     if !has_placeholder(&given) {
         return Ok(());
@@ -99,12 +116,12 @@ pub fn restore(new: &mut Attachment, earlier: &[Attachment], present: &[Attachme
     let unchanged = same.get(place).copied().filter(is_unchanged);
     let unchanged = unchanged.or_else(|| same.iter().copied().filter(is_unchanged).exactly_one().ok());
     let old = unchanged.or_else(|| same.iter().copied().exactly_one().ok());
-    let old = old.ok_or_else(|| refusal("the topic has no one plugin with this component, stage and name"))?;
-    let filled = restored(&given, &settings(old)).ok_or_else(|| refusal("the plugin has no secret in its place"))?;
+    let old = old.ok_or(UnfilledPlaceholder::NoPlugin)?;
+    let filled = restored(&given, &settings(old)).ok_or(UnfilledPlaceholder::NoSecret)?;
     // The broker does not know which part of a config is an address.
     let may_redirect = !new.grants.network.is_empty() && filled != settings(old);
     if may_redirect || (&new.grants.network, &new.grants.dirs) != (&old.grants.network, &old.grants.dirs) {
-        return Err(refusal("the change could send it to another address"));
+        return Err(UnfilledPlaceholder::MayRedirect);
     }
     new.config = filled.get("config").map(Value::to_string).unwrap_or_default();
     new.grants.env = filled.get("env").and_then(|it| serde_json::from_value(it.clone()).ok()).unwrap_or_default();

@@ -10,6 +10,7 @@ use crate::wasm::kind;
 use futures::future::BoxFuture;
 use millrace_access::{Caller, rights};
 use millrace_config::client::problem;
+use millrace_config::component::MissingPlugin;
 use millrace_config::units::show_bytes;
 use millrace_connector_config::{
     CLASS, ConnectorSettings, Resolved, SCHEMA_PLUGIN, Translation, check_connector_name, common_fields, find_plugin,
@@ -50,7 +51,7 @@ fn unknown_providers(settings: &Settings, before: Option<&ConnectorSpec>) -> Vec
 }
 
 /// Returns the plugin of a config, whose secrets `resolved` has. One that is pushed under the name of a native connector does not take over its secrets.
-fn plugin_of(image: &Image, settings: &Settings, resolved: &Settings) -> Result<PluginReference, String> {
+fn plugin_of(image: &Image, settings: &Settings, resolved: &Settings) -> Result<PluginReference, MissingPlugin> {
     let before = settings.get("name").and_then(|name| image.connector(name)).map(|it| &it.spec);
     match before.filter(|it| it.plugin.is_native() && it.settings.get(CLASS) == settings.get(CLASS)) {
         Some(before) => Ok(before.plugin.clone()),
@@ -84,7 +85,7 @@ impl Connectors {
     /// Fails if there is no such plugin, if it is no connector, or if it does not start.
     pub fn describe<'a>(&'a self, image: &'a Image, class: &'a str) -> BoxFuture<'a, Result<Described, ConnectError>> {
         Box::pin(async move {
-            let plugin = find_plugin(image, class).map_err(ConnectError::Request)?;
+            let plugin = find_plugin(image, class).map_err(|error| ConnectError::Request(error.to_string()))?;
             Ok(classes::of(&plugin).describe(self, plugin, Vec::new(), None).await?.0)
         })
     }
@@ -107,7 +108,8 @@ impl Connectors {
             let mut resolvable = stored.clone();
             let misplaced = take_misplaced_secrets(&mut resolvable);
             let mut config = resolve(&self.io, &self.plugins, &resolvable).await?;
-            let plugin = plugin_of(image, &stored, &config.settings).map_err(ConnectError::Request)?;
+            let plugin = plugin_of(image, &stored, &config.settings)
+                .map_err(|error| ConnectError::Request(error.to_string()))?;
             let class = classes::of(&plugin);
             let described = self.plugins.describe_connector(&plugin, &mut config).await;
             let ConnectorDescription { needs, ignored } =
@@ -228,7 +230,7 @@ impl Connectors {
                 let plugin = match step.converter_stage() {
                     Some(_) => find_plugin(image, SCHEMA_PLUGIN)
                         .map_err(|reason| format!("this converter needs the plugin {SCHEMA_PLUGIN}: {reason}"))?,
-                    None => find_plugin(image, class)?,
+                    None => find_plugin(image, class).map_err(|error| error.to_string())?,
                 };
                 let compiled = self.plugins.components().plugin(plugin.hash).await;
                 match compiled.map_err(|error| error.to_string())?.kind() {

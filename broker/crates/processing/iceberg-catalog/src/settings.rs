@@ -129,7 +129,7 @@ fn fault(settings: &Settings, key: &str) -> Option<String> {
         _ if URLS.contains(&key) && key != TOKEN_URI && text.contains(['?', '#']) => "must be a URL without a query",
         _ if URLS.contains(&key) => match text.parse::<HttpUrl>() {
             Ok(url) if is_exposed(&url, proxy(settings).as_ref()) && !is_on(settings, PLAINTEXT) => UNENCRYPTED,
-            parsed => parsed.err()?,
+            parsed => return parsed.err().map(|error| error.to_string()),
         },
         TABLE_ROOT => Location::parse(text).err()?,
         PROXY if proxy(settings).is_none() => Proxy::FORM,
@@ -137,7 +137,9 @@ fn fault(settings: &Settings, key: &str) -> Option<String> {
         PATH_STYLE if is_virtual_host(settings) && is_on(settings, WORKLOAD) => {
             "cannot be false with s3.endpoint and workload.identity; give the connector keys of its own"
         }
-        PATH_STYLE if is_virtual_host(settings) => virtual_host(&url(settings, S3_ENDPOINT)?, "bucket").err()?,
+        PATH_STYLE if is_virtual_host(settings) => {
+            return virtual_host(&url(settings, S3_ENDPOINT)?, "bucket").err().map(|error| error.to_string());
+        }
         "gcs.credentials-json" | "ssl.truststore.certificates" => return None,
         _ if text.contains(char::is_control) => "must not have a line break or another control character",
         _ => return None,

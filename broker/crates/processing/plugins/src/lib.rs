@@ -565,12 +565,13 @@ impl PluginsInner {
         let may_refer = attachment.host_grants.is_some();
         let start = move |cancel: &_| -> Result<_, AttachmentFault> {
             if may_refer {
-                policy.read_secrets(&mut options).map_err(AttachmentFault::Secret)?;
+                policy.read_secrets(&mut options).map_err(|error| AttachmentFault::Secret(error.to_string()))?;
             }
             if grants == Grants::default() {
                 return Ok(runtime.attach(&plugin, options, cancel)?);
             }
-            let grants = policy.grant(&grants, &mut options.secrets).map_err(AttachmentFault::Unsupported)?;
+            let granted = policy.grant(&grants, &mut options.secrets);
+            let grants = granted.map_err(|error| AttachmentFault::Unsupported(error.to_string()))?;
             Ok(runtime.attach_granted(&plugin, options, grants, cancel)?)
         };
         let has_timeout = attachment.follow.as_ref().is_some_and(|follow| follow.time.idle_timeout_ms.is_some());

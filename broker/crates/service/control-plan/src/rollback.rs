@@ -138,7 +138,9 @@ fn check(topic: &Topic, before: &Image, after: &Image) -> Result<(), String> {
         let name = &removed.plugin.name;
         return Err(format!("that would remove {name}; to remove it, apply a topic file without it"));
     }
-    earlier.iter().try_for_each(|attachment| after.check_links(&topic.name, attachment))?;
+    for attachment in earlier {
+        after.check_links(&topic.name, attachment).map_err(|error| error.to_string())?;
+    }
     links::check_unused(&topic.name, earlier, before)?;
     // The configs of a merged topic depend on this, and the metadata does not have the earlier ones.
     let file = topic_of_file(&topic.name);

@@ -137,7 +137,7 @@ fn topic_prefix(text: &str) -> Result<String, String> {
 }
 
 fn endpoint(text: &str) -> Result<HttpUrl, String> {
-    let url: HttpUrl = text.parse()?;
+    let url = text.parse::<HttpUrl>().map_err(|error| error.to_string())?;
     if url.path.contains(['?', '#']) { Err("must be a URL without ? and #".to_owned()) } else { Ok(url) }
 }
 
@@ -198,8 +198,7 @@ impl Table<'_, '_, '_> {
         let cache = self.section.quantity("cache", units::bytes, ["16MiB", "65536GiB"]);
         let interval = interval.map_or(Duration::from_secs(1), |it| it.value);
         let key = self.secret("key", bucket_key);
-        let context = |text: &str| context_named(text).map_err(|error| error.to_string());
-        let schema_context = self.section.parsed("schema-context", context).map(|context| context.value);
+        let schema_context = self.section.parsed("schema-context", context_named).map(|context| context.value);
         if schema_context.is_some() && !self.section.has("key") {
             self.section
                 .complain("schema-context", "has no effect without `key`, which decrypts the schemas; add that");

@@ -122,9 +122,10 @@ impl ClusterTable {
 }
 
 fn parse(section: &Section<'_, '_>, key: &str, text: &str) -> Option<HostPort> {
-    let parsed = text.parse::<HostPort>().and_then(|address| match address.port {
-        0 => Err(format!("{text:?} needs a port, because the other nodes must know it")),
-        _ => Ok(address),
-    });
-    parsed.map_err(|reason| section.complain(key, reason)).ok()
+    let address = text.parse::<HostPort>().map_err(|error| section.complain(key, error)).ok()?;
+    if address.port == 0 {
+        section.complain(key, format!("{text:?} needs a port, because the other nodes must know it"));
+        return None;
+    }
+    Some(address)
 }

@@ -86,10 +86,10 @@ impl ConnectorFile {
     fn read(root: &Section<'_, '_>) -> Option<Self> {
         let (transforms, section) = (root.tables("transform"), root.table("connector")?);
         let name = section.text("name");
-        let checked = name
-            .as_ref()
-            .map_or(Err("missing: write name = \"NAME\"".to_owned()), |it| check_connector_name(&it.value));
-        checked.unwrap_or_else(|reason| section.complain("name", reason));
+        match &name {
+            Some(name) => check_connector_name(&name.value).unwrap_or_else(|error| section.complain("name", error)),
+            None => section.complain("name", "missing: write name = \"NAME\""),
+        }
         let (has_plugin, config) = (section.has("use") | section.has("path"), section.table("config"));
         // A Java class has no other notation, and decides which keys the config has.
         let has_class = !has_plugin && config.as_ref().is_some_and(|config| config.has(CLASS));

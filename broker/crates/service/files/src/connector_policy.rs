@@ -3,6 +3,7 @@
 use crate::document::Section;
 use millrace_config::units;
 use millrace_connector_config::{ConnectorPolicy, absolute_path};
+use std::fmt::Display;
 
 pub(crate) fn read(section: Section<'_, '_>) -> ConnectorPolicy {
     let mut policy = ConnectorPolicy::default();
@@ -11,14 +12,18 @@ pub(crate) fn read(section: Section<'_, '_>) -> ConnectorPolicy {
     policy.listen = list(&section, "listen", str::parse);
     policy.read = list(&section, "read", absolute_path);
     policy.write = list(&section, "write", absolute_path);
-    policy.env = list(&section, "env", |name| Ok(name.to_owned()));
+    policy.env = section.texts("env").map(|names| names.value);
     policy.secrets = list(&section, "secrets", absolute_path);
     policy.workload_identity = section.is_on("workload-identity");
     section.finish();
     policy
 }
 
-fn list<T>(section: &Section<'_, '_>, key: &'static str, parse: fn(&str) -> Result<T, String>) -> Option<Vec<T>> {
-    let parsed: Result<_, _> = section.texts(key)?.value.iter().map(|text| parse(text)).collect();
+fn list<T, E: Display>(
+    section: &Section<'_, '_>,
+    key: &'static str,
+    parse: fn(&str) -> Result<T, E>,
+) -> Option<Vec<T>> {
+    let parsed: Result<_, E> = section.texts(key)?.value.iter().map(|text| parse(text)).collect();
     parsed.map_err(|reason| section.complain(key, reason)).ok()
 }

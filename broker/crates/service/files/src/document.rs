@@ -9,10 +9,12 @@ use super::durations::as_number;
 use super::environment::Variable;
 use super::sql_text::SqlText;
 use millrace_config::suggest::nearest;
+use millrace_config::units::InvalidQuantity;
 use millrace_config::{FileLocation, Problem};
 use millrace_model::IntoOrdered as _;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
 use toml::de::{DeTable, DeValue};
 use toml_parser::Source;
 use toml_parser::lexer::TokenKind;
@@ -165,12 +167,12 @@ impl<'s, 'a> Section<'s, 'a> {
     }
 
     /// Adds a problem with the place of the key.
-    pub fn complain(&self, key: &str, reason: impl Into<String>) {
+    pub fn complain(&self, key: &str, reason: impl ToString) {
         self.document.add(self.place_of(key).problem(reason));
     }
 
     /// Adds a problem with the place of the table.
-    pub fn complain_of_table(&self, reason: impl Into<String>) {
+    pub fn complain_of_table(&self, reason: impl ToString) {
         self.document.add(self.place().problem(reason));
     }
 
@@ -195,14 +197,18 @@ impl<'s, 'a> Section<'s, 'a> {
     }
 
     /// Adds a problem if the key does not exist.
-    pub fn require(&self, key: &'static str, reason: impl Into<String>) {
+    pub fn require(&self, key: &'static str, reason: impl ToString) {
         if !self.has(key) {
             self.complain(key, reason);
         }
     }
 
     /// Reads a string and parses it. The error of `parse` is the reason of a problem.
-    pub fn parsed<T>(&self, key: &'static str, parse: impl FnOnce(&str) -> Result<T, String>) -> Option<Located<T>> {
+    pub fn parsed<T, E: Display>(
+        &self,
+        key: &'static str,
+        parse: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Option<Located<T>> {
         let Located { value: text, place } = self.text(key)?;
         let value = parse(&text).map_err(|reason| self.complain(key, reason)).ok()?;
         Some(Located { value, place })
@@ -212,9 +218,10 @@ impl<'s, 'a> Section<'s, 'a> {
     pub fn quantity<T: PartialOrd>(
         &self,
         key: &'static str,
-        parse: fn(&str) -> Result<T, String>,
+        parse: fn(&str) -> Result<T, InvalidQuantity>,
         [low, high]: [&str; 2],
     ) -> Option<Located<T>> {
+        let parse = |text: &str| parse(text).map_err(|error| error.to_string());
         self.parsed(key, |text| {
             let value = parse(text)?;
             let fits = (parse(low)?..=parse(high)?).contains(&value);

@@ -317,7 +317,7 @@ fn place(given: Option<&Located<String>>, whole: &FileLocation, key: &str) -> Fi
 }
 
 fn plugins_section(section: Section<'_, '_>) -> PluginsTable {
-    let memory = section.parsed("memory", |text| match units::bytes(text)? {
+    let memory = section.parsed("memory", |text| match units::bytes(text).map_err(|error| error.to_string())? {
         bytes if bytes >= LEAST_HOST_MEMORY => Ok(bytes),
         _ => Err(format!("{text} is less than 16MiB, the default limit of one plugin")),
     });

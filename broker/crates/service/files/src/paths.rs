@@ -64,7 +64,7 @@ impl Paths {
     }
 }
 
-fn problem(path: &Located<PathBuf>, check: impl FnOnce(&Path) -> Result<(), String>) -> Option<Problem> {
+fn problem<E: ToString>(path: &Located<PathBuf>, check: impl FnOnce(&Path) -> Result<(), E>) -> Option<Problem> {
     check(&path.value).err().map(|reason| path.place.problem(reason))
 }
 

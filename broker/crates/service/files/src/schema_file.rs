@@ -223,7 +223,7 @@ fn tags(section: &Section<'_, '_>) -> Option<BTreeMap<String, BTreeSet<String>>>
 
 fn subject(section: &Section<'_, '_>, topic: Option<&TopicSchemas>) -> Option<Located<String>> {
     let context = topic.map_or(DEFAULT_CONTEXT, |topic| &topic.context);
-    let named = section.parsed("subject", |name| Ok(qualify(context, name)));
+    let named = section.text("subject").map(|name| Located { value: qualify(context, &name.value), place: name.place });
     let Some(topic) = topic else {
         section.require("subject", "missing: write subject = \"NAME\"; only a topic file has a default");
         return named;

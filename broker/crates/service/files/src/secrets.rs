@@ -14,7 +14,8 @@ pub(crate) fn with_secrets(text: &str) -> Result<String, String> {
         );
     }
     let mut secrets = Vec::new();
-    let text = millrace_secrets::substitute(&ConnectorPolicy::default(), text, &mut secrets)?;
+    let text = millrace_secrets::substitute(&ConnectorPolicy::default(), text, &mut secrets)
+        .map_err(|error| error.to_string())?;
     if secrets.iter().any(String::is_empty) { Err("refers to a secret that is empty".to_owned()) } else { Ok(text) }
 }
 

@@ -254,7 +254,8 @@ fn console_url(options: &NodeOptions, bound: SocketAddr) -> String {
 }
 
 fn admission(options: &NodeOptions) -> Result<Admission, StartError> {
-    let token = options.http_token_file.as_deref().map(read_token).transpose().map_err(StartError::Config)?;
+    let token = options.http_token_file.as_deref().map(read_token).transpose();
+    let token = token.map_err(|error| StartError::Config(error.to_string()))?;
     let login = options.http_login();
     if token.is_none() && login == HttpLogin::Missing {
         tracing::warn!("{}", millrace_http::CLOSED);

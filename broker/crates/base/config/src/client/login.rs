@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
+use thiserror::Error;
 
 const JAAS: &str = "sasl.jaas.config";
 const MECHANISM: &str = "sasl.mechanism";
@@ -90,21 +91,25 @@ pub struct HttpUrl {
     pub path: String,
 }
 
+/// A text that is no [`HttpUrl`]. The error does not have the text, which may contain a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("must be a URL such as https://host:8443, without a user and a password")]
+pub struct InvalidUrl;
+
 impl FromStr for HttpUrl {
-    type Err = &'static str;
+    type Err = InvalidUrl;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let wrong = "must be a URL such as https://host:8443, without a user and a password";
-        let (scheme, rest) = text.split_once("://").ok_or(wrong)?;
+        let (scheme, rest) = text.split_once("://").ok_or(InvalidUrl)?;
         let (has_tls, port) = match scheme.to_lowercase().as_str() {
             "https" => (true, 443),
             "http" => (false, 80),
-            _ => return Err(wrong),
+            _ => return Err(InvalidUrl),
         };
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let address = authority.parse().or_else(|_| format!("{authority}:{port}").parse()).map_err(|_| wrong)?;
+        let address = authority.parse().or_else(|_| format!("{authority}:{port}").parse()).map_err(|_| InvalidUrl)?;
         let url = Self { has_tls, address, authority: authority.to_owned(), path: format!("/{path}") };
-        path.bytes().all(|byte| byte.is_ascii_graphic()).then_some(url).ok_or(wrong)
+        path.bytes().all(|byte| byte.is_ascii_graphic()).then_some(url).ok_or(InvalidUrl)
     }
 }
 

@@ -8,7 +8,7 @@ mod login;
 mod path;
 
 pub use keys::{ALLOW_PLAINTEXT, SECRET_KEYS, is_public, is_security_key, refusal};
-pub use login::{Account, HttpUrl, Login, TokenEndpoint, TokenSource};
+pub use login::{Account, HttpUrl, InvalidUrl, Login, TokenEndpoint, TokenSource};
 pub use path::path_segment;
 
 use crate::kafka_keys::{KeyError, TlsSettings};

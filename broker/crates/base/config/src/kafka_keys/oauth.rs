@@ -46,7 +46,7 @@ impl KeySource {
             let wrong = || conflict_of(URL, "needs the whole path of a file, as in file:///etc/millrace/jwks.json");
             return path.starts_with('/').then(|| Self::File(path.into())).ok_or_else(wrong);
         }
-        let url: HttpUrl = url.parse().map_err(|reason| conflict_of(URL, reason))?;
+        let url = url.parse::<HttpUrl>().map_err(|error| conflict_of(URL, &error.to_string()))?;
         if access.exposes(&url) && !keys.flag(ALLOW_HTTP)? {
             let reason = "has no TLS, so whoever can change the keys on their way can log in as anybody";
             return Err(conflict_of(URL, &format!("{reason}; use https, or set {ALLOW_HTTP} = true")));

@@ -129,8 +129,10 @@ impl Image {
                      topic, or remove the query or the plugin that leads back"
                 ));
             }
-            self.check_input(name, source)?;
-            dead_letters.iter().try_for_each(|target| self.check_output(source, target))?;
+            self.check_input(name, source).map_err(|error| error.to_string())?;
+            for target in &dead_letters {
+                self.check_output(source, target).map_err(|error| error.to_string())?;
+            }
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ pub use acls::{Acl, AclFilter, Acls, Operation, Pattern, PatternFilter, Permissi
 pub use copied::Copied;
 pub use credentials::{DelegationToken, Hidden, ScramCredential, ScramMechanism};
 pub use owner::Owner;
-pub use quota_rules::QuotaKey;
+pub use quota_rules::{InvalidQuota, QuotaKey};
 pub use quotas::{Quota, QuotaEntity, QuotaName};
 pub use subject::Subject;
 

@@ -2,6 +2,7 @@
 
 use super::{Quota, QuotaEntity, QuotaName};
 use std::net::IpAddr;
+use thiserror::Error;
 
 /// What a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,22 +44,52 @@ impl QuotaKey {
     }
 }
 
+/// An entity or a value that no quota can have. Clients get INVALID_REQUEST.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum InvalidQuota {
+    #[error("Unhandled client quota entity type: {0:.100}")]
+    UnknownType(String),
+    #[error("Invalid client quota entity, duplicate entity entry {0}")]
+    RepeatedType(String),
+    #[error("Empty {0} not supported")]
+    EmptyName(&'static str),
+    #[error("Invalid empty client quota entity")]
+    EmptyEntity,
+    #[error("Invalid quota entity combination, IP entity should not be combined with User or ClientId")]
+    Combination,
+    #[error("{0:.100} is not a valid IP. Write an address such as 10.0.0.1, not the name of a host.")]
+    Address(String),
+    #[error("Invalid configuration key {0:.100}")]
+    UnknownKey(String),
+    #[error("Quota {} applies to a user, and not to a client id.", QuotaKey::Share.name())]
+    ShareOfClient,
+    #[error("Quota {} must be at most 100", QuotaKey::Share.name())]
+    ShareTooLarge,
+    #[error("Quota {} must be greater than 0", .0.name())]
+    NotPositive(QuotaKey),
+    #[error("Proposed value for {} is too large for {kind}.", key.name())]
+    TooLarge { key: QuotaKey, kind: &'static str },
+    #[error("{} cannot be a fractional value.", .0.name())]
+    Fractional(QuotaKey),
+}
+
 impl QuotaEntity {
     /// Returns the entity with these types and names. `None` is the default of a type.
     ///
     /// # Errors
     /// Fails for an unknown or repeated type, and like [`Self::check`].
-    pub fn from_parts<'a>(parts: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) -> Result<Self, String> {
+    pub fn from_parts<'a>(parts: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) -> Result<Self, InvalidQuota> {
         let mut entity = Self::default();
         for (kind, name) in parts {
             let part = match kind {
                 "user" => &mut entity.user,
                 "client-id" => &mut entity.client_id,
                 "ip" => &mut entity.ip,
-                _ => return Err(format!("Unhandled client quota entity type: {kind:.100}")),
+                _ => return Err(InvalidQuota::UnknownType(kind.to_owned())),
             };
             if part.replace(name.map_or(QuotaName::Default, |name| QuotaName::Named(name.to_owned()))).is_some() {
-                return Err(format!("Invalid client quota entity, duplicate entity entry {kind}"));
+                return Err(InvalidQuota::RepeatedType(kind.to_owned()));
             }
         }
         entity.check().map(|()| entity)
@@ -76,20 +107,16 @@ impl QuotaEntity {
     /// Checks the combination of its types, and its names.
     ///
     /// # Errors
-    /// Fails with the message for INVALID_REQUEST.
-    pub fn check(&self) -> Result<(), String> {
+    /// Fails if Kafka has no such entity.
+    pub fn check(&self) -> Result<(), InvalidQuota> {
         if let Some((kind, _)) = self.parts().find(|(_, name)| *name == Some("")) {
-            return Err(format!("Empty {kind} not supported"));
+            return Err(InvalidQuota::EmptyName(kind));
         }
         match (&self.ip, self.parts().count()) {
-            (_, 0) => Err("Invalid empty client quota entity".to_owned()),
-            (Some(_), 2..) => {
-                Err("Invalid quota entity combination, IP entity should not be combined with User or ClientId".into())
-            }
+            (_, 0) => Err(InvalidQuota::EmptyEntity),
+            (Some(_), 2..) => Err(InvalidQuota::Combination),
             // Kafka also takes the name of a host, and each broker resolves it once.
-            (Some(QuotaName::Named(ip)), _) if ip.parse::<IpAddr>().is_err() => {
-                Err(format!("{ip:.100} is not a valid IP. Write an address such as 10.0.0.1, not the name of a host."))
-            }
+            (Some(QuotaName::Named(ip)), _) if ip.parse::<IpAddr>().is_err() => Err(InvalidQuota::Address(ip.clone())),
             _ => Ok(()),
         }
     }
@@ -97,22 +124,21 @@ impl QuotaEntity {
     /// Returns the quota with this value, if the entity can have it under this key.
     ///
     /// # Errors
-    /// Fails with the message for INVALID_REQUEST.
-    pub fn quota(&self, key: &str, value: f64) -> Result<Quota, String> {
+    /// Fails if the entity does not have the key, or if the value is out of its range.
+    pub fn quota(&self, key: &str, value: f64) -> Result<Quota, InvalidQuota> {
         let known = QuotaKey::named(key).filter(|known| (*known == QuotaKey::Connections) == self.ip.is_some());
-        let integer = match known.ok_or_else(|| format!("Invalid configuration key {key:.100}"))? {
+        let key = known.ok_or_else(|| InvalidQuota::UnknownKey(key.to_owned()))?;
+        let integer = match key {
             QuotaKey::Produce | QuotaKey::Fetch => Some(("a LONG", 2_f64.powi(63))),
             QuotaKey::Connections => Some(("an INT", f64::from(i32::MAX))),
-            QuotaKey::Share if self.client_id.is_some() => {
-                return Err(format!("Quota {key} applies to a user, and not to a client id."));
-            }
-            QuotaKey::Share if value > 100.0 => return Err(format!("Quota {key} must be at most 100")),
+            QuotaKey::Share if self.client_id.is_some() => return Err(InvalidQuota::ShareOfClient),
+            QuotaKey::Share if value > 100.0 => return Err(InvalidQuota::ShareTooLarge),
             QuotaKey::RequestTime | QuotaKey::Mutations | QuotaKey::Share => None,
         };
         match integer {
-            _ if value <= 0.0 || value.is_nan() => Err(format!("Quota {key} must be greater than 0")),
-            Some((kind, most)) if value > most => Err(format!("Proposed value for {key} is too large for {kind}.")),
-            Some(_) if value.fract() > 1e-6 || value < 1.0 => Err(format!("{key} cannot be a fractional value.")),
+            _ if value <= 0.0 || value.is_nan() => Err(InvalidQuota::NotPositive(key)),
+            Some((kind, most)) if value > most => Err(InvalidQuota::TooLarge { key, kind }),
+            Some(_) if value.fract() > 1e-6 || value < 1.0 => Err(InvalidQuota::Fractional(key)),
             _ => Ok(Quota::new(value)),
         }
     }

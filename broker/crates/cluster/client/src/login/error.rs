@@ -1,5 +1,6 @@
 //! The reasons why a client and a listener do not admit each other.
 
+use millrace_secrets::TokenFileError;
 use std::io;
 use thiserror::Error;
 
@@ -37,9 +38,12 @@ pub enum LoginError {
     /// The broker has broken the rules of SCRAM in this way.
     #[error("the broker cannot be trusted, because {0}; check its address")]
     Untrusted(&'static str),
-    /// The identity provider has refused the client, or the file has no token.
+    /// The identity provider has refused the client with this message.
     #[error("there is no OAuth token: {0}")]
     NoToken(String),
+    /// The file has no token.
+    #[error("there is no OAuth token: {0}")]
+    TokenFile(TokenFileError),
     /// The identity provider does not work now. Unlike the other errors, this one may end by itself.
     #[error("{0}")]
     Unavailable(String),

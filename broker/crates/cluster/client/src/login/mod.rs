@@ -165,7 +165,7 @@ impl Credentials {
             TokenSource::Fixed(token) => return Ok(token.clone()),
             TokenSource::File(path) => {
                 let path = path.clone();
-                return self.compute(move || read_bearer_token(&path)).await?.map_err(LoginError::NoToken);
+                return self.compute(move || read_bearer_token(&path)).await?.map_err(LoginError::TokenFile);
             }
             TokenSource::Endpoint(endpoint) => endpoint,
         };

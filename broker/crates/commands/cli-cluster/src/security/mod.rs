@@ -65,7 +65,8 @@ impl DirectoryOptions {
 }
 
 fn lifetime(text: &str) -> Result<Duration, String> {
-    let lifetime = Some(units::duration(text)?).filter(|it| (DAY / 24..=DAY * 3650).contains(it));
+    let lifetime = units::duration(text).map_err(|error| error.to_string())?;
+    let lifetime = Some(lifetime).filter(|lifetime| (DAY / 24..=DAY * 3650).contains(lifetime));
     lifetime.ok_or_else(|| "write a duration from 1h to 3650d".to_owned())
 }
 

@@ -65,7 +65,7 @@ pub(super) fn s3(options: &CloudOptions, client: HttpClient) -> Result<AmazonS3,
         .with_disable_bulk_delete(true);
     builder = match &options.endpoint {
         Some(endpoint) if options.is_virtual_host => {
-            let url = virtual_host(endpoint, &options.url.bucket)?;
+            let url = virtual_host(endpoint, &options.url.bucket).map_err(|error| error.to_string())?;
             builder.with_endpoint(url.to_string()).with_virtual_hosted_style_request(true)
         }
         Some(endpoint) => builder.with_endpoint(endpoint.to_string()),

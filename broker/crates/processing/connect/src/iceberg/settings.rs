@@ -133,8 +133,9 @@ impl<'a> SettingsReader<'a> {
 
     fn duration(&mut self, key: &str, least: &str, most: &str) -> Duration {
         self.parsed(key, |text| {
-            let allowed = units::duration(least)?..=units::duration(most)?;
-            Some(units::duration(text)?).filter(|it| allowed.contains(it)).ok_or(format!("must be {least} to {most}"))
+            let parse = |text: &str| units::duration(text).map_err(|error| error.to_string());
+            let allowed = parse(least)?..=parse(most)?;
+            Some(parse(text)?).filter(|it| allowed.contains(it)).ok_or(format!("must be {least} to {most}"))
         })
     }
 
@@ -188,9 +189,11 @@ impl<'a> SettingsReader<'a> {
         let options = TableOptions {
             partition_by: self.stored.contains_key("partition.by").then_some(partition_by),
             properties: self.properties(),
-            file_size: self.parsed("file.size", |text| match units::bytes(text)? {
-                size if (1 << 10..=1 << 30).contains(&size) => Ok(size),
-                _ => Err("must be 1KiB to 1GiB".to_owned()),
+            file_size: self.parsed("file.size", |text| {
+                match units::bytes(text).map_err(|error| error.to_string())? {
+                    size if (1 << 10..=1 << 30).contains(&size) => Ok(size),
+                    _ => Err("must be 1KiB to 1GiB".to_owned()),
+                }
             }),
             maintains: self.flag("maintenance"),
             snapshot_retention: self.duration("snapshot.retention", "1s", "3650d"),

@@ -162,7 +162,10 @@ async fn quotas(task: &MirrorTask) -> Result<BTreeMap<(QuotaEntity, String), Quo
         for it in &entry.values {
             match quota::check(&entity, &it.key, it.value) {
                 Ok(()) => drop(all.insert((entity.clone(), it.key.to_string()), Quota::new(it.value))),
-                Err(reason) => tracing::warn!(?entity, key = ?it.key, reason, "a quota of the source is not copied"),
+                Err(error) => {
+                    let reason = error.to_string();
+                    tracing::warn!(?entity, key = ?it.key, reason, "a quota of the source is not copied");
+                }
             }
         }
     }

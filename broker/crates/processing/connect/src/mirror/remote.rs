@@ -27,7 +27,7 @@ pub(super) async fn client(
     let seams = Seams { dial, random: Arc::clone(&io.random), offload: Some(io.partitions.heavy().offload()) };
     let stored = stored.clone();
     let is_inbound = settings.is_inbound;
-    let read = move || match granted_security(&stored, &config, is_inbound)? {
+    let read = move || match granted_security(&stored, &config, is_inbound).map_err(|error| error.to_string())? {
         Some(read) => Security::new(&read, seams).map_err(|error| without(&config.secrets, &error.to_string())),
         None => Ok(Security::none(seams.dial)),
     };

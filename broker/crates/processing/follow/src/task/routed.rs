@@ -71,7 +71,7 @@ impl Task {
             return Some("it has the dead letters of this topic".to_owned());
         }
         let unusable = match image.topic(name) {
-            Some(_) => image.check_output(source, name).err(),
+            Some(_) => image.check_output(source, name).err().map(|error| error.to_string()),
             None => image.is_guarded(name).then(|| "it had plugins and was deleted; apply its topic file".to_owned()),
         };
         let count = step.attachment.routed_outputs().len() + added;

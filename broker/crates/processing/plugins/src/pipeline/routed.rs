@@ -2,7 +2,7 @@
 
 use super::{BatchRun, Changed, Processed, as_changed, count_of, unencodable};
 use crate::typed::fields_to_encode;
-use millrace_metadata::{Attachment, OUTPUT_HEADER, RoutedOutputs};
+use millrace_metadata::{Attachment, InvalidOutputHeader, OUTPUT_HEADER, RoutedOutputs};
 use millrace_model::builder::Section;
 use millrace_model::record::encode::{HeaderSource, RecordParts};
 use millrace_model::record::{self, RecordView};
@@ -27,7 +27,7 @@ impl Routing {
     }
 
     /// Returns the topic that a result names, or why it is none.
-    pub(crate) fn named_by(&self, record: &RecordView<'_>) -> Option<Result<String, String>> {
+    pub(crate) fn named_by(&self, record: &RecordView<'_>) -> Option<Result<String, InvalidOutputHeader>> {
         Some(self.routed.topic(record.headers().last(OUTPUT_HEADER.as_bytes())?.value?))
     }
 }
@@ -59,8 +59,8 @@ impl BatchRun<'_> {
                         None
                     }
                 },
-                Some(Err(reason)) => {
-                    processed.unfit.push(RecordRejection { index, reason });
+                Some(Err(error)) => {
+                    processed.unfit.push(RecordRejection { index, reason: error.to_string() });
                     None
                 }
             };

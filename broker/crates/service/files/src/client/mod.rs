@@ -92,10 +92,11 @@ impl ClientFile {
             address.parse().map_err(|_| "must be addresses such as broker:9092, separated by commas".to_owned())
         };
         let bootstrap = servers.map(server).collect::<Result<_, _>>().map_err(|reason| vec![problem(key, reason)])?;
-        let http = get(settings, HTTP_URL).map(|text| {
-            text.parse().and_then(|url: HttpUrl| if url.path == "/" { Ok(url) } else { Err("must not have a path") })
-        });
-        let http = http.transpose().map_err(|reason| vec![problem(HTTP_URL, reason)])?;
+        let http = get(settings, HTTP_URL).map(str::parse::<HttpUrl>);
+        let http = http.transpose().map_err(|error| vec![problem(HTTP_URL, error)])?;
+        if http.as_ref().is_some_and(|url| url.path != "/") {
+            return Err(vec![problem(HTTP_URL, "must not have a path")]);
+        }
         Ok(Self { bootstrap, http, token_file: get(settings, TOKEN_FILE).map(PathBuf::from), security })
     }
 }

@@ -55,9 +55,11 @@ fn shown(entry: &EntryData) -> String {
 }
 
 fn alteration(entry: &EntryData) -> Result<Alteration, String> {
-    let (entity, mut set) = (QuotaEntity::from_parts(parts(entry))?, BTreeMap::new());
+    let entity = QuotaEntity::from_parts(parts(entry)).map_err(|error| error.to_string())?;
+    let mut set = BTreeMap::new();
     for op in &entry.ops {
-        let value = (!op.remove).then(|| entity.quota(&op.key, op.value)).transpose()?;
+        let value =
+            (!op.remove).then(|| entity.quota(&op.key, op.value)).transpose().map_err(|error| error.to_string())?;
         if set.insert(op.key.to_string(), value).is_some() {
             return Err(format!(
                 "Duplicate quota key {:.100} not updating quota for this entity {}",

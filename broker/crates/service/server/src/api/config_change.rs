@@ -259,7 +259,7 @@ fn topic(context: &Context, image: &Image, change: &Change) -> Result<Command, R
     validate_tiering(image, name, &altered.configs, &context.keys_in(image)).map_err(|error| invalid(&error))?;
     if let Some((internal, topic)) = InternalTopic::of(name).zip(found) {
         let checked = internal.check_configs(name, &topic.config, &altered.configs);
-        checked.map_err(|reason| (ErrorCode::PolicyViolation, Some(reason)))?;
+        checked.map_err(|error| (ErrorCode::PolicyViolation, Some(error.to_string())))?;
     }
     match found {
         Some(topic) => {

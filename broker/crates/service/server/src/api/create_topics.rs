@@ -95,7 +95,7 @@ fn new_topic(context: &Context, requested: &CreatableTopic) -> Result<NewTopic, 
         checked.map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
     }
     let checked = internal.map_or(Ok(()), |it| it.check_configs(&topic.name, &BTreeMap::new(), &topic.config));
-    checked.map_err(|reason| (ErrorCode::PolicyViolation, reason))?;
+    checked.map_err(|error| (ErrorCode::PolicyViolation, error.to_string()))?;
     if requested.assignments.is_empty() {
         if let Placement::Spread { partitions, factor, .. } = &mut topic.placement {
             if requested.num_partitions != -1 {

@@ -122,7 +122,8 @@ impl KafkaSecurity {
         for ((entity, key), value) in self.quotas.clone() {
             match quota::check(&entity, &key, value.get()) {
                 Ok(()) => changes.push(SecurityChange::SetQuotas { entity, set: [(key, Some(value))].into() }),
-                Err(reason) => {
+                Err(error) => {
+                    let reason = error.to_string();
                     tracing::warn!(of = %Subject::Quota(entity), ?key, reason, "a quota of Kafka's is not adopted");
                 }
             }
