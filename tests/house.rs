@@ -320,8 +320,14 @@ fn only_the_binary_depends_on_the_built_in_components() {
 }
 
 /// The files of the broker that may name a first-party plugin. A path begins at the folder of a crate.
-const MAY_NAME_PLUGINS: [&str; 5] =
-    ["builtins/", "config/src/builtin.rs", "config/src/optional.rs", "metadata/src/earlier_plugins.rs", "sql/src/"];
+const MAY_NAME_PLUGINS: [&str; 6] = [
+    "builtins/",
+    "config/src/builtin.rs",
+    "config/src/optional.rs",
+    "metadata/src/migration/",
+    "plugins/src/migration.rs",
+    "sql/src/",
+];
 
 /// Returns the names of the first-party plugins and connectors.
 fn first_party_plugins() -> Vec<String> {

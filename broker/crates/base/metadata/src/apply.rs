@@ -1,7 +1,7 @@
 //! Applies commands to an image.
 
 use crate::command::{DeletedTopic, ProducerIds};
-use crate::migration::Rule;
+use crate::migration::{Rule, migrated};
 use crate::replicas::{MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION};
 use crate::{ApplyError, Attachment, Command, ConfigOf, Image, Plugin, PluginReference, Response, Topic};
 use millrace_model::{IntoOrdered as _, ProducerId, TopicId};
@@ -250,8 +250,8 @@ impl Image {
         self.resume_plugins(id)?;
         let topic = self.existing_topic(id)?;
         topic.check_mirror_attachments(attachments)?;
+        let mut attachments = migrated(attachments);
         // A task can have added an output since the change was planned.
-        let mut attachments = attachments.to_vec();
         attachments.iter_mut().for_each(|attachment| attachment.inherit_routed_outputs(&topic.attachments));
         // The same plugins in the same order keep their generation, so that pipelines are not replaced.
         if topic.attachments != attachments {

@@ -187,14 +187,14 @@ pub struct Attachment {
     /// The topic in which it looks up keys, unless its stage is [`Stage::Follow`]. [`Self::lookup_table`] returns it for every stage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<LookupTable>,
-    /// Whether it may read the clock and random numbers. `None` is a stored attachment without this field, or a
-    /// transform of a connector. These have both, as far as their node allows.
+    /// Whether it may read the clock and random numbers. With `None`, as for a transform of a connector, it has those
+    /// that its node allows, and its config has no references to secrets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_grants: Option<HostGrants>,
     /// The client with whose rights it acts. Without one, it belongs to the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
-    /// What the plugin has said about itself. [`Self::traits`] also knows the plugins without a description.
+    /// What the plugin has said about itself. [`Self::traits`] also serves plugins without a description.
     #[serde(default, skip_serializing_if = "Declared::is_none")]
     pub declared: Declared,
 }

@@ -1,7 +1,7 @@
 //! Creates topics and partitions.
 
 use crate::command::{CreatedTopic, NewPartitions, NewTopic, Placement};
-use crate::migration::Rule;
+use crate::migration::{Rule, migrated};
 use crate::{
     ApplyError, Image, MAX_PARTITIONS_PER_COMMAND, NO_LEADER, Partition, Response, Topic, apply::check_keys,
     assign_replicas, check_topic_name, is_internal_topic,
@@ -87,7 +87,7 @@ impl Image {
         if !matches!(wanted.placement, Placement::Spread { .. }) {
             self.pin_from(&mut topic, 0);
         }
-        topic.set_attachments(&wanted.attachments, self.index);
+        topic.set_attachments(&migrated(&wanted.attachments), self.index);
         Ok(topic)
     }
 

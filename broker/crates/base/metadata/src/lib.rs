@@ -18,8 +18,8 @@
 //!   with defaults and by new variants, with a new [`MetadataVersion`]. `fixtures/` holds data that must stay readable.
 //! - A node applies no command that it does not know. The cluster gets a new metadata version only if all nodes know
 //!   it, and a node that does not know the cluster's version refuses to start (`metadata/version.rs`,
-//!   `cluster/versions.rs`). Entries from before the oldest version are replayed by the rules of their time
-//!   (`metadata/migration.rs`).
+//!   `cluster/versions.rs`). Entries from before the oldest version are replayed by the rules of their time,
+//!   and attachments get the present form when they enter an image (`metadata/migration/`).
 //! - A record is acknowledged with `acks=all` only when every in-sync replica has it. Only such a replica is elected,
 //!   unless `unclean.leader.election.enable` allows another (`metadata/leadership.rs`, `metadata/election.rs`).
 //!   `tests/model` checks this in all states of a small cluster.
@@ -60,7 +60,6 @@ mod create;
 mod cuts;
 mod delta;
 mod dependents;
-mod earlier_plugins;
 mod election;
 mod error;
 mod features;
@@ -125,7 +124,6 @@ pub use control::{FollowAction, FollowControl};
 pub use cuts::{Cut, CutCause, CutReport, CutSince};
 pub use delta::{Change, Delta};
 pub use dependents::{Conflict, DEPENDENTS, Dependent, DependentPart, Overrides, Stop, stops_dependents};
-pub use earlier_plugins::connector_reads_json;
 pub use error::ApplyError;
 pub use features::Feature;
 pub use formats::VIEW_KEYS;

@@ -13,6 +13,7 @@
 //! rejected, because it may contain metadata that would be lost.
 
 use crate::lineage::Link;
+use crate::migration::migrate_topic;
 use crate::node_configs::NodeConfigs;
 use crate::restore::Restores;
 use crate::schemas::Schemas;
@@ -160,7 +161,7 @@ impl<'de> Deserialize<'de> for Image {
         for archive in read.archives {
             image.archives.insert(archive);
         }
-        for topic in read.topics {
+        for mut topic in read.topics {
             if image.colliding_topic(&topic.name).is_some() || image.topic_by_id(topic.id).is_some() {
                 return Err(D::Error::custom(format!(
                     "topic {} ({}) occurs twice in the metadata image",
@@ -168,6 +169,7 @@ impl<'de> Deserialize<'de> for Image {
                     topic.id.get()
                 )));
             }
+            migrate_topic(Arc::make_mut(&mut topic));
             image.put_topic(topic);
         }
         Ok(image)

@@ -1,7 +1,8 @@
 //! What a plugin has said about itself, as far as the broker needs that without starting it (`wit/describe.wit`).
 
-use crate::{Attachment, HostGrants, Topic, earlier_plugins};
+use crate::{Attachment, HostGrants, Topic};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::sync::Arc;
 
 /// The config that lets the broker repeat a tombstone in the other partitions that have its key.
@@ -103,7 +104,37 @@ pub struct Traits {
 impl Traits {
     /// Returns what some keys of a config say about a plugin without a description.
     pub fn in_config(config: &str) -> Self {
-        earlier_plugins::conventions(config)
+        // The config of a query's step is large, and most of it is a plan.
+        #[derive(Deserialize, Default)]
+        #[serde(default, rename_all = "kebab-case")]
+        struct Keys {
+            tags: Value,
+            mode: Value,
+            allow_in_key: Value,
+            new_values: Value,
+            tombstones: Value,
+            deletes: Value,
+            keep: Value,
+            r#type: Value,
+            include: Value,
+            whitelist: Value,
+            window: Value,
+        }
+        let keys: Keys = serde_json::from_str(config).unwrap_or_default();
+        let includes = !keys.r#type.is_null() && [keys.include, keys.whitelist].iter().any(|list| !list.is_null());
+        let properties = [
+            (keys.mode == "decrypt", Property::ShowsTagged),
+            (keys.allow_in_key == true, Property::AllowsInKey),
+            (keys.new_values == true, Property::NewValues),
+            (keys.tombstones == "drop" || keys.deletes == "drop", Property::DropsDeletions),
+            (keys.keep.is_array() || includes, Property::ListsKeptFields),
+        ];
+        Self {
+            properties: properties.into_iter().filter_map(|(holds, property)| holds.then_some(property)).collect(),
+            tags: keys.tags.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect(),
+            windows: windows_in(&keys.window),
+            ..Self::default()
+        }
     }
 
     /// Returns true if the plugin has this property.
@@ -112,10 +143,26 @@ impl Traits {
     }
 }
 
+/// Reads the table `window` of a config, where the SDKs expect it.
+fn windows_in(table: &Value) -> Option<Windows> {
+    let text = |key: &str| table.get(key)?.as_str();
+    let period = |key: &str| {
+        let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+        units.iter().find_map(|(unit, ms)| Some(i64::from(text(key)?.strip_suffix(unit)?.parse::<u32>().ok()?) * ms))
+    };
+    let shape = match ["tumbling", "hopping", "every", "sliding", "session"].map(period) {
+        [Some(size), ..] => WindowShape::Hopping { size, every: size },
+        [_, Some(size), Some(every), ..] => WindowShape::Hopping { size, every },
+        [.., Some(size), _] => WindowShape::Sliding(size),
+        [.., Some(gap)] => WindowShape::Session(gap),
+        _ => WindowShape::Calendar { unit: text("calendar")?.to_owned(), zone: text("zone").map(str::to_owned) },
+    };
+    Some(Windows { shape, grace_ms: period("grace").unwrap_or(0) })
+}
+
 /// The traits that a plugin has declared, if it has.
 ///
-/// They follow from its component and its config, so they take no part in comparisons: a stored attachment without
-/// traits equals the same one with them.
+/// They follow from its component and its config, so they take no part in comparisons.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Declared(Option<Arc<Traits>>);
@@ -140,16 +187,16 @@ impl Declared {
         self.0.is_none()
     }
 
-    /// Returns the declared traits, or else those that `earlier_plugins` has for this name, version and config.
-    pub fn or_earlier(&self, name: &str, version: &str, config: &str) -> Arc<Traits> {
-        self.0.clone().unwrap_or_else(|| Arc::new(earlier_plugins::traits(name, version, config)))
+    /// Returns the declared traits, or else those that follow from the keys of this config.
+    pub fn or_in_config(&self, config: &str) -> Arc<Traits> {
+        self.0.clone().unwrap_or_else(|| Arc::new(Traits::in_config(config)))
     }
 }
 
 impl Attachment {
     /// Returns what is known about its plugin with its config.
     pub fn traits(&self) -> Arc<Traits> {
-        self.declared.or_earlier(&self.plugin.name, &self.plugin.version, &self.config)
+        self.declared.or_in_config(&self.config)
     }
 
     /// Returns true if its plugin has this property.

@@ -370,9 +370,28 @@ fn the_formats_of_commands_and_images_match_the_fixtures() {
         assert_eq!(serde_json::to_value(&commands).unwrap(), frozen);
         let image = image(&commands);
         let frozen: serde_json::Value = serde_json::from_str(expected).unwrap();
-        let actual = serde_json::to_value(&image).unwrap();
+        let mut actual = serde_json::to_value(&image).unwrap();
+        remove_migrated_traits(&mut actual, &frozen);
         assert_eq!(actual, frozen, "the actual image is:\n{actual}\n");
         assert_eq!(serde_json::from_value::<Image>(frozen).unwrap(), image);
+    }
+}
+
+/// Removes the traits that an image has and its fixture lacks. `migration.rs` tests those.
+fn remove_migrated_traits(actual: &mut serde_json::Value, frozen: &serde_json::Value) {
+    match actual {
+        serde_json::Value::Object(fields) => {
+            fields.retain(|key, _| key != "declared" || frozen.get(key).is_some());
+            for (key, field) in fields {
+                remove_migrated_traits(field, &frozen[key.as_str()]);
+            }
+        }
+        serde_json::Value::Array(items) => {
+            for (at, item) in items.iter_mut().enumerate() {
+                remove_migrated_traits(item, &frozen[at]);
+            }
+        }
+        _ => {}
     }
 }
 

@@ -11,6 +11,7 @@
 mod bucket;
 mod delta;
 mod image;
+mod migration;
 mod replication;
 mod revival;
 

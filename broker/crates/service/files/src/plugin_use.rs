@@ -99,17 +99,7 @@ impl PluginUse {
 
     /// Returns true if the plugin is known to have this property.
     pub fn has(&self, property: Property) -> bool {
-        self.declared.or_earlier(self.registered_name(), "", &self.config.value).has(property)
-    }
-
-    /// Returns true if the plugin has this property, and also has it in a stored attachment without traits.
-    pub(super) fn always_had(&self, property: Property) -> bool {
-        self.has(property)
-            && Declared::default().or_earlier(self.registered_name(), "", &self.config.value).has(property)
-    }
-
-    fn registered_name(&self) -> &str {
-        if let Component::Registered { name, .. } = &self.component.value { name } else { "" }
+        self.declared.or_in_config(&self.config.value).has(property)
     }
 
     /// Returns its table, if it has one.

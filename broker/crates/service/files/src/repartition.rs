@@ -102,7 +102,7 @@ fn check_behind_repartition(follow: &FollowOptions) -> Result<(), Problem> {
 /// Returns true if the broker must divide the records of a plugin by their keys. `steps` precede it in its chain.
 fn needs_merged_topic(steps: &[PluginUse], follow: &FollowOptions, has_one: bool) -> bool {
     let keeps_keys = |step: &PluginUse| {
-        let is_known = if has_one { step.always_had(Property::KeepsKeys) } else { step.has(Property::KeepsKeys) };
+        let is_known = !has_one && step.has(Property::KeepsKeys);
         step.follow.as_ref().is_some_and(|it| it.state.is_none() && (it.keeps_keys || is_known))
     };
     let is_asked = !follow.inputs.value.is_empty() || follow.partitions.is_some();

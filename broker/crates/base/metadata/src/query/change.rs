@@ -3,7 +3,7 @@
 use super::derive::internal_config;
 use super::{Query, QueryBuild, QueryChange, QueryInput, QueryMark, QueryOutput, QueryTask};
 use crate::dependents::HOW_TO_OVERRIDE;
-use crate::migration::Rule;
+use crate::migration::{Rule, migrate_query};
 use crate::{
     ApplyError, ContentHash, DependentPart, FollowAction, INBOXES, Image, InternalTopic, MAX_TOPIC_NAME, NewTopic,
     Placement, Response, Stage, StartAt, Topic,
@@ -93,9 +93,12 @@ impl Image {
         }
         self.check_query(topic, query).map_err(ApplyError::request)?;
         query.attachments().try_for_each(|step| self.check_registered(&step.plugin))?;
+        let mut query = Arc::clone(query);
+        migrate_query(&mut query);
+        let from = query.from;
         match topic.build.as_ref().filter(|build| query.continues(&build.query) && !topic.has_stopped_query()) {
-            Some(build) => Ok(QueryBuild { query: Arc::clone(query), ..build.clone() }),
-            None => self.begin_build(topic, Arc::clone(query), query.from),
+            Some(build) => Ok(QueryBuild { query, ..build.clone() }),
+            None => self.begin_build(topic, query, from),
         }
     }
 

@@ -1,0 +1,52 @@
+//! Brings the metadata of any release to the present form. No other module of this crate knows an earlier one.
+//!
+//! - `replay` has the rules by which old entries of the Raft log are applied.
+//! - An attachment passes [`Attachment::migrate`] whenever it enters an image: from a command, or from a snapshot,
+//!   which is also how a restore reads a bucket. The next snapshot stores the result.
+//!
+//! Invariants:
+//! - The migration of an attachment is a pure function, and a second run changes nothing. So a node that is killed
+//!   repeats it at its next start.
+//! - It changes nothing that the state machine compares or decides by. Nodes of the last release apply the same commands
+//!   without it, and must get the same responses and generations.
+//! - Commands stay as they were written, because a leader sends the entries of its log on to other nodes.
+
+mod replay;
+mod traits;
+
+pub(crate) use replay::Rule;
+
+use crate::{Attachment, Query, Topic};
+use std::sync::Arc;
+
+impl Attachment {
+    fn migrate(&mut self) {
+        traits::declare(self);
+    }
+}
+
+/// Returns the attachments of a command in the present form.
+pub(crate) fn migrated(attachments: &[Attachment]) -> Vec<Attachment> {
+    let mut attachments = attachments.to_vec();
+    attachments.iter_mut().for_each(Attachment::migrate);
+    attachments
+}
+
+/// Brings the steps of a query to the present form.
+pub(crate) fn migrate_query(query: &mut Arc<Query>) {
+    for task in &mut Arc::make_mut(query).tasks {
+        for step in &mut task.steps {
+            step.attachment.migrate();
+        }
+    }
+}
+
+/// Brings a topic of a snapshot to the present form, with the attachments to which a rollback returns.
+pub(crate) fn migrate_topic(topic: &mut Topic) {
+    for attachments in [&mut topic.attachments, &mut topic.previous_attachments, &mut topic.feeds] {
+        attachments.iter_mut().for_each(Attachment::migrate);
+    }
+    if let Some(build) = &mut topic.build {
+        migrate_query(&mut build.query);
+    }
+}

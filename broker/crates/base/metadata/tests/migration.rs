@@ -1,0 +1,109 @@
+//! Tests of the form that attachments get when they enter an image.
+
+use millrace_metadata::*;
+use serde_json::{Value, json};
+
+const TOPIC: &str = "00000000-0000-0000-0000-000000000001";
+
+fn stored(name: &str, version: &str, config: &str) -> Value {
+    json!({
+        "plugin": {"name": name, "version": version, "hash": ContentHash::new([1; 32])},
+        "stage": "follow",
+        "config": config,
+        "limits": {"memory_bytes": 1 << 24, "time_ms": 20},
+        "on_fault": "halt",
+        "follow": {"name": name, "from": "beginning"},
+    })
+}
+
+fn dedupe() -> Value {
+    stored("dedupe", "1.0.0", "{}")
+}
+
+/// Returns a query whose only step is `dedupe`, and reads the topic `in`.
+fn query() -> Value {
+    let step = json!({"attachment": dedupe(), "summary": "", "state": null});
+    let task = json!({"name": "t", "input": {"topic": "in"}, "steps": [step], "output": "results", "sets_time": false});
+    json!({"text": "", "definition": "", "state_id": "", "is_updating": false, "from": "beginning", "tasks": [task]})
+}
+
+/// Reads a snapshot whose only topic has these further fields.
+fn from_snapshot(fields: &Value) -> Topic {
+    let mut topic = json!({"id": TOPIC, "name": "in", "partitions": []});
+    topic.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    let image: Image = serde_json::from_value(json!({"version": 12, "index": 1, "topics": [topic]})).unwrap();
+    Topic::clone(image.topic("in").unwrap())
+}
+
+fn migrated(attachment: &Value) -> Attachment {
+    from_snapshot(&json!({"attachments": [attachment]})).attachments.remove(0)
+}
+
+#[test]
+fn each_attachment_of_a_snapshot_gets_its_traits_and_the_next_snapshot_stores_them() {
+    let build = json!({"query": query(), "number": 1, "start": "beginning", "paused": false});
+    let lists =
+        json!({"attachments": [dedupe()], "previous_attachments": [dedupe()], "feeds": [dedupe()], "build": build});
+    let topic = serde_json::to_value(from_snapshot(&lists)).unwrap();
+    for place in ["/attachments/0", "/previous_attachments/0", "/feeds/0", "/build/query/tasks/0/steps/0/attachment"] {
+        assert_eq!(topic.pointer(place).unwrap()["declared"]["properties"], json!(["keeps-values"]), "{place}");
+    }
+}
+
+#[test]
+fn replayed_commands_give_the_traits_and_the_same_attachments_keep_their_generation() {
+    let results = "00000000-0000-0000-0000-000000000002";
+    let placement = json!({"assigned": {"0": [1]}});
+    let commands = json!([
+        // This version has refused a command with traits.
+        {"upgrade": 12},
+        {"register-broker": {"id": 1, "host": "b1", "port": 9092, "incarnation": TOPIC}},
+        {"register-plugin": {"name": "dedupe", "version": "1.0.0", "hash": ContentHash::new([1; 32])}},
+        {"create-topics": {"topics": [
+            {"id": TOPIC, "name": "in", "placement": placement, "attachments": [dedupe()]},
+            {"id": results, "name": "out", "placement": placement},
+        ]}},
+        {"set-attachments": {"topic": TOPIC, "attachments": [dedupe()]}},
+        {"set-attachments": {"topic": TOPIC, "attachments": [stored("dedupe", "1.0.0", r#"{"by":"value"}"#)]}},
+        {"query": {"topic": results, "change": {"set": query()}}},
+    ]);
+    let mut image = Image::default();
+    let mut generations = Vec::new();
+    for (index, command) in (1..).zip(serde_json::from_value::<Vec<Command>>(commands).unwrap()) {
+        let (next, response) = image.apply(index, &command);
+        response.unwrap();
+        image = next;
+        generations.extend(image.topic("in").map(|topic| topic.generation));
+    }
+    assert_eq!(generations, [4, 4, 6, 6]);
+
+    let source = image.topic("in").unwrap();
+    let step = image.topic("out").unwrap().plugins().next().unwrap();
+    for attachment in [&source.previous_attachments[0], &source.attachments[0], &source.feeds[0], step] {
+        assert!(attachment.has(Property::KeepsValues), "{attachment:?}");
+    }
+}
+
+#[test]
+fn a_first_party_plugin_keeps_the_traits_of_its_config_and_those_that_it_has_declared() {
+    let mut mask = stored("mask-fields", "1.0.5", r#"{"tags":["PII"],"allow-in-key":true}"#);
+    let traits = migrated(&mask).traits();
+    assert_eq!(traits.tags, ["PII"]);
+    assert!(traits.has(Property::KeepsTypes) && traits.has(Property::AllowsInKey));
+
+    mask["declared"] = json!({"tags": ["CARD"]});
+    assert_eq!(*migrated(&mask).traits(), Traits { tags: vec!["CARD".to_owned()], ..Traits::default() });
+}
+
+#[test]
+fn another_plugin_has_only_the_traits_of_its_config() {
+    let own = migrated(&stored("own", "1.0.0", r#"{"tags":["PII"]}"#));
+    assert!(own.declared.is_none());
+    assert_eq!(*own.traits(), Traits { tags: vec!["PII".to_owned()], ..Traits::default() });
+}
+
+#[test]
+fn nothing_waits_for_the_windows_of_the_first_versions_of_count_by_window() {
+    let stamps = |version| migrated(&stored("count-by-window", version, "{}")).has(Property::StampsWindows);
+    assert_eq!(["1.0.4", "0.0.0+ab", "1.0.5", "1.0.10"].map(stamps), [false, false, true, true]);
+}
