@@ -201,7 +201,7 @@ impl ConnectorPolicy {
                     "{} is not a file in these directories: write its whole path, and grant one",
                     file.display()
                 );
-                resolved.problems.push(FieldProblem { field: "grants.read".to_owned(), reason });
+                resolved.problems.push(FieldProblem::new("grants.read".to_owned(), reason));
             }
         }
         resolved

@@ -57,7 +57,7 @@ impl Resolved {
             let text = self.settings.remove(key).unwrap_or_default();
             if !text.trim().is_empty() && !text.trim().eq_ignore_ascii_case(allowed) {
                 let reason = format!("not supported: {way_out}");
-                self.translation.refused.push(FieldProblem { field: key.to_owned(), reason });
+                self.translation.refused.push(FieldProblem::new(key.to_owned(), reason));
             }
         }
     }

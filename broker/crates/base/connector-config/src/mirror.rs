@@ -246,7 +246,7 @@ impl MirrorSettings {
     pub fn outbound_access(&self) -> Option<FieldProblem> {
         let field = [(ACLS, self.access.acls), (QUOTAS, self.access.quotas)].into_iter().find(|(_, is_on)| *is_on)?.0;
         let reason = "ACLs and quotas can only be copied to the cluster that runs the mirror".to_owned();
-        (!self.is_inbound).then(|| FieldProblem { field: field.to_owned(), reason })
+        (!self.is_inbound).then(|| FieldProblem::new(field.to_owned(), reason))
     }
 
     /// Returns true if the offsets of a group are copied. Those of plugins belong to their cluster.

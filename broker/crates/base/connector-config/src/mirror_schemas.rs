@@ -87,15 +87,15 @@ impl CopiedSchemas {
             let shown = (is_shown && has_references(text))
                 .then(|| "cannot refer to a secret, because its value is shown in errors".to_owned());
             if let Some(reason) = shown.or_else(|| refusal(own, text.trim())) {
-                return Err(FieldProblem { field: key.clone(), reason });
+                return Err(FieldProblem::new(key.clone(), reason));
             }
         }
         let own = resolved.iter().filter(|(key, _)| key.starts_with(REGISTRY));
         let own = own.filter_map(|(key, text)| Some((key.strip_prefix(SOURCE)?.to_owned(), text.clone())));
         let settings = RegistrySettings::read(&own.collect()).map_err(|error| {
-            let FieldProblem { field, reason } = error.into_problem_of_properties(REGISTRY);
+            let FieldProblem { field, reason, .. } = error.into_problem_of_properties(REGISTRY);
             let field = format!("{REGISTRY}{}", field.trim_start_matches("schema.registry."));
-            FieldProblem { field, reason }
+            FieldProblem::new(field, reason)
         })?;
         check_files(stored, settings.tls.files())?;
         settings.urls.iter().try_for_each(|url| check_network(stored, &url.address, "the schema registry"))?;

@@ -76,7 +76,7 @@ pub fn mirror_security(
     is_inbound: bool,
 ) -> Result<ClientSecurity, Vec<FieldProblem>> {
     let prefix = prefix(is_inbound);
-    let problem = |field: &str, reason: String| vec![FieldProblem { field: field.to_owned(), reason }];
+    let problem = |field: &str, reason: String| vec![FieldProblem::new(field.to_owned(), reason)];
     let own = |key: &str| key.strip_prefix(prefix).filter(|key| is_security_key(key)).map(str::to_owned);
     let is_shown = |key: &str| [".location", ".url", ".protocol"].iter().any(|end| key.ends_with(end));
     if let Some((key, _)) =
@@ -107,7 +107,7 @@ pub(super) fn check_files(stored: &Settings, files: impl IntoIterator<Item = Pat
     };
     let Some(file) = files.into_iter().find(|file| !is_granted(file)) else { return Ok(()) };
     let reason = format!("{} is in none of these directories: write its whole path, and grant one", file.display());
-    Err(FieldProblem { field: "grants.read".to_owned(), reason })
+    Err(FieldProblem::new("grants.read".to_owned(), reason))
 }
 
 /// Like [`check_files`], after the links on this node were followed. It blocks.
@@ -132,10 +132,7 @@ pub(super) fn check_network(stored: &Settings, address: &HostPort, server: &str)
     let parse = |text: &str| text.parse::<Address>().ok();
     match granted(stored, "grants.network").any(|text| parse(text) == parse(&address)) {
         true => Ok(()),
-        false => Err(FieldProblem {
-            field: "grants.network".to_owned(),
-            reason: format!("{address} is missing: grant {server}"),
-        }),
+        false => Err(FieldProblem::new("grants.network".to_owned(), format!("{address} is missing: grant {server}"))),
     }
 }
 

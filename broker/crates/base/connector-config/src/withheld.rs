@@ -26,7 +26,7 @@ pub fn masked(spec: &ConnectorSpec) -> Settings {
 pub fn restore_secrets(settings: &mut Settings, before: Option<&ConnectorSpec>) -> Vec<FieldProblem> {
     let withheld: Vec<_> = settings.iter().filter(|(_, it)| it.contains(PLACEHOLDER)).map(|it| it.0.clone()).collect();
     let refuse = |keys: Vec<String>, cause: &str| {
-        keys.into_iter().map(|field| FieldProblem { field, reason: refusal(cause) }).collect()
+        keys.into_iter().map(|field| FieldProblem::new(field, refusal(cause))).collect()
     };
     let Some(before) = before.filter(|_| !withheld.is_empty()) else {
         return refuse(withheld, "this cluster does not have the connector");

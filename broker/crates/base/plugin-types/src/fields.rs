@@ -44,4 +44,20 @@ pub struct FieldProblem {
     pub field: String,
     /// What is wrong.
     pub reason: String,
+    /// Whether the setting is required and has no value. The reason then names the setting itself.
+    pub is_missing: bool,
+}
+
+impl FieldProblem {
+    /// Returns the problem of a setting whose value is refused.
+    pub const fn new(field: String, reason: String) -> Self {
+        Self { field, reason, is_missing: false }
+    }
+
+    /// Returns the problem of a required setting without a value.
+    pub fn missing(field: &str) -> Self {
+        // These are the words of Kafka, for which scripts may look.
+        let reason = format!("Missing required configuration \"{field}\" which has no default value.");
+        Self { field: field.to_owned(), reason, is_missing: true }
+    }
 }

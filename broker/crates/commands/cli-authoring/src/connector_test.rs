@@ -114,7 +114,7 @@ impl ConnectorProject {
     }
 
     fn refuse(&self, problems: impl IntoIterator<Item = FieldProblem>) -> Result<(), Problems> {
-        Problems::check(problems.into_iter().map(|it| self.file.problem(&it.field, &it.reason)).collect())
+        Problems::check(problems.into_iter().map(|problem| self.file.field_problem(&problem)).collect())
     }
 }
 

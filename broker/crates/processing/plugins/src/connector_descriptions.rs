@@ -45,8 +45,7 @@ pub fn describe_connector<'a>(
         instance.add_secrets(passwords.map(|(_, text)| text.clone()).collect());
         let java_class = config.java_class().map(str::to_owned);
         let answer = instance.translate(java_class, config.is_typed(), config.translatable()).await?;
-        let refused =
-            answer.refused.into_iter().map(|it| FieldProblem { field: it.field, reason: it.reason }).collect();
+        let refused = answer.refused.into_iter().map(|it| FieldProblem::new(it.field, it.reason)).collect();
         let translation = Translation { refused, origins: answer.origins.into_iter().collect() };
         config.translate(answer.config.into_iter().collect(), translation, &fields);
 

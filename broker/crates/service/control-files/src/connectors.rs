@@ -82,7 +82,7 @@ impl FileService {
         let kept = before.map(|before| kept_settings(image, &subject, before, &settings)).unwrap_or_default();
         settings.extend(kept.clone());
         let withheld = restore_secrets(&mut settings, before);
-        Problems::check(withheld.iter().map(|it| file.problem(&it.field, &it.reason)).collect())?;
+        Problems::check(withheld.iter().map(|problem| file.field_problem(problem)).collect())?;
         let mut own = settings.clone();
         own.retain(|key, _| !kept.contains_key(key));
         if self.guard.may(caller, Operation::AlterConfigs, Resource::connector(name)) {
@@ -128,7 +128,7 @@ impl FileService {
             Some(value) if takes_durations(image, self.builtins, &spec.settings) => {
                 file.problem(&it.field, &with_forms(&it.reason, &it.field, value))
             }
-            _ => file.problem(&it.field, &it.reason),
+            _ => file.field_problem(it),
         });
         Problems::check(problems.chain(unknown).chain(ungranted).collect())?;
         let differences = differences(name, before, &spec);

@@ -1,4 +1,7 @@
 //! Finds the line of the key that a plugin names when it refuses its config.
+//!
+//! The reason is the plugin's own text, and `configure` in `wit/lifecycle.wit` returns nothing else, so the key has to
+//! be searched for in it.
 
 use millrace_config::{FileLocation, Problem};
 

@@ -23,6 +23,7 @@ use crate::source_file::SourceFile;
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_connector_config::{CLASS, check_connector_name};
 use millrace_model::IntoOrdered as _;
+use millrace_plugin_types::FieldProblem;
 use std::collections::BTreeMap;
 
 /// One connector file, or the table [`[iceberg]`](crate::iceberg) of a topic file.
@@ -75,12 +76,24 @@ impl ConnectorFile {
         if let Some((config, lines)) = self.step_configs.get(key).filter(|(_, lines)| lines.line_of(reason).is_some()) {
             return lines.problem(config, reason);
         }
-        let place = self.settings.get(key).map(|it| &it.place).or(self.components.get(key).map(|it| &it.place));
-        match place {
+        match self.place_of(key) {
             Some(place) => place.problem(reason),
-            None if key.is_empty() || reason.contains(key) => self.config.problem(reason),
+            None if key.is_empty() => self.config.problem(reason),
             None => self.config.problem(format!("{key}: {reason}")),
         }
+    }
+
+    /// Like [`Self::problem`], for a setting that a check has refused.
+    pub fn field_problem(&self, FieldProblem { field, reason, is_missing }: &FieldProblem) -> Problem {
+        if *is_missing {
+            return self.place_of(field).unwrap_or(&self.config).problem(reason);
+        }
+        self.problem(field, reason)
+    }
+
+    fn place_of(&self, key: &str) -> Option<&FileLocation> {
+        let of_setting = self.settings.get(key).map(|setting| &setting.place);
+        of_setting.or(self.components.get(key).map(|component| &component.place))
     }
 
     fn read(root: &Section<'_, '_>) -> Option<Self> {

@@ -43,7 +43,7 @@ pub fn read_properties(url: &str, file: Option<&Path>) -> Result<RegistrySetting
     }
     settings.insert(URL.to_owned(), url.to_owned());
     RegistrySettings::read(&settings).map_err(|error| {
-        let FieldProblem { field, reason } = error.into_problem_of_properties("");
+        let FieldProblem { field, reason, .. } = error.into_problem_of_properties("");
         let prefixed = Some(format!("{PREFIX}{field}")).filter(|key| settings.contains_key(key));
         let place =
             if field == URL { FileLocation::option("URL") } else { properties.place(&prefixed.unwrap_or(field)) };
@@ -89,7 +89,7 @@ pub(crate) fn add_confluent(all: &mut Registries, keys: &BTreeMap<String, Locate
     let prefixed = |key: &str| format!("{PREFIX}{}", key.trim_start_matches(PREFIX));
     let properties = own.iter().map(|(key, text)| (prefixed(key), text.value.clone())).into_map();
     let settings = RegistrySettings::read(&properties).map_err(|error| {
-        let FieldProblem { field, reason } = error.into_problem("a table [[schema-registry]] with allow-plaintext");
+        let FieldProblem { field, reason, .. } = error.into_problem("a table [[schema-registry]] with allow-plaintext");
         match own.get(field.as_str()).or(own.get(field.trim_start_matches(PREFIX))) {
             Some(text) => text.place.problem(reason),
             None => first.place.problem(format!("{CONFLUENT}.{field}: {reason}")),
@@ -134,7 +134,7 @@ fn table(section: &Section<'_, '_>) -> Option<RegistrySettings> {
     }
     properties.insert(URL.to_owned(), urls?.value.join(","));
     let complain = |error: RegistrySettingsError| {
-        let FieldProblem { field, reason } = error.into_problem("set allow-plaintext = true");
+        let FieldProblem { field, reason, .. } = error.into_problem("set allow-plaintext = true");
         let key = [(URL, "url"), (TOKEN, "token")].into_iter().find(|(key, _)| *key == field).map_or("tls", |it| it.1);
         section.complain(key, reason);
     };

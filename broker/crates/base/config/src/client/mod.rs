@@ -87,7 +87,7 @@ pub fn get<'a>(settings: &'a Settings, key: &str) -> Option<&'a str> {
 
 /// Returns the problem of a setting.
 pub fn problem(key: &str, reason: impl ToString) -> FieldProblem {
-    FieldProblem { field: key.to_owned(), reason: reason.to_string() }
+    FieldProblem::new(key.to_owned(), reason.to_string())
 }
 
 fn tls_settings(settings: &Settings) -> Result<TlsSettings, FieldProblem> {

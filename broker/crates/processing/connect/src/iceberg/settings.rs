@@ -418,8 +418,8 @@ impl IcebergSettings {
     }
 }
 
-fn of_table(table: &str, FieldProblem { field, reason }: FieldProblem) -> FieldProblem {
-    FieldProblem { field: format!("{TABLES}{table}.{field}"), reason }
+fn of_table(table: &str, problem: FieldProblem) -> FieldProblem {
+    FieldProblem { field: format!("{TABLES}{table}.{}", problem.field), ..problem }
 }
 
 fn missing_column(name: &str, table: &Schema) -> String {

@@ -275,8 +275,7 @@ impl ConnectorInstance {
         Box::pin(self.run(|guest| {
             Box::pin(async {
                 let (problems,): (Vec<wit::Problem>,) = guest.call(CONNECTOR, "validate", (config,)).await?;
-                let shown =
-                    |it: &wit::Problem| FieldProblem { field: guest.shown(&it.field), reason: guest.shown(&it.reason) };
+                let shown = |it: &wit::Problem| FieldProblem::new(guest.shown(&it.field), guest.shown(&it.reason));
                 Ok(Ok(problems.iter().take(100).map(shown).collect()))
             })
         }))

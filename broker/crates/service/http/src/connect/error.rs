@@ -82,11 +82,9 @@ impl From<ConnectError> for RestError {
             ConnectError::Exists(name) => Self::new(StatusCode::CONFLICT, format!("Connector {name} already exists")),
             error @ ConnectError::Changed(_) => Self::new(StatusCode::CONFLICT, error.to_string()),
             ConnectError::Config(problems) => {
-                let line =
-                    |FieldProblem { field, reason }: &_| match reason.contains(&format!("configuration \"{field}\"")) {
-                        true => format!("{reason}\n"),
-                        false => format!("{field}: {reason}\n"),
-                    };
+                let line = |FieldProblem { field, reason, is_missing }: &_| {
+                    if *is_missing { format!("{reason}\n") } else { format!("{field}: {reason}\n") }
+                };
                 let lines: String = problems.iter().map(line).collect();
                 Self::invalid(format!(
                     "Connector configuration is invalid and contains the following {} error(s):\n{lines}You can also find the above list of \
