@@ -65,6 +65,8 @@ openssl pkcs12 -export -nokeys -in root.crt -passout pass: -out root.p12
 openssl x509 -in root.crt -outform der -out root.der
 { printf '\xef\xbb\xbf'; openssl pkcs12 -in rsa.p12 -passin pass:secret -nodes | sed 's/$/\r/' | head -c -2; } > bags.pem
 iconv -t utf-16 ec.pem > wide.pem
+{ iconv -t utf-16 ec.crt; cat middle.crt ec.key; } > wide-first.pem
+{ cat ec.crt; iconv -t utf-16 middle.crt; echo; iconv -t utf-16 ec.key; } > wide-last.pem
 head -c -100 rsa.pem > cut.pem
 openssl req -new -key ec.key -subj /CN=v1 | openssl x509 -req -CA root.crt -CAkey root.key -out v1.crt
 openssl x509 -in v1.crt -text > v1.txt
@@ -95,6 +97,8 @@ fn the_files_of_openssl_are_read_or_refused_with_the_next_step() {
         ("old.p12", "", "root.crt", "CN=ec"),
         ("bags.pem", "", "root.crt", "CN=rsa"),
         ("wide.pem", "", "root.crt", "CN=ec"),
+        ("wide-first.pem", "", "root.crt", "CN=ec"),
+        ("wide-last.pem", "", "root.crt", "CN=ec"),
         ("localhost.crt", "ec.key", "root.crt", "CN=localhost"),
         ("self.crt", "ec.key", "self.crt", "CN=localhost"),
     ] {

@@ -5,7 +5,6 @@
 use crate::store_error::{ConvertibleFormat, KeyStoreError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use std::borrow::Cow;
 
 /// Returns the label and the content of each block.
 pub(crate) fn blocks(text: &str) -> Result<Vec<(&str, Vec<u8>)>, KeyStoreError> {
@@ -31,10 +30,13 @@ pub(crate) fn blocks(text: &str) -> Result<Vec<(&str, Vec<u8>)>, KeyStoreError> 
     Ok(blocks)
 }
 
-/// Returns the text of a file in UTF-8, or in UTF-16 as Windows PowerShell writes it.
-pub(crate) fn text(content: &[u8]) -> Cow<'_, str> {
-    let (text, _, _) = encoding_rs::UTF_8.decode(content);
-    text
+/// Returns a text with all blocks of a file.
+///
+/// Windows PowerShell writes UTF-16, so a file that was joined from others can have several encodings. A decoder would lose the
+/// blocks of all but the first. Blocks are ASCII, to which UTF-16 only adds zeros.
+pub(crate) fn text(content: &[u8]) -> String {
+    let without_zeros: Vec<u8> = content.iter().copied().filter(|byte| *byte != 0).collect();
+    String::from_utf8_lossy(&without_zeros).into_owned()
 }
 
 /// Encodes an element whose content is `parts`.
