@@ -36,7 +36,7 @@ impl Compiled {
 
 /// Compiles the text of a schema. An error has the path of its field.
 pub fn compile(text: &str) -> Result<Compiled, String> {
-    let text = without_comments(text.trim_start_matches('\u{feff}'));
+    let text = without_comments(text);
     let avro = serde_json::from_slice(&text).map_err(|error| format!("the schema is not JSON: {error}"))?;
     Compiler::default().compile(&avro, "")
 }

@@ -2,6 +2,7 @@
 //!
 //! MySQL's character sets differ in details from their namesakes elsewhere. So the server itself provides their tables.
 
+use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 use mysql_client::{Cells, Connection, Message, MysqlError, sql};
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -17,7 +18,7 @@ const FOUR_BYTES_OF_GB18030: &str = "SELECT CHAR(a.n, b.n, c.n, d.n) FROM byte a
 pub enum Charset {
     Binary,
     Utf8,
-    Utf16 { is_little_endian: bool },
+    Utf16(&'static Encoding),
     Utf32,
     Listed(Rc<Characters>),
 }
@@ -41,7 +42,8 @@ impl Charset {
         match name {
             "binary" => Some(Self::Binary),
             "utf8" | "utf8mb3" | "utf8mb4" => Some(Self::Utf8),
-            "ucs2" | "utf16" | "utf16le" => Some(Self::Utf16 { is_little_endian: name == "utf16le" }),
+            "ucs2" | "utf16" => Some(Self::Utf16(UTF_16BE)),
+            "utf16le" => Some(Self::Utf16(UTF_16LE)),
             "utf32" => Some(Self::Utf32),
             _ => None,
         }
@@ -79,11 +81,7 @@ impl Charset {
                 characters.decode(bytes).map(Cow::Owned)
             }
             Self::Binary | Self::Utf8 | Self::Listed(_) => str::from_utf8(bytes).ok().map(Cow::Borrowed),
-            Self::Utf16 { is_little_endian } => {
-                let (units, []) = bytes.as_chunks() else { return None };
-                let unit = if *is_little_endian { u16::from_le_bytes } else { u16::from_be_bytes };
-                char::decode_utf16(units.iter().copied().map(unit)).map(Result::ok).collect()
-            }
+            Self::Utf16(encoding) => encoding.decode_without_bom_handling_and_without_replacement(bytes),
             Self::Utf32 => {
                 let (units, []) = bytes.as_chunks() else { return None };
                 units.iter().map(|unit| char::from_u32(u32::from_be_bytes(*unit))).collect()

@@ -57,7 +57,7 @@ impl FromStr for Jaas {
     type Err = JaasError;
 
     fn from_str(line: &str) -> Result<Self, JaasError> {
-        let mut from = Tokens { rest: line.trim_start_matches('\u{feff}'), line };
+        let mut from = Tokens { rest: line, line };
         let module = from.text("the name of a login module")?;
         let expected = "required, requisite, sufficient or optional";
         let wrong_flag = from.skip_blanks().error(expected);
@@ -146,7 +146,8 @@ mod tests {
 
     #[test]
     fn options_are_read_with_quotes_escapes_and_comments() {
-        let line = "\u{feff}a.Module REQUIRED \\\r\n username = bob /* c */ user_a='x\"; y' // c\n user_b=\"\\\\\\\"\\t\\101ä\" ;\r\n";
+        let line =
+            "a.Module REQUIRED \\\r\n username = bob /* c */ user_a='x\"; y' // c\n user_b=\"\\\\\\\"\\t\\101ä\" ;\r\n";
         let jaas: Jaas = line.parse().unwrap();
         assert_eq!((jaas.module.as_str(), jaas.get("username")), ("a.Module", Some("bob")));
         assert_eq!(Vec::from_iter(jaas.users()), [("a", "x\"; y"), ("b", "\\\"\tAä")]);

@@ -3,6 +3,7 @@
 use crate::avro::AvroSchema;
 use crate::json_schema::JsonSchema;
 use crate::protobuf::ProtobufSchema;
+use crate::source_text::without_mark;
 use crate::{SchemaError, Type, TypeId, Types, ValueError, limits};
 use json_scan::types::Field as Described;
 
@@ -151,7 +152,7 @@ impl Schema {
                 return Err(SchemaError(format!("the schema has {found} {what}, and the limit is {limit}")));
             }
         }
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let text = without_mark(text);
         Ok(Self(match format {
             Format::Avro => Parsed::Avro(AvroSchema::parse(text, references)?.into()),
             Format::Protobuf => Parsed::Protobuf(ProtobufSchema::parse(text, references)?.into()),

@@ -244,7 +244,7 @@ fn both_bounds_of_a_join_compare_undeclared_fields_as_times() {
 
 #[test]
 fn topics_are_found_with_their_places_but_not_the_names_of_with() {
-    let text = "\u{feff}WITH a AS (SELECT extract(day FROM x.y) FROM a), b AS (SELECT 'é' FROM A, `c d`) -- FROM no\r\n\
+    let text = "WITH a AS (SELECT extract(day FROM x.y) FROM a), b AS (SELECT 'é' FROM A, `c d`) -- FROM no\r\n\
                 SELECT x IS DISTINCT FROM y-z FROM b JOIN TABLE(HOP(TABLE order-1e3.0, x)) ON true\r\n\
                 WHERE NOT x IN (SELECT 1 FROM (user CROSS JOIN a)) ORDER BY p, q-r;";
     let found = Vec::from_iter(topics(text).unwrap().iter().map(|it| format!("{} {}:{}", it.name, it.line, it.column)));

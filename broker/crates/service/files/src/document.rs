@@ -242,7 +242,7 @@ impl<'s, 'a> Section<'s, 'a> {
     /// Returns the SQL of a key whose value is a string. The key does not count as read.
     pub fn sql_at(&self, key: &str) -> Option<SqlText> {
         let span = self.table.get(key).filter(|value| value.get_ref().is_str())?.span();
-        let before = self.document.text.get(..span.start)?.trim_start_matches('\u{feff}');
+        let before = self.document.text.get(..span.start)?;
         let column = before.chars().rev().take_while(|char| *char != '\n').count() + 1;
         let place = FileLocation { line: self.document.line(span.start), ..self.place_of(key) };
         Some(SqlText::new(self.document.text.get(span)?, place, column))

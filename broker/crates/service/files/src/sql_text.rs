@@ -87,7 +87,7 @@ mod tests {
 
     /// Returns the line and the column of the question mark.
     fn mark(text: &str) -> (usize, usize) {
-        let before = text.trim_start_matches('\u{feff}').split_once('?').unwrap().0;
+        let before = text.split_once('?').unwrap().0;
         (before.split('\n').count(), before.rsplit('\n').next().unwrap().chars().count() + 1)
     }
 
@@ -101,7 +101,7 @@ mod tests {
             "\"\"\"\n\n?\n\"\"\"",
         ] {
             let file = format!("topic.query = {literal}\ntopic.name = 'a'\n");
-            for saved in [format!("\u{feff}{file}"), format!("# é\n{file}").replace('\n', "\r\n")] {
+            for saved in [file.clone(), format!("# é\n{file}").replace('\n', "\r\n")] {
                 let text = TopicFile::parse("a.toml", &saved).unwrap().query.unwrap().query.text;
                 assert_eq!(Some(&text.value), text_at(&file, "topic", "query").as_ref());
                 let (line, column) = mark(&text.value);

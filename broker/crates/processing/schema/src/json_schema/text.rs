@@ -7,7 +7,7 @@ use serde_json::{Number, Value};
 
 /// Parses a text. Its numbers keep all their digits.
 pub(super) fn parse(text: &str) -> Result<Tree, SchemaError> {
-    Tree::parse(text.trim_start_matches('\u{feff}').as_bytes(), |digits| Tree::Number(number::canonical(digits)))
+    Tree::parse(text.as_bytes(), |digits| Tree::Number(number::canonical(digits)))
 }
 
 impl Tree {

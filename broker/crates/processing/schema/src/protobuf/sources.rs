@@ -67,7 +67,7 @@ impl Sources {
 fn read_file(text: &str, parse: Parse) -> Result<File, SchemaError> {
     match descriptor_in(text) {
         Some(bytes) => descriptor::read(&bytes),
-        None => parse(text.strip_prefix('\u{feff}').unwrap_or(text)),
+        None => parse(text),
     }
 }
 

@@ -25,7 +25,6 @@ const MAX_RECURSION: usize = 200;
 
 /// Parses a query.
 pub(crate) fn query(text: &str) -> Result<Box<ast::Query>, SqlError> {
-    let text = text.trim_start_matches('\u{feff}');
     let tokens = tokens::rewrite(text, &tokenize(text)?)?;
     let dialect = QueryDialect::default();
     let parse = |tokens: &[TokenWithSpan]| {
