@@ -1,10 +1,11 @@
 //! The order of cursors. A wrong guess would leave out new records, so cursors whose order is in doubt have none.
 
-use chrono::{DateTime, Datelike as _, NaiveDate, TimeDelta, Timelike as _};
+use jiff::fmt::rfc2822::DateTimeParser;
+use json_scan::calendar::{Date, UtcTime};
+use json_scan::time::{DAY, SECOND};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-const NANOS: i128 = 1_000_000_000;
 const MONTHS: &str = "january february march april may june july august september october november december";
 
 /// The cursor of a record.
@@ -45,12 +46,12 @@ pub fn successor(mark: &Mark<'_>) -> Option<String> {
     }
     // What follows the seconds stays as it is, so the zone does not matter.
     let (local, rest) = text.split_at_checked(text.len().min(19)).filter(|(local, _)| local.get(4..5) == Some("-"))?;
-    let step = if local.len() == 10 { TimeDelta::days(1) } else { TimeDelta::seconds(1) };
-    let next = DateTime::from_timestamp((time(local)? / NANOS).try_into().ok()?, 0)?.checked_add_signed(step)?;
-    let date = format!("{:04}-{:02}-{:02}", next.year(), next.month(), next.day());
-    let Some(separator) = local.get(10..11) else { return Some(date) };
+    let step = if local.len() == 10 { DAY } else { SECOND };
+    let seconds = (time(local)? + step) / SECOND;
+    let UtcTime { date, clock } = UtcTime::new(seconds.try_into().ok()?, 0)?;
+    let Some(separator) = local.get(10..11) else { return Some(date.to_string()) };
     let has_seconds = local.len() == 19 && local.get(16..17) == Some(":");
-    has_seconds.then(|| format!("{date}{separator}{:02}:{:02}:{:02}{rest}", next.hour(), next.minute(), next.second()))
+    has_seconds.then(|| format!("{date}{separator}{clock}{rest}"))
 }
 
 /// A decimal number of any size: 0.`digits` times ten to the `power`.
@@ -102,11 +103,11 @@ fn digits(text: &str) -> Option<i128> {
 /// without a zone counts as UTC.
 fn time(text: &str) -> Option<i128> {
     let Some((date, rest)) = text.split_at_checked(10).filter(|(date, _)| date.get(4..5) == Some("-")) else {
-        return Some(i128::from(DateTime::parse_from_rfc2822(text).ok()?.timestamp()) * NANOS);
+        return Some(DateTimeParser::new().parse_timestamp(text).ok()?.as_nanosecond());
     };
     let (year, (month, day)) = (date.get(..4)?, date.get(5..)?.split_once('-')?);
-    let first = NaiveDate::from_ymd_opt(digits(year)?.try_into().ok()?, digits(month)?.try_into().ok()?, 1)?;
-    let days = i128::from(first.to_epoch_days()) + digits(day)? - 1;
+    let number = |text: &str| i64::try_from(digits(text)?).ok();
+    let days = i128::from(Date::new(number(year)?, number(month)?, number(day)?)?.days());
     // RFC 9557 adds the name of the zone in brackets.
     let rest = if rest.is_empty() { "0:0" } else { rest.strip_prefix(['T', 't', ' '])?.split('[').next()? };
     let (clock, zone) = rest.split_at(rest.find(['Z', 'z', '+', '-', ' ']).unwrap_or(rest.len()));
@@ -125,7 +126,7 @@ fn time(text: &str) -> Option<i128> {
     let part = |text: &str| digits(text).filter(|_| text.len() <= 2);
     let seconds = ((days * 24 + part(hour)?) * 60 + part(minute)? - zone_minutes) * 60 + part(seconds)?;
     let fraction = fraction.get(..9).unwrap_or(fraction);
-    Some(seconds * NANOS + digits(fraction)? * 10_i128.pow(9 - fraction.len() as u32))
+    Some(seconds * SECOND + digits(fraction)? * 10_i128.pow(9 - fraction.len() as u32))
 }
 
 /// Returns the order of the numbers in which two texts first differ, if those have different lengths, as in `evt_9` and `evt_10`.

@@ -2,6 +2,8 @@
 
 use crate::line::{Text, each_field};
 use base64::Engine as _;
+use json_scan::iso::Iso;
+use json_scan::time::MILLISECOND;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -60,7 +62,12 @@ pub fn string(json: &str) -> Option<Cow<'_, str>> {
 
 /// Returns the milliseconds for a number of milliseconds or a time in the notation of RFC 3339.
 pub fn timestamp(json: &str) -> Option<i64> {
-    json.parse().ok().or_else(|| Some(chrono::DateTime::parse_from_rfc3339(&string(json)?).ok()?.timestamp_millis()))
+    json.parse().ok().or_else(|| instant(json)?.div_euclid(MILLISECOND).try_into().ok())
+}
+
+/// Returns the nanoseconds since 1970 for a string with a date, a time and a zone.
+fn instant(json: &str) -> Option<i128> {
+    Iso::parse(string(json)?.as_bytes())?.instant()
 }
 
 pub fn float<T: std::str::FromStr>(json: &str) -> Option<T> {
@@ -81,10 +88,10 @@ pub fn unscaled(json: &str, precision: u32, scale: u32) -> Option<i128> {
 
 /// Returns the units since 1970 for a time in the notation of RFC 3339, if it needs no rounding.
 pub fn zoned(json: &str, unit: Unit) -> Option<i64> {
-    let time = chrono::DateTime::parse_from_rfc3339(&string(json)?).ok()?;
+    let nanos = instant(json)?;
     match unit {
-        Unit::Nanos => time.timestamp_nanos_opt(),
-        _ => time.timestamp_subsec_nanos().is_multiple_of(1000).then(|| time.timestamp_micros()),
+        Unit::Nanos => nanos.try_into().ok(),
+        _ => i64::try_from(nanos / 1000).ok().filter(|_| nanos % 1000 == 0),
     }
 }
 

@@ -1,21 +1,18 @@
 //! The subdirectory of a record.
 
-use chrono::format::{Item, Numeric, Pad};
-use chrono::{DateTime, Datelike as _};
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
 
-const FIELDS: [(&str, Numeric); 6] = [
-    ("YYYY", Numeric::Year),
-    ("yyyy", Numeric::Year),
-    ("MM", Numeric::Month),
-    ("dd", Numeric::Day),
-    ("HH", Numeric::Hour),
-    ("mm", Numeric::Minute),
-];
+/// The fields of `path.format`, and their notation for `strftime`.
+const FIELDS: [(&str, &str); 6] =
+    [("YYYY", "%Y"), ("yyyy", "%Y"), ("MM", "%m"), ("dd", "%d"), ("HH", "%H"), ("mm", "%M")];
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// By default there are no subdirectories.
 #[derive(Default)]
 pub struct Layout {
-    format: Vec<Item<'static>>,
+    /// The format for `strftime`.
+    format: String,
     /// The minute of the last record, and its subdirectory.
     last: Option<(i64, String)>,
 }
@@ -23,14 +20,14 @@ pub struct Layout {
 impl Layout {
     /// Parses `path.format`. Fails with the reason.
     pub fn by_time(text: &str) -> Result<Self, String> {
-        let (mut format, mut rest, mut is_quoted) = (Vec::new(), text, false);
+        let (mut format, mut rest, mut is_quoted) = (String::new(), text, false);
         while let Some(next) = rest.chars().next() {
             let field = FIELDS.iter().find(|(name, _)| !is_quoted && rest.starts_with(name));
             let is_literal = "/=-_.".contains(next) || next.is_ascii_digit() || (is_quoted && next.is_alphabetic());
             match field {
-                Some((_, number)) => format.push(Item::Numeric(number.clone(), Pad::Zero)),
+                Some((_, notation)) => format.push_str(notation),
                 None if next == '\'' => is_quoted = !is_quoted,
-                None if is_literal => format.push(Item::OwnedLiteral(next.to_string().into())),
+                None if is_literal => format.push(next),
                 None => {
                     return Err(format!("at `{rest}`: write YYYY, MM, dd, HH, mm, /=-_. or letters in single quotes"));
                 }
@@ -52,10 +49,8 @@ impl Layout {
         }
         let minute = timestamp.div_euclid(60_000);
         self.last.take_if(|(last, _)| *last != minute);
-        let formatted = || match DateTime::from_timestamp_millis(timestamp) {
-            Some(time) if (1970..10_000).contains(&time.year()) => {
-                (minute, format!("{}/", time.format_with_items(self.format.iter())))
-            }
+        let formatted = || match EPOCH.checked_add(SignedDuration::from_millis(timestamp)) {
+            Ok(time) if time >= EPOCH => (minute, format!("{}/", time.strftime(&self.format))),
             _ => (minute, "no-time/".to_owned()),
         };
         &self.last.get_or_insert_with(formatted).1
