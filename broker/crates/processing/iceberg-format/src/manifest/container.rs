@@ -2,7 +2,7 @@
 
 use super::avro::block_codec;
 use crate::error::read_at_most;
-use millrace_schema::avro::{write_length, write_prefixed};
+use millrace_schema::avro::{Input, write_length, write_prefixed};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -17,23 +17,6 @@ const BLOCK_JSON_BYTES: usize = 256 << 10;
 /// The limit for all blocks of a file, uncompressed. Engines aim for manifests of 8 MiB, compressed.
 const MAX_EXPANDED_BYTES: usize = 256 << 20;
 const ENDS_EARLY: &str = "it ends too early";
-
-fn read_long(input: &mut &[u8]) -> Result<i64, Failure> {
-    let mut zigzag = 0_u64;
-    for shift in (0..64).step_by(7) {
-        let byte = *input.split_off_first().ok_or(ENDS_EARLY)?;
-        zigzag |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed());
-        }
-    }
-    Err("a number has more than 64 bits".into())
-}
-
-fn read_prefixed<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], Failure> {
-    let length = usize::try_from(read_long(input)?)?;
-    Ok(input.split_off(..length).ok_or(ENDS_EARLY)?)
-}
 
 /// Returns a file with records that are given as JSON, with the fields named by id.
 pub fn write(
@@ -65,10 +48,11 @@ pub fn write(
 }
 
 /// An encoded array is the count, the records and a zero.
-fn write_block(mut array: &[u8], file: &mut Vec<u8>) -> Result<(), Failure> {
-    write_length(read_long(&mut array)?.try_into()?, file);
+fn write_block(array: &[u8], file: &mut Vec<u8>) -> Result<(), Failure> {
+    let mut array = Input(array);
+    write_length(array.length()?, file);
     let mut deflated = flate2::write::DeflateEncoder::new(Vec::new(), flate2::Compression::new(2));
-    deflated.write_all(array.strip_suffix(&[0]).ok_or(ENDS_EARLY)?)?;
+    deflated.write_all(array.0.strip_suffix(&[0]).ok_or(ENDS_EARLY)?)?;
     write_prefixed(&deflated.finish()?, file);
     file.extend_from_slice(&SYNC_MARKER);
     Ok(())
@@ -76,15 +60,16 @@ fn write_block(mut array: &[u8], file: &mut Vec<u8>) -> Result<(), Failure> {
 
 /// Calls a function with the JSON array of the records of each block, with the fields named by id.
 pub fn read(file: &[u8], on_block: &mut dyn FnMut(&[u8]) -> Result<(), Failure>) -> Result<(), Failure> {
-    let mut input = file.strip_prefix(MAGIC).ok_or("it is not an Avro file")?;
+    let mut input = Input(file.strip_prefix(MAGIC).ok_or("it is not an Avro file")?);
     let header = read_header(&mut input)?;
-    let marker = input.split_off(..SYNC_MARKER.len()).ok_or(ENDS_EARLY)?;
+    let marker = input.take(SYNC_MARKER.len())?;
     let codec = block_codec(serde_json::from_slice(header.get("avro.schema").ok_or("it has no schema")?)?)?;
     let compression = header.get("avro.codec").copied().unwrap_or(b"null");
     let mut allowed = MAX_EXPANDED_BYTES;
-    while !input.is_empty() {
-        let (count, block) = (usize::try_from(read_long(&mut input)?)?, read_prefixed(&mut input)?);
-        input = input.strip_prefix(marker).ok_or("a block does not end with the marker")?;
+    while !input.0.is_empty() {
+        let count = input.length()?;
+        let block = input.prefixed()?;
+        input.0 = input.0.strip_prefix(marker).ok_or("a block does not end with the marker")?;
         let records = decompress(compression, block, allowed.min(millrace_schema::limits::JSON_BYTES))?;
         allowed -= records.len();
         let (mut array, mut json) = (Vec::new(), Vec::new());
@@ -97,18 +82,18 @@ pub fn read(file: &[u8], on_block: &mut dyn FnMut(&[u8]) -> Result<(), Failure>)
     Ok(())
 }
 
-fn read_header<'a>(input: &mut &'a [u8]) -> Result<BTreeMap<&'a str, &'a [u8]>, Failure> {
+fn read_header<'a>(input: &mut Input<'a>) -> Result<BTreeMap<&'a str, &'a [u8]>, Failure> {
     let mut header = BTreeMap::new();
     loop {
-        let count = read_long(input)?;
+        let count = input.long()?;
         if count == 0 {
             return Ok(header);
         }
         if count < 0 {
-            let _size = read_long(input)?;
+            let _size = input.long()?;
         }
         for _ in 0..count.unsigned_abs() {
-            header.insert(str::from_utf8(read_prefixed(input)?)?, read_prefixed(input)?);
+            header.insert(str::from_utf8(input.prefixed()?)?, input.prefixed()?);
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::graph::Draft;
 use crate::SchemaError;
 use crate::json_tree::Tree;
+use percent_encoding::percent_decode_str;
 use std::collections::BTreeMap;
 
 /// The URL of a schema that has no `$id`.
@@ -147,7 +148,7 @@ impl<'a> Sources<'a> {
                 (None, None) => return Err("is not among the references; register it, and add it under this name"),
             },
         };
-        let fragment = percent_decode(fragment);
+        let fragment = percent_decode_str(fragment).decode_utf8_lossy();
         // Confluent's registry looks in the whole text, and takes `definitions` for `$defs`.
         let bridged = fragment.strip_prefix("/$defs/").map(|rest| format!("/definitions/{rest}"));
         let find = |id| self.find(id, &fragment).or_else(|| self.find(id, bridged.as_ref()?));
@@ -219,16 +220,4 @@ fn join(base: &str, relative: &str) -> String {
         }
     }
     [scheme, authority, &segments.join("/")].concat()
-}
-
-fn percent_decode(text: &str) -> String {
-    let mut pieces = text.split('%');
-    let mut bytes = Vec::from(pieces.next().unwrap_or_default());
-    for piece in pieces {
-        let escape = piece.split_at_checked(2).and_then(|(hex, rest)| Some((u8::from_str_radix(hex, 16).ok()?, rest)));
-        let (byte, rest) = escape.unwrap_or((b'%', piece));
-        bytes.push(byte);
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }
