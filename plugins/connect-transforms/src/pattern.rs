@@ -3,22 +3,8 @@
 //! Java reads a field that is out of range, such as the milliseconds of `.123456`, by carrying it into the next one. Here the digits
 //! after a decimal point are a fraction, and any other such field does not match.
 
-use json_scan::calendar::{Date, UtcTime};
+use json_scan::calendar::{Date, MONTHS, UtcTime};
 
-const MONTHS: [&str; 12] = [
-    "January",
-    "February",
-    "March",
-    "April",
-    "May",
-    "June",
-    "July",
-    "August",
-    "September",
-    "October",
-    "November",
-    "December",
-];
 const WEEKDAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
 const LETTERS: &str = "yMdHhamsSEXZz";
 

@@ -15,6 +15,22 @@ const EPOCH: civil::Date = civil::Date::constant(1970, 1, 1);
 /// The years that are read from texts and written to them. The microseconds since 1970 of all their times fit into 64 bits.
 pub const YEARS: RangeInclusive<i64> = -262_143..=262_142;
 
+/// The English names of the months.
+pub const MONTHS: [&str; 12] = [
+    "January",
+    "February",
+    "March",
+    "April",
+    "May",
+    "June",
+    "July",
+    "August",
+    "September",
+    "October",
+    "November",
+    "December",
+];
+
 /// A day. It is displayed as in ISO 8601, with a sign if its year is not from 0 to 9999.
 #[derive(Clone, Copy, Debug)]
 pub struct Date {

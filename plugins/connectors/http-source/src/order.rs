@@ -1,12 +1,10 @@
 //! The order of cursors. A wrong guess would leave out new records, so cursors whose order is in doubt have none.
 
 use jiff::fmt::rfc2822::DateTimeParser;
-use json_scan::calendar::{Date, UtcTime};
+use json_scan::calendar::{Date, MONTHS, UtcTime};
 use json_scan::time::{DAY, SECOND};
 use std::borrow::Cow;
 use std::cmp::Ordering;
-
-const MONTHS: &str = "january february march april may june july august september october november december";
 
 /// The cursor of a record.
 pub struct Mark<'a> {
@@ -143,7 +141,7 @@ fn is_unsorted_date(text: &str) -> bool {
     let words = || text.split(|letter: char| !letter.is_ascii_alphanumeric());
     let is_year = |word: &str| word.len() == 4 && is_digits(word);
     let is_month = |word: &str| {
-        MONTHS.split(' ').flat_map(|name| [name, name.split_at(3).0]).any(|name| name.eq_ignore_ascii_case(word))
+        MONTHS.into_iter().flat_map(|name| [name, name.split_at(3).0]).any(|name| name.eq_ignore_ascii_case(word))
     };
     let has_year_last = words().take(2).all(|word| word.len() <= 2 && is_digits(word))
         && words().nth(2).is_some_and(|word| is_year(word) || text.contains('/'));

@@ -168,7 +168,7 @@ impl Connection {
     }
 
     /// Sends any command, after it has discarded the rest of the response to a query. The caller must read the whole answer with
-    /// [`Self::read_packet`] or [`Self::read_packet_until`].
+    /// [`Self::read_packet_until`].
     pub fn write_command(&mut self, command: u8, body: &[u8]) -> Result<(), MysqlError> {
         while self.is_busy() {
             self.receive()?;
@@ -177,12 +177,8 @@ impl Connection {
         self.transport.write(&[command], body)
     }
 
-    /// Waits for the payload of the next packet, with its first byte. An `ERR_Packet` becomes an error.
-    pub fn read_packet(&mut self) -> Result<Bytes, MysqlError> {
-        self.transport.read()
-    }
-
-    /// Like [`Self::read_packet`], but returns `None` if there is none until `deadline`, which may be in the past.
+    /// Waits for the payload of the next packet, with its first byte. An `ERR_Packet` becomes an error. Returns `None` if there is
+    /// none until `deadline`, which may be in the past.
     pub fn read_packet_until(&mut self, deadline: Instant) -> Result<Option<Bytes>, MysqlError> {
         self.transport.read_until(deadline).inspect_err(|_| self.expected = Expected::Nothing)
     }

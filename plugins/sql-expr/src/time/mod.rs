@@ -16,9 +16,7 @@ use crate::Error;
 pub(crate) use civil::{Civil, age, shift, time_of_day};
 pub use interval::Interval;
 pub use parse::{parse_date, parse_interval, parse_time, parse_timestamp, parse_timestamptz};
-pub use print::{
-    Printed, iso_interval, iso_timestamp, iso_timestamptz, print_date, print_time, print_timestamp, print_timestamptz,
-};
+pub use print::{Printed, iso_interval, iso_timestamp, print_date, print_time, print_timestamp, print_timestamptz};
 pub(crate) use template::Template;
 pub(crate) use unit::Unit;
 pub use zone::Zone;

@@ -119,11 +119,6 @@ pub fn iso_timestamp(timestamp: i64) -> Printed {
     *Printed::new().timestamp(timestamp, "T")
 }
 
-/// Returns an instant such as `2024-03-31T12:30:00Z`.
-pub fn iso_timestamptz(instant: i64) -> Printed {
-    *Printed::new().timestamp(instant, "T").text("Z")
-}
-
 /// Returns an interval such as `P1DT2H30M`. Each negative part has its own sign.
 pub fn iso_interval(interval: Interval) -> Printed {
     let Interval { months, days, micros } = interval;

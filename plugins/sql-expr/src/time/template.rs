@@ -3,22 +3,9 @@
 use super::parse::Scanner;
 use super::{Civil, DAY, HOUR, JAVA_PREFIX, MINUTE, SECOND, Unit, Zone, time_of_day};
 use crate::{Error, Text, digits};
+use json_scan::calendar::MONTHS;
 
 const MAX_FORMAT_BYTES: usize = 1024;
-const MONTHS: [&str; 12] = [
-    "January",
-    "February",
-    "March",
-    "April",
-    "May",
-    "June",
-    "July",
-    "August",
-    "September",
-    "October",
-    "November",
-    "December",
-];
 const WEEKDAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
