@@ -7,6 +7,7 @@
 //! Records with any other word are kept.
 //!
 //! If the config has `"quote"`, it logs every value, and rejects those that contain `bad` with the value as the reason.
+//! With `"log-effects"` or `"log-types"`, it describes itself in its log.
 //!
 //! Words for the whole call: `trap`, `panic WHY`, `loop`, `work MS`, `overflow`, `allocate MIB`, `hold MIB`, `hog MIB`, `log LINES`, `shout`
 //! (a million lines in one call of the host), `print TEXT`, `complain TEXT` (to stderr, and then it traps), `connect`, `amplify N` (each record becomes N of a megabyte), and the invalid results `wrong-count`,
@@ -48,6 +49,12 @@ impl lifecycle::Guest for Dynamic {
         }
         if setup.config.contains("\"panic\"") {
             panic!("configure panics");
+        }
+        if setup.config.contains("\"log-effects\"") {
+            millrace::log(Level::Trace, r#"effects: {"in-place": true, "hides": [["email"]]}"#);
+        }
+        if setup.config.contains("\"log-types\"") {
+            millrace::log(Level::Trace, r#"types wanted: {"value": [["email"]]}"#);
         }
         if setup.config.contains("\"keys\"") {
             millrace::bindings::reads::declare(true, false, false);

@@ -24,6 +24,7 @@ use millrace_plugin_types::{AttachmentOptions, Fault, LimitError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// An attached plugin. Several threads may call it at the same time; each call gets its own instance.
@@ -39,6 +40,7 @@ pub struct Attachment {
     options: AttachmentOptions,
     idle: Arc<IdleInstances>,
     shared_log: Arc<SharedLog>,
+    description: Option<Arc<Description>>,
     can_wake: bool,
     ordering: ResultOrdering,
     uses_caller: bool,
@@ -96,6 +98,7 @@ impl Attachment {
             options,
             idle,
             shared_log: Arc::default(),
+            description: None,
             can_wake: false,
             ordering: ResultOrdering::default(),
             uses_caller: false,
@@ -106,10 +109,7 @@ impl Attachment {
         attachment.can_wake = first.instance.can_wake();
         attachment.ordering = first.instance.ordering();
         attachment.uses_caller = first.instance.uses_caller;
-        // Only the first instance may declare these, so they are fixed now even if it has declared nothing.
-        attachment.shared_log.description.get_or_init(|| None);
-        attachment.shared_log.wanted_types.get_or_init(|| None);
-        attachment.shared_log.effects.get_or_init(|| None);
+        attachment.description = attachment.shared_log.description.get().cloned();
         attachment.put_back(first);
         Ok(attachment)
     }
@@ -168,19 +168,26 @@ impl Attachment {
     }
 
     /// Returns what the plugin has said about itself, if it exports `describe`.
-    pub fn description(&self) -> Option<&Arc<Description>> {
-        self.shared_log.description.get()?.as_ref()
+    pub const fn description(&self) -> Option<&Arc<Description>> {
+        self.description.as_ref()
+    }
+
+    /// Returns true if the plugin has tried to describe itself in its log, and has no description. It then relies on the
+    /// broker to hide fields or to tell it their types, so it must not run without [`Self::with_description`].
+    pub fn lacks_description(&self) -> bool {
+        self.description.is_none() && self.shared_log.has_logged_description.load(Ordering::Relaxed)
+    }
+
+    /// Gives the plugin a description that it cannot give itself.
+    #[must_use]
+    pub fn with_description(mut self, description: Arc<Description>) -> Self {
+        self.description = Some(description);
+        self
     }
 
     /// Returns the types of fields for which the plugin has asked.
     pub fn wanted_types(&self) -> Option<&WantedTypes> {
-        let described = self.description().and_then(|description| description.types.as_ref());
-        described.or_else(|| self.shared_log.wanted_types.get()?.as_ref())
-    }
-
-    /// Returns the JSON with which a plugin without a description has declared its effects on fields.
-    pub fn effects(&self) -> Option<&str> {
-        self.shared_log.effects.get()?.as_deref()
+        self.description()?.types.as_ref()
     }
 
     /// Returns which of the fields that it hides the plugin has found in records.

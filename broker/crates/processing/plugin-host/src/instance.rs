@@ -295,7 +295,7 @@ fn start<T: Mode>(
     // All instances of an attachment have the same config, so only the first one is asked for its description.
     if exports_description && shared_log.description.get().is_none() {
         let description = description::ask(&instance, &mut store)?;
-        shared_log.description.get_or_init(|| Some(Arc::new(description)));
+        shared_log.description.get_or_init(|| Arc::new(description));
     }
     store.data_mut().as_mut().end_lines();
     Ok((store, func, uses_caller))

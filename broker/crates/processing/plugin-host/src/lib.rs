@@ -39,8 +39,7 @@
 //! (`plugin-host/connector/services/mod.rs`).
 //!
 //! A mask reports the fields that it has found in log lines, at most two for each field and instance
-//! (`plugin-host/field_reports.rs`). A stored component without the interface `describe` can describe itself in two lines
-//! of its log (`plugin-host/logs.rs`).
+//! (`plugin-host/field_reports.rs`).
 
 pub mod allocator;
 mod answer;

@@ -1,6 +1,6 @@
 //! The lines that plugins have logged, until the broker stores them.
 
-use crate::bindings::describe::{Description, WantedTypes};
+use crate::bindings::describe::Description;
 use crate::exceptions::Exceptions;
 use crate::field_reports::FieldReports;
 use millrace_model::{Timestamp, lock};
@@ -10,9 +10,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 /// Maximum number of lines that wait for each topic. So one plugin does not displace the lines of others.
 const MOST: usize = 200;
-
-/// Maximum number of bytes in a line with a declaration.
-const DECLARATION: usize = 1 << 20;
 
 /// Maximum number of lines of an attachment in a second.
 const LINES: u32 = 50;
@@ -25,27 +22,20 @@ pub(crate) struct SharedLog {
     is_muted: AtomicBool,
     pub(crate) field_reports: FieldReports,
     pub(crate) exceptions: Exceptions,
-    /// What the first instance has said about itself. This and the next two are set when that is configured, at the latest.
-    pub(crate) description: OnceLock<Option<Arc<Description>>>,
-    /// The types for which a component without a description has asked in a line.
-    pub(crate) wanted_types: OnceLock<Option<WantedTypes>>,
-    /// The JSON with which it has declared its effects on fields.
-    pub(crate) effects: OnceLock<Option<String>>,
+    /// What the first instance has said about itself, if it exports `describe`.
+    pub(crate) description: OnceLock<Arc<Description>>,
+    /// Whether an instance has logged a description.
+    pub(crate) has_logged_description: AtomicBool,
 }
 
 impl SharedLog {
-    /// Returns true if a line of the level `trace` is the declaration of a component without a description, and keeps
-    /// it.
-    pub(crate) fn note_declaration(&self, line: &str) -> bool {
-        match line.split_once(": ").filter(|_| line.len() <= DECLARATION) {
-            Some(("types wanted", json)) => {
-                let mut json = serde_json::Deserializer::from_str(json);
-                self.wanted_types.get_or_init(|| LoggedTypes::deserialize(&mut json).ok());
-            }
-            Some(("effects", json)) if json.starts_with('{') => _ = self.effects.get_or_init(|| Some(json.to_owned())),
-            _ => return false,
+    /// Returns true if a line of the level `trace` describes the plugin, and notes that. Its content is not read.
+    pub(crate) fn note_description(&self, line: &str) -> bool {
+        let is_description = line.starts_with("effects: {") || line.starts_with("types wanted: ");
+        if is_description {
+            self.has_logged_description.store(true, Ordering::Relaxed);
         }
-        true
+        is_description
     }
 
     /// Counts a line, and returns true if it may be logged.
@@ -92,15 +82,4 @@ impl WaitingLines {
     pub(crate) fn take(&self) -> LogLines {
         std::mem::take(&mut lock(&self.0))
     }
-}
-
-/// The types that a component without a description wants, as it logs them in JSON.
-#[derive(serde::Deserialize)]
-#[serde(remote = "WantedTypes", default = "WantedTypes::default")]
-struct LoggedTypes {
-    key: Vec<Vec<String>>,
-    value: Vec<Vec<String>>,
-    tagged: bool,
-    zeros: bool,
-    texts: Vec<String>,
 }

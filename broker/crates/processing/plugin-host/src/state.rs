@@ -226,7 +226,7 @@ impl State {
 
     /// Writes a line of the plugin to the broker's log.
     pub(crate) fn log(&mut self, level: Level, line: String) {
-        if level == Level::Trace && self.shared_log.note_declaration(&line) {
+        if level == Level::Trace && self.shared_log.note_description(&line) {
             return;
         }
         let mut line = self.without_secrets(line);

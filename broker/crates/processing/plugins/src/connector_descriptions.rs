@@ -1,13 +1,9 @@
 //! Lets a connector translate and describe its config (`wit/describe-connector.wit`).
-//!
-//! A stored version of a built-in connector can lack that interface. The version in this binary then answers for it.
 
 use super::{Plugins, connector_subject};
 use futures::future::BoxFuture;
-use millrace_config::builtin::first_party;
-use millrace_config::component::numbers;
 use millrace_connector_config::{ConnectorTraits, DEFAULT_LIMITS, Resolved, Translation, for_plugin};
-use millrace_metadata::{ContentHash, PluginReference, connector_reads_json};
+use millrace_metadata::{ContentHash, PluginReference};
 use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Description, Failure, Need};
 use millrace_plugin_types::{ConnectorLimits, FieldProblem, FieldType, Grants};
 use std::collections::BTreeSet;
@@ -18,8 +14,6 @@ const LIMITS: ConnectorLimits =
     ConnectorLimits { time: Duration::from_secs(5), wait: Duration::from_secs(20), ..DEFAULT_LIMITS };
 /// Maximum number of needs that are compared with the grants.
 const MAX_NEEDS: usize = 100;
-/// The first version of the built-in connectors whose configs are translated.
-const FIRST_TRANSLATED: [u64; 3] = [1, 0, 4];
 
 /// What the checks of a config need to know from its connector.
 #[derive(Debug, Default)]
@@ -101,31 +95,15 @@ impl Plugins {
                 return Ok(ConnectorDescription::default());
             }
             let compiled = self.0.components.plugin(plugin.hash).await.map_err(Failure::retriable)?;
-            let builtin = first_party(self.builtins(), &plugin.name, &plugin.version);
-            let describer = match builtin {
-                _ if compiled.direction().is_none() => return Ok(ConnectorDescription::default()),
-                _ if compiled.describes_itself() => plugin.hash,
-                Some(builtin) => builtin.hash,
-                None => {
-                    config.traits.reads_json = connector_reads_json(&plugin.name);
-                    return Ok(ConnectorDescription::default());
-                }
-            };
-            let mut instance = self.connect_without_grants(plugin, describer, config.secrets.clone()).await?;
-            let mut translated = config.clone();
-            let needs = describe_connector(&mut instance, &mut translated).await?;
-
-            let is_older = numbers(&plugin.version).is_some_and(|version| version[..] < FIRST_TRANSLATED[..]);
-            if compiled.describes_itself() || !is_older {
-                *config = translated;
-                return Ok(ConnectorDescription { needs, ignored: BTreeSet::new() });
+            if compiled.direction().is_none() {
+                return Ok(ConnectorDescription::default());
             }
-            // This version has ignored foreign keys. To honour them now would send the rows of a running connector elsewhere.
-            config.traits = translated.traits;
-            let Translation { refused, origins } = translated.translation;
-            let keys = origins.into_values().chain(refused.into_iter().map(|refusal| refusal.field));
-            let is_ignored = |key: &String| config.settings.contains_key(key) && !translated.settings.contains_key(key);
-            Ok(ConnectorDescription { needs, ignored: keys.filter(is_ignored).collect() })
+            if !compiled.describes_itself() {
+                return self.migrate_connector(plugin, config).await;
+            }
+            let mut instance = self.connect_without_grants(plugin, plugin.hash, config.secrets.clone()).await?;
+            let needs = describe_connector(&mut instance, config).await?;
+            Ok(ConnectorDescription { needs, ignored: BTreeSet::new() })
         })
     }
 }

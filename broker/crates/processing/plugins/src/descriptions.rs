@@ -1,5 +1,6 @@
 //! Asks plugins what they do (`wit/describe.wit`), for the checks of a plan and for the traits that the metadata stores.
 
+use super::migration::has_migrated_description;
 use super::{AttachmentFault, Plugins, job};
 use futures::future::BoxFuture;
 use millrace_metadata::{Attachment, ContentHash, HostGrants, Property, StateRule, Traits, WindowShape, Windows};
@@ -38,7 +39,8 @@ impl Plugins {
             if let Some((_, known)) = lock(&self.0.descriptions.0).iter().find(|(other, _)| *other == attachment) {
                 return Some(Arc::clone(known));
             }
-            if !self.0.components.plugin(attachment.plugin.hash).await.ok()?.describes_itself() {
+            let compiled = self.0.components.plugin(attachment.plugin.hash).await.ok()?;
+            if !compiled.describes_itself() && !has_migrated_description(&attachment.plugin) {
                 return None;
             }
             let description = Arc::clone(self.0.start(topic.into(), &attachment).await.ok()?.description()?);

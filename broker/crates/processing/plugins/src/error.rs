@@ -30,6 +30,18 @@ pub enum AttachmentFault {
     /// A secret to which the config refers cannot be read on this node.
     #[error("{0}")]
     Secret(String),
+    /// The plugin describes itself in its log, so the broker cannot know what it must hide for it.
+    #[error(
+        "it describes itself in its log, so the broker cannot tell what it hides and which types it needs; let it \
+         export millrace:plugin/describe, build it again, and apply the file that names it"
+    )]
+    DescribedInLog,
+    /// A stored first-party plugin needs the description of its present version, and that version does not start.
+    #[error(
+        "the broker cannot tell what it hides, because the present version of the plugin does not start in its place: \
+         {0}; correct the file that names it, and apply that"
+    )]
+    NotDescribed(Box<Self>),
     /// The component is missing or is not a plugin.
     #[error(transparent)]
     Component(#[from] ComponentError),

@@ -12,6 +12,7 @@
 //! - Plugins cannot change the producer id, epoch and last sequence of a batch, so a retry is recognised. They do not get
 //!   control batches.
 //! - An attachment is accepted only after it was compiled, started and configured once.
+//! - A plugin that relies on a description does not run without one (`plugins/migration.rs`).
 //! - No guest thread waits for another one. Work that other jobs depend on is a future.
 //! - What happens to a record does not depend on its batch. A record is at fault only if the plugin fails in a call
 //!   that has no other record, and the search for it never gives up (`plugins/run.rs`).
@@ -38,6 +39,7 @@ mod descriptions;
 mod error;
 mod job;
 mod known_faults;
+mod migration;
 mod node_access;
 mod owners;
 mod pipeline;
@@ -525,6 +527,15 @@ impl PluginsInner {
 
     /// Compiles a plugin, then starts and configures an instance of it.
     async fn start(&self, topic: Arc<str>, attachment: &Attachment) -> Result<Attached, AttachmentError> {
+        let attached = self.start_component(Arc::clone(&topic), attachment).await?;
+        if attached.lacks_description() {
+            return Ok(attached.with_description(self.migrated_description(topic, attachment).await?));
+        }
+        Ok(attached)
+    }
+
+    /// Like [`Self::start`], but the result may [lack its description](Attached::lacks_description).
+    async fn start_component(&self, topic: Arc<str>, attachment: &Attachment) -> Result<Attached, AttachmentError> {
         let failed = |cause| AttachmentError::new(&attachment.plugin, cause);
         let plugin = self.components.plugin(attachment.plugin.hash).await.map_err(|error| failed(error.into()))?;
         check_kind(&plugin, attachment).map_err(|reason| failed(AttachmentFault::Unsupported(reason.to_owned())))?;
@@ -560,8 +571,7 @@ impl PluginsInner {
         let runtime = self.runtime.clone();
         let grants = attachment.grants.clone();
         let policy = Arc::clone(&self.options.policy);
-        // The configs of stored attachments without `host_grants` have no references, and those in the transforms of a
-        // connector are already resolved.
+        // Without `host_grants`, a config is taken as it is. That of a connector's transform is already resolved.
         let may_refer = attachment.host_grants.is_some();
         let start = move |cancel: &_| -> Result<_, AttachmentFault> {
             if may_refer {

@@ -20,6 +20,7 @@ use super::typed::with_hint;
 use millrace_metadata::{Stage, is_merged};
 use millrace_metrics::RecordBalance;
 use millrace_partition::{RecordRejection, StageOutcome};
+use millrace_plugin_host::description::Property;
 use millrace_plugin_host::inline::RunMode;
 use millrace_plugin_host::{Answer, Applied, Attachment as Attached, Kind, LateRecord, OnRejection, Records, Stores};
 use millrace_plugin_types::{Effect, Fault};
@@ -493,11 +494,17 @@ impl<'a> AttachmentRun<'a> {
         if !is_listed || is_repeat {
             return;
         }
-        let needs_hint = self.batch.is_undeclared && !self.state.reads_frames && !self.state.is_for_author;
+        let needs_hint = self.batch.is_undeclared && !self.state.is_for_author && !self.reads_frames();
         let hinted = if needs_hint { with_hint(self.records.record(position), reason) } else { None };
         let reason = if self.reason_bytes < REASON_BYTES { hinted.as_deref().unwrap_or(reason) } else { "" };
         self.reason_bytes += reason.len();
         self.refusals.push(RecordRejection { index, reason: reason.to_owned() });
+    }
+
+    /// Returns true if the plugin reads typed records as bytes on purpose. The transform of a connector has no traits.
+    fn reads_frames(&self) -> bool {
+        let description = self.attached.description();
+        self.state.reads_frames || description.is_some_and(|said| said.properties.contains(&Property::ReadsFrames))
     }
 
     fn is_rejected(&self) -> bool {

@@ -3,12 +3,13 @@
 
 mod added_and_failed;
 mod callers;
-mod earlier_connectors;
 #[path = "../../../../../tests/harness/guests.rs"]
 mod guests;
 mod host_grants;
 mod inline;
+mod java_classes;
 mod large_results;
+mod migration;
 mod shadows;
 mod whole_batches;
 

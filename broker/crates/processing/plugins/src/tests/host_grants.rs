@@ -12,7 +12,6 @@ fn encrypting(host_grants: Option<HostGrants>) -> Attachment {
 #[test]
 fn encrypt_fields_has_real_random_numbers_or_does_not_start() {
     let produced = batch(Compression::None, &[Some(r#"{"a":1}"#)]);
-    // `None` is what the metadata of an earlier release has.
     for grants in [None, Some(HostGrants { random: true, ..NONE })] {
         let [first, second] = [(); 2].map(|()| stored(run(vec![encrypting(grants)], &produced)).1);
         assert_ne!(first, second, "two instances have the same nonce");

@@ -2,13 +2,9 @@
 
 use millrace_plugin_host::description::{Action, Description, Layout, OtherFields, Part, Property};
 use millrace_plugin_host::{Attachment as Attached, Kind};
-use serde::Deserialize;
 
 /// The effects of a plugin with its config. It has none that it does not declare, except that it may move and copy fields unless `in_place` is set.
-///
-/// Components without a description log them as JSON.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
     /// True if each field that it keeps stays at its path, and nothing of a field reaches another place, except for those below.
     pub in_place: bool,
@@ -21,10 +17,8 @@ pub struct Effects {
     /// True if it keeps only fields that its config lists.
     pub allow_list: bool,
     /// The paths that it hides in the key. An empty path is the whole key.
-    #[serde(skip)]
     pub hides_in_key: Vec<Vec<String>>,
     /// True if it can leave records out because of their content.
-    #[serde(skip)]
     pub selects: bool,
 }
 
@@ -43,8 +37,7 @@ impl Effects {
                 Some(Self { selects, ..Self::in_place() })
             }
             (Kind::Function, _) => Some(Self::in_place()),
-            (_, Some(description)) => Self::described(description),
-            (_, None) => serde_json::from_str(attached.effects()?).ok(),
+            (_, description) => Self::described(description?),
         }
     }
 

@@ -51,7 +51,7 @@ impl Hiding {
         }
         let declared = || all.iter().filter_map(|(_, effects)| effects.as_ref());
         let has_undeclared = declared().count() < all.len();
-        // A stored component that declares no effects may leave all fields that it sees.
+        // A plugin that declares no effects may leave all fields that it sees.
         let has_allow_list = all.iter().any(|(traits, effects)| {
             effects.as_ref().map_or_else(|| traits.has(Property::ListsKeptFields), |it| it.allow_list)
         });

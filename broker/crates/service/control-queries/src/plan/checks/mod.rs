@@ -3,7 +3,6 @@
 mod columns;
 mod typed;
 
-use millrace_config::builtin::Builtin;
 use millrace_control::{ControlOptions, Guard, NodeHandles, PluginStore, Registries};
 use std::sync::Arc;
 
@@ -13,12 +12,11 @@ pub struct SchemaChecks {
     guard: Arc<Guard>,
     store: Arc<dyn PluginStore>,
     registries: Registries,
-    builtins: &'static [Builtin],
 }
 
 impl SchemaChecks {
     /// Returns the checks of a node.
     pub fn new(options: &ControlOptions, node: Option<&NodeHandles>, guard: Arc<Guard>) -> Self {
-        Self { builtins: options.builtins, guard, store: Arc::clone(&options.store), registries: Registries::new(node) }
+        Self { guard, store: Arc::clone(&options.store), registries: Registries::new(node) }
     }
 }

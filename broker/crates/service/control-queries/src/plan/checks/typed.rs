@@ -12,7 +12,6 @@ mod watch;
 use super::SchemaChecks;
 use crate::plan::StoredTypes;
 use described::Described;
-use fields::Root;
 use futures::future::BoxFuture;
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas, Validation, is_schema_key};
 use millrace_config::{Problem, Problems};
@@ -61,13 +60,6 @@ impl Values<'_> {
         let latest = self.read.last()?;
         let all: Vec<_> = self.read.iter().map(|it| it.registered.clone()).collect();
         Some(TaggedFields::new(latest.registered.clone(), latest.root, tags, &all))
-    }
-
-    /// Returns why a plugin gets the field at a path without its logical type, if it does.
-    fn lost_type(&self, plugin: &Described<'_>, part: Part, path: &[String]) -> Option<String> {
-        let fields = Root::with_field(self.versions(part).last()?, path)?.fields().named(path);
-        (!plugin.is_current && fields.iter().any(|field| field.of.is_logical()))
-            .then(|| format!("this component of {} is from another release, and does not know that type", plugin.name))
     }
 
     /// Returns the schema that a changed key or value must fit, if it is known.

@@ -51,7 +51,7 @@ fn is_comparable(of: Named, literal: &Literal, meaning: Option<&Meaning>) -> boo
 }
 
 /// Returns why a test of the field at a path holds for no record of a version.
-fn mismatch(test: &Test, path: &[String], version: &Writer, knows_types: bool) -> Option<Mismatch> {
+fn mismatch(test: &Test, path: &[String], version: &Writer) -> Option<Mismatch> {
     let roots = Root::all(version);
     let declared: Vec<_> = roots.iter().flat_map(|root| root.fields().declared(path)).collect();
     if declared.is_empty() {
@@ -63,7 +63,7 @@ fn mismatch(test: &Test, path: &[String], version: &Writer, knows_types: bool) -
         _ => (Equal..=std::cmp::Ordering::Greater, &[Literal::Text(Vec::new())][..]),
     };
     let named: Vec<_> = roots.iter().flat_map(|root| root.fields().named(path)).map(|it| it.of).collect();
-    let meaning = |at: usize| test.meanings.get(at).and_then(Option::as_ref).filter(|_| knows_types);
+    let meaning = |at: usize| test.meanings.get(at).and_then(Option::as_ref);
     if !literals.iter().enumerate().any(|(at, literal)| named.iter().any(|of| is_comparable(*of, literal, meaning(at))))
     {
         let other = match literals.first()? {
@@ -116,8 +116,7 @@ impl Findings {
         for (((test, origin), never), no_longer) in tests.iter().zip(&origins).zip(&mut never).zip(&mut no_longer) {
             let Some(origin) = origin else { continue };
             let path = &origin.path;
-            let untyped = values.lost_type(plugin, Part::Value, &origin.path);
-            let in_version = |version| mismatch(test, path, version, untyped.is_none());
+            let in_version = |version| mismatch(test, path, version);
             let subject = format!("{} compares the field {} of {}", plugin.name, path.join("."), values.source.name);
             if origin.is_certain && orders_digits(test, path, latest) {
                 self.warnings.push(format!(
@@ -140,8 +139,7 @@ impl Findings {
             let is_repeated = named.iter().filter(|other| *other == path).count() > 1;
             let is_broken = has_held
                 && if is_gone { last.is_some_and(|it| is_lost(it, latest, path, &named)) } else { !is_repeated };
-            let why = untyped.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-            reasons.push((found.describe(&subject, latest) + &why, never.is_some(), is_broken));
+            reasons.push((found.describe(&subject, latest), never.is_some(), is_broken));
         }
         let always = condition::evaluate(&whole, &never);
         let now = condition::evaluate(&whole, &no_longer);
@@ -174,7 +172,7 @@ impl Findings {
         let can_be = |route: &String| {
             let is_time =
                 Moment::parse(route).is_some_and(|it| named.iter().any(|field| it.for_type(field.of).is_some()));
-            is_time && plugin.is_current
+            is_time
                 || declared.iter().any(|of| match of {
                     Type::Null => route == "null",
                     Type::Boolean => route == "true" || route == "false",

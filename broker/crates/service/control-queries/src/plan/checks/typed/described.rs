@@ -1,8 +1,7 @@
 //! What a plugin says that it does with fields, and where in the stored record those are.
 
 use crate::plan::SchemaChecks;
-use millrace_config::builtin::first_party;
-use millrace_metadata::{Attachment, PluginReference, Traits};
+use millrace_metadata::{Attachment, Traits};
 use millrace_plugins::description::{self, Action, Description, Field, Layout, Property};
 use millrace_schema::{Format, Part, Registered, Schema, Writer};
 use std::sync::Arc;
@@ -16,8 +15,6 @@ pub(super) struct Described<'a> {
     pub name: &'a str,
     pub traits: Arc<Traits>,
     pub description: Option<Arc<Description>>,
-    /// False for a stored component without a description of its own, which may not know the types of fields.
-    pub is_current: bool,
 }
 
 /// Where a field that a plugin gets is in the stored record.
@@ -30,15 +27,8 @@ pub(super) struct Origin {
 impl SchemaChecks {
     /// Asks the plugin of an attachment for its description.
     pub(super) async fn described<'a>(&self, topic: &str, attachment: &'a Attachment) -> Described<'a> {
-        let plugin = &attachment.plugin;
-        let mut description = self.store.describe(topic, attachment).await;
-        let is_current = description.is_some();
-        // The present version of a first-party plugin understands the configs of all earlier ones, and can speak for them.
-        if let Some(present) = first_party(self.builtins, &plugin.name, &plugin.version).filter(|_| !is_current) {
-            let plugin = PluginReference { hash: present.hash, ..plugin.clone() };
-            description = self.store.describe(topic, &Attachment { plugin, ..attachment.clone() }).await;
-        }
-        Described { attachment, name: &plugin.name, traits: attachment.traits(), description, is_current }
+        let description = self.store.describe(topic, attachment).await;
+        Described { attachment, name: &attachment.plugin.name, traits: attachment.traits(), description }
     }
 }
 

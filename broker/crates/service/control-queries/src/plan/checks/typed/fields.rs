@@ -161,15 +161,11 @@ impl Findings {
             let named = if part == Part::Key { &in_key } else { &in_value };
             self.check_presence(values, plugin.name, field, origin, named);
 
-            match &field.action {
-                Action::Converts => self.warnings.extend(values.lost_type(plugin, part, &origin.path).map(|reason| {
-                    let path = field.path.join(".");
-                    format!("{} converts the field {path} without its logical type: {reason}", plugin.name)
-                })),
-                Action::Hides(Some(text)) if origin.is_certain && origin.path == field.path => {
-                    self.check_replacement(values.written(part), plugin, &field.path, text);
-                }
-                _ => {}
+            if let Action::Hides(Some(text)) = &field.action
+                && origin.is_certain
+                && origin.path == field.path
+            {
+                self.check_replacement(values.written(part), plugin, &field.path, text);
             }
         }
         let Some(Action::Hides(Some(text))) = plugin.tagged() else { return };
@@ -206,7 +202,7 @@ impl Findings {
         path: &[String],
         text: &Replacement,
     ) {
-        if text.or_zero && plugin.is_current {
+        if text.or_zero {
             self.check_zero(written, plugin.name, path, text);
         } else {
             self.check_text(written, plugin.name, path, text);

@@ -116,7 +116,11 @@ impl SchemaChecks {
         for topic in Vec::from_iter(inputs.with_plugins()) {
             for attachment in &topic.attachments {
                 let is_described = !attachment.declared.is_none() && Definition::of_attachment(attachment).is_none();
-                if is_described && self.store.describe(&topic.name, attachment).await.is_none() {
+                // A plugin can have traits from the migration, and run without a description.
+                if is_described
+                    && self.store.describe(&topic.name, attachment).await.is_none()
+                    && self.store.check(&topic.name, attachment).await.is_err()
+                {
                     return true;
                 }
             }

@@ -1,0 +1,107 @@
+//! Describes the stored first-party components that cannot describe themselves, although they depend on a description.
+//! No other module of this crate knows a component of an earlier release.
+//!
+//! The version in this binary understands the configs of the earlier ones, so it answers for them. The stored component
+//! still handles the records, so its results and its state do not change. Both lists of this module are closed.
+
+use super::{AttachmentError, AttachmentFault, ConnectorDescription, Plugins, PluginsInner, describe_connector};
+use millrace_config::builtin::first_party;
+use millrace_config::component::numbers;
+use millrace_connector_config::{Resolved, Translation};
+use millrace_metadata::{Attachment, PluginReference};
+use millrace_plugin_host::connector::Failure;
+use millrace_plugin_host::description::Description;
+use std::sync::Arc;
+
+/// The first-party plugins that describe themselves in their logs. A user's plugin can have one of these names, but
+/// not with this version.
+const DESCRIBED_IN_LOG: [&str; 21] = [
+    "add-headers@1.0.5",
+    "cast-fields@1.0.5",
+    "connect-transforms@1.0.5",
+    "dedupe@1.0.5",
+    "encrypt-fields@1.0.5",
+    "encrypt-per-person@1.0.5+builtin",
+    "enrich@1.0.5",
+    "enrich-as-of@1.0.5+builtin",
+    "filter-fields@1.0.5",
+    "flatten@1.0.5",
+    "hash-fields@1.0.5",
+    "mask-fields@1.0.5",
+    "project-fields@1.0.5",
+    "rate-limit@1.0.5",
+    "rename-fields@1.0.5",
+    "route-by-field@1.0.5",
+    "set-key@1.0.5",
+    "split@1.0.5",
+    "sql@1.0.5+builtin",
+    "timestamp@1.0.5",
+    "unwrap-debezium@1.0.5",
+];
+
+/// The connectors without a description that read JSON, and are not built in.
+const READING_JSON: [&str; 1] = ["object-sink"];
+
+/// The first version of the built-in connectors whose configs are translated.
+const FIRST_TRANSLATED: [u64; 3] = [1, 0, 4];
+
+/// Returns true if a plugin gets the description of its present version.
+pub(super) fn has_migrated_description(plugin: &PluginReference) -> bool {
+    DESCRIBED_IN_LOG.contains(&plugin.to_string().as_str())
+}
+
+impl PluginsInner {
+    /// Returns the description of a plugin that has written one to its log.
+    ///
+    /// # Errors
+    /// Fails if the plugin is a user's, or if its present version does not start with its config.
+    pub(super) async fn migrated_description(
+        &self,
+        topic: Arc<str>,
+        stored: &Attachment,
+    ) -> Result<Arc<Description>, AttachmentError> {
+        let failed = |cause: AttachmentFault| AttachmentError::new(&stored.plugin, cause);
+        let builtin = self.options.builtins.iter().find(|builtin| builtin.name == stored.plugin.name);
+        let Some(builtin) = builtin.filter(|_| has_migrated_description(&stored.plugin)) else {
+            return Err(failed(AttachmentFault::DescribedInLog));
+        };
+        let mut present = stored.clone();
+        present.plugin.hash = builtin.hash;
+        builtin.version.clone_into(&mut present.plugin.version);
+        // The present component may import more than the stored one. It gets no record.
+        present.host_grants = stored.host_grants.map(|_| self.options.host_grants);
+        match self.start_component(topic, &present).await {
+            Ok(started) => started.description().cloned().ok_or_else(|| failed(AttachmentFault::DescribedInLog)),
+            Err(error) => Err(failed(AttachmentFault::NotDescribed(Box::new(error.cause)))),
+        }
+    }
+}
+
+impl Plugins {
+    /// Does [`describe_connector`] for a connector without that interface. A user's keeps its config as it is.
+    pub(super) async fn migrate_connector(
+        &self,
+        plugin: &PluginReference,
+        config: &mut Resolved,
+    ) -> Result<ConnectorDescription, Failure> {
+        let Some(builtin) = first_party(self.builtins(), &plugin.name, &plugin.version) else {
+            config.traits.reads_json = READING_JSON.contains(&plugin.name.as_str());
+            return Ok(ConnectorDescription::default());
+        };
+        let mut instance = self.connect_without_grants(plugin, builtin.hash, config.secrets.clone()).await?;
+        let mut translated = config.clone();
+        let needs = describe_connector(&mut instance, &mut translated).await?;
+
+        let ignores_foreign_keys = numbers(&plugin.version).is_some_and(|version| version[..] < FIRST_TRANSLATED[..]);
+        if !ignores_foreign_keys {
+            *config = translated;
+            return Ok(ConnectorDescription { needs, ..ConnectorDescription::default() });
+        }
+        // To honour these keys now would send the rows of a running connector elsewhere.
+        config.traits = translated.traits;
+        let Translation { refused, origins } = translated.translation;
+        let keys = origins.into_values().chain(refused.into_iter().map(|refusal| refusal.field));
+        let is_ignored = |key: &String| config.settings.contains_key(key) && !translated.settings.contains_key(key);
+        Ok(ConnectorDescription { needs, ignored: keys.filter(is_ignored).collect() })
+    }
+}
