@@ -7,6 +7,9 @@ use crate::{BuildError, Sources};
 use std::path::Path;
 use std::{fs, io};
 
+/// The version of the package `millrace:plugin`.
+const VERSION: &str = "0.1.1";
+
 /// The interfaces of `millrace:plugin` that a world can import in addition to those of its kind.
 pub(crate) const OPTIONAL: [&str; 8] =
     ["windows", "timers", "table", "table-history", "inputs", "outputs", "ordering", "http"];
@@ -17,19 +20,9 @@ pub(crate) fn write_with_imports(sources: &Sources, interfaces: &[&str], to: &Pa
     let world = to.join("world.wit");
     drop(fs::remove_dir_all(to));
     copy(&wit, to).map_err(|error| BuildError::of_path(&wit, error))?;
-    // The author may have given the file another name, and a project of an earlier release lacks the newer interfaces.
+    // The author may have given the file another name.
     let Ok(text) = fs::read_to_string(&world) else { return Ok(()) };
-    let files = fs::read_dir(to.join("deps/millrace-plugin")).into_iter().flatten().flatten();
-    let package: String = files.filter_map(|file| fs::read_to_string(file.path()).ok()).collect();
-    let known = interfaces.iter().copied().filter(|name| package.contains(&format!("\ninterface {name} {{")));
-    let extended = with_imports(&text, known, version_of(&package));
-    fs::write(&world, extended).map_err(|error| BuildError::of_path(&world, error))
-}
-
-/// Returns the version of a project's copy of `millrace:plugin`.
-fn version_of(package: &str) -> &str {
-    let declared = package.split_once("package millrace:plugin@").and_then(|(_, rest)| rest.split_once(';'));
-    declared.map_or("0.1.0", |(version, _)| version)
+    fs::write(&world, with_imports(&text, interfaces)).map_err(|error| BuildError::of_path(&world, error))
 }
 
 /// Returns the optional interfaces whose modules of the SDK are imported by the Python files at the top of a project.
@@ -50,10 +43,10 @@ fn imports_module(code: &str, interface: &str) -> bool {
 }
 
 /// Adds the imports that a world lacks. They share the line of its head, so that errors have the lines of the author's file.
-fn with_imports<'a>(text: &str, interfaces: impl Iterator<Item = &'a str>, version: &str) -> String {
+fn with_imports(text: &str, interfaces: &[&str]) -> String {
     let code: String = text.lines().filter_map(|line| line.split("//").next()).collect();
-    let missing = interfaces.filter(|name| !code.contains(&format!("millrace:plugin/{name}@")));
-    let imports: String = missing.map(|name| format!(" import millrace:plugin/{name}@{version};")).collect();
+    let missing = interfaces.iter().filter(|name| !code.contains(&format!("millrace:plugin/{name}@")));
+    let imports: String = missing.map(|name| format!(" import millrace:plugin/{name}@{VERSION};")).collect();
     let head = format!("{{{imports}");
     let extend = |line: &str| match line.trim_start().starts_with("world ") {
         true => line.replacen('{', &head, 1),
@@ -80,9 +73,9 @@ mod tests {
 
     #[test]
     fn a_world_gets_the_imports_that_it_lacks() {
-        let rest = "\n  import millrace:plugin/table@0.1.0;\n  // import millrace:plugin/windows@0.1.0;\n}\n";
-        let found = with_imports(&format!("world plugin {{{rest}"), ["table", "windows"].into_iter(), "0.1.0");
-        assert_eq!(found, format!("world plugin {{ import millrace:plugin/windows@0.1.0;{rest}"));
+        let rest = "\n  import millrace:plugin/table@0.1.1;\n  // import millrace:plugin/windows@0.1.1;\n}\n";
+        let found = with_imports(&format!("world plugin {{{rest}"), &["table", "windows"]);
+        assert_eq!(found, format!("world plugin {{ import millrace:plugin/windows@0.1.1;{rest}"));
     }
 
     #[test]

@@ -30,36 +30,17 @@ const OPTIONAL =
 /** The imports of the interfaces in wit/deps/wasi.wit, which only a connector can have. */
 const SOCKETS = /(?<= from ")wasi:(sockets\/[a-z-]+|io\/poll|clocks\/monotonic-clock)@0\.2\.\d+/g;
 
-/** The names of Millrace's interfaces and worlds, with any of the compatible versions. */
-const VERSIONED = /(millrace:plugin\/[a-z-]+)@0\.1\.\d+/g;
-
 /** The name that the source map gives to the generated entry. */
 const ENTRY = "<entry>";
 const BUNDLER = fileURLToPath(new URL(".", import.meta.url));
 const THROWN = "the top level of the plugin, which runs in the build, throws ";
-
-/**
- * Gives Millrace's interfaces the version that the project has in wit/deps. The files in guest/ also serve the projects
- * of earlier releases, and a source can be older than its copy of the interface.
- * @param {string} text
- * @returns {string}
- */
-function withVersionOfProject(text) {
-	const file = "wit/deps/millrace-plugin/types.wit";
-	const declaration = existsSync(file)
-		? readFileSync(file, "utf8").match(/^package millrace:plugin@(0\.1\.\d+);/m)
-		: null;
-	return declaration ? text.replace(VERSIONED, `$1@${declaration[1]}`) : text;
-}
 
 /** @type {esbuild.Plugin} Leaves the imports of WIT interfaces, such as `millrace:plugin/state@0.1.1`, to the component. */
 const interfaces = {
 	name: "interfaces",
 	setup(build) {
 		const filter = /^[a-z][a-z0-9-]*:[a-z][a-z0-9-]*\//;
-		build.onResolve({ filter }, ({ path }) =>
-			path.startsWith("node:") ? undefined : { path: withVersionOfProject(path), external: true },
-		);
+		build.onResolve({ filter }, ({ path }) => (path.startsWith("node:") ? undefined : { path, external: true }));
 	},
 };
 
@@ -131,7 +112,7 @@ async function componentizeWithImports(jsSource) {
 		cpSync("wit", witPath, { recursive: true, dereference: true });
 		const path = join(witPath, "world.wit");
 		if (existsSync(path)) {
-			const world = withVersionOfProject(readFileSync(path, "utf8"));
+			const world = readFileSync(path, "utf8");
 			const code = world.replace(/\/\/.*/g, "");
 			const used = [OPTIONAL, SOCKETS].flatMap((names) => jsSource.match(names) ?? []);
 			const missing = [...new Set(used)].filter((name) => !code.includes(name));
