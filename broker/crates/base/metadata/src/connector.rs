@@ -7,10 +7,11 @@
 //! - A run is on a broker that is not fenced, or on none.
 //! - A run that was replaced is in [`Connector::ending`] until its broker reports its end or is fenced. Its successor waits for that.
 
-use crate::migration::Rule;
+use crate::migration::{Rule, kind_of_trace};
 use crate::security::Owner;
 use crate::sorted::Order;
-use crate::{ApplyError, BrokerEpoch, CONNECTOR_OFFSETS, Image, PluginReference, Response, Topic};
+use crate::trace::{Trace, TraceKind};
+use crate::{ApplyError, BrokerEpoch, CONNECTOR_OFFSETS, Image, MetadataVersion, PluginReference, Response, Topic};
 use millrace_model::NodeId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -105,12 +106,27 @@ pub struct Run {
     pub epoch: u64,
     /// What its broker has last reported.
     pub state: RunState,
-    /// The error because of which it does not advance.
+    /// The text of the [`Trace`] that its broker has last reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace: Option<String>,
+    /// The kind of that trace, unless it came in a [`ConnectorChange::Report`]. [`Run::kind_of_trace`] covers both.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reported_kind: Option<TraceKind>,
     /// Whether this run of a source's task has once stored all that there was to read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_caught_up: bool,
+}
+
+impl Run {
+    /// Returns the kind of its trace, if it has one.
+    pub fn kind_of_trace(&self) -> Option<TraceKind> {
+        self.reported_kind.or_else(|| self.trace.as_deref().map(kind_of_trace))
+    }
+
+    /// Returns the error because of which it does not advance. A throttle is none.
+    pub fn error(&self) -> Option<&str> {
+        self.trace.as_deref().filter(|_| self.kind_of_trace() != Some(TraceKind::Throttled))
+    }
 }
 
 /// Identifies a run of a connector.
@@ -175,14 +191,26 @@ pub enum ConnectorChange {
     SetTasks(u64, Vec<Settings>),
     /// Changes nothing. Fails if the run was replaced.
     Confirm(RunId),
-    /// A run reports its state and its error.
+    /// A run reports its state. Before [`MetadataVersion::V14`], it adds the text of its trace.
     Report(RunId, RunState, Option<String>),
+    /// A run reports its state and its trace.
+    ReportTrace(RunId, RunState, Trace),
     /// A task reports topics before it uses them.
     UseTopics(BTreeSet<String>),
     /// A broker reports that a run which was replaced has ended.
     Ended(RunId),
     /// The task of a source reports that it has stored all that there was to read.
     CaughtUp(RunId),
+}
+
+impl ConnectorChange {
+    /// Returns the change with which a run reports in a cluster of this version.
+    pub fn report(version: MetadataVersion, id: RunId, state: RunState, trace: Option<Trace>) -> Self {
+        match trace {
+            Some(trace) if version >= MetadataVersion::V14 => Self::ReportTrace(id, state, trace),
+            trace => Self::Report(id, state, trace.map(|trace| trace.text)),
+        }
+    }
 }
 
 /// Sorts connectors by name.
@@ -246,7 +274,7 @@ impl Connector {
     /// Begins a new run on a broker.
     pub(crate) fn begin(&mut self, task: Option<u32>, broker: Option<BrokerEpoch>, epoch: u64, state: RunState) {
         let Some(run) = self.run_mut(task) else { return };
-        let before = std::mem::replace(run, Run { broker, epoch, state, trace: None, has_caught_up: false });
+        let before = std::mem::replace(run, Run { broker, epoch, state, ..Run::default() });
         // No broker has seen a run that began in this entry of the log.
         if let Some(broker) = before.broker.filter(|_| before.epoch != epoch) {
             self.ending.push((RunId { task, epoch: before.epoch }, broker));
@@ -303,7 +331,15 @@ impl Connector {
             ConnectorChange::Confirm(id) => drop(self.current(*id)?),
             ConnectorChange::Report(id, state, trace) => {
                 let run = self.current(*id)?;
-                (run.state, run.trace) = (*state, trace.clone());
+                run.state = *state;
+                run.trace.clone_from(trace);
+                run.reported_kind = None;
+            }
+            ConnectorChange::ReportTrace(id, state, trace) => {
+                let run = self.current(*id)?;
+                run.state = *state;
+                run.trace = Some(trace.text.clone());
+                run.reported_kind = Some(trace.kind);
             }
             ConnectorChange::UseTopics(topics) => {
                 self.topics.extend(topics.iter().cloned());

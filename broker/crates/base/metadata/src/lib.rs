@@ -96,6 +96,7 @@ mod step_name;
 mod stored;
 mod tiering;
 mod topic;
+mod trace;
 mod traits;
 mod unclean_recovery;
 mod version;
@@ -137,8 +138,9 @@ pub use leadership::{FollowerFetch, Leadership, Progress};
 pub use lineage::{DEAD_LETTER_TOPIC, Relation, topic_of_file};
 pub use links::{LinkError, Precondition};
 pub use losses::{FURTHER_LOSSES, Loss, MOST_LOSSES};
+pub use migration::kind_of_trace;
 pub use millrace_model::{ContentHash, ContentHashError};
-pub use mirror::{MirrorSource, THROTTLED};
+pub use mirror::MirrorSource;
 pub use names::{
     AUDIT_TOPIC, CONNECTOR_OFFSETS, CONSUMER_OFFSETS, INBOXES, MAX_TOPIC_NAME, NameFault, PLUGIN_LOGS,
     REPARTITION_PREFIX, SHARE_GROUP_STATE, TRANSACTION_STATE, check_topic_name, is_changelog, is_internal_topic,
@@ -158,6 +160,7 @@ pub use sorted::{Order, Sorted};
 pub use step_name::StepName;
 pub use tiering::{DELETE_ON_DISABLE, NO_BUCKET, ONLY_DELETE_POLICY};
 pub use topic::{NO_LEADER, Partition, Topic};
+pub use trace::{Trace, TraceKind};
 pub use traits::{DELETE_SCOPE, Declared, Property, StateRule, Traits, WindowShape, Windows};
 pub use unclean_recovery::LogEnd;
 pub use version::{MetadataVersion, UnknownVersion};

@@ -2,14 +2,11 @@
 //!
 //! Only the connector `mirror` appends to such a topic, because any other batch would take the offsets of a record that is still to come.
 
-use crate::{ApplyError, Attachment, Image, Response, Run, Stage, Topic};
+use crate::{ApplyError, Attachment, Image, Response, Stage, Topic};
 use millrace_model::TopicId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-
-/// The beginning of the trace of a task that works, but only as fast as a quota allows.
-pub const THROTTLED: &str = "throttled: ";
 
 /// The original of a mirror topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -26,13 +23,6 @@ pub struct MirrorSource {
     /// For a read replica, the incarnation of the other cluster when the replica was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<u64>,
-}
-
-impl Run {
-    /// Returns the error because of which it does not advance. A throttle is none.
-    pub fn error(&self) -> Option<&str> {
-        self.trace.as_deref().filter(|trace| !trace.starts_with(THROTTLED))
-    }
 }
 
 impl Topic {

@@ -20,9 +20,6 @@ pub use losses::{UnstoredLoss, cause_of_loss};
 pub use repairs::Repaired;
 pub use trend::LagTrend;
 
-/// The beginning of the error of a connector's task in which some parts need an operator, while the others go on.
-pub const PARTLY_STOPPED: &str = "a part of the task has stopped, and the rest goes on: ";
-
 use millrace_model::{NodeId, ProblemSubject, Timestamp, lock, millis};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

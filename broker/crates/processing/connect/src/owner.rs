@@ -1,14 +1,11 @@
 //! The rights with which a run acts: those of the connector's owner.
 
 use millrace_access::{Caller, Denied, KeptDecision, Operation, Right, rights};
-use millrace_metadata::{Connector, ConnectorSpec, Image};
+use millrace_metadata::{Connector, ConnectorSpec, Image, Trace, TraceKind};
 use millrace_model::lock;
 use millrace_plugin_host::connector::Failure;
 use millrace_topic_io::TopicIo;
 use std::sync::{Arc, Mutex};
-
-const OF_OWNER: &str = "the owner ";
-const NEXT_STEP: &str = "; grant the right, and it continues by itself";
 
 /// The owner of a connector, or the node if it has none.
 #[derive(Debug)]
@@ -66,7 +63,7 @@ impl Owner {
 
     /// Returns the failure that ends an attempt because of a refusal. The run then waits for the right, whatever its timeout for retries is.
     pub fn stop(&self, denied: Denied) -> Failure {
-        let failure = Failure::retriable(trace(&denied));
+        let failure = Failure::retriable(Trace::missing_right(&denied).text);
         *lock(&self.refusal) = Some(denied);
         failure
     }
@@ -77,13 +74,8 @@ impl Owner {
     }
 }
 
-/// Returns what operators are shown.
-pub(crate) fn trace(denied: &Denied) -> String {
-    format!("{OF_OWNER}{denied}{NEXT_STEP}")
-}
-
 /// Returns true if all that keeps a connector from running is a right that its owner lacks. Its errors then quote no record.
 pub fn only_waits_for_right(connector: &Connector) -> bool {
-    let mut traces = connector.runs().filter_map(|(_, run)| run.trace.as_deref()).peekable();
-    traces.peek().is_some() && traces.all(|trace| trace.starts_with(OF_OWNER) && trace.ends_with(NEXT_STEP))
+    let mut kinds = connector.runs().filter_map(|(_, run)| run.kind_of_trace()).peekable();
+    kinds.peek().is_some() && kinds.all(|kind| kind == TraceKind::MissingRight)
 }

@@ -17,7 +17,7 @@ use crate::worker::{Worker, task_subject};
 use millrace_client::{GroupOffset, OffsetSpec, Producer};
 use millrace_connector_config::ConnectorSettings;
 use millrace_dead_letters::inbox;
-use millrace_metadata::{ConnectorChange, RunState};
+use millrace_metadata::{ConnectorChange, RunState, Trace};
 use millrace_metrics::ShownPositions;
 use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
 use millrace_plugin_host::connector::{Failure, Outcome, Position, Unconfirmed};
@@ -439,8 +439,11 @@ impl<'a> SinkTask<'a> {
         let Flushed { buffered, works, obstacle } = self.target.flush(&mut self.feed, force).await?;
         let waiting = self.waiting.values().find_map(|it| it.waited.as_ref());
         let waiting = waiting.map(|(_, reason)| format!("records are not delivered yet: {reason}"));
-        match obstacle.or(waiting).or_else(|| self.feed.lasting_error()) {
-            Some(trace) => self.worker.report(RunState::Running, Some(trace)).await,
+        match obstacle.or_else(|| waiting.or_else(|| self.feed.lasting_error()).map(Trace::error)) {
+            Some(Trace { kind, text }) => {
+                let text = self.worker.io.cluster.problems().disks().name_node(text);
+                self.worker.report(RunState::Running, Some(Trace { kind, text })).await;
+            }
             None if works => self.worker.advanced().await,
             None => {}
         }

@@ -5,6 +5,7 @@ use crate::fetch::Fetched;
 use crate::record_schema::Schemas;
 use crate::rows::{Refused, Rows};
 use futures::future::BoxFuture;
+use millrace_metadata::Trace;
 use millrace_model::{Offset, TopicPartition};
 use millrace_plugin_host::connector::{Failure, Position, Unconfirmed};
 use std::collections::BTreeMap;
@@ -46,7 +47,7 @@ pub(crate) struct Flushed {
     /// Whether the flush shows that the target works.
     pub works: bool,
     /// What keeps it from making records durable, although the task need not fail.
-    pub obstacle: Option<String>,
+    pub obstacle: Option<Trace>,
 }
 
 /// The reason why a target must not get a record.

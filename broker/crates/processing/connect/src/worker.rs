@@ -3,14 +3,14 @@
 use crate::connectors::{Connectors, resolve};
 use crate::lake::Lake;
 use crate::ledger::Ledger;
-use crate::owner::{self, Owner};
+use crate::owner::Owner;
 use crate::retry::retried;
 use crate::typed::SchemaAccess;
 use millrace_access::Denied;
 use millrace_client::Producer;
 use millrace_cluster::ProposeError;
 use millrace_connector_config::{ConnectorSettings, Resolved};
-use millrace_metadata::{Command, Connector, ConnectorChange, Image, RunId, RunState, THROTTLED};
+use millrace_metadata::{Command, Connector, ConnectorChange, Image, RunId, RunState, Trace};
 use millrace_metrics::{ConnectorMetrics, Metrics};
 use millrace_model::{LogLimiter, ProblemSubject};
 use millrace_plugin_host::connector::Failure;
@@ -93,7 +93,7 @@ pub(crate) struct Worker {
     pub latest: watch::Receiver<Arc<Connector>>,
     closing: watch::Receiver<bool>,
     /// The last report, and its time.
-    reported: Option<(RunState, Option<String>, Instant)>,
+    reported: Option<(RunState, Option<Trace>, Instant)>,
     /// When the first of the failures since the last success occurred.
     failing: Option<Instant>,
     /// The end of the last pause after a failure, and its length.
@@ -198,8 +198,8 @@ impl Worker {
     }
 
     /// Returns the trace of a task that the account of its owner slows down.
-    pub fn throttle(&self) -> Option<String> {
-        self.account.throttle().map(|cause| format!("{THROTTLED}{cause}"))
+    pub fn throttle(&self) -> Option<Trace> {
+        self.account.throttle().map(|cause| Trace::throttled(&cause))
     }
 
     /// Proposes a change of the connector of this run; see [`propose`].
@@ -207,7 +207,7 @@ impl Worker {
         Box::pin(propose(&self.io, self.connector.name.clone(), change)).await
     }
 
-    fn is_news(&self, state: RunState, trace: Option<&String>) -> bool {
+    fn is_news(&self, state: RunState, trace: Option<&Trace>) -> bool {
         self.reported.as_ref().is_none_or(|(before, reason, time)| {
             *before != state
                 || reason.is_some() != trace.is_some()
@@ -216,14 +216,14 @@ impl Worker {
     }
 
     /// Makes a state visible to operators.
-    pub async fn report(&mut self, state: RunState, trace: Option<String>) {
-        let trace = trace.map(|trace| self.io.cluster.problems().disks().name_node(trace));
+    pub async fn report(&mut self, state: RunState, trace: Option<Trace>) {
         if self.is_news(state, trace.as_ref()) && !self.must_stop() {
-            if let Some(reason) = trace.as_ref().filter(|_| state == RunState::Running) {
+            if let Some(Trace { text: reason, .. }) = trace.as_ref().filter(|_| state == RunState::Running) {
                 tracing::warn!(connector = self.connector.name, task = self.id.task, reason, "a connector is blocked");
             }
+            let change = ConnectorChange::report(self.io.cluster.image().version(), self.id, state, trace.clone());
             // A run that was replaced learns that from the metadata.
-            drop(self.propose(ConnectorChange::Report(self.id, state, trace.clone())).await);
+            drop(self.propose(change).await);
             self.reported = Some((state, trace, Instant::now()));
         }
     }
@@ -271,7 +271,7 @@ impl Worker {
 
     /// Reports a missing right, and waits until the ACLs are no longer those of the image with which the attempt began.
     pub async fn await_rights(&mut self, denied: &Denied, began: &Image) {
-        let trace = Some(owner::trace(denied));
+        let trace = Some(Trace::missing_right(denied));
         if self.reported.as_ref().is_none_or(|(_, reason, _)| *reason != trace) {
             tracing::warn!(connector = self.connector.name, task = self.id.task, %denied, "a connector waits for a right");
             self.reported = None;
@@ -300,12 +300,13 @@ impl Worker {
         let reason = self.io.cluster.problems().disks().name_node(reason);
         let again = retriable && may_retry(settings, since, &reason);
         let state = if again { RunState::Restarting } else { RunState::Failed };
-        if self.is_news(state, Some(&reason)) {
+        let trace = Trace::error(reason);
+        if self.is_news(state, Some(&trace)) {
             let connector = &self.connector.name;
             let task = self.id.task;
-            tracing::warn!(connector, task, reason, ?state, "a connector has failed");
+            tracing::warn!(connector, task, reason = trace.text, ?state, "a connector has failed");
         }
-        self.report(state, Some(reason)).await;
+        self.report(state, Some(trace)).await;
         self.paused = Some((Instant::now() + pause, pause));
         if again {
             self.pause_until(Instant::now() + pause).await;

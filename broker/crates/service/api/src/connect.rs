@@ -74,6 +74,9 @@ pub struct RunStatus {
     /// The reason why it has failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace: Option<String>,
+    /// Whether the trace only says that a quota slows it down. Only a running task with a trace has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub throttled: Option<bool>,
     /// The version of the plugin.
     #[serde(default)]
     pub version: String,

@@ -30,7 +30,7 @@ use millrace_control::{
 };
 use millrace_control_plan::with_durations;
 use millrace_metadata::{
-    Connector, ConnectorChange, ConnectorKind, Image, PluginReference, Run, RunState, Settings, TargetState,
+    Connector, ConnectorChange, ConnectorKind, Image, PluginReference, Run, RunState, Settings, TargetState, TraceKind,
 };
 use millrace_plugin_types::{ConnectorOffset, FieldProblem};
 use millrace_plugins::connector_subject;
@@ -334,8 +334,10 @@ impl ConnectorService {
     fn status_of(&self, caller: &Caller, connector: &Connector) -> ConnectorStatus {
         let mut status = status(&self.metadata.image(), connector);
         if !self.guard.may_see_errors(caller, connector) {
-            let traces = status.tasks.iter_mut().chain([&mut status.connector]).filter_map(|run| run.trace.as_mut());
-            traces.for_each(|trace| WITHHELD.clone_into(trace));
+            for run in status.tasks.iter_mut().chain([&mut status.connector]).filter(|run| run.trace.is_some()) {
+                run.trace = Some(WITHHELD.to_owned());
+                run.throttled = None;
+            }
         } else if connector.runs().any(|(_, run)| run.trace.is_some()) && !only_waits_for_right(connector) {
             self.guard.authorizer().audit_read_by_connector(
                 &self.metadata.image(),
@@ -399,10 +401,13 @@ fn info(connector: &Connector, tasks: usize) -> ConnectorInfo {
 fn status(image: &Image, connector: &Connector) -> ConnectorStatus {
     let of_run = |id, run: &Run| {
         let broker = run.broker.and_then(|it| image.broker(it.id));
+        // Kafka Connect has no trace in this state, so the responses that it has keep their fields.
+        let kind = run.kind_of_trace().filter(|_| run.state == RunState::Running);
         RunStatus {
             id,
             state: run.state,
             trace: run.trace.clone(),
+            throttled: kind.map(|kind| kind == TraceKind::Throttled),
             version: connector.spec.plugin.version.clone(),
             worker_id: broker.map(|it| HostPort::new(it.host(), it.port()).to_string()),
         }

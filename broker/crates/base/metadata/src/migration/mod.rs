@@ -1,6 +1,7 @@
 //! Brings the metadata of any release to the present form. No other module of this crate knows an earlier one.
 //!
 //! - `replay` has the rules by which old entries of the Raft log are applied.
+//! - `traces` tells the kind of a connector's trace that is only a text.
 //! - An attachment passes [`Attachment::migrate`] whenever it enters an image: from a command, or from a snapshot,
 //!   which is also how a restore reads a bucket. The next snapshot stores the result.
 //!
@@ -12,9 +13,11 @@
 //! - Commands stay as they were written, because a leader sends the entries of its log on to other nodes.
 
 mod replay;
+mod traces;
 mod traits;
 
 pub(crate) use replay::Rule;
+pub use traces::kind_of_trace;
 
 use crate::{Attachment, Query, Topic};
 use std::sync::Arc;

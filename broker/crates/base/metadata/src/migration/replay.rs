@@ -139,6 +139,7 @@ fn level_of_command(command: &Command) -> i16 {
 fn level_of_connector(change: &ConnectorChange) -> i16 {
     let spec = match change {
         ConnectorChange::Create(spec, _) | ConnectorChange::Put(spec) => spec,
+        ConnectorChange::ReportTrace(..) => return 14,
         ConnectorChange::CaughtUp(_) => return 12,
         _ => return 6,
     };

@@ -123,3 +123,38 @@ proptest! {
         }
     }
 }
+
+/// Lets the task of a new connector report a trace as it does in a cluster of this version, and returns its run.
+fn reported(version: MetadataVersion, trace: Trace) -> Run {
+    let mut cluster = Cluster::for_connectors();
+    cluster.run(Command::Upgrade(MetadataVersion::NEWEST));
+    cluster.deploy("a", None, 1);
+    let (_, id) = cluster.tasks("a")[0];
+    let earlier = Trace::throttled(&"the kind of an earlier trace must not stay");
+    cluster.change("a", ConnectorChange::ReportTrace(id, RunState::Running, earlier)).unwrap();
+    cluster.change("a", ConnectorChange::report(version, id, RunState::Running, Some(trace))).unwrap();
+    cluster.connector("a").tasks[0].run.clone()
+}
+
+#[test]
+fn a_trace_has_its_kind_also_if_the_cluster_can_only_store_its_text() {
+    for trace in [
+        Trace::error("the server is down".to_owned()),
+        Trace::throttled(&"a quota is used up"),
+        Trace::partly_stopped("table a.b: it was dropped"),
+        Trace::missing_right(&"User:bob lacks READ on the topic a"),
+    ] {
+        for version in [MetadataVersion::V13, MetadataVersion::V14] {
+            let run = reported(version, trace.clone());
+            assert_eq!(run.kind_of_trace(), Some(trace.kind), "{version}: {trace:?}");
+            assert_eq!(run.error().is_none(), trace.kind == TraceKind::Throttled);
+            assert_eq!(run.reported_kind.is_some(), version == MetadataVersion::V14);
+        }
+    }
+}
+
+#[test]
+fn an_error_with_the_words_of_another_kind_stays_an_error() {
+    let words = Trace::missing_right(&"of this record is Ada").text;
+    assert_eq!(reported(MetadataVersion::V14, Trace::error(words)).kind_of_trace(), Some(TraceKind::Error));
+}

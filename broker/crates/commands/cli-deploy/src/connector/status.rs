@@ -12,7 +12,7 @@ use millrace_cli_base::output::{Output, Paint, cell, joined, printable};
 use millrace_config::client::path_segment;
 use millrace_config::suggest::did_you_mean;
 use millrace_connector_config::{CLASS, ConnectorSettings, Topics};
-use millrace_metadata::{ConnectorKind, RunState, THROTTLED};
+use millrace_metadata::{ConnectorKind, RunState, TraceKind, kind_of_trace};
 use millrace_model::IntoOrdered as _;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +31,8 @@ pub(super) struct RunStatus {
     node: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    throttled: Option<bool>,
 }
 
 /// The answer of `/connectors/NAME/status`.
@@ -73,6 +75,13 @@ impl RunStatus {
     pub fn subject(&self) -> String {
         self.id.map_or_else(|| "the connector".to_owned(), |task| format!("task {task}"))
     }
+
+    /// Returns true if it works, but only as fast as a quota allows.
+    fn is_throttled(&self) -> bool {
+        // A node of metadata version 13 sends only the text.
+        let by_text = || self.trace.as_deref().map(kind_of_trace) == Some(TraceKind::Throttled);
+        self.state == RunState::Running && self.throttled.unwrap_or_else(by_text)
+    }
 }
 
 impl Status {
@@ -91,7 +100,7 @@ impl Status {
         let mut counts = BTreeMap::<_, usize>::new();
         for task in &self.tasks {
             let state = match task.trace.as_ref().filter(|_| task.state == RunState::Running) {
-                Some(trace) if trace.starts_with(THROTTLED) => "throttled".to_owned(),
+                Some(_) if task.is_throttled() => "throttled".to_owned(),
                 Some(_) => "held up".to_owned(),
                 None => word(task.state),
             };
@@ -215,10 +224,14 @@ fn print(Description { status, plugin, positions, backlog, iceberg_tables }: &De
         output.line(format!("\n{}", printable(&backlog.to_string())));
     }
     for (run, trace) in status.runs().filter_map(|run| Some((run, run.trace.as_ref()?))) {
-        let (paint, what, trace) = match trace.strip_prefix(THROTTLED) {
-            _ if run.state == RunState::Failed => (Paint::Red, "has failed", trace.as_str()),
-            Some(reason) => (Paint::Yellow, "is throttled", reason),
-            None => (Paint::Yellow, "is tried again", trace.as_str()),
+        if run.is_throttled() {
+            // Such a trace begins with the word "throttled".
+            output.line(output.paint(Paint::Yellow, format!("\n{} is {}", run.subject(), printable(trace))));
+            continue;
+        }
+        let (paint, what) = match run.state {
+            RunState::Failed => (Paint::Red, "has failed"),
+            _ => (Paint::Yellow, "is tried again"),
         };
         output.line(output.paint(paint, format!("\n{} {what}:", run.subject())));
         trace.lines().for_each(|line| output.line(format!("  {}", printable(line))));

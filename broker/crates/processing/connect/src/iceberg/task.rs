@@ -13,9 +13,9 @@ use futures::{StreamExt, stream};
 use itertools::Itertools as _;
 use millrace_client::OffsetSpec;
 use millrace_iceberg_catalog::TableName;
+use millrace_metadata::Trace;
 use millrace_model::{IntoOrdered as _, Offset, TopicPartition};
 use millrace_plugin_host::connector::Failure;
-use millrace_problems::PARTLY_STOPPED;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -179,13 +179,13 @@ impl Tables {
         Ok(flushed)
     }
 
-    fn obstacle(&self, feed: &Feed) -> Option<String> {
+    fn obstacle(&self, feed: &Feed) -> Option<Trace> {
         let of_others = self.obstacle_of_running_tables(feed);
         if self.stopped.is_empty() {
-            return of_others;
+            return of_others.map(Trace::error);
         }
         let of_others = of_others.map(|reason| format!(". Besides, {reason}")).unwrap_or_default();
-        Some(format!("{PARTLY_STOPPED}{}{of_others}", self.errors()))
+        Some(Trace::partly_stopped(&format!("{}{of_others}", self.errors())))
     }
 
     fn obstacle_of_running_tables(&self, feed: &Feed) -> Option<String> {

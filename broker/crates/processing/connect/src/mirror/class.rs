@@ -14,7 +14,7 @@ use millrace_client::Producer;
 use millrace_connector_config::{
     ConnectorSettings, CopiedSchemas, MirrorSettings, check_types, mirror_fields, mirror_security,
 };
-use millrace_metadata::{ConnectorChange, ConnectorKind, MOST_CONNECTOR_TOPICS, PluginReference, RunState, THROTTLED};
+use millrace_metadata::{ConnectorChange, ConnectorKind, MOST_CONNECTOR_TOPICS, PluginReference, RunState, Trace};
 use millrace_model::{IntoOrdered as _, lock};
 use millrace_plugin_host::connector::Failure;
 use millrace_plugin_types::FieldProblem;
@@ -128,7 +128,8 @@ impl MirrorTask {
                 }
                 lag.set(self.lag());
                 self.report_topics(worker).await?;
-                let trace = self.lasting_problem().or_else(|| self.throttle()).or_else(|| worker.throttle());
+                let problem = self.lasting_problem().map(Trace::error);
+                let trace = problem.or_else(|| self.throttle()).or_else(|| worker.throttle());
                 worker.report(RunState::Running, trace).await;
                 tokio::select! {
                     biased;
@@ -167,17 +168,17 @@ impl MirrorTask {
     }
 
     /// Returns the trace of a task that the other cluster throttles.
-    fn throttle(&self) -> Option<String> {
+    fn throttle(&self) -> Option<Trace> {
         let (other, side, quota) = match self.settings.is_inbound {
             true => (&self.source, "source", "consumer_byte_rate"),
             false => (&self.target, "target", "producer_byte_rate"),
         };
         other.throttled_until().filter(|end| end.elapsed() < THROTTLE_SHOWN)?;
-        Some(format!(
-            "{THROTTLED}a quota of the {side} slows the copy down; for more speed, raise {quota} or request_percentage \
+        Some(Trace::throttled(&format!(
+            "a quota of the {side} slows the copy down; for more speed, raise {quota} or request_percentage \
              there for the mirror's user or the client id {}",
             remote::CLIENT_ID
-        ))
+        )))
     }
 
     fn lag(&self) -> i64 {

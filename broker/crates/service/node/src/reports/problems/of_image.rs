@@ -4,10 +4,10 @@
 use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_metadata::{
     Connector, ConnectorKind, DependentPart, Image, InternalFactors, NO_LEADER, Partition, RunState, Stop, TargetState,
-    Topic, topic_of_file,
+    Topic, TraceKind, topic_of_file,
 };
 use millrace_model::{NodeId, ProblemSubject};
-use millrace_problems::{Code, PARTLY_STOPPED};
+use millrace_problems::Code;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
@@ -205,7 +205,9 @@ fn failed_runs(connector: &Connector) -> Vec<Finding> {
             (RunState::Failed, reason) => {
                 (format!("the connector has failed: {}", reason.unwrap_or("no reason is known")), restart.clone())
             }
-            (_, Some(reason)) if reason.starts_with(PARTLY_STOPPED) => (reason.to_owned(), restart.clone()),
+            (_, Some(reason)) if run.kind_of_trace() == Some(TraceKind::PartlyStopped) => {
+                (reason.to_owned(), restart.clone())
+            }
             (_, Some(reason)) => (
                 format!("the connector is making no progress: {reason}"),
                 format!("fix the cause, and the connector continues automatically; {logs}"),
