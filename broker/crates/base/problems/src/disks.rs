@@ -57,15 +57,8 @@ pub fn owner_subject(principal: Option<&str>) -> String {
     principal.map_or_else(|| "tasks without an owner".to_owned(), |it| format!("tasks of {}", it.escape_debug()))
 }
 
-/// Returns true if a text names a full disk in the words of [`Disks`].
-pub fn names_full_disk(text: &str) -> bool {
-    text.split("the disk of node ")
-        .skip(1)
-        .any(|rest| rest.trim_start_matches(char::is_numeric).starts_with(" is full"))
-}
-
-/// Returns true if a text quotes the error that the system has for a full disk. The errors of compilers, guests and
-/// stores arrive only as texts.
+/// Returns true if a text quotes the error that the operating system has for a full disk. Compilers, guests and stores
+/// pass that error on only as a text.
 pub fn quotes_full_disk(text: &str) -> bool {
     SYSTEM_ERRORS.iter().any(|error| text.contains(error))
 }
@@ -133,6 +126,11 @@ impl Disks {
         !lock(&self.known).here.full.is_empty()
     }
 
+    /// Returns true if a node of the cluster is known to have a full disk.
+    pub fn has_full(&self) -> bool {
+        lock(&self.known).current().any(|shortage| !shortage.full.is_empty())
+    }
+
     /// Returns the words for a full disk of this node.
     pub fn full_here(&self) -> String {
         self.node.get().map_or_else(|| "the disk is full".to_owned(), |node| full(*node))
@@ -140,11 +138,7 @@ impl Disks {
 
     /// Adds this node to an error of its own that [quotes a full disk](quotes_full_disk).
     pub fn name_node(&self, error: String) -> String {
-        if quotes_full_disk(&error) && !names_full_disk(&error) {
-            format!("{error}; {}", self.full_here())
-        } else {
-            error
-        }
+        if quotes_full_disk(&error) { format!("{error}; {}", self.full_here()) } else { error }
     }
 
     /// Adds the full disks of the cluster to the error of a write. They also cause timeouts, and the loss of leaders,
@@ -152,7 +146,7 @@ impl Disks {
     pub fn explain(&self, error: &dyn Display) -> String {
         let error = error.to_string();
         let nodes: Vec<_> = lock(&self.known).current().flat_map(|it| &it.full).take(3).copied().map(full).collect();
-        if nodes.is_empty() || names_full_disk(&error) { error } else { format!("{error}; {}", nodes.join(", and ")) }
+        if nodes.is_empty() { error } else { format!("{error}; {}", nodes.join(", and ")) }
     }
 }
 
@@ -171,14 +165,14 @@ mod tests {
         assert!(disks.begin_asking() && !disks.begin_asking());
         let problems = vec![problem(Code::DiskFull, "node 2, directory /data"), problem(Code::DiskLow, &bob)];
         disks.set_elsewhere(vec![(NodeId::new(2), problems)]);
-        let explained = disks.explain(&"timed out");
-        assert_eq!(explained, "timed out; the disk of node 2 is full");
-        assert_eq!(disks.explain(&explained), explained);
+        assert_eq!(disks.explain(&"timed out"), "timed out; the disk of node 2 is full");
+        assert!(disks.has_full());
         assert!(disks.holds_back(&bob) && !disks.holds_back(&owner_subject(None)) && !disks.is_full_here());
 
         tokio::time::advance(STALE).await;
         assert!(!disks.holds_back(&bob) && disks.begin_asking() && !disks.holds_back(&bob));
         assert_eq!(disks.explain(&"timed out"), "timed out");
+        assert!(!disks.has_full());
     }
 
     #[test]

@@ -15,7 +15,7 @@ mod repairs;
 mod trend;
 
 pub use code::Code;
-pub use disks::{Disks, names_full_disk, owner_subject, quotes_full_disk};
+pub use disks::{Disks, owner_subject, quotes_full_disk};
 pub use losses::{UnstoredLoss, cause_of_loss};
 pub use repairs::Repaired;
 pub use trend::LagTrend;

@@ -11,6 +11,7 @@ use crate::task::Task;
 use millrace_access::queues::{self, of_dead_letters};
 use millrace_access::{Caller, rights};
 use millrace_client::{Acks, Client, PartitionRef};
+use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::{
     BrokerKeys, DEAD_LETTER_TOPIC, DeadLetterSettings, KeyError, TopicSettings, declared_topics, is_queue,
 };
@@ -166,9 +167,8 @@ async fn write_some(task: &Task, settings: &DeadLetterSettings, dying: &Dying) -
     })?;
     let client = task.queues.client().ok_or_else(|| passing("the node is not ready"))?;
     pay(task, batch.bytes().len())?;
-    let appended = append(&client, &topic, queue.key.at.partition, &batch, last).await;
-    let explained = |it: Obstacle| Obstacle { cause: context.node.cluster.disks().explain(&it.cause), ..it };
-    appended.map(|()| last.next()).map_err(|it| if it.is_of_records { it } else { explained(it) })
+    append(&client, &context.node.cluster, &topic, queue.key.at.partition, &batch, last).await?;
+    Ok(last.next())
 }
 
 /// Counts dead letters towards the quota of their owner. Fails while that has a debt that lasts until the next attempt.
@@ -259,6 +259,7 @@ async fn report_topic(task: &Task) -> Result<(), Obstacle> {
 
 async fn append(
     client: &Client,
+    cluster: &ClusterHandle,
     topic: &Topic,
     source: PartitionId,
     batch: &Batch,
@@ -276,7 +277,12 @@ async fn append(
             ),
             is_of_records: true,
         }),
-        Err(error) => Err(passing(format!("the topic {} cannot be written: {error}", topic.name))),
+        Err(error) => {
+            let cause = format!("the topic {} cannot be written: {error}", topic.name);
+            // A leader that gives a reason names its disk if that is full.
+            let has_reason = error.response().is_some_and(|response| response.message.is_some());
+            Err(passing(if has_reason { cause } else { cluster.disks().explain(&cause) }))
+        }
     }
 }
 

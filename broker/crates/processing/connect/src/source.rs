@@ -20,7 +20,7 @@ use millrace_model::record::NewRecord;
 use millrace_model::{IntoOrdered as _, PartitionId, Timestamp, TopicId, partition_of_key};
 use millrace_plugin_host::RoutePartition;
 use millrace_plugin_host::connector::{ConnectorInstance, Failure, Polled, SourceOffset};
-use millrace_problems::{Code, Slot, names_full_disk};
+use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicError;
 use millrace_topic_io::output::{Batches, Output, OutputBatch};
 use std::collections::{BTreeMap, BTreeSet};
@@ -294,8 +294,11 @@ impl SourceTask<'_> {
         loop {
             match self.transaction(&round).await {
                 Err(StoreError::Aborted(error)) => {
-                    let failure = failed_write(&self.worker.io, &error);
-                    if names_full_disk(&failure.reason) {
+                    let failure = match &error {
+                        TaskError::Topic(error) => failed_write(&self.worker.io, error),
+                        error => Failure::retriable(error),
+                    };
+                    if self.has_full_disk() {
                         self.await_space(failure).await?;
                         retries = crate::retry::retries();
                     } else {
@@ -313,11 +316,15 @@ impl SourceTask<'_> {
             }
             self.producer = loop {
                 match self.worker.claim().await {
-                    Err(failure) if names_full_disk(&failure.reason) => self.await_space(failure).await?,
+                    Err(failure) if failure.retriable && self.has_full_disk() => self.await_space(failure).await?,
                     claimed => break claimed?,
                 }
             };
         }
+    }
+
+    fn has_full_disk(&self) -> bool {
+        self.worker.io.cluster.problems().disks().has_full()
     }
 
     /// Reports a full disk, and pauses. Fails if the run must end.

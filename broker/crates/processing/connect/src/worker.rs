@@ -15,9 +15,9 @@ use millrace_metrics::{ConnectorMetrics, Metrics};
 use millrace_model::{LogLimiter, ProblemSubject};
 use millrace_plugin_host::connector::Failure;
 use millrace_plugins::{Plugins, connector_subject};
-use millrace_problems::names_full_disk;
+use millrace_problems::quotes_full_disk;
 use millrace_secrets::without;
-use millrace_topic_io::{Account, TopicIo};
+use millrace_topic_io::{Account, TopicError, TopicIo};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -37,12 +37,13 @@ const RIGHTS_INTERVAL: Duration = Duration::from_secs(30);
 /// Returns the producer for a task of a connector, which fences the one before it.
 pub(crate) async fn producer(io: &TopicIo, name: &str, task: &str) -> Result<Producer, Failure> {
     let id = format!("millrace-connect/{name}/{task}");
-    retried(|| Producer::transactional(&io.client, &id)).await.map_err(|error| failed_write(io, &error))
+    let producer = retried(|| Producer::transactional(&io.client, &id)).await;
+    producer.map_err(|failure| Failure::retriable(io.cluster.disks().explain(&failure)))
 }
 
 /// Returns the failure for a write that the brokers have not accepted, with the full disks that can have caused it.
-pub(crate) fn failed_write(io: &TopicIo, error: &dyn std::fmt::Display) -> Failure {
-    Failure::retriable(io.cluster.disks().explain(error))
+pub(crate) fn failed_write(io: &TopicIo, error: &TopicError) -> Failure {
+    Failure::retriable(io.explain(error))
 }
 
 /// The name of the producer that changes the offsets of a stopped connector, in place of the number of a task.
@@ -109,10 +110,10 @@ pub(crate) fn task_subject(connector: &Connector, id: RunId) -> ProblemSubject {
 
 /// Returns true if a task that has been failing since a time tries again. A full disk says nothing about the connector,
 /// which must go on when there is space again.
-pub(crate) fn may_retry(settings: &ConnectorSettings, since: Instant, reason: &str) -> bool {
+pub(crate) fn may_retry(io: &TopicIo, settings: &ConnectorSettings, since: Instant, reason: &str) -> bool {
     settings.retry_timeout.is_none_or(|timeout| since.elapsed() < timeout)
-        || names_full_disk(reason)
-        || millrace_problems::quotes_full_disk(reason)
+        || io.cluster.problems().disks().has_full()
+        || quotes_full_disk(reason)
 }
 
 pub(crate) fn is_replaced(connector: &Connector, id: RunId) -> bool {
@@ -298,7 +299,7 @@ impl Worker {
         let pause =
             recent.map_or(FIRST_PAUSE, |(_, last)| (2 * last).min(settings.longest_pause.max(LEAST_LONGEST_PAUSE)));
         let reason = self.io.cluster.problems().disks().name_node(reason);
-        let again = retriable && may_retry(settings, since, &reason);
+        let again = retriable && may_retry(&self.io, settings, since, &reason);
         let state = if again { RunState::Restarting } else { RunState::Failed };
         let trace = Trace::error(reason);
         if self.is_news(state, Some(&trace)) {

@@ -109,7 +109,7 @@ impl ProduceStageWriter {
                     return Err(DeadLetterError::Refused(refusal(&topic, &response).0));
                 }
                 Err(error) => {
-                    return Err(DeadLetterError::Unavailable(io.cluster.disks().explain(&not_accepted(error))));
+                    return Err(DeadLetterError::Unavailable(io.explain(&not_accepted(error))));
                 }
             }
         }

@@ -10,7 +10,7 @@ use crate::task::Task;
 use millrace_metadata::StepInput;
 use millrace_metrics::PartitionLag;
 use millrace_model::{Offset, Timestamp, TopicPartition, lock, millis};
-use millrace_problems::{Code, Probe, Slot, names_full_disk};
+use millrace_problems::{Code, Probe, Slot};
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -128,7 +128,7 @@ impl LagWatch {
     }
 
     /// Returns the next step if the task has named the reason for which it stands.
-    fn remedy(&self, reason: &str) -> String {
+    fn remedy(&self) -> String {
         let image = self.task.io.cluster.image();
         let mut steps = self.task.chain.steps.iter();
         if let Some((marked, stop)) = steps.find_map(|it| image.stop_of(&self.task.keys.main.topic, &it.attachment)) {
@@ -137,7 +137,6 @@ impl LagWatch {
         let name = self.task.step_name();
         let topic = name.topic();
         let action = match self.task.chain.main.query_input() {
-            _ if names_full_disk(reason) => "delete a topic, lower the retention of a topic, or add disk space",
             None => "fix the cause, or change the plugin's config or its `on-fault` policy in the topic file",
             Some(StepInput::Table { has_versions: false }) => {
                 "fix the cause. For a bad record, produce a correct one or a tombstone with its key, or correct the query"
@@ -147,7 +146,15 @@ impl LagWatch {
                  keeps the state, sets the row aside and lets later updates of it pass"
             }
         };
-        format!("{action}; {name} then continues automatically. `millrace plugin refusals {topic}` shows the details")
+        let remedy = format!(
+            "{action}; {name} then continues automatically. `millrace plugin refusals {topic}` shows the details"
+        );
+        // A full disk makes states, dead letters, outputs and coordinators fail, each with an error of its own.
+        if self.task.io.cluster.problems().disks().has_full() {
+            let space = "delete a topic, lower the retention of a topic, or add disk space";
+            return format!("a disk is full, so {space}. If that does not help, {remedy}");
+        }
+        remedy
     }
 
     /// Reports what holds up a task although no committed record waits at its offset.
@@ -157,9 +164,9 @@ impl LagWatch {
         let patience = STANDSTILL.1 + time_on_network(self.task.io.cluster.round_trip());
         let is_blocked = !self.task.control.paused && seen.open.is_some_and(|(_, since)| since.elapsed() >= patience);
         match &seen.failure {
-            Some((error, _)) => self
-                .halted
-                .report(format!("the plugin is stopped in partition {partition}: {error}"), self.remedy(error)),
+            Some((error, _)) => {
+                self.halted.report(format!("the plugin is stopped in partition {partition}: {error}"), self.remedy())
+            }
             None if is_blocked => self.halted.report(
                 format!(
                     "the plugin is waiting for a producer's open transaction, which \
@@ -190,7 +197,7 @@ impl LagWatch {
         // Before its own transaction, a task can wait for two of the plugin that fills its table.
         let patience = STANDSTILL.1 + 3 * time_on_network(self.task.io.cluster.round_trip());
         match &seen.reason {
-            Some(reason) => self.halted.report(format!("{place}: {reason}"), self.remedy(reason)),
+            Some(reason) => self.halted.report(format!("{place}: {reason}"), self.remedy()),
             None if stood >= patience => self.halted.report(
                 self.task.io.cluster.disks().explain(&format!(
                     "{place}. The plugin has reported no error, so it is waiting for its state to load, for an \

@@ -86,8 +86,11 @@ impl OldRows {
             let Err(error) = self.delete().await else { return };
             let (pause, is_stuck) = backoff.after(Attempt::default(), began.elapsed());
             if is_stuck {
+                let error = match &error {
+                    FollowError::Topic(error) => self.io.explain(error),
+                    error => self.io.cluster.disks().explain(error),
+                };
                 let cause = format!("the query writes no results, because the earlier rows cannot be deleted: {error}");
-                let cause = self.io.cluster.disks().explain(&cause);
                 halted.report(cause, "fix the cause; the query then continues automatically");
             }
             sleep(pause).await;

@@ -87,10 +87,7 @@ pub(super) async fn ingest(
         appended.and_then(|()| batch.build()).map_err(|error| IngestError::Refused(error.to_string(), Vec::new()))?;
     let client = io.client.acting_for(caller);
     for _ in 0..ATTEMPTS.0 {
-        let appended = match append(&client, &PartitionRef::of(topic, at.partition), &batch).await {
-            Ok(appended) => appended,
-            Err(error) => return Err(explained(io, error).await),
-        };
+        let appended = append(io, &client, &PartitionRef::of(topic, at.partition), &batch).await?;
         if let Some(offset) = appended {
             let topic = topic.name.clone();
             return Ok(IngestAnswer { offset: offset.get(), partition: at.partition.get(), records: count, topic });
@@ -128,14 +125,23 @@ fn writable<'a>(image: &'a Image, name: &str) -> Result<&'a Arc<Topic>, IngestEr
 }
 
 /// Returns `None` if the partition has no leader, so that the batch is certainly not stored.
-async fn append(client: &Client, partition: &PartitionRef, batch: &Batch) -> Result<Option<Offset>, IngestError> {
+async fn append(
+    io: &TopicIo,
+    client: &Client,
+    partition: &PartitionRef,
+    batch: &Batch,
+) -> Result<Option<Offset>, IngestError> {
     let (topic, error) = match client.append(partition, batch, Acks::ALL).await {
         Ok(offset) => return Ok(Some(offset)),
         Err(ClientError::NoLeader { .. }) => return Ok(None),
         Err(error) => (&partition.topic, error),
     };
-    let Some(response) = error.response() else { return Err(IngestError::Unavailable(error.to_string())) };
-    Err(match response.code() {
+    let Some(response) = error.response() else {
+        return Err(explained(io, IngestError::Unavailable(error.to_string())).await);
+    };
+    // A leader that gives a reason names its disk if that is full.
+    let has_reason = response.message.is_some();
+    let error = match response.code() {
         // The leader has not heard of the topic yet, or has deleted it.
         Some(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition) => return Ok(None),
         // The topic is writable here, so one of the two nodes has not heard of a change yet.
@@ -152,7 +158,7 @@ async fn append(client: &Client, partition: &PartitionRef, batch: &Batch) -> Res
             IngestError::NotNow(response.message.clone().unwrap_or_else(too_few))
         }
         // Only a full disk has a message, and it has taken nothing of the batch.
-        Some(ErrorCode::KafkaStorageError) if response.message.is_some() => {
+        Some(ErrorCode::KafkaStorageError) if has_reason => {
             IngestError::NotNow(response.message.clone().unwrap_or_default())
         }
         Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) => {
@@ -169,5 +175,6 @@ async fn append(client: &Client, partition: &PartitionRef, batch: &Batch) -> Res
             IngestError::Refused(reason, records)
         }
         _ => IngestError::Unavailable(not_accepted(error).to_string()),
-    })
+    };
+    Err(if has_reason { error } else { explained(io, error).await })
 }

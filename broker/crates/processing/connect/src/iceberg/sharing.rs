@@ -43,8 +43,7 @@ fn unwritable(io: &TopicIo, directory: &Path, error: &io::Error) -> String {
         }
         _ => "",
     };
-    let reason = format!("node {} cannot write to {}: {error}{advice}", io.cluster.node_id(), directory.display());
-    io.cluster.problems().disks().name_node(reason)
+    format!("node {} cannot write to {}: {error}{advice}", io.cluster.node_id(), directory.display())
 }
 
 /// Fails unless this node can write to the directory of a warehouse, and all brokers that may run its connector see that.

@@ -344,7 +344,7 @@ impl OpenTable {
             return Ok(());
         };
         let Failure { reason, retriable } = self.failure(&error);
-        let retriable = retriable && crate::worker::may_retry(common, since, &reason);
+        let retriable = retriable && crate::worker::may_retry(io, common, since, &reason);
         if force || !retriable || !self.writer.is_usable() {
             return Err(Failure { reason, retriable });
         }
