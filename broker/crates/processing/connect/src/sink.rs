@@ -101,8 +101,10 @@ impl<'a> SinkTask<'a> {
                     self.receive_all(fetched).await?;
                 }
                 () = sleep_until(again.map_or_else(Instant::now, |(due, _)| due)), if again.is_some() => {
-                    if let Some((at, delivery)) = again.and_then(|(_, at)| self.waiting.remove_entry(&at)) {
-                        Box::pin(self.deliver(at, delivery)).await?;
+                    if let Some((at, delivery)) = again.and_then(|(_, at)| self.waiting.remove_entry(&at))
+                        && let Err(failure) = Box::pin(self.deliver(at, delivery)).await
+                    {
+                        self.target.stop_part(&mut self.feed, at, failure)?;
                     }
                 }
                 () = std::future::ready(()), if has_released => {}

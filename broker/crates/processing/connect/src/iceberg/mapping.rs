@@ -460,19 +460,18 @@ impl OpenTable {
         let io = &self.context.io;
         let converters = &self.context.converters;
         let after = [((Arc::clone(&mapping.topic), mapping.partition), Some(offset.next()))].into();
-        let ways_on = &self.ways_on;
         let way_on = if mapping.is_redriven {
             "stop the connector, and delete its inbox".to_owned()
         } else {
-            ways_on.steps(&after)
+            self.ways_on.steps(&after)
         };
         let mut stop = |reason: &str| {
             // The command would also pass over the records that the table has not committed.
-            self.halt_in_transaction = Some(ways_on.stop(&format!(
+            self.halt_in_transaction = Some(Failure::fatal(format!(
                 "it cannot take {record}: {reason}. It has no part of that record's transaction. To leave the record \
                  out, set commit.at to record, so that the table gets the records before it"
             )));
-            ways_on.stop(&format!("it cannot take {record}: {reason}. To leave the record out, {way_on}"))
+            Failure::fatal(format!("it cannot take {record}: {reason}. To leave the record out, {way_on}"))
         };
         match cause {
             Interruption::NoRoom => {}
@@ -493,7 +492,7 @@ impl OpenTable {
                 mapping.is_ordered = true;
             }
             Interruption::Refused(reason) => {
-                return Err(self.ways_on.stop(&not_tolerated(&self.context.connector, &record, &reason).reason));
+                return Err(not_tolerated(&self.context.connector, &record, &reason));
             }
             Interruption::Incompatible(reason) | Interruption::MustBeFirst(reason) => return Err(stop(&reason)),
         }

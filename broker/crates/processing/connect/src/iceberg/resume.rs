@@ -142,7 +142,7 @@ impl OpenTable {
                         image.source(topic).numbered().map(|(it, _)| ((topic.name.as_str().into(), it), offset(it)));
                     self.ways_on.steps(&all.into_map())
                 };
-                return Err(self.ways_on.stop(&format!(
+                return Err(Failure::fatal(format!(
                     "{} was deleted and exists again, perhaps with records that the table has. If its records are the \
                      same, {}. If they are new, {}",
                     topic.name,
@@ -177,7 +177,7 @@ impl OpenTable {
         }
         let Some(first) = first else { return Ok(()) };
         let cause = if is_restored { "the cluster was restored to an earlier point" } else { "the log was truncated" };
-        Err(self.ways_on.stop(&format!(
+        Err(Failure::fatal(format!(
             "{cause}, and lacks records that the table has, such as {first}. New records get the same offsets. To remove \
              the rows of the lost records, roll the table back or drop it, and restart the connector. To keep them, {}",
             self.ways_on.steps(&offsets)

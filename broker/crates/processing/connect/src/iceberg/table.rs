@@ -252,7 +252,7 @@ impl OpenTable {
         let Some(Doubt::Order(reason) | Doubt::Tombstones(reason)) = &self.checks.doubt else {
             return self.preview_failure.clone();
         };
-        (!self.partitions.is_empty()).then(|| self.ways_on.stop(reason))
+        (!self.partitions.is_empty()).then(|| Failure::fatal(reason))
     }
 
     /// Returns its partitions in a feed.
@@ -343,13 +343,16 @@ impl OpenTable {
             (self.since_first_record, self.since_commit) = (None, self.committed.is_some().then_some(began));
             return Ok(());
         };
-        let Failure { reason, retriable } = self.failure(&error);
-        let retriable = retriable && crate::worker::may_retry(io, common, since, &reason);
-        if force || !retriable || !self.writer.is_usable() {
-            return Err(Failure { reason, retriable });
+        let reason = self.ways_on.reason(&error, self.committed.as_ref());
+        if !error.is_retriable() || !crate::worker::may_retry(io, common, since, &reason) {
+            return Err(Failure::fatal(reason));
+        }
+        let failure = self.ways_on.retriable(&reason);
+        if force || !self.writer.is_usable() {
+            return Err(failure);
         }
         let next_attempt = Instant::now() + (since.elapsed() / 2).min(common.longest_pause).max(PAUSE);
-        self.outage = Some(Outage { since, next_attempt, reason });
+        self.outage = Some(Outage { since, next_attempt, reason: failure.reason });
         Ok(())
     }
 

@@ -70,7 +70,7 @@ impl Tables {
         }
         self.tables.remove(name);
         let connector = &self.context.connector.name;
-        let reason = failure.reason;
+        let reason = format!("table {name}: {}", failure.reason);
         let mut own = self.names.iter().filter(|(_, table)| *table == name).peekable();
         if own.peek().is_none() {
             // Anybody may drop or change such a table.
@@ -80,12 +80,11 @@ impl Tables {
         for (at, _) in own {
             feed.partitions.entry(*at).and_modify(Assigned::stop);
         }
-        let prefix = format!("table {name}: ");
-        self.stopped.push(if reason.starts_with(&prefix) { reason.clone() } else { prefix + &reason });
+        self.stopped.push(reason);
         if !self.has_stopped() {
             return Ok(());
         }
-        Err(Failure::fatal(if self.stopped.len() == 1 { reason } else { self.errors() }))
+        Err(Failure::fatal(self.errors()))
     }
 
     /// Returns true if no table is left that gets records.

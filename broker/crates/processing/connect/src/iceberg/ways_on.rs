@@ -47,13 +47,20 @@ impl WaysOn {
         )
     }
 
-    /// Returns a failure that needs an operator.
-    pub fn stop(&self, reason: &str) -> Failure {
-        Failure::fatal(format!("table {}: {reason}", self.table))
+    /// Returns a failure that may go away. A fatal one does not name its table, because the task adds that when it
+    /// stops the table.
+    pub fn retriable(&self, reason: &str) -> Failure {
+        Failure::retriable(format!("table {}: {reason}", self.table))
     }
 
     /// Returns the failure for an error of the table, whose last commit has this progress.
     pub fn failure(&self, error: &TableError, committed: Option<&Progress>) -> Failure {
+        let reason = self.reason(error, committed);
+        if error.is_retriable() { self.retriable(&reason) } else { Failure::fatal(reason) }
+    }
+
+    /// Returns the reason of that failure, without the name of the table.
+    pub fn reason(&self, error: &TableError, committed: Option<&Progress>) -> String {
         let way_on = match error {
             TableError::Unavailable(_) | TableError::Superseded | TableError::Invalid(_) => String::new(),
             TableError::OtherWriter(theirs) => format!(
@@ -70,6 +77,6 @@ impl WaysOn {
                 self.steps_to(committed)
             ),
         };
-        Failure { retriable: error.is_retriable(), ..self.stop(&format!("{}{way_on}", self.catalog.shown(error))) }
+        format!("{}{way_on}", self.catalog.shown(error))
     }
 }
