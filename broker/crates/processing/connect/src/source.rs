@@ -368,20 +368,21 @@ impl SourceTask<'_> {
             next = effects.rest.filter(|rest| *rest < round.records);
             written.transforms.append(&mut effects.balances);
             refused.append(&mut effects.refused);
-            dead_letters.extend(self.tolerate(round, &mut refused).await?);
+            dead_letters.extend(self.tolerate(round, &mut refused, &[]).await?);
             written.is_open = true;
             for OutputBatch { at, batch, .. } in &batches {
                 let records = batch.header().records_count.unsigned_abs();
                 written.results += records as usize;
                 *written.sent.entry(at.topic).or_default() += u64::from(records);
             }
+            let outputs = Vec::from_iter(batches.iter().map(|batch| (batch.at.topic, batch.sources.clone())));
             let by_output = self.worker.io.produce(&mut self.producer, batches).await?.into_iter();
             let source = |index: i32| usize::try_from(index).unwrap_or_default();
             let mut by_output: Vec<_> = by_output
                 .map(|it| Refused { source: source(it.index), stage: "KAFKA_PRODUCE", reason: it.reason })
                 .collect();
             written.results = written.results.saturating_sub(by_output.len());
-            dead_letters.extend(self.tolerate(round, &mut by_output).await?);
+            dead_letters.extend(self.tolerate(round, &mut by_output, &outputs).await?);
             written.skipped.extend(refused.drain(..).chain(by_output).map(|it| it.source));
         }
         // The offsets come last, because other sources that start wait for the end of this transaction from then on.
@@ -392,9 +393,19 @@ impl SourceTask<'_> {
         }
     }
 
-    async fn tolerate(&self, round: &Round, refused: &mut Vec<Refused>) -> Result<Vec<OutputBatch>, Failure> {
-        let dead_letters =
+    /// `outputs` are the batches from which topics have refused the records, if they have.
+    async fn tolerate(
+        &self,
+        round: &Round,
+        refused: &mut Vec<Refused>,
+        outputs: &[(TopicId, Vec<i32>)],
+    ) -> Result<Vec<OutputBatch>, Failure> {
+        let mut dead_letters =
             tolerance::refused_records(refused, round.records().map(|(topic, _, record)| (record, topic, None)));
+        // Only the first refusal is explained to the operator.
+        if let Some(first) = dead_letters.first_mut() {
+            first.find_output(outputs);
+        }
         tolerance::tolerate(self.worker, &self.settings, &dead_letters).await
     }
 

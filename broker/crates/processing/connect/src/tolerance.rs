@@ -13,7 +13,7 @@ use millrace_dead_letter_format::topic::missing_configs;
 use millrace_metadata::Connector;
 use millrace_model::record::NewRecord;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Offset, PartitionId};
+use millrace_model::{Offset, PartitionId, TopicId};
 use millrace_plugin_host::RoutePartition;
 use millrace_plugin_host::connector::Failure;
 use millrace_topic_io::output::{Batches, Output, OutputBatch};
@@ -29,6 +29,8 @@ pub(crate) struct RefusedRecord<'a> {
     record: NewRecord<'a>,
     topic: &'a str,
     read_from: Option<(PartitionId, Offset)>,
+    /// The topic that has refused it, if a source has tried to write it.
+    output: Option<TopicId>,
 }
 
 /// Returns each of the records that is refused. Keeps only the first refusal of a record.
@@ -41,7 +43,7 @@ pub(crate) fn refused_records<'a>(
     let mut rest = refused.iter().peekable();
     let end = refused.last().map_or(0, |last| last.source + 1);
     let if_refused = |(at, (record, topic, read_from))| {
-        Some(RefusedRecord { refused: rest.next_if(|it| it.source == at)?, record, topic, read_from })
+        Some(RefusedRecord { refused: rest.next_if(|it| it.source == at)?, record, topic, read_from, output: None })
     };
     records.take(end).enumerate().filter_map(if_refused).collect()
 }
@@ -57,7 +59,7 @@ pub(crate) async fn tolerate(
         Some((partition, offset)) => format!("the record at offset {offset} of {topic}-{partition}"),
         None => format!("a record for {topic}"),
     };
-    skip(worker, settings, &record, &first.explanation())?;
+    skip(worker, settings, &record, &first.explanation(&worker.io))?;
     let Some(name) = &settings.dead_letter_topic else { return Ok(Vec::new()) };
     let creation = dead_letter_creation(&worker.io, settings, name, read_from.is_some())?;
     let output = permitted_output(&worker.io, &worker.owner, name, &creation).await?;
@@ -126,10 +128,22 @@ pub(crate) fn dead_letter_refused(reason: &str) -> Failure {
 }
 
 impl RefusedRecord<'_> {
+    /// Notes which topic has refused it. `outputs` has the topic of each batch that was sent, and the sources of its records.
+    pub fn find_output(&mut self, outputs: &[(TopicId, Vec<i32>)]) {
+        let Ok(source) = i32::try_from(self.refused.source) else { return };
+        self.output = outputs.iter().find(|(_, sources)| sources.contains(&source)).map(|(topic, _)| *topic);
+    }
+
+    fn has_compacted_output(&self, io: &TopicIo) -> bool {
+        let image = io.cluster.image();
+        let Some(topic) = self.output.and_then(|id| image.topic_by_id(id)) else { return false };
+        TopicSettings::of(topic, &io.broker_keys(&image)).is_ok_and(|settings| settings.compact)
+    }
+
     /// Returns the reason. If a compacted topic has refused a change event, it adds why that has no key.
-    fn explanation(&self) -> String {
+    fn explanation(&self, io: &TopicIo) -> String {
         let reason = &self.refused.reason;
-        let value = self.record.value.filter(|_| self.record.key.is_none() && reason.contains("Compacted topic"));
+        let value = self.record.value.filter(|_| self.record.key.is_none() && self.has_compacted_output(io));
         let event: Value = value.and_then(|value| serde_json::from_slice(value).ok()).unwrap_or_default();
         let cause = match event.get("payload").unwrap_or(&event).get("op").and_then(Value::as_str) {
             Some("t") => {

@@ -60,7 +60,7 @@ pub struct OutputBatch {
     pub at: TopicPartition,
     pub batch: Batch,
     /// The position of each record among the records that the plugin got.
-    sources: Vec<i32>,
+    pub sources: Vec<i32>,
 }
 
 /// The route of all records of a filter or a transform.

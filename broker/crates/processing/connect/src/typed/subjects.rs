@@ -8,7 +8,7 @@ use itertools::Itertools as _;
 use millrace_config::kafka_keys::SubjectName;
 use millrace_connector_config::{RegistryConverter, SchemaChoice, SchemaFormat};
 use millrace_model::IntoOrdered as _;
-use millrace_schema::connect::{Derivation, Style};
+use millrace_schema::connect::{Derivation, SchemaChange, Style};
 use millrace_schema::{Catalog, CatalogError, Format, Lookups, Query, Registered, SchemaId, Writer};
 use std::sync::Arc;
 
@@ -124,15 +124,14 @@ impl Converters {
     }
 
     /// Only an incompatible schema needs a decision. A right, a mode or a registry may come back.
-    fn refusal(&self, subject: &str, error: &CatalogError, changes: &[String]) -> TaskError {
+    fn refusal(&self, subject: &str, error: &CatalogError, changes: &[SchemaChange]) -> TaskError {
         if !matches!(error, CatalogError::Incompatible(_)) {
             return self.registries.wait(format!("the schema for the subject {subject} cannot be registered: {error}"));
         }
         // A change event has each column twice.
-        let all = changes.iter().map(String::as_str).into_set();
-        let is_repeated =
-            |change: &str| change.contains(" before.") && all.contains(&*change.replace(" before.", " after."));
-        let changes = all.iter().filter(|it| !is_repeated(it)).join(", ");
+        let all = changes.iter().into_set();
+        let is_repeated = |change: &SchemaChange| change.in_row_after().is_some_and(|twin| all.contains(&twin));
+        let changes = all.iter().filter(|change| !is_repeated(change)).join(", ");
         self.registries.fail(format!(
             "the new schema is incompatible with the subject {subject}: {changes:.1000}. If its consumers are ready for that, set \
              the compatibility of the subject to NONE, restart the connector, and set it back; otherwise leave the field out, or \

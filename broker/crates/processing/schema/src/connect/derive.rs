@@ -1,5 +1,6 @@
 //! Writes a schema of Kafka Connect in Avro, Protobuf or JSON Schema, as Confluent's converters do.
 
+use super::evolve::SchemaChange;
 use super::{ConnectSchema, Kind, Notation, adjusted, squashed};
 use super::{DATE, NULL_OF, NUMBER, ORIGINAL_NAME, PRECISION, SCALE, TIME, TIMESTAMP, VARIABLE_DECIMAL};
 use crate::{Format, SchemaError};
@@ -24,8 +25,8 @@ pub struct Style {
 pub struct Derivation {
     /// Its text.
     pub text: String,
-    /// How its types differ from those of the latest version, if there is one, in phrases such as "the field a.b is new".
-    pub changes: Vec<String>,
+    /// How its types differ from those of the latest version, if there is one.
+    pub changes: Vec<SchemaChange>,
 }
 
 impl ConnectSchema {

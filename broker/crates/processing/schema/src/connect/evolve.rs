@@ -4,9 +4,50 @@ use super::{ConnectSchema, Count, Evidence, Kind, NUMBER, Notation, adjusted, sq
 use crate::{Format, TimeUnit};
 use millrace_model::IntoOrdered as _;
 use std::collections::BTreeSet;
+use std::fmt;
 
 /// The first number for a field that a transform has added to a row. A table of PostgreSQL has at most 1,600 columns.
 const FIRST_ADDED: u32 = 2000;
+
+/// A difference between a schema and the latest version of its subject.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SchemaChange {
+    /// The path of the field, which is empty for the whole record.
+    path: String,
+    kind: ChangeKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum ChangeKind {
+    Retyped { old: String, new: String },
+    Optional,
+    Added,
+    Removed,
+}
+
+impl SchemaChange {
+    /// For a change in the row `before` of a change event, returns the same change in its row `after`.
+    pub fn in_row_after(&self) -> Option<Self> {
+        let column = self.path.strip_prefix("before.")?;
+        Some(Self { path: below("after", column), kind: self.kind.clone() })
+    }
+}
+
+impl fmt::Display for SchemaChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.path.is_empty() {
+            f.write_str("the whole record")?;
+        } else {
+            write!(f, "the field {}", self.path)?;
+        }
+        match &self.kind {
+            ChangeKind::Retyped { old, new } => write!(f, " changes from {old} to {new}"),
+            ChangeKind::Optional => f.write_str(" can now be null"),
+            ChangeKind::Added => f.write_str(" is new"),
+            ChangeKind::Removed => f.write_str(" is gone"),
+        }
+    }
+}
 
 fn below(path: &str, field: &str) -> String {
     if path.is_empty() { field.to_owned() } else { format!("{path}.{field}") }
@@ -87,26 +128,25 @@ impl ConnectSchema {
         self.items.iter_mut().zip(&latest.items).for_each(|(items, former)| items.keep_former_fields(former));
     }
 
-    /// Adds a phrase for each difference from the latest version.
-    pub(super) fn list_changes(&self, latest: &Self, path: &str, changes: &mut Vec<String>) {
-        let subject = if path.is_empty() { "the whole record".to_owned() } else { format!("the field {path}") };
+    /// Adds each difference from the latest version.
+    pub(super) fn list_changes(&self, latest: &Self, path: &str, changes: &mut Vec<SchemaChange>) {
         let (old, new) = (latest.to_string(), self.to_string());
         let is_same_time =
             latest.notation != Notation::Same && self.count().is_some() && self.count() == latest.taken_count();
         if old != new && !is_same_time {
-            return changes.push(format!("{subject} changes from {old} to {new}"));
+            return changes.push(SchemaChange { path: path.to_owned(), kind: ChangeKind::Retyped { old, new } });
         }
         if self.optional && !latest.optional && !path.is_empty() {
-            changes.push(format!("{subject} can now be null"));
+            changes.push(SchemaChange { path: path.to_owned(), kind: ChangeKind::Optional });
         }
         for (at, field) in self.fields.iter().enumerate() {
             match self.earlier(at, field, Some(latest)) {
                 Some(earlier) => field.list_changes(earlier, &below(path, &field.field), changes),
-                None => changes.push(format!("the field {} is new", below(path, &field.field))),
+                None => changes.push(SchemaChange { path: below(path, &field.field), kind: ChangeKind::Added }),
             }
         }
         let gone = latest.fields.iter().filter(|old| self.fields.iter().all(|new| new.label() != old.label()));
-        changes.extend(gone.map(|old| format!("the field {} is gone", below(path, &old.field))));
+        changes.extend(gone.map(|old| SchemaChange { path: below(path, &old.field), kind: ChangeKind::Removed }));
         self.items.iter().zip(&latest.items).for_each(|(items, earlier)| items.list_changes(earlier, path, changes));
     }
 

@@ -22,6 +22,7 @@ mod times;
 mod values;
 
 pub use derive::{Derivation, Style};
+pub use evolve::SchemaChange;
 pub use learn::Original;
 pub use times::types_with_times;
 pub use values::Conversion;

@@ -110,7 +110,7 @@ fn the_usual_changes_of_a_table_are_compatible_and_another_type_is_named() {
         let mut latest = Version::new(&envelope("1:id:int32 2:a:string 3:b:int32?"), format, Style::default(), None);
         for (fields, change) in steps {
             let next = latest.after(&envelope(fields));
-            assert!(next.derived.changes.iter().any(|it| it == change), "{:?}", next.derived.changes);
+            assert!(next.derived.changes.iter().any(|found| found.to_string() == change), "{:?}", next.derived.changes);
             assert_eq!(next.parsed.incompatibilities(&latest.parsed), [], "{}", next.derived.text);
             assert_eq!(next.after(&envelope(fields)).derived.text, next.derived.text);
             latest = next;
@@ -119,7 +119,10 @@ fn the_usual_changes_of_a_table_are_compatible_and_another_type_is_named() {
             format != Format::Protobuf || latest.derived.text.contains("optional int64 b = 3;\noptional string c = 4;")
         );
         let broken = latest.after(&envelope("1:id:int32 3:b:string 4:c:string 5:d:decimal"));
-        assert!(broken.derived.changes.contains(&"the field after.b changes from int64 to string".to_owned()));
+        let changes = &broken.derived.changes;
+        let retyped =
+            changes.iter().find(|found| found.to_string() == "the field after.b changes from int64 to string");
+        assert!(retyped.is_some(), "{changes:?}");
         assert_ne!(broken.parsed.incompatibilities(&latest.parsed), []);
     }
 }
@@ -159,7 +162,7 @@ fn a_field_keeps_its_type_through_transforms_and_a_null_changes_nothing() {
         let first = Version::new(&all[0], format, Style::default(), None);
         // After a restart, the first record may have only nulls.
         let restarted = learned("1:id:int32 2:total:decimal? 3:at:micros? 4:n:int32? 5:seen:micros?", &records[2..]);
-        assert_eq!(first.after(&restarted[0]).derived.changes, [""; 0]);
+        assert_eq!(first.after(&restarted[0]).derived.changes, []);
     }
 }
 
@@ -180,7 +183,7 @@ fn a_field_of_unknown_type_is_left_out_until_it_has_a_value() {
     assert_eq!(first.round_trip(&json!({"id": 1, "x": null})).unwrap(), json!({"id": 1}));
     let second = first.after(&all[1]);
     assert_eq!(types(&second.read), "id:int32 x:double[]?");
-    assert_eq!(second.after(&all[0]).derived.changes, [""; 0]);
+    assert_eq!(second.after(&all[0]).derived.changes, []);
 }
 
 #[test]
