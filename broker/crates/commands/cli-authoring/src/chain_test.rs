@@ -37,7 +37,7 @@ pub(crate) fn built_in_store(builtins: &[Builtin]) -> Vec<Plugin> {
 pub(crate) fn resolve_locally(
     bundle: &Bundle,
     input: &TopicColumns,
-    builtins: &[Builtin],
+    builtins: &'static [Builtin],
 ) -> Result<Vec<(FileStep, Value)>, CliError> {
     let advise = |error: CliError| match error.problems.iter().any(|it| it.place.key.ends_with("use")) {
         true => error.next(NO_STORE),

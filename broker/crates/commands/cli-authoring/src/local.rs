@@ -9,12 +9,14 @@ use millrace_cli_base::progress::progress;
 use millrace_cli_base::runtime::wait_for;
 use millrace_config::Problems;
 use millrace_config::builtin::Builtin;
+use millrace_files::TopicFile;
 use millrace_files::component::read_component;
+use millrace_files::topic::{Component, PluginUse};
 use millrace_metadata::{HostGrants, PluginReference};
 use millrace_metrics::Metrics;
 use millrace_model::{ContentHash, SystemClock, SystemRandom};
 use millrace_plugin_host::{Compiler, KeyedStore, LoadError, OsThreads, Plugin, Runtime, RuntimeOptions};
-use millrace_plugins::{ComponentError, Options, Plugins};
+use millrace_plugins::{ComponentError, Options, Plugins, traits_of};
 use millrace_storage::io::sim::SimDisk;
 use millrace_toolchains::cache;
 use std::fs;
@@ -86,6 +88,28 @@ pub(crate) fn compile(
     });
     working.finish_and_clear();
     compiled
+}
+
+/// Gives the built-in plugins of a file their traits, as a broker does, if an aggregate or a query comes after them.
+/// The internal topics and the columns of those depend on them.
+pub(crate) fn describe_built_in(file: &mut TopicFile, builtins: &'static [Builtin]) -> Result<(), CliError> {
+    let depends_on_traits = |plugin: &PluginUse| {
+        plugin.query.is_some() || plugin.follow.as_ref().is_some_and(|follow| follow.state.is_some())
+    };
+    let Some(last) = file.plugins.iter().rposition(depends_on_traits).filter(|last| *last > 0) else { return Ok(()) };
+    let plugins = in_memory(builtins, RuntimeOptions::default())?;
+    let topic = &file.name.value;
+    for plugin in file.plugins.iter_mut().take(last).filter(|plugin| plugin.query.is_none()) {
+        let Component::Registered { name, .. } = &plugin.component.value else { continue };
+        let Some(builtin) = builtins.iter().find(|builtin| builtin.name == name.as_str()) else { continue };
+        let reference = PluginReference { name: name.clone(), version: builtin.version.to_owned(), hash: builtin.hash };
+        let attachment = millrace_control_plan::attachment(topic, plugin, reference);
+        // A plugin that does not start is reported when the command runs it.
+        if let Some(description) = wait_for(plugins.describe(topic, &attachment))? {
+            plugin.declared = traits_of(&description, &attachment.config).into();
+        }
+    }
+    Ok(())
 }
 
 /// Starts the plugin with the config and the limits of the topic file. Its results carry exceptions, which the caller must take.

@@ -31,7 +31,7 @@ use millrace_config::builtin::Builtin;
 use millrace_config::units::{duration, show_bytes};
 use millrace_control_plan as plan;
 use millrace_control_queries::plan::{TopicColumns, expand_attached};
-use millrace_files::topic::parse_all;
+use millrace_files::topic::{parse_each, with_internal_topics};
 use millrace_metadata::{Command, Image, MetadataVersion, Plugin, REPARTITION_PREFIX, Stage};
 use millrace_model::IntoOrdered as _;
 use millrace_plugin_host::RuntimeOptions;
@@ -305,11 +305,15 @@ pub(crate) fn image_with(store: Vec<Plugin>) -> Image {
 pub(crate) fn resolve(
     bundle: &Bundle,
     store: Vec<Plugin>,
-    builtins: &[Builtin],
+    builtins: &'static [Builtin],
     input: &TopicColumns,
 ) -> Result<(String, Vec<(FileStep, Value)>), CliError> {
     let image = image_with(store);
-    let mut files = parse_all(&bundle.request.files)?;
+    let mut files = parse_each(&bundle.request.files)?;
+    for file in &mut files {
+        local::describe_built_in(file, builtins)?;
+    }
+    let mut files = with_internal_topics(files, Some(&image))?;
     for file in &mut files {
         file.query = None;
         expand_attached(file, input).map_err(Problems::from)?;

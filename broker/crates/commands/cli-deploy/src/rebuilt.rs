@@ -7,7 +7,8 @@ use millrace_api::bundle::Bundle;
 use millrace_api::{TopicInfo, Upload};
 use millrace_cli_base::client::Client;
 use millrace_files::TopicFile;
-use millrace_files::topic::{Component, parse_all};
+use millrace_files::topic::{Component, parse_each};
+use millrace_metadata::topic_of_file;
 use millrace_model::{ContentHash, IntoOrdered as _};
 use millrace_toolchains::inputs_of;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ pub(crate) fn keep_attached_builds(bundle: &mut Bundle, client: &Client) {
     if inputs.is_empty() {
         return;
     }
-    let files = parse_all(&bundle.request.files).unwrap_or_default();
+    let files = parse_each(&bundle.request.files).unwrap_or_default();
     let topics = client.topics().unwrap_or_default();
     let mut downloaded = BTreeMap::new();
     for upload in &mut bundle.request.components {
@@ -48,7 +49,8 @@ fn attached_builds(upload: &Upload, files: &[TopicFile], topics: &[TopicInfo]) -
                 && matches!(&plugin.component.value, Component::File(path) if *path == upload.path)
         })
     };
-    let named = files.iter().filter(names_it).filter_map(|file| topics.iter().find(|it| it.name == file.name.value));
+    let names: Vec<&str> = files.iter().filter(names_it).map(|file| file.name.value.as_str()).collect();
+    let named = topics.iter().filter(|topic| names.contains(&topic_of_file(&topic.name)));
     let builds = named.flat_map(|topic| &topic.plugins).filter(|it| it.plugin.contains("@0.0.0+"));
     builds.filter_map(|it| it.hash.parse().ok()).collect()
 }

@@ -5,8 +5,10 @@ mod rollbacks;
 
 use super::*;
 use millrace_builtins::builtins;
-use millrace_files::topic::{SourceFile, parse_all};
-use millrace_metadata::{BrokerRegistration, Command, ContentHash, MetadataVersion, Plugin};
+use millrace_files::topic::{SourceFile, parse_all, parse_each, with_internal_topics};
+use millrace_metadata::{
+    BrokerRegistration, Command, ContentHash, MetadataVersion, Plugin, Property, StateRule, Traits,
+};
 use millrace_model::{NodeId, SystemRandom};
 
 /// Plans topic files for a cluster without topics. Returns the problems.
@@ -43,9 +45,40 @@ fn after(image: &Image, command: &Command) -> Image {
     next
 }
 
+/// Returns what the plugins of [`cluster`] would say about themselves.
+fn described(name: &str, config: &str) -> Traits {
+    use Property::{IgnoresOrder, KeepsKeys, KeepsTypes, KeepsValues, ReplacesKeys, Selects};
+    let properties = match name {
+        "filter-fields" => vec![KeepsKeys, KeepsValues, Selects],
+        "route-by-field" => vec![KeepsValues, Selects],
+        "mask-fields" => vec![KeepsKeys, KeepsTypes],
+        "set-key" => vec![ReplacesKeys, KeepsValues],
+        "count-by-window" | "join" => vec![IgnoresOrder],
+        "dedupe" => vec![KeepsValues],
+        _ => Vec::new(),
+    };
+    let rule = |settings: &[(&str, Option<&str>)], consequence: &str| StateRule {
+        settings: settings.iter().map(|&(key, default)| (key.to_owned(), default.map(str::to_owned))).collect(),
+        consequence: consequence.to_owned(),
+    };
+    let state_rules = match name {
+        "dedupe" => vec![rule(&[("by", Some("key"))], "has a state that does not fit its new `by`")],
+        "join" => vec![rule(
+            &[("kind", Some("inner")), ("within", None), ("grace", Some("0s"))],
+            "has stored its records for the old `kind`, `within` and `grace`",
+        )],
+        _ => Vec::new(),
+    };
+    Traits { properties, state_rules, ..Traits::in_config(config) }
+}
+
 fn plan_of(image: &Image, files: &[(&str, &str)]) -> Result<Plan, Problems> {
     let file = |(file, text): &(&str, &str)| SourceFile { file: (*file).into(), text: (*text).into() };
-    let files = parse_all(&files.iter().map(file).collect::<Vec<_>>()).unwrap();
+    let mut files = parse_each(&files.iter().map(file).collect::<Vec<_>>()).unwrap();
+    for plugin in files.iter_mut().flat_map(|file| &mut file.plugins) {
+        plugin.declared = described(&plugin.component.value.name(), &plugin.config.value).into();
+    }
+    let files = with_internal_topics(files, None).unwrap();
     let defaults = Defaults { partitions: 1, replication_factor: 1 };
     Plan::new(
         &resolve(files, image, &[], builtins())?,

@@ -11,7 +11,7 @@ use millrace_control::rollout::{confirm, share};
 use millrace_control::{BEFORE_START, ControlError};
 use millrace_control_plan::impact::Counter;
 use millrace_control_plan::{FileGuard, Plan, Rollback, check_version};
-use millrace_files::topic::parse_all;
+use millrace_files::topic::parse_each;
 use millrace_metadata::{Command, Follow, FollowAction, Image, Stage, StartAt, Topic};
 use millrace_model::{IntoOrdered as _, TopicId};
 use millrace_plugin_types::ShadowReport;
@@ -172,7 +172,7 @@ impl PluginService {
         self.guard.authorize_records(caller, name, RecordHolder::Topic(name))?;
         let (topic, image, ShadowRequest { bundle, time_ms }) =
             (self.metadata.topic(name)?, self.metadata.image(), request);
-        let mut desired = match parse_all(&bundle.files)? {
+        let mut desired = match parse_each(&bundle.files)? {
             files if files.iter().flat_map(|file| &file.plugins).any(|plugin| plugin.query.is_some()) => {
                 self.files.desired_topics(caller, bundle, &image).await?
             }

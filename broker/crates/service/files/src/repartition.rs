@@ -8,7 +8,7 @@
 //! The file then stands for several topics, and the rest of the broker treats them like any others.
 //!
 //! An aggregate needs no such topic if all steps before it say that they keep keys. One that has the topic keeps it even then, because a
-//! new version of a component must not move a state.
+//! new version of a component must not move a state. Only a plugin that a broker has asked says anything.
 
 use super::document::Located;
 use super::follow::FollowOptions;
@@ -213,21 +213,28 @@ fn internal_topic(file: &TopicFile, name: Located<String>, partitions: Option<Lo
 mod tests {
     use crate::plugin_use::PluginUse;
     use crate::source_file::SourceFile;
-    use crate::topic::{TopicFile, parse_all};
-    use millrace_metadata::StartAt;
+    use crate::topic::{TopicFile, parse_each, with_internal_topics};
+    use millrace_metadata::{Image, Property, StartAt, Traits};
 
     const COUNT: &str = "count-by-window; state = '1MiB'";
     const JOIN: &str = "join; inputs = ['b']; state = '1MiB'";
 
     /// Parses the file of the topic `a`. A step is the name of its plugin and its keys, with semicolons between them.
-    /// The last one writes to `out`.
+    /// The last one writes to `out`. All but `set-key` and `own` say that they keep keys.
     fn parse(steps: &[&str]) -> Result<Vec<TopicFile>, String> {
         let table = |step: &&str| {
             let (plugin, keys) = step.split_once("; ").unwrap_or((*step, ""));
             format!("[[plugin]]\nuse = '{plugin}'\nstage = 'follow'\n{}\n", keys.replace("; ", "\n"))
         };
         let text = format!("[topic]\nname = 'a'\n{}outputs = ['out']\n", String::from_iter(steps.iter().map(table)));
-        parse_all(&[SourceFile { file: "a.toml".to_owned(), text }]).map_err(|problems| problems.to_string())
+        let source = SourceFile { file: "a.toml".to_owned(), text };
+        let mut files = parse_each(&[source]).map_err(|problems| problems.to_string())?;
+        for plugin in &mut files[0].plugins {
+            if !["set-key", "own"].contains(&plugin.step_name().as_str()) {
+                plugin.declared = Traits { properties: vec![Property::KeepsKeys], ..Traits::default() }.into();
+            }
+        }
+        with_internal_topics(files, Some(&Image::default())).map_err(|problems| problems.to_string())
     }
 
     /// Returns each topic with the steps that read it. The topics that are copied for a step follow it in brackets.

@@ -87,7 +87,7 @@ fn has_filter(step: &StepConfig) -> bool {
 }
 
 /// Returns the traits of a step. Its plan shows them, so its plugin need not be asked.
-fn traits_of_step(step: &StepConfig) -> Traits {
+pub(super) fn traits_of_step(step: &StepConfig) -> Traits {
     let keeps_keys = matches!(&step.output, Output::Results(results) if results.key == ResultPart::Unchanged);
     let selects = reads_values(step) && has_filter(step);
     let properties =
@@ -253,9 +253,6 @@ fn steps(
             config_with(step, Some(&planned.definition).filter(|_| at == 0), reads.filter(|_| at == 0))
         {
             plugin.config.value = config;
-        }
-        if let Some(config) = sql_config(step) {
-            plugin.declared = traits_of_step(config).into();
         }
         if let Some((own, options)) = plugin.follow.as_mut().zip(query.follow.as_ref()) {
             own.name = Some(format!("{}-{}", query.step_name(), step.name));

@@ -1,5 +1,6 @@
 //! The plugin that runs a step of a plan, and the words for that step.
 
+use super::attached::traits_of_step;
 use super::planner::function_of;
 use super::reads::SourceReads;
 use millrace_api::{QueryStep, StepOutline, TaskOutline, step_titles};
@@ -83,6 +84,9 @@ pub fn step_plugin(file: &TopicFile, query: &PluginUse, step: &Step) -> PluginUs
         plugin.component.value =
             Component::Registered { name: name.to_owned(), version: Some(format!("1{BUILTIN_SUFFIX}")) };
         plugin.config = Located { value: config, place: place.clone() };
+    }
+    if let Some(config) = sql_config(step).filter(|config| config.stateful.is_none()) {
+        plugin.declared = traits_of_step(config).into();
     }
     let table = step.table.clone().map(|topic| LookupTable { topic, memory_bytes: TABLE_MEMORY, history_ms: None });
     let follow = query.follow.as_ref().map(|options| FollowOptions {
