@@ -6,8 +6,9 @@ use super::{CLASS, items, typed};
 use millrace_config::bucket::{Credentials, WORKLOAD_VARIABLES};
 use millrace_config::client::problem;
 use millrace_metadata::{ICEBERG, Settings};
+use millrace_model::BoxError;
 use millrace_plugin_types::{Address, AttachmentOptions, FieldProblem, Grants, InvalidAddress};
-use millrace_secrets::{SecretError, SecretSources, SourceError};
+use millrace_secrets::{SecretError, SecretSources};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 use thiserror::Error;
@@ -279,7 +280,7 @@ impl ConnectorPolicy {
 }
 
 impl SecretSources for ConnectorPolicy {
-    fn variable(&self, name: &str) -> Result<Option<String>, SourceError> {
+    fn variable(&self, name: &str) -> Result<Option<String>, BoxError> {
         if self.private_variables.iter().any(|private| private == name) {
             return Err(GrantError::PrivateVariable(name.to_owned()).into());
         }
@@ -289,7 +290,7 @@ impl SecretSources for ConnectorPolicy {
         Ok(std::env::var(name).ok())
     }
 
-    fn file(&self, path: &str) -> Result<PathBuf, SourceError> {
+    fn file(&self, path: &str) -> Result<PathBuf, BoxError> {
         Ok(self.path(path, "secrets", self.secrets.as_ref().or(self.read.as_ref()), Path::is_file)?)
     }
 }

@@ -60,3 +60,6 @@ pub use partitioner::{partition_of_key, usual_partitions_of_key};
 pub use platform::uses_linux_calls;
 pub use problem_subject::ProblemSubject;
 pub use seams::{Clock, Offload, Random, SystemClock, SystemRandom};
+
+/// The error of a trait or a callback that a higher crate implements. The crate that calls it cannot name that type.
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

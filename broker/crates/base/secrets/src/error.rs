@@ -1,6 +1,7 @@
 //! The reasons why a secret cannot be read. None has a part of a secret.
 
 use millrace_config::Problem;
+use millrace_model::BoxError;
 use std::io;
 use std::path::PathBuf;
 use text_lines::NotText;
@@ -30,15 +31,12 @@ pub enum TokenFileError {
     NotOneToken(PathBuf),
 }
 
-/// The error of an implementation of [`SecretSources`](crate::SecretSources).
-pub type SourceError = Box<dyn std::error::Error + Send + Sync>;
-
 /// The reason why a reference cannot be replaced by its secret.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum SecretError {
     #[error("{0}")]
-    Refused(#[from] SourceError),
+    Refused(#[from] BoxError),
     #[error("the variable {0} is not set in the environment of the broker")]
     Unset(String),
     #[error("{file}: {source}")]

@@ -16,7 +16,7 @@ mod statement;
 mod texts;
 pub mod withheld;
 
-pub use error::{ReadError, SecretError, SourceError, TokenFileError};
+pub use error::{ReadError, SecretError, TokenFileError};
 pub use resolve::{SecretSources, substitute, substitute_all};
 pub use statement::hide_in_statement;
 pub use texts::only_refers;

@@ -1,7 +1,8 @@
 //! Replaces the references to secrets by their values. All functions here block.
 
-use crate::error::{SecretError, SourceError};
+use crate::error::SecretError;
 use crate::secret_file;
+use millrace_model::BoxError;
 use serde_json::Value;
 use std::path::PathBuf;
 
@@ -14,13 +15,13 @@ pub trait SecretSources {
     ///
     /// # Errors
     /// Fails if the variable may not be read.
-    fn variable(&self, name: &str) -> Result<Option<String>, SourceError>;
+    fn variable(&self, name: &str) -> Result<Option<String>, BoxError>;
 
     /// Returns the real path of a file.
     ///
     /// # Errors
     /// Fails if the file does not exist or may not be read.
-    fn file(&self, path: &str) -> Result<PathBuf, SourceError>;
+    fn file(&self, path: &str) -> Result<PathBuf, BoxError>;
 }
 
 /// Replaces `${env:NAME}` and `${file:PATH:KEY}`, the notation of Kafka's config providers. Other uses of `${` remain.

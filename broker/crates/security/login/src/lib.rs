@@ -31,7 +31,7 @@ mod sessions;
 pub use connections::{Basis, Channel, Connection, Connections, Ending, Presence};
 pub use exchange::{Admission, Exchange, Progress};
 pub use local_user::LocalUser;
-pub use oauth::{CodeFlow, KeySet, Provider, ProviderRequest, ProviderResponse, Return};
+pub use oauth::{CodeFlow, Provider, ProviderRequest, ProviderResponse, Return};
 pub use refused::Refused;
 pub use sessions::{BY_PASSWORD, BY_TOKEN, Sessions, Ticket};
 

@@ -101,7 +101,7 @@ impl Server {
     ///
     /// # Errors
     /// Fails with the reason if the rules give it no name.
-    pub fn user(&self, certificate: &Certificate) -> Result<String, String> {
+    pub(crate) fn user(&self, certificate: &Certificate) -> Result<String, String> {
         let spiffe_id = certificate.spiffe_id();
         let subject = spiffe_id.filter(|_| self.prefers_spiffe_ids).unwrap_or_else(|| certificate.name());
         if spiffe_id.is_some_and(|id| id != subject) && !subject.contains("CN=") {

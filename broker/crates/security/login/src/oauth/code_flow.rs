@@ -17,11 +17,11 @@ use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
 use futures::future::BoxFuture;
 use millrace_config::client::HttpUrl;
 use millrace_config::console::OidcClient;
+use millrace_model::BoxError;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use ring::{digest, hmac};
 use serde_json::Value;
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use subtle::ConstantTimeEq;
@@ -47,7 +47,7 @@ pub struct ProviderRequest {
 }
 
 /// The status and the body of a response, or the reason why there is none.
-pub type ProviderResponse = Pin<Box<dyn Future<Output = Result<(u16, Vec<u8>), String>> + Send>>;
+pub type ProviderResponse = BoxFuture<'static, Result<(u16, Vec<u8>), BoxError>>;
 
 /// Where a browser is sent after the provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -235,7 +235,7 @@ impl CodeFlow {
     async fn ask(&self, request: ProviderRequest) -> Result<(u16, Value), String> {
         let url = request.url.to_string();
         let response = timeout(super::FETCH_TIMEOUT, (self.send)(request)).await;
-        let response = response.unwrap_or_else(|_| Err(format!("no answer within {:?}", super::FETCH_TIMEOUT)));
+        let response = response.unwrap_or_else(|_| Err(format!("no answer within {:?}", super::FETCH_TIMEOUT).into()));
         let (status, body) = response.map_err(|reason| format!("{url} cannot be reached: {reason}"))?;
         Ok((status, serde_json::from_slice(&body).unwrap_or_default()))
     }

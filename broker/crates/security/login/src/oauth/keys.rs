@@ -11,7 +11,7 @@ const MOST_KEYS: usize = 100;
 
 /// The keys for signatures in a JSON Web Key Set.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct KeySet(Vec<Key>);
+pub(super) struct KeySet(Vec<Key>);
 
 #[derive(Debug, PartialEq, Eq)]
 struct Key {
@@ -26,7 +26,7 @@ impl KeySet {
     ///
     /// # Errors
     /// Fails with the reason if the document is no key set.
-    pub fn parse(document: &[u8]) -> Result<Self, String> {
+    pub(super) fn parse(document: &[u8]) -> Result<Self, String> {
         let document = text_lines::to_utf8(document).map_err(|error| format!("it {error}"))?;
         let set: Value = serde_json::from_slice(&document).map_err(|error| format!("it is not JSON ({error})"))?;
         let hint = if set.get("jwks_uri").is_some() { "; use the URL in its field jwks_uri" } else { "" };

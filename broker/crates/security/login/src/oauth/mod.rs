@@ -12,15 +12,15 @@ mod tests;
 mod token;
 
 pub use code_flow::{CodeFlow, ProviderRequest, ProviderResponse, Return};
-pub use keys::KeySet;
 
 use crate::Verified;
 use crate::refused::Cause;
 use crate::remembered::{Remembered, fingerprint};
 use crate::scram::split_header;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use keys::KeySet;
 use millrace_config::kafka_keys::OAuthSettings;
-use millrace_model::Clock;
+use millrace_model::{BoxError, Clock};
 use millrace_problems::Slot;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ impl Provider {
     }
 
     /// Keeps the keys current, and never returns. `fetch` returns the key set or the reason why it cannot; that is reported in `problem`.
-    pub async fn keep_current<F: Future<Output = Result<Vec<u8>, String>>>(
+    pub async fn keep_current<F: Future<Output = Result<Vec<u8>, BoxError>>>(
         &self,
         fetch: impl Fn() -> F,
         problem: Slot,
@@ -80,9 +80,11 @@ impl Provider {
         let mut backoff = PAUSE;
         loop {
             let began = Some(Instant::now());
-            let document = timeout(FETCH_TIMEOUT, fetch()).await;
-            let document = document.unwrap_or_else(|_| Err(format!("no answer within {FETCH_TIMEOUT:?}")));
-            let keys = document.and_then(|document| KeySet::parse(&document));
+            let keys = match timeout(FETCH_TIMEOUT, fetch()).await {
+                Ok(Ok(document)) => KeySet::parse(&document),
+                Ok(Err(error)) => Err(error.to_string()),
+                Err(_) => Err(format!("no answer within {FETCH_TIMEOUT:?}")),
+            };
             self.report(keys.as_ref(), &problem);
             let has_failed = keys.is_err();
             let keys = keys.map_or_else(|_| Arc::clone(&self.fetched.borrow().keys), Arc::new);

@@ -55,7 +55,7 @@ impl Rig {
         tokio::spawn(async move {
             let fetch = || {
                 own.fetches.fetch_add(1, Ordering::Relaxed);
-                std::future::ready(lock(&own.served).clone())
+                std::future::ready(lock(&own.served).clone().map_err(millrace_model::BoxError::from))
             };
             own.provider
                 .keep_current(fetch, own.problems.slot(Code::ProviderUnavailable, ProblemSubject::other("listener")))

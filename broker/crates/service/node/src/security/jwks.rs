@@ -5,13 +5,10 @@ use millrace_config::client::HttpUrl;
 use millrace_config::kafka_keys::{KeySource, OAuthSettings, ProviderAccess, Proxy};
 use millrace_http_client::{Connection, Request, RequestBuilder, StatusCode, full, read_body};
 use millrace_login::ProviderRequest;
-use millrace_model::Offload;
+use millrace_model::{BoxError, Offload};
 use millrace_peer::{Dial, PeerStream, TcpDial};
 use millrace_secrets::secret_file::read_bearer_token;
 use millrace_tls::Client;
-use std::error::Error;
-
-type Failure = Box<dyn Error + Send + Sync>;
 
 const STOPS: &str = "the node stops";
 /// Kubernetes offers its keys only in the media type of RFC 7517, and most other providers only as plain JSON.
@@ -20,7 +17,7 @@ const TOKEN_FILE: &str = "sasl.oauthbearer.jwks.endpoint.token.location (in [sec
 const OWN_CERTIFICATE: &str = "the option ssl.keystore.location in the sasl.jaas.config of OAUTHBEARER";
 
 /// Returns the key set. A redirect is an error, because it could lead to a host without TLS.
-pub(crate) async fn fetch(settings: &OAuthSettings, offload: &dyn Offload) -> Result<Vec<u8>, Failure> {
+pub(crate) async fn fetch(settings: &OAuthSettings, offload: &dyn Offload) -> Result<Vec<u8>, BoxError> {
     let url = match settings.source.clone() {
         KeySource::File(path) => return Ok(offload.call(move || KeySource::read_file(&path)).await.ok_or(STOPS)??),
         KeySource::Url(url) => url,
@@ -46,7 +43,7 @@ pub(crate) async fn send(
     accepted: &str,
     access: &ProviderAccess,
     offload: &dyn Offload,
-) -> Result<(StatusCode, Vec<u8>), Failure> {
+) -> Result<(StatusCode, Vec<u8>), BoxError> {
     let stream = connect(&url, access, offload).await?;
     let request = match access.proxy.as_ref().filter(|_| !url.has_tls) {
         Some(proxy) => for_proxy(proxy).uri(format!("http://{}{}", url.authority, url.path)),
@@ -73,7 +70,7 @@ async fn connect(
     url: &HttpUrl,
     access: &ProviderAccess,
     offload: &dyn Offload,
-) -> Result<Box<dyn PeerStream>, Failure> {
+) -> Result<Box<dyn PeerStream>, BoxError> {
     let mut stream = match &access.proxy {
         Some(Proxy { address, .. }) => {
             let dialed = TcpDial.dial(&address.to_string()).await;
@@ -92,7 +89,7 @@ async fn connect(
 }
 
 /// Asks a proxy for a connection to an address (RFC 9110, section 9.3.6).
-async fn tunnel(stream: Box<dyn PeerStream>, proxy: &Proxy, address: &str) -> Result<Box<dyn PeerStream>, Failure> {
+async fn tunnel(stream: Box<dyn PeerStream>, proxy: &Proxy, address: &str) -> Result<Box<dyn PeerStream>, BoxError> {
     let request = for_proxy(proxy).method("CONNECT").uri(address).header("host", address).body(())?;
     Ok(Box::new(millrace_http_client::tunnel(stream, request).await?.map_err(refused_by_proxy)?))
 }
@@ -102,6 +99,6 @@ fn for_proxy(proxy: &Proxy) -> RequestBuilder {
     authorization.fold(Request::builder(), |request, value| request.header("proxy-authorization", value.0.as_slice()))
 }
 
-fn refused_by_proxy(status: StatusCode) -> Failure {
+fn refused_by_proxy(status: StatusCode) -> BoxError {
     format!("the proxy answers {status}; check it, and sasl.oauthbearer.proxy.url (in [security.oidc]: proxy)").into()
 }

@@ -72,8 +72,7 @@ fn code_flow(client: OidcClient, login: Arc<Login>, offload: Arc<dyn Offload>) -
     Arc::new(CodeFlow::new(client, login, move |request| -> ProviderResponse {
         let (access, offload) = (access.clone(), Arc::clone(&offload));
         Box::pin(async move {
-            let response = jwks::send(request, "application/json", &access, &*offload).await;
-            let (status, body) = response.map_err(|error| error.to_string())?;
+            let (status, body) = jwks::send(request, "application/json", &access, &*offload).await?;
             Ok((status.as_u16(), body))
         })
     }))
@@ -81,7 +80,7 @@ fn code_flow(client: OidcClient, login: Arc<Login>, offload: Arc<dyn Offload>) -
 
 async fn keep_keys_current((name, login, cluster, offload): (String, Arc<Login>, ClusterHandle, Arc<dyn Offload>)) {
     let Some(provider) = login.provider() else { return };
-    let fetch = || async { jwks::fetch(provider.settings(), &*offload).await.map_err(|it| it.to_string()) };
+    let fetch = || jwks::fetch(provider.settings(), &*offload);
     let problem = cluster.problems().slot(Code::ProviderUnavailable, ProblemSubject::other(format!("listener {name}")));
     provider.keep_current(fetch, problem).await;
 }
