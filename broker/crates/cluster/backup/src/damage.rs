@@ -10,7 +10,8 @@ use crate::Context;
 use crate::status::MAX_DAMAGED;
 use futures::{StreamExt, stream};
 use millrace_bucket::{
-    Bucket, BucketError, Chunk, Extent, Manifest, PackRef, Part, PartIndex, Point, PointRef, Seal, keys, section,
+    Bucket, BucketError, Chunk, Extent, FormatError, Manifest, PackRef, Part, PartIndex, Point, PointRef, Seal, keys,
+    section,
 };
 use millrace_metadata::{Archive, ManifestRef, Span};
 use millrace_model::batch::crc;
@@ -81,11 +82,11 @@ impl Content {
     }
 
     /// Checks all checksums of an object. Blocks.
-    fn check(&self, seal: &Seal, key: &str, object: &[u8]) -> Result<(), String> {
+    fn check(&self, seal: &Seal, key: &str, object: &[u8]) -> Result<(), FormatError> {
         let bytes = |span: Span| {
             let position = |position: u64| usize::try_from(position).unwrap_or(usize::MAX);
             let found = object.get(position(span.position)..position(span.range().end));
-            found.ok_or_else(|| format!("it ends before byte {}", span.range().end))
+            found.ok_or(FormatError::Truncated(span.range().end))
         };
         let chunks: Vec<Chunk> = match self {
             Self::Point => return section::unframe(object).map(drop),
@@ -104,7 +105,7 @@ impl Content {
         };
         for chunk in chunks {
             if crc(bytes(chunk.span)?) != chunk.crc {
-                return Err(format!("the batches before offset {} have a wrong checksum", chunk.end));
+                return Err(FormatError::ChunkChecksum { end: chunk.end });
             }
         }
         Ok(())

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use millrace_bucket::{ArchiveError, ArchiveReader, ArchiveRef, Bucket, BucketError, Manifest, WantedBatches, keys};
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::{Archive, ArchiveChange, ArchiveStep, BucketChange, Command, Response};
-use millrace_model::{LeaderEpoch, Offload, Offset, ProblemSubject, Timestamp, TopicPartition, lock};
+use millrace_model::{BoxError, LeaderEpoch, Offload, Offset, ProblemSubject, Timestamp, TopicPartition, lock};
 use millrace_partition::{BucketCopy, History, ReadRequest, ReplicaArchive};
 use millrace_problems::{Code, Probe, Slot};
 use millrace_storage::io::Disk;
@@ -172,15 +172,12 @@ impl History for BucketHistory {
             .boxed()
     }
 
-    fn trim(&self, at: TopicPartition, epoch: LeaderEpoch, start: Offset) -> BoxFuture<'_, Result<(), String>> {
+    fn trim(&self, at: TopicPartition, epoch: LeaderEpoch, start: Offset) -> BoxFuture<'_, Result<(), BoxError>> {
         let change = ArchiveChange { at, leader_epoch: epoch, step: ArchiveStep::Trim { start, left: None } };
         async move {
-            match self.cluster.propose(Command::Bucket(BucketChange::Archives(vec![change]))).await {
-                Ok(Response::Archived(results)) => {
-                    results.into_iter().try_for_each(|result| result.map(drop)).map_err(|error| error.to_string())
-                }
-                Ok(response) => Err(format!("the metadata has answered with {response:?}")),
-                Err(error) => Err(error.to_string()),
+            match self.cluster.propose(Command::Bucket(BucketChange::Archives(vec![change]))).await? {
+                Response::Archived(results) => Ok(results.into_iter().try_for_each(|result| result.map(drop))?),
+                response => Err(BoxError::from(format!("the metadata has answered with {response:?}"))),
             }
         }
         .boxed()

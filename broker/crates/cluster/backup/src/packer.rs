@@ -243,7 +243,7 @@ fn add_batches(pack: &mut PackBuilder, cut: &Cut, from: Offset) -> Result<Offset
     if must_rewrite(partition, from) {
         return Err("compaction has changed its records".to_owned());
     }
-    let next = next?;
+    let next = next.map_err(|error| error.to_string())?;
     if next <= from { Err(format!("the batches end at offset {next}")) } else { Ok(next) }
 }
 
@@ -253,7 +253,8 @@ async fn write(
     pack: PackBuilder,
 ) -> Result<(PackRef, Vec<Extent>), String> {
     let extents = pack.extents().to_vec();
-    let (pieces, written) = context.offload.call(move || pack.finish(number)).await.ok_or("the node shuts down")??;
+    let finished = context.offload.call(move || pack.finish(number)).await.ok_or("the node shuts down")?;
+    let (pieces, written) = finished.map_err(|error| error.to_string())?;
     context.bucket.create(&keys::pack(stream, number), pieces).await.map_err(|error| error.to_string())?;
     Ok((written, extents))
 }

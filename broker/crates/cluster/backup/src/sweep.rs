@@ -11,7 +11,7 @@ use crate::Context;
 use crate::restore::open_image;
 use futures::{StreamExt, stream};
 use judge::{Fate, Judge, OldestPoint, oldest_points};
-use millrace_bucket::{Bucket, BucketError, Head, Listed, Manifest, PointRef, keys};
+use millrace_bucket::{Bucket, BucketError, FormatError, Head, Listed, Manifest, PointRef, keys};
 use millrace_metadata::PartName;
 use millrace_model::{TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,11 +61,12 @@ async fn copies_in(context: &Context, point: &PointRef) -> Result<Vec<TopicId>, 
     let download = move || async move {
         let (sealed, seal, key) =
             (context.bucket.get(&point.image).await?.bytes, context.seal.clone(), point.image.clone());
-        let read = move || -> Result<Vec<TopicId>, String> {
+        let read = move || -> Result<Vec<TopicId>, FormatError> {
             let image = open_image(&seal, &key, &sealed)?;
             Ok(image.topics_being_restored().map(|(topic, _)| topic).collect())
         };
-        let copies = context.offload.call(read).await.unwrap_or_else(|| Err("it was not read to its end".to_owned()));
+        let copies = context.offload.call(read).await;
+        let copies = copies.ok_or_else(|| context.bucket.damaged(&point.image, "it was not read to its end"))?;
         copies.map_err(|reason| context.bucket.damaged(&point.image, reason))
     };
     millrace_bucket::until_intact(download).await

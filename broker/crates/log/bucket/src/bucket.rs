@@ -1,6 +1,6 @@
 //! A store with counters, and with errors that name their objects. All requests pass through here.
 
-use crate::{BucketError, Condition, Listed, Object, Store, StoreError, Version, section};
+use crate::{BucketError, Condition, FormatError, Listed, Object, Store, StoreError, Version, section};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_metadata::Span;
@@ -190,7 +190,7 @@ impl Bucket {
             let get = || self.store.get(key, Some(span.range()));
             let bytes = self.request(Operation::Get, key, get, |object| object.bytes.len() as u64).await?.bytes;
             if bytes.len() as u64 != span.len {
-                return Err(self.damaged(key, format_args!("it ends before byte {}", span.range().end)));
+                return Err(self.damaged(key, FormatError::Truncated(span.range().end)));
             }
             Ok(bytes)
         })

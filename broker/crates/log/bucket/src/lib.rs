@@ -39,7 +39,7 @@ mod tests;
 pub use bucket::{Bucket, Counts, Failure, NoCounts, Operation, until_intact};
 pub use cache::WantedBatches;
 pub use cloud::{Network, RequestError, Signer, Sockets};
-pub use error::{BucketError, OpenError};
+pub use error::{BucketError, FormatError, OpenError, SetupError};
 pub use manifest::{Manifest, Page, Part};
 pub use pack::{Extent, PackBuilder, PackRef, StreamId};
 pub use part::{BuiltPart, Chunk, PartBuilder, PartIndex};

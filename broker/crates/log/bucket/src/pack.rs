@@ -2,7 +2,7 @@
 //!
 //! Only a restore and the repair of a log read packs. With them, the requests for a restore point grow with the nodes, and not with the partitions.
 
-use crate::{Bucket, BucketError, Chunk, keys, section};
+use crate::{Bucket, BucketError, Chunk, FormatError, keys, section};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_metadata::Span;
@@ -85,20 +85,19 @@ impl PackBuilder {
     /// Copies whole batches that were found from `start` on. Returns the offset after them. Blocks.
     ///
     /// # Errors
-    /// Fails with the reason unless the bytes are whole batches, or if the disk fails.
+    /// Fails unless the bytes are whole batches, or if the disk fails.
     pub fn push(
         &mut self,
         (at, leader_epoch): (TopicPartition, LeaderEpoch),
         start: Offset,
         batches: impl Into<FileSlice>,
-    ) -> Result<Offset, String> {
+    ) -> Result<Offset, FormatError> {
         let batches: FileSlice = batches.into();
         let len = batches.len() as usize;
         if self.last.room() < len {
             self.begin_piece(Buffer::with_room(len.max(Buffer::BLOCK)));
         }
-        let chunk = self.last.read(&batches, |bytes| Chunk::of(bytes, self.bytes));
-        let chunk = chunk.map_err(|error| error.to_string())??;
+        let chunk = self.last.read(&batches, |bytes| Chunk::of(bytes, self.bytes))??;
         self.extents.push(Extent { at, leader_epoch, start, chunk });
         self.bytes += chunk.span.len;
         Ok(chunk.end)
@@ -112,8 +111,8 @@ impl PackBuilder {
     /// Returns the bytes of the object, and what a restore point says about it.
     ///
     /// # Errors
-    /// Fails with the reason if the extents cannot be encoded.
-    pub fn finish(mut self, number: u64) -> Result<(Vec<Bytes>, PackRef), String> {
+    /// Fails if the extents cannot be encoded.
+    pub fn finish(mut self, number: u64) -> Result<(Vec<Bytes>, PackRef), FormatError> {
         let section = section::encode(&self.extents)?;
         let extents = Span { position: self.bytes, len: section.len() as u64 };
         self.begin_piece(Buffer::default());

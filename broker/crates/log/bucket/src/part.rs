@@ -7,7 +7,7 @@
 //! manifest    a section with the list of the partition's parts
 //! ```
 
-use crate::{Bucket, BucketError, Manifest, Part, keys, section};
+use crate::{Bucket, BucketError, FormatError, Manifest, Part, keys, section};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_metadata::{ManifestRef, PartName, Span};
@@ -35,16 +35,16 @@ impl Chunk {
     /// Describes whole batches that are written at a position.
     ///
     /// # Errors
-    /// Fails with the reason unless the bytes are one or more whole batches.
-    pub(crate) fn of(batches: &[u8], position: u64) -> Result<Self, String> {
+    /// Fails unless the bytes are one or more whole batches.
+    pub(crate) fn of(batches: &[u8], position: u64) -> Result<Self, FormatError> {
         let (mut rest, mut end, mut max_timestamp) = (batches, None, Timestamp::NONE);
         while !rest.is_empty() {
-            let header = BatchHeader::parse(rest).map_err(|error| error.to_string())?;
-            rest = rest.get(header.total_len()..).ok_or("the last batch is incomplete")?;
+            let header = BatchHeader::parse(rest)?;
+            rest = rest.get(header.total_len()..).ok_or(FormatError::IncompleteBatch)?;
             (end, max_timestamp) = (Some(header.next_offset()), max_timestamp.max(header.max_timestamp));
         }
         let span = Span { position, len: batches.len() as u64 };
-        Ok(Self { end: end.ok_or("there is no batch")?, span, max_timestamp, crc: crc(batches) })
+        Ok(Self { end: end.ok_or(FormatError::NoBatch)?, span, max_timestamp, crc: crc(batches) })
     }
 
     /// Checks the bytes that were read from an object for it.
@@ -55,7 +55,7 @@ impl Chunk {
         if crc(batches) == self.crc {
             return Ok(());
         }
-        Err(bucket.damaged(key, format_args!("the batches before offset {} have a wrong checksum", self.end)))
+        Err(bucket.damaged(key, FormatError::ChunkChecksum { end: self.end }))
     }
 
     /// Reads and checks its batches.
@@ -167,14 +167,14 @@ impl PartBuilder {
     /// Adds whole batches as one chunk, with the aborted transactions that overlap them.
     ///
     /// # Errors
-    /// Fails with the reason unless the bytes are whole batches that follow the others.
-    pub fn push(&mut self, batches: Bytes, aborted: &[AbortedTransaction]) -> Result<(), String> {
+    /// Fails unless the bytes are whole batches that follow the others.
+    pub fn push(&mut self, batches: Bytes, aborted: &[AbortedTransaction]) -> Result<(), FormatError> {
         let chunk = Chunk::of(&batches, self.bytes)?;
-        let first = BatchHeader::parse(&batches).map_err(|error| error.to_string())?;
+        let first = BatchHeader::parse(&batches)?;
         // Only the first batch of a part can have records before its start.
         let lowest = if self.index.chunks.is_empty() { first.last_offset() } else { first.base_offset };
         if lowest < self.end() {
-            return Err(format!("a batch that begins at offset {} follows offset {}", first.base_offset, self.end()));
+            return Err(FormatError::BatchOrder { start: first.base_offset, end: self.end() });
         }
         let overlapping = aborted.iter().filter(|it| it.first_offset < chunk.end);
         let fields = |it: &AbortedTransaction| (it.last_offset, it.producer_id, it.first_offset, it.last_stable_offset);
@@ -189,17 +189,17 @@ impl PartBuilder {
     /// parts are no longer listed.
     ///
     /// # Errors
-    /// Fails with the reason if the part would leave a gap or overlap its predecessor, or if a section cannot be encoded.
+    /// Fails if the part would leave a gap or overlap its predecessor, or if a section cannot be encoded.
     pub fn finish(
         mut self,
         (name, written): (PartName, Timestamp),
         state: &[u8],
         (before, place): (&Manifest, Option<ManifestRef>),
         log_start: Offset,
-    ) -> Result<BuiltPart, String> {
+    ) -> Result<BuiltPart, FormatError> {
         let (start, end, bytes) = (self.start, self.end(), self.bytes);
         if let Some(last) = before.parts.last().filter(|last| last.end != start && last.end.max(start) > log_start) {
-            return Err(format!("a part that begins at offset {start} follows one that ends at {}", last.end));
+            return Err(FormatError::PartOrder { start, end: last.end });
         }
         let max_timestamp = self.index.chunks.iter().map(|chunk| chunk.max_timestamp).fold(Timestamp::NONE, Ord::max);
         let state = self.add(section::frame(state)?);

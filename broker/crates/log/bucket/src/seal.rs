@@ -9,7 +9,7 @@
 //! The cipher's key is HKDF-SHA256 of the configured one. The object's key in the bucket is the associated data, so no
 //! object can take the place of another.
 
-use crate::OpenError;
+use crate::{FormatError, OpenError, SetupError};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use millrace_config::bucket::{BucketOptions, check_key};
@@ -34,10 +34,10 @@ impl Seal {
     /// # Errors
     /// Fails if the key is weak.
     pub fn new(options: &BucketOptions) -> Result<Self, OpenError> {
-        let failed = |reason: String| OpenError::new(&options.store, reason);
-        check_key(&options.key).map_err(|error| failed(error.to_string()))?;
+        let failed = |source| OpenError::new(&options.store, source);
+        check_key(&options.key).map_err(|error| failed(SetupError::WeakKey(error)))?;
         let secret = Salt::new(HKDF_SHA256, SALT).extract(&options.key.0);
-        let key = secret.expand(PURPOSE, &AES_256_GCM).map_err(|error| failed(error.to_string()))?;
+        let key = secret.expand(PURPOSE, &AES_256_GCM).map_err(|error| failed(SetupError::Cipher(error)))?;
         Ok(Self(Arc::new(LessSafeKey::new(UnboundKey::from(key)))))
     }
 
@@ -56,17 +56,17 @@ impl Seal {
     /// Decrypts the object with this key.
     ///
     /// # Errors
-    /// Fails with the reason if it is damaged, or was encrypted with another secret or for another object.
-    pub fn open(&self, key: &str, sealed: &[u8]) -> Result<Vec<u8>, String> {
+    /// Fails if it is damaged, or was encrypted with another secret or for another object.
+    pub fn open(&self, key: &str, sealed: &[u8]) -> Result<Vec<u8>, FormatError> {
         let Some((&[version, ref nonce @ ..], content)) = sealed.split_first_chunk::<{ 1 + NONCE_LEN }>() else {
-            return Err(format!("an encrypted object has only {} bytes", sealed.len()));
+            return Err(FormatError::ShortSeal(sealed.len()));
         };
         if version != VERSION {
-            return Err(format!("it is encrypted in the format {version}, and this release reads only {VERSION}"));
+            return Err(FormatError::SealVersion { found: version, known: VERSION });
         }
         let mut content = content.to_vec();
         let plain = self.0.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(key), &mut content);
-        let len = plain.map_err(|_| "it has changed, or was encrypted with another `key` than that in [bucket]")?.len();
+        let len = plain.map_err(|_| FormatError::BrokenSeal)?.len();
         content.truncate(len);
         Ok(content)
     }

@@ -6,6 +6,7 @@
 //! 5  content        one Zstandard frame, usually of JSON
 //! ```
 
+use crate::FormatError;
 use bytes::Bytes;
 use millrace_model::Compression;
 use millrace_model::batch::crc;
@@ -21,46 +22,46 @@ const LARGEST: usize = 1 << 30;
 /// Frames bytes.
 ///
 /// # Errors
-/// Fails with the reason if they cannot be compressed.
-pub fn frame(content: &[u8]) -> Result<Bytes, String> {
+/// Fails if they cannot be compressed.
+pub fn frame(content: &[u8]) -> Result<Bytes, FormatError> {
     let mut packed = Vec::new();
-    compress(Compression::Zstd, Some(1), content, &mut packed).map_err(|error| error.to_string())?;
+    compress(Compression::Zstd, Some(1), content, &mut packed)?;
     Ok([&[VERSION], &crc(&packed).to_be_bytes()[..], &packed].concat().into())
 }
 
 /// Returns the bytes in a frame.
 ///
 /// # Errors
-/// Fails with the reason if the frame is damaged or has another version.
-pub fn unframe(section: &[u8]) -> Result<Vec<u8>, String> {
+/// Fails if the frame is damaged or has another version.
+pub fn unframe(section: &[u8]) -> Result<Vec<u8>, FormatError> {
     let Some(([version, sum @ ..], packed)) = section.split_first_chunk::<5>() else {
-        return Err(format!("a section has only {} bytes", section.len()));
+        return Err(FormatError::ShortSection(section.len()));
     };
     if *version != VERSION {
-        return Err(format!("a section has the format {version}, and this release reads only {VERSION}"));
+        return Err(FormatError::SectionVersion { found: *version, known: VERSION });
     }
     if crc(packed) != u32::from_be_bytes(*sum) {
-        return Err("a section has a wrong checksum".to_owned());
+        return Err(FormatError::SectionChecksum);
     }
     let mut content = Vec::new();
-    decompress(Compression::Zstd, packed, LARGEST, &mut content).map_err(|error| error.to_string())?;
+    decompress(Compression::Zstd, packed, LARGEST, &mut content)?;
     Ok(content)
 }
 
 /// Frames a value as JSON.
 ///
 /// # Errors
-/// Fails with the reason if it has no such form.
-pub fn encode(value: &impl Serialize) -> Result<Bytes, String> {
-    frame(&serde_json::to_vec(value).map_err(|error| error.to_string())?)
+/// Fails if it has no such form.
+pub fn encode(value: &impl Serialize) -> Result<Bytes, FormatError> {
+    frame(&serde_json::to_vec(value)?)
 }
 
 /// Returns the value in a frame.
 ///
 /// # Errors
 /// Fails like [`unframe`], and if the content is no such value.
-pub fn decode<T: DeserializeOwned>(section: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(&unframe(section)?).map_err(|error| error.to_string())
+pub fn decode<T: DeserializeOwned>(section: &[u8]) -> Result<T, FormatError> {
+    Ok(serde_json::from_slice(&unframe(section)?)?)
 }
 
 #[cfg(test)]

@@ -111,7 +111,7 @@ impl PartitionHandle {
         let _waiting = self.wait(&waiter);
         let trim = async {
             let history = partition.options.history.as_ref().ok_or("this node has no bucket")?;
-            history.trim(self.id(), epoch, start).await?;
+            history.trim(self.id(), epoch, start).await.map_err(|error| error.to_string())?;
             while self.archive().start < start {
                 waiter.woken().await;
             }

@@ -4,7 +4,7 @@ use crate::ReadRequest;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_metadata::Archive;
-use millrace_model::{LeaderEpoch, Offset, Timestamp, TopicPartition};
+use millrace_model::{BoxError, LeaderEpoch, Offset, Timestamp, TopicPartition};
 use millrace_storage::{AbortedTransaction, FileSlice, LogState, ReadError};
 use std::fmt;
 
@@ -50,7 +50,7 @@ pub trait History: Send + Sync + fmt::Debug {
     }
 
     /// Deletes the records before `start`, as the leader of this epoch. Returns when the metadata has the new start.
-    fn trim(&self, at: TopicPartition, epoch: LeaderEpoch, start: Offset) -> BoxFuture<'_, Result<(), String>>;
+    fn trim(&self, at: TopicPartition, epoch: LeaderEpoch, start: Offset) -> BoxFuture<'_, Result<(), BoxError>>;
 
     /// Reads batches from an offset of the archive on, and ignores [`ReadRequest::skips_emptied`].
     ///

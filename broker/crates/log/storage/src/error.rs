@@ -1,5 +1,8 @@
 //! The errors of this crate.
 
+use millrace_model::codec::CodecError;
+use millrace_model::record::RecordError;
+use millrace_model::wire::WireError;
 use millrace_model::{BatchError, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use std::ops::Range;
 use std::path::PathBuf;
@@ -107,6 +110,52 @@ fn describe_hole(offsets: &Range<Offset>, is_lost: bool) -> String {
         true => format!("{offsets} are lost: no intact copy was found; `millrace status` has the next step"),
         false => format!("{offsets} are damaged on this node, which is looking for another copy; try again"),
     }
+}
+
+/// The reason why a [`LogState`](crate::LogState) or its producer snapshot cannot be decoded or advanced.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum LogStateError {
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    #[error("the last batch is incomplete")]
+    IncompleteBatch,
+    #[error("the state of the log is incomplete")]
+    Incomplete,
+    #[error("the state of the log has the unknown version {0}")]
+    Version(i16),
+    #[error("the state of the log has a wrong checksum")]
+    Checksum,
+    #[error("the leader epochs are malformed")]
+    Epochs,
+    #[error("the generations of plugins are malformed")]
+    Generations,
+    #[error("{}", describe_field(.0))]
+    SnapshotField(#[from] WireError),
+    #[error("snapshot version {0} is not supported")]
+    SnapshotVersion(i16),
+    #[error("the snapshot has the checksum {expected:#010x}, but its bytes have {found:#010x}")]
+    SnapshotChecksum { expected: u32, found: u32 },
+    #[error("{entries} entries do not have {bytes} bytes")]
+    SnapshotSize { entries: i32, bytes: usize },
+}
+
+fn describe_field(error: &WireError) -> String {
+    match error {
+        WireError::Short { have, need, .. } => format!("{have} bytes are left of {need}"),
+        other => other.to_string(),
+    }
+}
+
+/// The reason why the records of a batch cannot be searched.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum ScanError {
+    /// They cannot be decompressed.
+    #[error(transparent)]
+    Codec(#[from] CodecError),
+    /// One of them is malformed.
+    #[error(transparent)]
+    Record(#[from] RecordError),
 }
 
 /// The error of a read.

@@ -89,7 +89,7 @@ mod walk;
 
 pub use config::{Cleanup, Compaction, LogConfig};
 pub use epochs::Epochs;
-pub use error::{ProducerError, ReadError, StorageError};
+pub use error::{LogStateError, ProducerError, ReadError, ScanError, StorageError};
 pub use generations::GenerationStart;
 pub use log::{
     Appended, ClosedLog, ClosedSegment, CutTask, DeletedDir, DeletedFiles, FlushTask, LocalRetention, Log, LogCopy,

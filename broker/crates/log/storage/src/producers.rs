@@ -13,9 +13,9 @@
 //! Kafka writes only the last batch of each producer. Millrace writes an entry for each of its last five batches, oldest
 //! first, so that duplicates are also recognized after a restart. If Kafka reads such a file, it uses the last entry.
 
-use crate::ProducerError;
 use crate::clean::{LastOfProducers, LastWritten};
 use crate::transactions::{AbortedTransaction, Transactions};
+use crate::{LogStateError, ProducerError};
 use bytes::BytesMut;
 use millrace_model::batch::{add_sequence, crc};
 use millrace_model::control::Marker;
@@ -372,29 +372,25 @@ impl Producers {
         [&VERSION.to_be_bytes()[..], &crc(&entries).to_be_bytes(), &entries].concat()
     }
 
-    /// Decodes a snapshot. Fails with the reason if it is not valid.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let short = |error| match error {
-            WireError::Short { have, need, .. } => format!("{have} bytes are left of {need}"),
-            other => other.to_string(),
-        };
+    /// Decodes a snapshot. Fails if it is not valid.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, LogStateError> {
         let mut read = Reader::new(bytes);
-        let version = read.i16().map_err(short)?;
+        let version = read.i16()?;
         if version != VERSION {
-            return Err(format!("snapshot version {version} is not supported"));
+            return Err(LogStateError::SnapshotVersion(version));
         }
-        let expected = read.i32().map_err(short)?.cast_unsigned();
+        let expected = read.i32()?.cast_unsigned();
         let found = crc(bytes.get(CRC_FROM..).unwrap_or_default());
         if found != expected {
-            return Err(format!("the snapshot has the checksum {expected:#010x}, but its bytes have {found:#010x}"));
+            return Err(LogStateError::SnapshotChecksum { expected, found });
         }
-        let count = read.i32().map_err(short)?;
+        let count = read.i32()?;
         if usize::try_from(count).ok().and_then(|count| count.checked_mul(ENTRY_LEN)) != Some(read.left()) {
-            return Err(format!("{count} entries do not have {} bytes", read.left()));
+            return Err(LogStateError::SnapshotSize { entries: count, bytes: read.left() });
         }
         let mut producers = Self::default();
         for _ in 0..count {
-            producers.decode_entry(&mut read).map_err(short)?;
+            producers.decode_entry(&mut read)?;
         }
         // Only the transaction in the producer's last entry is valid. One in an earlier entry would stay open forever.
         for first in producers.0.values().filter_map(|producer| producer.transaction_start) {

@@ -13,7 +13,7 @@ use crate::mend::with_ends;
 use crate::segment::{Access, Dir, Evidence, Kind, Origin, Segment};
 use crate::tail::{Border, Tail};
 use crate::walk::{LOOKUP, Walk};
-use crate::{ReadError, StorageError};
+use crate::{ReadError, ScanError, StorageError};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use millrace_model::batch::{HEADER_LEN, check_crc};
@@ -588,7 +588,7 @@ impl LogReader {
                 Ok(found) => return Ok(found),
                 // Compressed batches are stored as their producers send them, and this one has no record that anybody can read.
                 Err(reason) => {
-                    tracing::debug!(path = %path.display(), position, reason, "a search skips a malformed batch");
+                    tracing::debug!(path = %path.display(), position, %reason, "a search skips a malformed batch");
                 }
             }
         }
@@ -621,22 +621,22 @@ impl LogReader {
 /// Returns the offset and the timestamp of the first wanted record of a batch. `section` are the bytes after its header.
 ///
 /// # Errors
-/// Fails with the reason if the records cannot be decompressed or parsed.
+/// Fails if the records cannot be decompressed or parsed.
 pub fn scan_records(
     header: &BatchHeader,
     section: &[u8],
     wanted: impl Fn(Offset, Timestamp) -> bool,
-) -> Result<Option<(Offset, Timestamp)>, String> {
-    let codec = Compression::of(header.attributes).map_err(|error| error.to_string())?;
+) -> Result<Option<(Offset, Timestamp)>, ScanError> {
+    let codec = Compression::of(header.attributes)?;
     let mut unpacked = Vec::new();
     let section = if codec == Compression::None {
         section
     } else {
-        decompress(codec, section, UNPACKED_LIMIT, &mut unpacked).map_err(|error| error.to_string())?;
+        decompress(codec, section, UNPACKED_LIMIT, &mut unpacked)?;
         &unpacked
     };
     for record in Records::new(section, header.records_count) {
-        let record = record.map_err(|error| error.to_string())?;
+        let record = record?;
         let offset = header.base_offset.plus(record.offset_delta().into());
         let timestamp = if header.attributes.is_log_append_time() {
             header.max_timestamp

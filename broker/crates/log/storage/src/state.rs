@@ -10,6 +10,7 @@
 //! Each section has the format of the file with that content.
 
 use crate::epochs::Epochs;
+use crate::error::LogStateError;
 use crate::generations::Generations;
 use crate::producers::Producers;
 use millrace_model::batch::{HEADER_LEN, crc};
@@ -30,12 +31,12 @@ impl LogState {
     /// Advances the state past whole batches, which follow those that it has seen. Does not verify their checksums.
     ///
     /// # Errors
-    /// Fails with the reason unless the bytes are whole batches. The batches before the fault are applied.
-    pub fn apply(&mut self, batches: &[u8]) -> Result<(), String> {
+    /// Fails unless the bytes are whole batches. The batches before the fault are applied.
+    pub fn apply(&mut self, batches: &[u8]) -> Result<(), LogStateError> {
         let mut rest = batches;
         while !rest.is_empty() {
-            let header = BatchHeader::parse(rest).map_err(|error| error.to_string())?;
-            let (batch, after) = rest.split_at_checked(header.total_len()).ok_or("the last batch is incomplete")?;
+            let header = BatchHeader::parse(rest)?;
+            let (batch, after) = rest.split_at_checked(header.total_len()).ok_or(LogStateError::IncompleteBatch)?;
             self.apply_batch(&header, batch.get(HEADER_LEN..).filter(|_| header.attributes.is_control()));
             rest = after;
         }
@@ -94,31 +95,29 @@ impl LogState {
     /// Reads the bytes of [`Self::encode`].
     ///
     /// # Errors
-    /// Fails with the reason if they are damaged or have an unknown version.
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let (version, rest) = bytes.split_first_chunk().ok_or(INCOMPLETE)?;
+    /// Fails if they are damaged or have an unknown version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, LogStateError> {
+        let (version, rest) = bytes.split_first_chunk().ok_or(LogStateError::Incomplete)?;
         let version = i16::from_be_bytes(*version);
         if version != VERSION {
-            return Err(format!("the state of the log has the unknown version {version}"));
+            return Err(LogStateError::Version(version));
         }
-        let (expected, rest) = rest.split_first_chunk().ok_or(INCOMPLETE)?;
+        let (expected, rest) = rest.split_first_chunk().ok_or(LogStateError::Incomplete)?;
         if crc(rest) != u32::from_be_bytes(*expected) {
-            return Err("the state of the log has a wrong checksum".to_owned());
+            return Err(LogStateError::Checksum);
         }
-        let (producers, rest) = split_section(rest).ok_or(INCOMPLETE)?;
-        let (epochs, rest) = split_section(rest).ok_or(INCOMPLETE)?;
-        let (generations, _) = split_section(rest).ok_or(INCOMPLETE)?;
+        let (producers, rest) = split_section(rest).ok_or(LogStateError::Incomplete)?;
+        let (epochs, rest) = split_section(rest).ok_or(LogStateError::Incomplete)?;
+        let (generations, _) = split_section(rest).ok_or(LogStateError::Incomplete)?;
         let epochs = std::str::from_utf8(epochs).ok().and_then(Epochs::from_text);
         let generations = std::str::from_utf8(generations).ok().and_then(Generations::from_text);
         Ok(Self {
             producers: Producers::decode(producers)?,
-            epochs: epochs.ok_or("the leader epochs are malformed")?,
-            generations: generations.ok_or("the generations of plugins are malformed")?,
+            epochs: epochs.ok_or(LogStateError::Epochs)?,
+            generations: generations.ok_or(LogStateError::Generations)?,
         })
     }
 }
-
-const INCOMPLETE: &str = "the state of the log is incomplete";
 
 fn split_section(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = bytes.split_first_chunk()?;

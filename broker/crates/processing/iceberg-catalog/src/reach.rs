@@ -95,13 +95,13 @@ fn network(settings: &CatalogSettings, reach: &Reach) -> Result<Network, String>
     if let Some(file) = tls.files().find(|file| !is_file_in(file, &reach.grants.read)) {
         return Err(format!("grants.read: {} is not a file in these directories", file.display()));
     }
-    let client = millrace_tls::Client::new(tls).map_err(|error| error.to_string());
+    let client = millrace_tls::Client::new(tls);
     // Only the lack of the system's certificates waits for a request that needs them.
     if tls.truststore.is_some() || tls.keystore.is_some() {
-        client.as_ref().map_err(String::clone)?;
+        client.as_ref().map_err(ToString::to_string)?;
     }
     let sockets = Dialed { dial: Arc::clone(&reach.dial), granted: reach.grants.network.clone() };
-    Network::new(Arc::new(sockets), client, settings.proxy.clone())
+    Network::new(Arc::new(sockets), client, settings.proxy.clone()).map_err(|error| error.to_string())
 }
 
 impl Context {

@@ -28,7 +28,7 @@ struct WithSignature {
 
 /// Opens any object store.
 pub(crate) fn open(network: &Network, options: CloudOptions) -> Result<Arc<dyn Store>, String> {
-    let store = network.store(&options)?;
+    let store = network.store(&options).map_err(|error| error.to_string())?;
     let CloudOptions { url, endpoint, account: Some(account), credentials: Credentials::SasToken(signature), .. } =
         options
     else {

@@ -74,8 +74,7 @@ async fn end_transactions(job: &Job) -> Result<(), JobError> {
     }
     job.check()?;
     let (handle, epoch) = (job.handle.clone(), job.epoch);
-    job.offload(move || handle.end_archived_transactions(epoch, &archive, &outcomes).map_err(|error| error.to_string()))
-        .await
+    job.offload(move || handle.end_archived_transactions(epoch, &archive, &outcomes)).await
 }
 
 /// Appends what the log lacks. Unless it is a prefix of the archive, it begins anew.
@@ -100,7 +99,7 @@ async fn download(job: &Job) -> Result<(), JobError> {
                 is_prefix = true;
             }
             let (handle, epoch) = (job.handle.clone(), job.epoch);
-            job.offload(move || handle.append_archived(epoch, batches).map_err(|error| error.to_string())).await?;
+            job.offload(move || handle.append_archived(epoch, batches)).await?;
         }
     }
     Ok(())

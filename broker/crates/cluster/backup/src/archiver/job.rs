@@ -161,11 +161,11 @@ impl Job {
     }
 
     /// Runs a step that blocks or takes long on another thread.
-    pub(crate) async fn offload<T: Send + 'static>(
+    pub(crate) async fn offload<T: Send + 'static, E: ToString + 'static>(
         &self,
-        step: impl FnOnce() -> Result<T, String> + Send + 'static,
+        step: impl FnOnce() -> Result<T, E> + Send + 'static,
     ) -> Result<T, JobError> {
-        let done = self.context().offload.call(step).await;
+        let done = self.context().offload.call(move || step().map_err(|error| error.to_string())).await;
         done.unwrap_or_else(|| Err("a thread of the node has ended".to_owned())).map_err(JobError::Log)
     }
 

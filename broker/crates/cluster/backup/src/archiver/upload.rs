@@ -237,7 +237,8 @@ async fn finish(
         let known = producers.iter().map(|producer| producer.id).into_set();
         let may_be_hidden = handle.holds_appends();
         state.retain(log_start, |producer| may_be_hidden || known.contains(&producer));
-        builder.finish((name, written), &state.encode(), (&manifest, place), log_start).map(|part| (part, state))
+        let built = builder.finish((name, written), &state.encode(), (&manifest, place), log_start);
+        built.map(|part| (part, state)).map_err(|error| error.to_string())
     };
     let (BuiltPart { pieces, manifest, place }, state) = job.offload(complete).await?;
     *chain = Chain { manifest, place: Some(place), state, end };

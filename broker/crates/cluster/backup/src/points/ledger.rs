@@ -10,7 +10,7 @@ use crate::expiry::{self, Expiry};
 use crate::packer::Basis;
 use crate::{Context, Damage, LastPoint};
 use bytes::Bytes;
-use millrace_bucket::{Head, Point, PointRef, StalePartition, Stream, TopicPoint, Version, keys, section};
+use millrace_bucket::{FormatError, Head, Point, PointRef, StalePartition, Stream, TopicPoint, Version, keys, section};
 use millrace_cluster::encode_image;
 use millrace_metadata::Image;
 use millrace_model::{ContentHash, IntoOrdered as _, Timestamp, TopicPartition};
@@ -281,7 +281,7 @@ impl Ledger {
         let (key, stored) = (keys::image(number, context.random.u64()), image.without_archives());
         let defaults = crate::restore::defaults_in_force(&context.partitions.keys(), image, context.cluster.node_id());
         let stored = stored.with_defaults(defaults);
-        let encode = move || encode_image(&stored).map(Bytes::from).map_err(|error| error.to_string());
+        let encode = move || encode_image(&stored).map(Bytes::from).map_err(FormatError::Json);
         write_sealed(context, &key, encode).await?;
         self.image = Some((wanted, key.clone()));
         Ok(key)
@@ -292,9 +292,10 @@ impl Ledger {
 async fn write_object(
     context: &Context,
     key: &str,
-    encode: impl FnOnce() -> Result<Bytes, String> + Send + 'static,
+    encode: impl FnOnce() -> Result<Bytes, FormatError> + Send + 'static,
 ) -> Result<(), Obstacle> {
-    let encoded = context.offload.call(encode).await.unwrap_or_else(|| Err("the node shuts down".to_owned()));
+    let encoded = context.offload.call(encode).await;
+    let encoded = encoded.ok_or_else(|| format!("cannot encode {key}: the node shuts down"))?;
     let bytes = encoded.map_err(|reason| format!("cannot encode {key}: {reason}"))?;
     Ok(context.bucket.create(key, vec![bytes]).await?)
 }
@@ -303,7 +304,7 @@ async fn write_object(
 async fn write_sealed(
     context: &Context,
     key: &str,
-    content: impl FnOnce() -> Result<Bytes, String> + Send + 'static,
+    content: impl FnOnce() -> Result<Bytes, FormatError> + Send + 'static,
 ) -> Result<(), Obstacle> {
     let (seal, random, name) = (context.seal.clone(), Arc::clone(&context.random), key.to_owned());
     write_object(context, key, move || Ok(seal.seal(&name, &section::frame(&content()?)?, &*random))).await

@@ -5,7 +5,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::Archive;
-use millrace_model::{LeaderEpoch, Offset, Timestamp, TopicPartition};
+use millrace_model::{BoxError, LeaderEpoch, Offset, Timestamp, TopicPartition};
 use millrace_partition::{BucketCopy, History, ReadRequest, ReplicaArchive};
 use millrace_storage::{AbortedTransaction, FileSlice, LogState, ReadError};
 use std::sync::Arc;
@@ -55,8 +55,8 @@ impl History for RoutedHistory {
         }
     }
 
-    fn trim(&self, at: TopicPartition, epoch: LeaderEpoch, start: Offset) -> BoxFuture<'_, Result<(), String>> {
-        async move { self.of(at).map_err(|error| error.to_string())?.trim(at, epoch, start).await }.boxed()
+    fn trim(&self, at: TopicPartition, epoch: LeaderEpoch, start: Offset) -> BoxFuture<'_, Result<(), BoxError>> {
+        async move { self.of(at)?.trim(at, epoch, start).await }.boxed()
     }
 
     fn read(

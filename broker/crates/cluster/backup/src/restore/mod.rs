@@ -40,7 +40,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
-use millrace_bucket::{Bucket, BucketError, Head, Point, PointRef, Seal, keys, section};
+use millrace_bucket::{Bucket, BucketError, FormatError, Head, Point, PointRef, Seal, keys, section};
 use millrace_cluster::decode_image;
 use millrace_config::units::timestamp_text;
 use millrace_metadata::Image;
@@ -362,9 +362,9 @@ impl Backup {
 }
 
 /// Decrypts and decodes the image with this key. Blocks.
-pub(crate) fn open_image(seal: &Seal, key: &str, sealed: &[u8]) -> Result<Image, String> {
+pub(crate) fn open_image(seal: &Seal, key: &str, sealed: &[u8]) -> Result<Image, FormatError> {
     let json = section::unframe(&seal.open(key, sealed)?)?;
-    decode_image(&json).map_err(|error| error.to_string())
+    Ok(decode_image(&json)?)
 }
 
 fn has_same_partitions(image: &Image, point: &Point) -> bool {

@@ -14,7 +14,7 @@ mod transport;
 mod uploads;
 
 use crate::store::{PAGE, prefix_of};
-use crate::{Condition, Listed, Object, Store, StoreError, Version};
+use crate::{Condition, Listed, Object, SetupError, Store, StoreError, Version};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
@@ -61,11 +61,11 @@ pub(crate) struct Cloud {
 
 impl Cloud {
     /// Reads the certificates and the credentials, but sends no request. It blocks.
-    pub(crate) fn open(options: &CloudOptions) -> Result<Self, String> {
+    pub(crate) fn open(options: &CloudOptions) -> Result<Self, SetupError> {
         Self::with_client(options, HttpClient::new(Transport::new(options)?))
     }
 
-    fn with_client(options: &CloudOptions, client: HttpClient) -> Result<Self, String> {
+    fn with_client(options: &CloudOptions, client: HttpClient) -> Result<Self, SetupError> {
         let may_match_nothing = options.url.provider == Provider::S3 && options.endpoint.is_some();
         let (service, signature) = providers::build(options, HttpClient::new(Guard(client)))?;
         let uploads = Arc::new(Uploads::new(options, signature));

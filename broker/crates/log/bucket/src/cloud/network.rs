@@ -2,11 +2,12 @@
 
 use super::transport::Transport;
 use super::{Cloud, OnThreads, RequestError, Sockets, Threads, failure, providers};
-use crate::Store;
+use crate::{SetupError, Store};
 use bytes::Bytes;
 use millrace_config::bucket::CloudOptions;
 use millrace_config::kafka_keys::Proxy;
 use millrace_http_client::{Request, Response};
+use millrace_tls::{Client, TlsError};
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::{HttpClient, HttpRequest, HttpRequestBody};
 use std::sync::Arc;
@@ -33,9 +34,9 @@ impl Network {
     /// Fails if no thread can be started.
     pub fn new(
         sockets: Arc<dyn Sockets>,
-        tls: Result<millrace_tls::Client, String>,
+        tls: Result<Client, TlsError>,
         proxy: Option<Proxy>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, SetupError> {
         Ok(Self { transport: Transport::through(sockets, tls, proxy), threads: Threads::shared()? })
     }
 
@@ -44,7 +45,7 @@ impl Network {
     ///
     /// # Errors
     /// Fails if the credentials are malformed.
-    pub fn store(&self, options: &CloudOptions) -> Result<Arc<dyn Store>, String> {
+    pub fn store(&self, options: &CloudOptions) -> Result<Arc<dyn Store>, SetupError> {
         let store = Cloud::with_client(options, HttpClient::new(self.transport.clone()))?;
         Ok(Arc::new(OnThreads { store: Arc::new(store), threads: Arc::clone(&self.threads) }))
     }
@@ -53,9 +54,9 @@ impl Network {
     ///
     /// # Errors
     /// Fails without a region, or if the credentials are not Amazon's.
-    pub fn signer(&self, options: &CloudOptions, service: &str) -> Result<Signer, String> {
+    pub fn signer(&self, options: &CloudOptions, service: &str) -> Result<Signer, SetupError> {
         let store = providers::s3(options, HttpClient::new(self.transport.clone()))?;
-        let region = options.region.clone().ok_or("a signature needs a region")?;
+        let region = options.region.clone().ok_or(SetupError::NoRegion)?;
         Ok(Signer { credentials: Arc::clone(store.credentials()), service: service.to_owned(), region })
     }
 

@@ -5,6 +5,7 @@
 
 use super::Service;
 use super::uploads::Signature;
+use crate::SetupError;
 use async_trait::async_trait;
 use hyper::Method;
 use hyper::header::HeaderValue;
@@ -17,8 +18,6 @@ use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{ClientOptions, RetryConfig};
 use std::sync::Arc;
 
-const OF_ANOTHER_PROVIDER: &str = "the credentials are those of another provider";
-
 /// Gives the library one client, for the store and for the services that issue tokens.
 #[derive(Debug)]
 struct Connector(HttpClient);
@@ -30,7 +29,7 @@ impl HttpConnector for Connector {
 }
 
 /// Returns the store, and the means to sign one of its requests again.
-pub(super) fn build(options: &CloudOptions, client: HttpClient) -> Result<(Box<dyn Service>, Signature), String> {
+pub(super) fn build(options: &CloudOptions, client: HttpClient) -> Result<(Box<dyn Service>, Signature), SetupError> {
     match options.url.provider {
         Provider::S3 => {
             let store = s3(options, client)?;
@@ -54,7 +53,7 @@ fn region(options: &CloudOptions) -> &str {
     options.region.as_deref().unwrap_or("us-east-1")
 }
 
-pub(super) fn s3(options: &CloudOptions, client: HttpClient) -> Result<AmazonS3, String> {
+pub(super) fn s3(options: &CloudOptions, client: HttpClient) -> Result<AmazonS3, SetupError> {
     // A signed payload would be hashed with SHA-256. The signature covers a cheaper checksum instead.
     let mut builder = AmazonS3Builder::new()
         .with_http_connector(Connector(client))
@@ -65,7 +64,7 @@ pub(super) fn s3(options: &CloudOptions, client: HttpClient) -> Result<AmazonS3,
         .with_disable_bulk_delete(true);
     builder = match &options.endpoint {
         Some(endpoint) if options.is_virtual_host => {
-            let url = virtual_host(endpoint, &options.url.bucket).map_err(|error| error.to_string())?;
+            let url = virtual_host(endpoint, &options.url.bucket)?;
             builder.with_endpoint(url.to_string()).with_virtual_hosted_style_request(true)
         }
         Some(endpoint) => builder.with_endpoint(endpoint.to_string()),
@@ -86,18 +85,18 @@ pub(super) fn s3(options: &CloudOptions, client: HttpClient) -> Result<AmazonS3,
             for (name, value) in variables.iter().filter(|(name, _)| name.starts_with("AWS_")) {
                 let key = match *name {
                     "AWS_EC2_METADATA_SERVICE_ENDPOINT" => AmazonS3ConfigKey::MetadataEndpoint,
-                    name => name.to_ascii_lowercase().parse().map_err(|_| format!("{name} is not supported"))?,
+                    name => name.to_ascii_lowercase().parse().map_err(|_| SetupError::Variable(name))?,
                 };
                 builder = builder.with_config(key, value.trim_end_matches('/'));
             }
         }
-        _ => return Err(OF_ANOTHER_PROVIDER.to_owned()),
+        _ => return Err(SetupError::OtherProvider),
     }
-    builder.build().map_err(|error| error.to_string())
+    builder.build().map_err(|error| SetupError::S3(Box::new(error)))
 }
 
-fn azure(options: &CloudOptions, client: HttpClient) -> Result<(Box<dyn Service>, Signature), String> {
-    let account = options.account.as_deref().ok_or("the storage account is missing")?;
+fn azure(options: &CloudOptions, client: HttpClient) -> Result<(Box<dyn Service>, Signature), SetupError> {
+    let account = options.account.as_deref().ok_or(SetupError::NoAccount)?;
     let mut builder = MicrosoftAzureBuilder::new()
         .with_http_connector(Connector(client))
         .with_retry(no_retries())
@@ -118,27 +117,28 @@ fn azure(options: &CloudOptions, client: HttpClient) -> Result<(Box<dyn Service>
         }
         Credentials::Workload(variables) => {
             for (name, value) in variables.iter().filter(|(name, _)| !name.starts_with("AWS_")) {
-                let key = name.to_ascii_lowercase().parse().map_err(|_| format!("{name} is not supported"))?;
+                let key = name.to_ascii_lowercase().parse().map_err(|_| SetupError::Variable(name))?;
                 builder = builder.with_config(key, value.trim_end_matches('/'));
             }
         }
-        _ => return Err(OF_ANOTHER_PROVIDER.to_owned()),
+        _ => return Err(SetupError::OtherProvider),
     }
     // The library's errors can quote the secret.
-    let wrong = "the credentials are malformed: an account key is base64, and a SAS token has the form sv=…&sig=…";
     let signature = match &options.credentials {
         Credentials::AccountKey(key) => {
-            let key = AzureCredential::AccessKey(AzureAccessKey::try_new(&text(key)).map_err(|_| wrong)?);
+            let key = AzureCredential::AccessKey(
+                AzureAccessKey::try_new(&text(key)).map_err(|_| SetupError::AzureCredentials)?,
+            );
             Signature::Azure { key, account: account.to_owned() }
         }
         _ => Signature::None,
     };
-    Ok((Box::new(builder.build().map_err(|_| wrong)?), signature))
+    Ok((Box::new(builder.build().map_err(|_| SetupError::AzureCredentials)?), signature))
 }
 
-fn google(options: &CloudOptions, mut client: HttpClient) -> Result<Box<dyn Service>, String> {
+fn google(options: &CloudOptions, mut client: HttpClient) -> Result<Box<dyn Service>, SetupError> {
     if let Some(key) = &options.kms_key {
-        let key = HeaderValue::from_str(key).map_err(|_| "kms-key is not the name of a key")?;
+        let key = HeaderValue::from_str(key).map_err(|_| SetupError::KmsKey)?;
         client = HttpClient::new(WithKmsKey { client, key });
     }
     let mut builder = GoogleCloudStorageBuilder::new()
@@ -149,7 +149,7 @@ fn google(options: &CloudOptions, mut client: HttpClient) -> Result<Box<dyn Serv
     if let Some(endpoint) = &options.endpoint {
         builder = builder.with_base_url(&endpoint.to_string());
     }
-    let source = match &options.credentials {
+    let place = match &options.credentials {
         Credentials::ServiceAccount(key) => {
             builder = builder.with_service_account_key(text(key));
             "service-account".to_owned()
@@ -163,11 +163,10 @@ fn google(options: &CloudOptions, mut client: HttpClient) -> Result<Box<dyn Serv
             path.display().to_string()
         }
         Credentials::Workload(_) => "~/.config/gcloud/application_default_credentials.json".to_owned(),
-        _ => return Err(OF_ANOTHER_PROVIDER.to_owned()),
+        _ => return Err(SetupError::OtherProvider),
     };
     // The library's errors can quote the secret.
-    let wrong = format!("{source} cannot be read as the JSON key of a service account");
-    Ok(Box::new(builder.build().map_err(|_| wrong)?))
+    Ok(Box::new(builder.build().map_err(|_| SetupError::GoogleCredentials { place })?))
 }
 
 /// Names Google's KMS key in each write. The library has no option for it.

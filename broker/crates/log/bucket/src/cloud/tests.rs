@@ -390,7 +390,7 @@ fn wrong_credentials_are_refused_without_being_shown() {
         (GOOGLE, access_key("hunter2")),
     ] {
         let refusal = Cloud::with_client(&options(url, MOCK, credentials), HttpClient::new(Script::default()));
-        assert!(!refusal.unwrap_err().contains("hunter2"));
+        assert!(!format!("{0} {0:?}", refusal.unwrap_err()).contains("hunter2"));
     }
 }
 

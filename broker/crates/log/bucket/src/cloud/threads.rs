@@ -1,7 +1,7 @@
 //! Runs the requests to a store on threads of their own. One write to a socket can copy and encrypt megabytes, and the clients
 //! of a serving thread would wait for that.
 
-use crate::{Condition, Listed, Object, Store, StoreError, Version};
+use crate::{Condition, Listed, Object, SetupError, Store, StoreError, Version};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_model::lock;
@@ -23,7 +23,7 @@ pub(crate) struct Threads {
 }
 
 impl Threads {
-    pub(crate) fn shared() -> Result<Arc<Self>, String> {
+    pub(crate) fn shared() -> Result<Arc<Self>, SetupError> {
         static SHARED: Mutex<Weak<Threads>> = Mutex::new(Weak::new());
         let mut shared = lock(&SHARED);
         if let Some(threads) = shared.upgrade() {
@@ -35,7 +35,7 @@ impl Threads {
             .thread_name("millrace-bucket")
             .on_thread_start(bulk::give_way)
             .build()
-            .map_err(|error| format!("no thread can be started: {error}"))?;
+            .map_err(SetupError::Threads)?;
         let threads = Arc::new(Self { handle: runtime.handle().clone(), runtime: Some(runtime) });
         *shared = Arc::downgrade(&threads);
         Ok(threads)

@@ -20,6 +20,7 @@ use millrace_config::kafka_keys::Proxy;
 use millrace_http_client::{Body, Connection, Error, Request, Response, Stream, read_body, tunnel};
 use millrace_model::lock;
 use millrace_storage::io::Buffer;
+use millrace_tls::TlsError;
 use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService};
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -88,7 +89,7 @@ pub enum RequestError {
 pub(super) struct Transport {
     sockets: Arc<dyn Sockets>,
     /// A store without TLS works on a machine without certificates, so the error waits for a request that needs them.
-    tls: Result<millrace_tls::Client, String>,
+    tls: Result<millrace_tls::Client, TlsError>,
     proxy: Option<Proxy>,
     /// The idle connections, each with the end of its last request. The newest is the last.
     idle: Arc<Mutex<Vec<(Link, Instant)>>>,
@@ -118,19 +119,18 @@ impl Drop for Link {
 
 impl Transport {
     /// Reads the trusted certificates. It blocks.
-    pub(super) fn new(options: &CloudOptions) -> Result<Self, String> {
+    pub(super) fn new(options: &CloudOptions) -> Result<Self, TlsError> {
         let tls =
             millrace_tls::Client::with_names(&options.tls, AUTHORITY, "endpoint in [bucket] to a port that does not");
-        let tls = tls.map_err(|error| error.to_string());
         if options.endpoint.as_ref().is_none_or(|endpoint| endpoint.has_tls) {
-            tls.as_ref().map_err(String::clone)?;
+            tls.as_ref().map_err(TlsError::clone)?;
         }
         Ok(Self::through(Arc::new(Tcp), tls, options.proxy.clone()))
     }
 
     pub(super) fn through(
         sockets: Arc<dyn Sockets>,
-        tls: Result<millrace_tls::Client, String>,
+        tls: Result<millrace_tls::Client, TlsError>,
         proxy: Option<Proxy>,
     ) -> Self {
         Self { sockets, tls, proxy, idle: Arc::default() }
@@ -189,7 +189,7 @@ impl Transport {
         }
         let socket = self.connect(server).await?;
         let stream: Box<dyn Stream> = if server.has_tls {
-            let tls = self.tls.as_ref().map_err(|reason| io::Error::other(reason.clone()))?;
+            let tls = self.tls.as_ref().map_err(|error| io::Error::other(error.clone()))?;
             Box::new(tls.connect(&server.address.host, socket).await?)
         } else {
             socket

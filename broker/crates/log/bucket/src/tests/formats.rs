@@ -2,7 +2,8 @@
 
 use super::{KEY, seeded, simulated};
 use crate::{
-    Bucket, BucketError, BuiltPart, Manifest, PackBuilder, Part, PartBuilder, PartIndex, Seal, StreamId, keys,
+    Bucket, BucketError, BuiltPart, FormatError, Manifest, PackBuilder, Part, PartBuilder, PartIndex, Seal, StreamId,
+    keys,
 };
 use bytes::Bytes;
 use millrace_config::bucket::BucketOptions;
@@ -36,7 +37,11 @@ fn aborted(producer: i64, first: i64, marker: i64) -> AbortedTransaction {
     }
 }
 
-fn finish(builder: PartBuilder, before: (&Manifest, Option<ManifestRef>), log_start: i64) -> Result<BuiltPart, String> {
+fn finish(
+    builder: PartBuilder,
+    before: (&Manifest, Option<ManifestRef>),
+    log_start: i64,
+) -> Result<BuiltPart, FormatError> {
     let name = PartName { incarnation: 1, version: builder.end().get().unsigned_abs(), index: 1, random: 1 };
     builder.finish((name, Timestamp::new(7)), b"state", before, Offset::new(log_start))
 }

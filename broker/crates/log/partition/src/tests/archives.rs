@@ -36,7 +36,12 @@ impl History for StateOnly {
         std::future::ready(lock(&self.state).clone().ok_or_else(down)).boxed()
     }
 
-    fn trim(&self, _: TopicPartition, _: LeaderEpoch, start: Offset) -> BoxFuture<'_, Result<(), String>> {
+    fn trim(
+        &self,
+        _: TopicPartition,
+        _: LeaderEpoch,
+        start: Offset,
+    ) -> BoxFuture<'_, Result<(), millrace_model::BoxError>> {
         lock(&self.trims).push(start);
         std::future::ready(Ok(())).boxed()
     }

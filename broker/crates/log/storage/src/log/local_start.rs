@@ -125,7 +125,7 @@ fn decode(bytes: &[u8]) -> Result<(Offset, LogState), String> {
     if crc(offset) != u32::from_be_bytes(*expected) {
         return Err("its offset has a wrong checksum".to_owned());
     }
-    Ok((Offset::new(i64::from_be_bytes(*offset)), LogState::decode(state)?))
+    Ok((Offset::new(i64::from_be_bytes(*offset)), LogState::decode(state).map_err(|error| error.to_string())?))
 }
 
 impl Log {

@@ -91,7 +91,7 @@ impl Log {
         while let Some(&offset) = self.snapshots.last() {
             let path = self.shared.dir.file(offset, "snapshot");
             let read = self.shared.dir.disk.read(&path, SNAPSHOT_LIMIT).map_err(|error| error.to_string());
-            match read.and_then(|bytes| Producers::decode(&bytes)) {
+            match read.and_then(|bytes| Producers::decode(&bytes).map_err(|error| error.to_string())) {
                 Ok(producers) => {
                     self.producers = producers;
                     self.producers.loaded_at(self.clock.monotonic());

@@ -131,7 +131,9 @@ impl Client {
         let key = access_key(properties, "rest").or(access_key(properties, "s3")).or(context.workload.clone());
         let signer = settings.signing.as_ref().zip(key).map(|((service, region), key)| {
             let options = plain_options(&Location::s3("catalog"), key)?;
-            network.signer(&CloudOptions { region: Some(region.clone()), ..options }, service)
+            network
+                .signer(&CloudOptions { region: Some(region.clone()), ..options }, service)
+                .map_err(|error| error.to_string())
         });
         Ok(Self {
             context: Arc::clone(context),

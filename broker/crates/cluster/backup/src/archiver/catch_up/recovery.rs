@@ -80,8 +80,7 @@ async fn download(job: &Job, tail: &Tail) -> Result<bool, JobError> {
         let lacking = from_offset(&batches, handle.log_end());
         if !lacking.is_empty() {
             let own = job.clone();
-            job.offload(move || own.handle.append_archived(own.epoch, lacking).map_err(|error| error.to_string()))
-                .await?;
+            job.offload(move || own.handle.append_archived(own.epoch, lacking)).await?;
             has_taken = true;
         }
         from = extent.chunk.end;
