@@ -53,7 +53,7 @@ pub use context::Context;
 pub use damage::{Damage, DamagedRecords};
 pub use history::BucketHistory;
 pub use owner::{OwnerError, check_owner, load_head};
-pub use points::{Components, Points};
+pub use points::{Components, NoPoint, Points};
 pub use read_replica::{NewestPoints, ReadReplicas, RoutedHistory, SchemaImport, SourceBucket};
 pub use restore::{
     Backup, DOWNLOAD_BYTES, Depth, LoadedPoint, LogTarget, PointChoice, RestoreError, StoredTopic, TopicCopy,

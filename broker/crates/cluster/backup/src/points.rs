@@ -36,6 +36,7 @@ mod stale;
 #[cfg(test)]
 mod tests;
 
+pub use demand::NoPoint;
 pub(crate) use replica_records::ask_for_records;
 
 use crate::expiry::{Expiry, sweep_interval};
@@ -49,7 +50,7 @@ use messages::{ANSWER_TIME, Answer, Request, Response};
 use millrace_bucket::{BucketError, Head};
 use millrace_cluster::{ChannelReporter, Reporter};
 use millrace_metadata::BucketAccess;
-use millrace_model::{ContentHash, IntoOrdered as _, NodeId, lock};
+use millrace_model::{BoxError, ContentHash, IntoOrdered as _, NodeId, lock};
 use participant::Recording;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -72,7 +73,7 @@ const POINT_ROUND_TRIPS: u32 = 16;
 /// Provides the components of the plugins in the metadata.
 pub trait Components: Send + Sync + fmt::Debug {
     /// Returns the bytes of a component, or `None` if it is built in. A node that lacks it must fetch it from another one.
-    fn load(&self, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, String>>;
+    fn load(&self, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, BoxError>>;
 }
 
 /// Why an attempt has made no restore point.

@@ -32,7 +32,7 @@ use millrace_metadata::schemas::Schemas;
 use millrace_metadata::{BucketChange, Command, MirrorSource, NewTopic, Overrides, Placement, Settings, Topic};
 use millrace_metrics::{ConnectorFamilies, MirrorLag};
 use millrace_model::{
-    Clock, IntoOrdered as _, Offload, Offset, PartitionId, ProblemSubject, Random, TopicId, join_all,
+    BoxError, Clock, IntoOrdered as _, Offload, Offset, PartitionId, ProblemSubject, Random, TopicId, join_all,
 };
 use millrace_partition::{PartitionHandle, Partitions};
 use millrace_problems::{Code, Slot};
@@ -53,7 +53,8 @@ const FIRST_STEPS: Duration = Duration::from_millis(100);
 /// Copies schemas into the registry of this cluster.
 pub trait SchemaImport: Send + Sync {
     /// Imports the schemas of the cluster that a table names. Fails with the reason unless the registry then has all of them.
-    fn import<'a>(&'a self, schemas: &'a Schemas, table: &'a ReadReplicaOptions) -> BoxFuture<'a, Result<(), String>>;
+    fn import<'a>(&'a self, schemas: &'a Schemas, table: &'a ReadReplicaOptions)
+    -> BoxFuture<'a, Result<(), BoxError>>;
 }
 
 /// Why a replica does not follow its original.
@@ -265,7 +266,7 @@ impl ReadReplicas {
             let both = [image.schemas().clone(), self.cluster.image().schemas().clone()];
             if imported.as_ref() != Some(&both) {
                 let outcome = self.schemas.import(image.schemas(), &source.options).await;
-                outcome.map_err(|cause| Stoppage { cause, remedy: Remedy::SeparateSchemas })?;
+                outcome.map_err(|error| Stoppage { cause: error.to_string(), remedy: Remedy::SeparateSchemas })?;
             }
             *imported = Some(both);
         }

@@ -1,7 +1,7 @@
 //! The errors of the client.
 
 use crate::LoginError;
-use millrace_model::{NodeId, PartitionId};
+use millrace_model::{BoxError, NodeId, PartitionId};
 use millrace_peer::PeerError;
 use millrace_protocol::{DecodeError, ErrorCode, StrBytes};
 use std::sync::Arc;
@@ -75,7 +75,7 @@ pub enum ClientError {
     },
     /// This node finds no coordinator, for this reason.
     #[error("{0}")]
-    NoCoordinator(String),
+    NoCoordinator(BoxError),
     /// The last metadata has no address for this broker.
     #[error("broker {0} is not running")]
     NotRunning(NodeId),
@@ -115,7 +115,7 @@ pub enum TransportError {
     Http(String),
     /// The handlers of this node have no response, for this reason.
     #[error("{0}")]
-    Local(String),
+    Local(BoxError),
 }
 
 impl From<DecodeError> for TransportError {

@@ -125,7 +125,7 @@ impl HttpTransport {
             let not_admitted = |source| ClientError::NotAdmitted { broker: url.address.to_string(), source };
             request = request.header(AUTHORIZATION, credentials.authorization().await.map_err(not_admitted)?);
         }
-        request.body(full(frame)).map_err(|error| self.no_response(TransportError::Local(error.to_string())))
+        request.body(full(frame)).map_err(|error| self.no_response(TransportError::Local(error.into())))
     }
 
     async fn post(&self, mut request: Request<Body>) -> Result<(StatusCode, Bytes), TransportError> {

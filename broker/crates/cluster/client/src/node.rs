@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_metadata::Image;
-use millrace_model::NodeId;
+use millrace_model::{BoxError, NodeId};
 use millrace_peer::{AnyRequest, PeerError, Peers, RawResponse};
 use millrace_protocol::header::SIZE_LEN;
 use millrace_protocol::{EncodeError, Versions};
@@ -31,13 +31,13 @@ pub trait LocalBroker: Send + Sync + fmt::Debug {
     fn stretch(&self, limit: Duration) -> Duration;
 
     /// Returns the coordinator of a group or a transactional id, or why there is none.
-    fn coordinator<'a>(&'a self, kind: CoordinatorKind, key: &'a str) -> BoxFuture<'a, Result<NodeId, String>>;
+    fn coordinator<'a>(&'a self, kind: CoordinatorKind, key: &'a str) -> BoxFuture<'a, Result<NodeId, BoxError>>;
 
     /// Handles a request and returns the response, both without their size fields, or why there is no response.
-    fn answer(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+    fn answer(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, BoxError>>;
 
     /// Like [`Self::answer`], for a request that the client has made itself. It counts towards the client's quotas.
-    fn answer_relayed(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+    fn answer_relayed(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, BoxError>>;
 }
 
 #[derive(Debug)]
@@ -70,7 +70,7 @@ impl NodeTransport {
         let Some(client) = self.caller.client() else {
             return Ok(self.peers.exchange((node, &address), request, limit).await?);
         };
-        let too_large = || TransportError::Local("the principal and the groups of the caller are too long".to_owned());
+        let too_large = || TransportError::Local("the principal and the groups of the caller are too long".into());
         let request = Forwarded { request, client_id: client.forwarding_id().ok_or_else(too_large)? };
         Ok(self.peers.exchange((node, &address), &request, limit).await?)
     }

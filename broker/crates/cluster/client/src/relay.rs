@@ -234,7 +234,8 @@ impl NodeTransport {
         let no_response = |reason| RelayError::NoResponse { broker, reason };
         if broker == self.local.node_id() {
             let answer = tokio::time::timeout(LIMIT, self.local.answer_relayed(&self.caller, frame)).await;
-            return answer.unwrap_or_else(|_| Err(format!("no response within {LIMIT:?}"))).map_err(no_response);
+            let answer = answer.map_err(|_| no_response(format!("no response within {LIMIT:?}")))?;
+            return answer.map_err(|error| no_response(error.to_string()));
         }
         let no_address = || RelayError::Unsent(format!("broker {broker} has no address for other nodes"));
         let address = self.local.address_of(broker).ok_or_else(no_address)?;

@@ -5,7 +5,7 @@
 
 use super::handle::ClusterHandle;
 use super::messages::{NodeRequest, PluginError, PluginRequest, RequestError};
-use super::network::{CallError, ask_over};
+use super::network::{AskError, CallError, ask_over};
 use super::node_plugins::PART;
 use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, try_join_all};
@@ -61,8 +61,8 @@ impl ClusterHandle {
     /// Fetches a component from a node. Returns `None` if the node does not have it. The caller must check the hash.
     ///
     /// # Errors
-    /// Returns the reason if the node does not send the whole component.
-    pub fn component_of(&self, node: NodeId, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
+    /// Fails if the node does not send the whole component.
+    pub fn component_of(&self, node: NodeId, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, AskError>> {
         Box::pin(async move {
             let mut component = BytesMut::new();
             loop {
@@ -72,7 +72,7 @@ impl ClusterHandle {
                 let size = usize::try_from(size).unwrap_or(usize::MAX);
                 let end = component.len() + part.len();
                 if size > MAX_COMPONENT || end > size || (part.len() < PART && end < size) {
-                    return Err(format!("node {node} sent {} of {size} bytes from {} on", part.len(), component.len()));
+                    return Err(AskError::WrongPart { node, sent: part.len(), size, offset: component.len() });
                 }
                 component.extend_from_slice(&part);
                 if end == size {
@@ -82,14 +82,14 @@ impl ClusterHandle {
         })
     }
 
-    async fn part_of(&self, node: NodeId, hash: ContentHash, offset: u64) -> Result<Option<(u64, Bytes)>, String> {
+    async fn part_of(&self, node: NodeId, hash: ContentHash, offset: u64) -> Result<Option<(u64, Bytes)>, AskError> {
         let address = self.quorum().and_then(|quorum| quorum.address(node));
-        let address = address.ok_or_else(|| format!("node {node} has no address for other nodes"))?;
+        let address = address.ok_or(AskError::NoAddressOf(node))?;
         let request = NodeRequest::Plugins(PluginRequest::Part { hash, offset });
         let limit = PART_TIMEOUT + self.peers().allowance(&address, PART);
         let response = self.peers().ask_node(&address, Some(node), (&request.encode(), &[]), limit).await;
-        let part = split_part(&response.map_err(|error| error.to_string())?).map_err(|error| error.to_string())?;
-        part.map_err(|error| format!("node {node}: {error}"))
+        let part = split_part(&response.map_err(CallError::Peer)?)?;
+        Ok(part.map_err(|error| CallError::Refused { node, error })?)
     }
 
     /// Returns when every other running broker has stored and compiled a component.
@@ -158,7 +158,7 @@ impl ClusterHandle {
 
     /// Asks the other brokers with replicas of a topic for the last records that its plugins refused there. Each of them may have led partitions of the
     /// topic. Returns the response of each broker, or the reason why there is none.
-    pub fn refusals<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, Vec<(NodeId, Result<Vec<RefusalInfo>, String>)>> {
+    pub fn refusals<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, Vec<(NodeId, Result<Vec<RefusalInfo>, AskError>)>> {
         Box::pin(async move {
             let image = self.image();
             let partitions = image.topic(topic).map_or(&[][..], |topic| &image.source(topic).partitions);
@@ -178,12 +178,12 @@ impl ClusterHandle {
         Box::pin(async move {
             let request = NodeRequest::Plugins(PluginRequest::HasMark { path: path.to_owned() });
             let answers = self.reports::<bool>(self.other_brokers().into_iter().into_set(), &request).await;
-            answers.into_iter().filter(|(_, answer)| *answer == Ok(false)).map(|(node, _)| node).collect()
+            answers.into_iter().filter(|(_, answer)| matches!(answer, Ok(false))).map(|(node, _)| node).collect()
         })
     }
 
     /// Asks all other brokers what their plugins have done. Returns the response of each, or the reason why there is none.
-    pub fn plugin_usage(&self) -> BoxFuture<'_, Vec<(NodeId, Result<Vec<PluginUsage>, String>)>> {
+    pub fn plugin_usage(&self) -> BoxFuture<'_, Vec<(NodeId, Result<Vec<PluginUsage>, AskError>)>> {
         Box::pin(async move {
             let brokers = self.image().brokers().map(|broker| broker.id()).into_set();
             self.reports(brokers, &NodeRequest::PluginUsage).await
@@ -216,14 +216,14 @@ impl ClusterHandle {
         &self,
         brokers: BTreeSet<NodeId>,
         request: &NodeRequest,
-    ) -> Vec<(NodeId, Result<T, String>)> {
+    ) -> Vec<(NodeId, Result<T, AskError>)> {
         let others = brokers.into_iter().filter(|node| *node != self.node_id());
         join_all(others.map(|node| async move { (node, self.report_of(node, request).await) })).await
     }
 
-    async fn report_of<T: DeserializeOwned>(&self, node: NodeId, request: &NodeRequest) -> Result<T, String> {
+    async fn report_of<T: DeserializeOwned>(&self, node: NodeId, request: &NodeRequest) -> Result<T, AskError> {
         let (quorum, address) = self.route_to(node)?;
-        quorum.proposals.ask((node, &address), request, REPORT_TIMEOUT).await.map_err(|error| error.to_string())
+        Ok(quorum.proposals.ask((node, &address), request, REPORT_TIMEOUT).await?)
     }
 
     /// Sends a request that may take minutes until the broker has answered it. Returns the default value if the broker is fenced. The request gets a

@@ -3,6 +3,7 @@
 use super::age::Age;
 use super::error::{ClusterError, ProposeError};
 use super::frame;
+use super::network::AskError;
 use super::proposal::{Applied, PendingProposal};
 use super::quorum::{Group, Quorum};
 use super::requests::NodeRequests;
@@ -248,8 +249,8 @@ impl ClusterHandle {
     }
 
     /// Returns what a request to another node needs: the clients of this node, and the address of that one.
-    pub(super) fn route_to(&self, node: NodeId) -> Result<(&Arc<Quorum>, String), String> {
-        self.quorum().zip(self.address_of(node)).ok_or_else(|| "it has no address for other nodes".to_owned())
+    pub(super) fn route_to(&self, node: NodeId) -> Result<(&Arc<Quorum>, String), AskError> {
+        self.quorum().zip(self.address_of(node)).ok_or(AskError::NoAddress)
     }
 
     pub(super) fn reserved(&self) -> &Mutex<Reservations> {

@@ -94,7 +94,7 @@ pub(super) enum PluginRequest {
 /// Why a node does not answer a request.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum RequestError {
+pub enum RequestError {
     /// The node has not joined the cluster yet, or does not serve its plugins yet.
     #[error("it is still starting")]
     NotJoined,

@@ -38,7 +38,7 @@ type Failure<E = RaftError<u64>> = RPCError<u64, Member, E>;
 
 /// Why another node did not answer.
 #[derive(Debug, Error)]
-pub(super) enum CallError {
+pub enum CallError {
     /// The connection failed.
     #[error(transparent)]
     Peer(#[from] PeerError),
@@ -69,6 +69,24 @@ impl CallError {
             Self::Malformed { .. } => false,
         }
     }
+}
+
+/// Why another node has not sent a report or a component.
+#[derive(Debug, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum AskError {
+    #[error("it has no address for other nodes")]
+    NoAddress,
+    #[error("it is still starting, or its node file has no [bucket] table")]
+    NoBucket,
+    #[error("node {0} has no address for other nodes")]
+    NoAddressOf(NodeId),
+    #[error("node {node} sent {sent} of {size} bytes from {offset} on")]
+    WrongPart { node: NodeId, sent: usize, size: usize, offset: usize },
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Call(#[from] CallError),
 }
 
 /// Sends requests to other nodes.

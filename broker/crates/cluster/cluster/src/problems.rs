@@ -2,6 +2,7 @@
 
 use super::handle::ClusterHandle;
 use super::messages::NodeRequest;
+use super::network::AskError;
 use futures::future::BoxFuture;
 use millrace_model::{IntoOrdered as _, NodeId, Offset, ProblemSubject, TopicPartition, join_all, lock};
 use millrace_problems::{Code, Disks, Problem};
@@ -44,7 +45,7 @@ impl ClusterHandle {
     }
 
     /// Asks the other voters and brokers for their problems. Returns the response of each, or the reason why there is none.
-    pub fn problems_elsewhere(&self) -> BoxFuture<'_, Vec<(NodeId, Result<Vec<Problem>, String>)>> {
+    pub fn problems_elsewhere(&self) -> BoxFuture<'_, Vec<(NodeId, Result<Vec<Problem>, AskError>)>> {
         Box::pin(async move {
             let nodes = self.image().brokers().map(|broker| broker.id()).chain(self.voters()).into_set();
             let others = nodes.into_iter().filter(|node| *node != self.node_id());
@@ -77,8 +78,8 @@ impl ClusterHandle {
         self.problems().disks().set_elsewhere(answers.filter_map(|(node, it)| Some((node, it.ok()?))).collect());
     }
 
-    async fn problems_of(&self, node: NodeId) -> Result<Vec<Problem>, String> {
+    async fn problems_of(&self, node: NodeId) -> Result<Vec<Problem>, AskError> {
         let (quorum, address) = self.route_to(node)?;
-        quorum.proposals.ask((node, &address), &NodeRequest::Problems, LIMIT).await.map_err(|error| error.to_string())
+        Ok(quorum.proposals.ask((node, &address), &NodeRequest::Problems, LIMIT).await?)
     }
 }

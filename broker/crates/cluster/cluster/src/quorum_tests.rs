@@ -535,8 +535,8 @@ async fn a_component_is_fetched_in_parts_and_shared_with_all_running_nodes() {
     nodes[1].serve_plugins(&plugins);
     let first = &nodes[0].cluster;
     let [second, third] = [1, 2].map(|at: usize| nodes[at].cluster.node_id());
-    assert_eq!(first.component_of(second, hash).await, Ok(Some(component)));
-    assert_eq!(first.component_of(second, unknown).await, Ok(None));
+    assert_eq!(first.component_of(second, hash).await.unwrap(), Some(component));
+    assert_eq!(first.component_of(second, unknown).await.unwrap(), None);
     assert!(first.component_of(third, hash).await.is_err(), "it does not serve its plugins yet");
 
     let sharing = tokio::spawn({

@@ -5,9 +5,9 @@
 
 use super::handle::ClusterHandle;
 use super::messages::{NodeRequest, PluginError, RequestError, encode};
-use super::network::CallError;
+use super::network::{AskError, CallError};
 use futures::future::BoxFuture;
-use millrace_model::NodeId;
+use millrace_model::{BoxError, NodeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -29,7 +29,7 @@ pub enum Channel {
 /// Answers the requests of one [`Channel`].
 pub trait Reporter<Request, Report>: Send + Sync + fmt::Debug {
     /// Returns the requested parts, or the reason why one of them is not known now.
-    fn report<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<Report, String>>;
+    fn report<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<Report, BoxError>>;
 }
 
 /// A [`Reporter`] without its types.
@@ -75,16 +75,16 @@ impl ClusterHandle {
     /// Asks the reporter of another node.
     ///
     /// # Errors
-    /// Fails with the reason if there is no report within the limit.
+    /// Fails if there is no report within the limit.
     pub async fn ask_on_channel<Report: DeserializeOwned>(
         &self,
         channel: Channel,
         node: NodeId,
         request: impl Serialize,
         limit: Duration,
-    ) -> Result<Report, String> {
+    ) -> Result<Report, AskError> {
         let (quorum, address) = self.route_to(node)?;
-        let request = serde_json::to_value(request).map_err(|error| error.to_string())?;
+        let request = serde_json::to_value(request)?;
         let (client, request) = match channel {
             Channel::Figures => (&quorum.proposals, NodeRequest::Report(request)),
             Channel::Copies => (&quorum.proposals, NodeRequest::Copy(request)),
@@ -92,9 +92,9 @@ impl ClusterHandle {
         };
         client.ask((node, &address), &request, limit).await.map_err(|error| match error {
             CallError::Refused { error: RequestError::NotJoined, .. } if channel == Channel::RestorePoints => {
-                "it is still starting, or its node file has no [bucket] table".to_owned()
+                AskError::NoBucket
             }
-            error => error.to_string(),
+            error => AskError::Call(error),
         })
     }
 }

@@ -22,6 +22,11 @@ use std::io::Cursor;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
+/// The first request of a connection is malformed.
+#[derive(Debug, thiserror::Error)]
+#[error("the first request between nodes must be an introduction: {0}")]
+pub struct NoIntroduction(#[from] serde_json::Error);
+
 /// Answers the requests of other nodes. It exists before this node belongs to a cluster. Cheap to clone.
 #[derive(Clone, derive_more::Debug)]
 #[debug("NodeRequests")]
@@ -147,11 +152,10 @@ impl NodeRequests {
     /// Reads the first request of a connection. Returns the other node and the response.
     ///
     /// # Errors
-    /// Fails with the reason if it is not an introduction.
-    pub fn introduce(&self, text: &[u8]) -> Result<(NodeConnection, Vec<u8>), String> {
-        let introduction: Introduction = serde_json::from_slice(text)
-            .map_err(|error| format!("the first request between nodes must be an introduction: {error}"))?;
-        let response = serde_json::to_vec(&Welcome::new(self.introduction())).map_err(|error| error.to_string())?;
+    /// Fails if it is not an introduction.
+    pub fn introduce(&self, text: &[u8]) -> Result<(NodeConnection, Vec<u8>), NoIntroduction> {
+        let introduction: Introduction = serde_json::from_slice(text)?;
+        let response = serde_json::to_vec(&Welcome::new(self.introduction())).unwrap_or_default();
         Ok((NodeConnection { introduction, requests: self.clone() }, response))
     }
 

@@ -34,7 +34,8 @@ impl Queues {
                 return Err(CancelError::Refused("an offset cannot be negative".to_owned()));
             }
             let request = QueueRequest::default().with_cancel(offset.get());
-            let Some(response) = self.forward_to_leader(key, request).await.map_err(CancelError::Unconfirmed)? else {
+            let forwarded = self.forward_to_leader(key, request).await;
+            let Some(response) = forwarded.map_err(|error| CancelError::Unconfirmed(error.to_string()))? else {
                 return self.cancel_here(key, offset).await;
             };
             match response.error {

@@ -1,5 +1,7 @@
 //! Why a request to a queue has failed.
 
+use millrace_model::NodeId;
+use millrace_peer::PeerError;
 use thiserror::Error;
 
 /// Why a request to a queue has failed. Request handlers convert it to an error code.
@@ -59,3 +61,23 @@ pub enum QueueError {
     #[error("The limit of share sessions has been reached.")]
     SessionLimit,
 }
+
+/// Why the leader of a queue has not carried out the request of an administrator.
+#[derive(Debug, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum LeaderError {
+    #[error("the partition has no leader")]
+    NoLeader,
+    #[error("broker {leader} has not answered: {source}")]
+    Unanswered { leader: NodeId, source: PeerError },
+    /// Another node leads the queue, and has sent this text.
+    #[error("{0}")]
+    Remote(String),
+    #[error(transparent)]
+    Local(#[from] QueueError),
+}
+
+/// A leader has not confirmed that its queue no longer holds records by a former state.
+#[derive(Debug, Error)]
+#[error("the offsets have changed, but retention may still go by the former ones, because {0}; repeat the request")]
+pub struct StaleHold(#[from] LeaderError);

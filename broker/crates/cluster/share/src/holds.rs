@@ -3,7 +3,7 @@
 //! The share coordinator does not tell the leader of the partition. Until that notices, retention would go by the
 //! former start of the queue.
 
-use crate::{QueueError, Queues, StateKey};
+use crate::{LeaderError, QueueError, Queues, StaleHold, StateKey};
 use futures::future::BoxFuture;
 use millrace_config::kafka_keys::{declared_topics, held_bytes};
 use millrace_model::{join_all, lock};
@@ -16,8 +16,8 @@ impl Queues {
     /// Returns when retention no longer goes by states of a group that were replaced or deleted.
     ///
     /// # Errors
-    /// Fails with a message for the administrator if a leader has not confirmed that. The others have got the request.
-    pub fn refresh_holds<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    /// Fails if a leader has not confirmed that. The others have got the request.
+    pub fn refresh_holds<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<(), StaleHold>> {
         Box::pin(async move {
             let (image, mut keys, mut failure) = (self.context().node.cluster.image(), Vec::<StateKey>::new(), None);
             if let Some(configs) = image.group_config(group).filter(|configs| held_bytes(configs) > 0) {
@@ -31,17 +31,14 @@ impl Queues {
                 let outcomes = join_all(checks).await;
                 failure = failure.or_else(|| outcomes.into_iter().find_map(Result::err));
             }
-            let Some(reason) = failure else { return Ok(()) };
-            Err(format!(
-                "the offsets have changed, but retention may still go by the former ones, because {reason}; repeat the request"
-            ))
+            failure.map_or(Ok(()), |error| Err(StaleHold::from(error)))
         })
     }
 
-    async fn check_state(&self, key: &StateKey) -> Result<(), String> {
+    async fn check_state(&self, key: &StateKey) -> Result<(), LeaderError> {
         match self.forward_to_leader(key, QueueRequest::default().with_is_check(true)).await? {
-            Some(response) => response.error.map_or(Ok(()), |error| Err(error.to_string())),
-            None => self.check_state_here(key).await.map_err(|error| error.to_string()),
+            Some(response) => response.error.map_or(Ok(()), |error| Err(LeaderError::Remote(error.to_string()))),
+            None => Ok(self.check_state_here(key).await?),
         }
     }
 

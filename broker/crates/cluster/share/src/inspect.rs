@@ -2,9 +2,9 @@
 
 use crate::queue::Queue;
 use crate::read::LogChunk;
-use crate::{QueueError, Queues};
+use crate::{LeaderError, QueueError, Queues};
 use futures::future::BoxFuture;
-use millrace_coordinator::share_state::StateKey;
+use millrace_coordinator::share_state::{StateError, StateKey};
 use millrace_model::{Offset, lock};
 use millrace_protocol::StrBytes;
 use millrace_protocol::queues::{QueueCounts, QueueRequest, QueueResponse};
@@ -19,17 +19,15 @@ impl Queues {
     ///
     /// # Errors
     /// Fails with the reason why its share coordinator has not answered.
-    pub fn has_begun<'a>(&'a self, key: &'a StateKey) -> BoxFuture<'a, Result<bool, String>> {
-        Box::pin(async move {
-            self.context().states.summary(key).await.map(|stored| stored.start >= 0).map_err(|error| error.to_string())
-        })
+    pub fn has_begun<'a>(&'a self, key: &'a StateKey) -> BoxFuture<'a, Result<bool, StateError>> {
+        Box::pin(async move { self.context().states.summary(key).await.map(|stored| stored.start >= 0) })
     }
 
     /// Returns the counts of a queue that has begun to read. Starts it on its leader.
     ///
     /// # Errors
     /// Fails with the reason why the leader has not counted.
-    pub fn counts<'a>(&'a self, key: &'a StateKey) -> BoxFuture<'a, Result<QueueCounts, String>> {
+    pub fn counts<'a>(&'a self, key: &'a StateKey) -> BoxFuture<'a, Result<QueueCounts, LeaderError>> {
         Box::pin(async move { self.ask_leader(key, &[]).await })
     }
 
@@ -37,11 +35,13 @@ impl Queues {
     ///
     /// # Errors
     /// Fails with the reason why the leader has not counted.
-    pub fn observe<'a>(&'a self, key: &'a StateKey) -> BoxFuture<'a, Result<QueueCounts, String>> {
+    pub fn observe<'a>(&'a self, key: &'a StateKey) -> BoxFuture<'a, Result<QueueCounts, LeaderError>> {
         Box::pin(async move {
             match self.forward_to_leader(key, QueueRequest::default().with_is_passive(true)).await? {
-                Some(response) => response.error.map_or(Ok(response.counts), |error| Err(error.to_string())),
-                None => self.observe_here(key).await.map_err(|error| error.to_string()),
+                Some(response) => {
+                    response.error.map_or(Ok(response.counts), |error| Err(LeaderError::Remote(error.to_string())))
+                }
+                None => Ok(self.observe_here(key).await?),
             }
         })
     }
@@ -67,15 +67,17 @@ impl Queues {
     ///
     /// # Errors
     /// Fails with the reason. All of the records may be available, or none.
-    pub fn reopen<'a>(&'a self, key: &'a StateKey, offsets: &'a [Offset]) -> BoxFuture<'a, Result<(), String>> {
+    pub fn reopen<'a>(&'a self, key: &'a StateKey, offsets: &'a [Offset]) -> BoxFuture<'a, Result<(), LeaderError>> {
         Box::pin(async move { self.ask_leader(key, offsets).await.map(drop) })
     }
 
-    async fn ask_leader(&self, key: &StateKey, reopen: &[Offset]) -> Result<QueueCounts, String> {
+    async fn ask_leader(&self, key: &StateKey, reopen: &[Offset]) -> Result<QueueCounts, LeaderError> {
         let request = QueueRequest::default().with_reopen(reopen.iter().map(|offset| offset.get()).collect());
         match self.forward_to_leader(key, request).await? {
-            Some(response) => response.error.map_or(Ok(response.counts), |error| Err(error.to_string())),
-            None => self.inspect_here(key, reopen).await.map_err(|error| error.to_string()),
+            Some(response) => {
+                response.error.map_or(Ok(response.counts), |error| Err(LeaderError::Remote(error.to_string())))
+            }
+            None => Ok(self.inspect_here(key, reopen).await?),
         }
     }
 
@@ -84,12 +86,12 @@ impl Queues {
         &self,
         key: &StateKey,
         request: QueueRequest,
-    ) -> Result<Option<QueueResponse>, String> {
+    ) -> Result<Option<QueueResponse>, LeaderError> {
         let (context, node) = (self.context(), &self.context().node);
         let image = node.cluster.image();
         let partition =
             image.topic_by_id(key.at.topic).and_then(|topic| image.source(topic).partition(key.at.partition));
-        let leader = partition.ok_or_else(|| QueueError::UnknownPartition.to_string())?.leader;
+        let leader = partition.ok_or(QueueError::UnknownPartition)?.leader;
         if leader == node.node {
             return Ok(None);
         }
@@ -99,9 +101,9 @@ impl Queues {
             partition: key.at.partition.get(),
             ..request
         };
-        let address = node.cluster.address_of(leader).ok_or("the partition has no leader")?;
+        let address = node.cluster.address_of(leader).ok_or(LeaderError::NoLeader)?;
         let response = node.cluster.peers().ask((leader, &address), &request, 3 * context.options.write_timeout).await;
-        response.map(Some).map_err(|error| format!("broker {leader} has not answered: {error}"))
+        response.map(Some).map_err(|source| LeaderError::Unanswered { leader, source })
     }
 
     /// Reopens records of a queue that this node leads, and counts them all.

@@ -59,7 +59,7 @@ mod unsent;
 
 pub use cancel::CancelError;
 pub use deliveries::{Acknowledgement, Acquired, JobVerdict};
-pub use error::QueueError;
+pub use error::{LeaderError, QueueError, StaleHold};
 pub use fetch::{Delivered, FetchLimits};
 pub use inspect::REOPENED_AT_ONCE;
 pub use jobs::Judged;

@@ -207,7 +207,7 @@ impl Components {
             let fetched = match cluster.component_of(node, hash).await {
                 Ok(Some(component)) => self.keep_fetched(hash, component).await?,
                 Ok(None) => continue,
-                Err(reason) => Err(reason),
+                Err(error) => Err(error.to_string()),
             };
             match fetched {
                 Ok(()) => {

@@ -354,7 +354,8 @@ impl<'a> Judge<'a> {
         let log_start = match self.queue_starts.entry(StateKey { group: group.into(), at: topic.at(*partition) }) {
             Entry::Occupied(entry) => *entry.get(),
             Entry::Vacant(entry) => {
-                let has_begun = queues.has_begun(entry.key()).await.map_err(RedriveError::Queue)?;
+                let has_begun = queues.has_begun(entry.key()).await;
+                let has_begun = has_begun.map_err(|error| RedriveError::Queue(error.to_string()))?;
                 let log_start = io.client.offset(source, *partition, OffsetSpec::LogStart).await?;
                 *entry.insert(has_begun.then_some(log_start))
             }

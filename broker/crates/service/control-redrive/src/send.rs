@@ -276,5 +276,5 @@ impl Dispatcher<'_> {
 /// Makes records available in one queue. Until a deadline, it tries again while the queue is full or has no leader.
 async fn reopen_one(queues: &Queues, key: &StateKey, offsets: &[Offset], until: Instant) -> Result<(), String> {
     let retry = Retry::within(until.saturating_duration_since(Instant::now()));
-    retry.run(|| queues.reopen(key, offsets)).await
+    retry.run(|| queues.reopen(key, offsets)).await.map_err(|error| error.to_string())
 }

@@ -154,7 +154,9 @@ impl PluginStore for SharedPlugins {
             for (node, refusals) in self.cluster.refusals(topic).await {
                 match refusals {
                     Ok(refusals) => answer.refusals.extend(refusals),
-                    Err(reason) => answer.unanswered.push(UnansweredBroker { id: node.get(), reason }),
+                    Err(error) => {
+                        answer.unanswered.push(UnansweredBroker { id: node.get(), reason: error.to_string() })
+                    }
                 }
             }
             answer.refusals.sort_by_key(|refusal| refusal.time_ms);

@@ -10,7 +10,7 @@ use millrace_coordinator::NodeContext;
 use millrace_coordinator::groups::GroupCoordinator;
 use millrace_coordinator::transactions::TxnCoordinator;
 use millrace_metadata::{Image, Topic};
-use millrace_model::PartitionId;
+use millrace_model::{BoxError, PartitionId};
 use millrace_partition::Throttle;
 use millrace_protocol::{ApiKey, ErrorCode};
 use millrace_share::{QueueContext, Queues};
@@ -167,5 +167,5 @@ impl Context {
 /// The part of a node that has restore points made.
 pub trait RestorePoints: Send + Sync + fmt::Debug {
     /// Returns when a restore point has all that is committed now. Fails with the reason if there is none within the limit.
-    fn make_now(&self, limit: Duration) -> BoxFuture<'static, Result<(), String>>;
+    fn make_now(&self, limit: Duration) -> BoxFuture<'static, Result<(), BoxError>>;
 }

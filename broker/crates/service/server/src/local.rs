@@ -8,10 +8,11 @@ use futures::future::{BoxFuture, OptionFuture};
 use millrace_access::Caller;
 use millrace_client::{CoordinatorKind, LocalBroker};
 use millrace_metadata::Image;
-use millrace_model::NodeId;
+use millrace_model::{BoxError, NodeId};
 use millrace_protocol::RequestHeader;
 use millrace_protocol::header::SIZE_LEN;
 use millrace_shares::Tenant;
+use millrace_storage::StorageError;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,22 +34,20 @@ impl LocalBroker for KafkaApi {
         self.0.cluster.stretch(limit)
     }
 
-    fn coordinator<'a>(&'a self, kind: CoordinatorKind, key: &'a str) -> BoxFuture<'a, Result<NodeId, String>> {
+    fn coordinator<'a>(&'a self, kind: CoordinatorKind, key: &'a str) -> BoxFuture<'a, Result<NodeId, BoxError>> {
         Box::pin(async move {
-            match kind {
-                CoordinatorKind::Group => self.0.groups.coordinator_of(key).await.map_err(|it| it.to_string()),
-                CoordinatorKind::Transaction => {
-                    self.0.transactions.coordinator_of(key).await.map_err(|it| it.to_string())
-                }
-            }
+            Ok(match kind {
+                CoordinatorKind::Group => self.0.groups.coordinator_of(key).await?,
+                CoordinatorKind::Transaction => self.0.transactions.coordinator_of(key).await?,
+            })
         })
     }
 
-    fn answer(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn answer(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, BoxError>> {
         self.answer_with(caller, request, None, Self::call_of_node)
     }
 
-    fn answer_relayed(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn answer_relayed(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, BoxError>> {
         self.answer_with(caller, request, Some(self.0.relayed_reads.clone()), |api, call| {
             let client_id = call.header.client_id.clone();
             api.call_relayed(call, client_id)
@@ -63,7 +62,7 @@ impl KafkaApi {
         mut request: Bytes,
         limit: Option<ReadLimit>,
         start: fn(&Self, Call) -> Answer,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, BoxError>> {
         let answer = RequestHeader::split_from(&mut request).map(|header| {
             let connection =
                 Arc::new(ConnectionInfo::new(0, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), Arc::default()));
@@ -74,7 +73,7 @@ impl KafkaApi {
         let tenant =
             Some(Tenant::current()).filter(Tenant::is_user).unwrap_or_else(|| self.0.authorizer.tenant(caller));
         tenant.run(Box::pin(async move {
-            match answer.map_err(|error| error.to_string())?.outcome().await {
+            match answer?.outcome().await {
                 Outcome::Reply(mut reply) if reply.regions.is_empty() && reply.bytes.len() >= SIZE_LEN => {
                     reply.bytes.advance(SIZE_LEN);
                     Ok(reply.bytes.freeze())
@@ -82,22 +81,22 @@ impl KafkaApi {
                 Outcome::Reply(reply) => {
                     let turn = OptionFuture::from(limit.map(|limit| limit.turn(&reply))).await;
                     // The job has the turn, because it goes on if this future is dropped.
-                    offload.call(move || (with_regions(&reply), turn)).await.ok_or("the node shuts down")?.0
+                    Ok(offload.call(move || (with_regions(&reply), turn)).await.ok_or("the node shuts down")?.0?)
                 }
-                Outcome::Silent(_) => Err("there is no response".to_owned()),
-                Outcome::Close(reason) => Err(reason),
+                Outcome::Silent(_) => Err(BoxError::from("there is no response")),
+                Outcome::Close(reason) => Err(BoxError::from(reason)),
             }
         }))
     }
 }
 
 /// Returns a response with the records of its regions, without its size field. Blocks.
-fn with_regions(reply: &Reply) -> Result<Bytes, String> {
+fn with_regions(reply: &Reply) -> Result<Bytes, StorageError> {
     let (mut whole, mut copied) = (Vec::new(), SIZE_LEN);
     for (position, region) in &reply.regions {
         whole.extend_from_slice(reply.bytes.get(copied..*position).unwrap_or_default());
         match region {
-            Region::File(slice) => whole.extend_from_slice(&slice.to_bytes().map_err(|error| error.to_string())?),
+            Region::File(slice) => whole.extend_from_slice(&slice.to_bytes()?),
             Region::Memory(parts) => parts.iter().for_each(|part| whole.extend_from_slice(part)),
         }
         copied = *position;

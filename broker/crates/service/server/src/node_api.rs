@@ -7,7 +7,7 @@ use super::api::{KafkaApi, refuse};
 use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
 use bytes::BytesMut;
 use millrace_access::Caller;
-use millrace_cluster::{Late, NodeRequests};
+use millrace_cluster::{Late, NoIntroduction, NodeRequests};
 use millrace_protocol::ApiKey;
 use millrace_protocol::node::{encode_response, split_request};
 use std::time::Duration;
@@ -26,7 +26,7 @@ impl NodeApi {
     }
 
     /// Takes the first request of a connection.
-    fn introduce(&self, connection: &ConnectionInfo, text: &[u8]) -> Result<Vec<u8>, String> {
+    fn introduce(&self, connection: &ConnectionInfo, text: &[u8]) -> Result<Vec<u8>, NoIntroduction> {
         let (other, response) = self.requests.introduce(text)?;
         if let Some((ours, theirs)) = other.other_cluster() {
             tracing::warn!(
@@ -57,7 +57,7 @@ impl NodeApi {
         if connection.other_node.get().is_none() {
             return match self.introduce(&connection, &text) {
                 Ok(response) => Answer::Now(reply(out, correlation, &response)),
-                Err(reason) => refuse(reason),
+                Err(error) => refuse(error.to_string()),
             };
         }
         Answer::Later(Box::pin(async move {

@@ -125,7 +125,8 @@ impl Points {
     pub(super) async fn ask(&self, node: NodeId, request: &Request, limit: Duration) -> Answer {
         let cluster = &self.context.cluster;
         if node != cluster.node_id() {
-            return cluster.ask_on_channel::<Answer>(Channel::RestorePoints, node, request, limit).await?;
+            let asked = cluster.ask_on_channel::<Answer>(Channel::RestorePoints, node, request, limit).await;
+            return asked.map_err(|error| error.to_string())?;
         }
         // The requests to the other nodes leave first.
         tokio::task::yield_now().await;

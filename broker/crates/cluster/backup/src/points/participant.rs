@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_bucket::PartitionPoint;
 use millrace_cluster::Reporter;
-use millrace_model::{TopicPartition, lock};
+use millrace_model::{BoxError, TopicPartition, lock};
 use millrace_partition::{Cut, Pause};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(super) struct Recording {
 }
 
 impl Reporter<Request, Answer> for Points {
-    fn report<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<Answer, String>> {
+    fn report<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<Answer, BoxError>> {
         self.answer(request).map(Ok).boxed()
     }
 }

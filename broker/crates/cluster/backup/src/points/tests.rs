@@ -17,7 +17,7 @@ const COMPONENT: &[u8] = b"a component";
 struct OneComponent;
 
 impl Components for OneComponent {
-    fn load(&self, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
+    fn load(&self, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, millrace_model::BoxError>> {
         Box::pin(async move { Ok((hash == ContentHash::of(COMPONENT)).then_some(Bytes::from_static(COMPONENT))) })
     }
 }

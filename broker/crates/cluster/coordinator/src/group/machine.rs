@@ -23,6 +23,7 @@ use super::share::ShareGroup;
 use super::streams::{StreamsGroup, Transient};
 use super::timers::{Due, Key, Tick, Timers};
 use super::types::{GroupError, GroupOptions, JoinRefused};
+use crate::record_error::RecordError;
 use crate::runtime::machine::{CoordinatorError, DeletedTopic, Envelope, KeyValue, Machine};
 use bytes::Bytes;
 use millrace_metadata::Image;
@@ -351,8 +352,8 @@ impl Machine for GroupMachine {
         at: Offset,
         transaction: Option<ProducerId>,
         now: Now,
-    ) -> Result<(), String> {
-        let record = GroupRecord::decode(key, value).map_err(|error| error.to_string())?;
+    ) -> Result<(), RecordError> {
+        let record = GroupRecord::decode(key, value)?;
         self.apply(record, at, transaction.unwrap_or(ProducerId::NONE), now);
         Ok(())
     }

@@ -10,10 +10,11 @@
 use super::log::{LogFailure, ShardLog};
 use super::machine::{CoordinatorError, Machine, Now};
 use bytes::Bytes;
-use millrace_model::codec::{self, Compression};
+use millrace_model::codec::{self, CodecError, Compression};
 use millrace_model::control::Marker;
 use millrace_model::record::Records;
 use millrace_model::{Batch, BatchError, Offset, ProducerId};
+use millrace_storage::ReadError;
 use std::collections::BTreeSet;
 use thiserror::Error;
 
@@ -25,12 +26,12 @@ const LARGEST_SECTION: usize = 16 << 20;
 #[derive(Debug, Error)]
 pub enum LoadError {
     /// The log could not be read.
-    #[error("reading at offset {at}: {reason}")]
+    #[error("reading at offset {at}: {source}")]
     Read {
         /// Where.
         at: Offset,
         /// Why.
-        reason: String,
+        source: ReadError,
     },
     /// The records are in the log and cannot be committed.
     #[error("committing the records below offset {end}: {source}")]
@@ -84,7 +85,7 @@ async fn replay<M: Machine>(log: &dyn ShardLog, machine: &mut M, end: Offset, no
     let open = log.open_transactions().ok_or(LoadError::NotLeader)?;
     let mut unmarked = BTreeSet::new();
     while at < end {
-        let mut bytes = log.read(at, end).await.map_err(|reason| LoadError::Read { at, reason })?;
+        let mut bytes = log.read(at, end).await.map_err(|source| LoadError::Read { at, source })?;
         let mut next = at;
         loop {
             let batch = match Batch::split_from(&mut bytes) {
@@ -130,7 +131,7 @@ fn replay_batch<M: Machine>(batch: &Batch, machine: &mut M, now: Now) -> usize {
     let section = match unpack(batch) {
         Ok(section) => section,
         Err(error) => {
-            tracing::error!(offset = %header.base_offset, error, "a batch of the coordinator's log that cannot be read is skipped");
+            tracing::error!(offset = %header.base_offset, %error, "a batch of the coordinator's log that cannot be read is skipped");
             return 0;
         }
     };
@@ -153,21 +154,21 @@ fn replay_batch<M: Machine>(batch: &Batch, machine: &mut M, now: Now) -> usize {
         let at = header.base_offset.plus(record.offset_delta().into());
         let key = record.key().unwrap_or_default();
         if let Err(error) = machine.replay((key, record.value()), at, transaction, now) {
-            tracing::error!(offset = %at, error, "an invalid record of the coordinator's log is skipped");
+            tracing::error!(offset = %at, %error, "an invalid record of the coordinator's log is skipped");
         }
         count += 1;
     }
     count
 }
 
-fn unpack(batch: &Batch) -> Result<Bytes, String> {
+fn unpack(batch: &Batch) -> Result<Bytes, CodecError> {
     let section = batch.records_section();
-    let codec = Compression::of(batch.header().attributes).map_err(|error| error.to_string())?;
+    let codec = Compression::of(batch.header().attributes)?;
     if codec == Compression::None {
         return Ok(section);
     }
     let mut unpacked = Vec::new();
-    codec::decompress(codec, &section, LARGEST_SECTION, &mut unpacked).map_err(|error| error.to_string())?;
+    codec::decompress(codec, &section, LARGEST_SECTION, &mut unpacked)?;
     Ok(unpacked.into())
 }
 

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_model::{Batch, LeaderEpoch, Offset, ProducerId};
 use millrace_partition::AppendCondition;
+use millrace_storage::ReadError;
 use std::fmt;
 use std::ops::Range;
 
@@ -40,5 +41,5 @@ pub trait ShardLog: Send + Sync + fmt::Debug + 'static {
 
     /// Reads batches, beginning with the one that contains `from`. The last one may be incomplete. Returns no bytes at `upto`.
     /// Another thread waits for the disk if necessary.
-    fn read(&self, from: Offset, upto: Offset) -> BoxFuture<'static, Result<Bytes, String>>;
+    fn read(&self, from: Offset, upto: Offset) -> BoxFuture<'static, Result<Bytes, ReadError>>;
 }

@@ -14,6 +14,7 @@
 //!   true, and the heartbeats of groups that are not among [`Machine::changed_groups`].
 //! - It returns exactly one reply for every token, unless the step of a heartbeat is dropped.
 
+use crate::record_error::RecordError;
 use bytes::Bytes;
 use millrace_model::builder::{BatchBuilder, BuildError};
 use millrace_model::record::encode::HeaderSource;
@@ -241,7 +242,7 @@ pub trait Machine: Sized + Send + Debug + 'static {
         at: Offset,
         transaction: Option<ProducerId>,
         now: Now,
-    ) -> Result<(), String>;
+    ) -> Result<(), RecordError>;
 
     /// Applies the end of a transaction from the log.
     fn replay_marker(&mut self, _producer: ProducerId, _committed: bool) {}

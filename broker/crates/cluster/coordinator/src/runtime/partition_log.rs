@@ -7,7 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_model::{Batch, LeaderEpoch, Offset, ProducerId};
 use millrace_partition::{AppendCondition, AppendError, Origin, PartitionHandle, ReadRequest};
-use millrace_storage::ProducerError;
+use millrace_storage::{ProducerError, ReadError};
 use std::ops::Range;
 
 /// The most bytes to read at once during a replay.
@@ -68,12 +68,9 @@ impl ShardLog for PartitionLog {
         Some(producers.iter().filter(|it| it.transaction_start.is_some()).map(|it| it.id).collect())
     }
 
-    fn read(&self, from: Offset, upto: Offset) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn read(&self, from: Offset, upto: Offset) -> BoxFuture<'static, Result<Bytes, ReadError>> {
         let read = self.partition.read(ReadRequest::new(from, upto, READ));
-        Box::pin(async move {
-            let batches = read.batches().await.map_err(|error| error.to_string())?;
-            batches.slice.to_bytes().map_err(|error| error.to_string())
-        })
+        Box::pin(async move { read.batches().await?.slice.to_bytes().map_err(ReadError::Storage) })
     }
 }
 

@@ -12,6 +12,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use millrace_model::{LeaderEpoch, ProducerEpoch, ProducerId, Timestamp, TopicId};
 use millrace_partition::AppendCondition;
+use millrace_storage::ReadError;
 use std::sync::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::AbortHandle;
@@ -144,7 +145,7 @@ impl ShardLog for PaperLog {
         Some(self.0.open_transactions.lock().unwrap().clone())
     }
 
-    fn read(&self, from: Offset, _upto: Offset) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn read(&self, from: Offset, _upto: Offset) -> BoxFuture<'static, Result<Bytes, ReadError>> {
         let batches = self.0.batches.lock().unwrap();
         let found = batches.iter().find(|(batch, _)| batch.header().next_offset() > from);
         let mut bytes = found.map(|(batch, _)| batch.bytes().to_vec()).unwrap_or_default();

@@ -12,6 +12,7 @@ pub use super::state::StateRecord;
 use super::state::{self, Stored};
 use super::{Operation, ShareState, StateError, StateKey};
 use crate::group::machine::Images;
+use crate::record_error::RecordError;
 use crate::runtime::machine::{CoordinatorError, DeletedTopic, KeyValue, Machine, MachineStep, Now, Tick, Token};
 use millrace_metadata::{CutSince, Partition};
 use millrace_model::{LeaderEpoch, Offset, ProducerId, TopicId};
@@ -160,8 +161,8 @@ impl Machine for StateMachine {
         at: Offset,
         _: Option<ProducerId>,
         _: Now,
-    ) -> Result<(), String> {
-        let (key, record) = StateRecord::decode(key, value).map_err(|error| error.to_string())?;
+    ) -> Result<(), RecordError> {
+        let (key, record) = StateRecord::decode(key, value)?;
         self.apply(key, record, at);
         Ok(())
     }

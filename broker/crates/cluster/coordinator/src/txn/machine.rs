@@ -17,6 +17,7 @@ use super::types::{
     WriteMarkers,
 };
 use crate::admission::Verdicts;
+use crate::record_error::RecordError;
 use crate::runtime::machine::{CoordinatorError, KeyValue, Machine, MachineStep, Now, Tick, Token};
 use millrace_config::kafka_keys::TxnOptions;
 use millrace_model::{LeaderEpoch, Offset, ProducerId};
@@ -332,8 +333,8 @@ impl Machine for TxnMachine {
         _at: Offset,
         _transaction: Option<ProducerId>,
         now: Now,
-    ) -> Result<(), String> {
-        if let Some(record) = TxnRecord::decode(key, value).map_err(|error| error.to_string())? {
+    ) -> Result<(), RecordError> {
+        if let Some(record) = TxnRecord::decode(key, value)? {
             self.apply(record, now);
         }
         Ok(())

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_cluster::{Channel, ClusterHandle, Reporter};
-use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, TopicPartition};
+use millrace_model::{Batch, BoxError, LeaderEpoch, NodeId, Offset, TopicPartition};
 use millrace_partition::{BucketCopy, OtherReplicas, PartitionHandle, Partitions, ReadRequest};
 use millrace_storage::ReadError;
 use serde::{Deserialize, Serialize};
@@ -70,7 +70,7 @@ pub fn copies(partitions: Partitions) -> Arc<dyn Reporter<CopyRequest, CopyRepor
 struct Copies(Partitions);
 
 impl Reporter<CopyRequest, CopyReport> for Copies {
-    fn report<'a>(&'a self, request: &'a CopyRequest) -> BoxFuture<'a, Result<CopyReport, String>> {
+    fn report<'a>(&'a self, request: &'a CopyRequest) -> BoxFuture<'a, Result<CopyReport, BoxError>> {
         Box::pin(async move {
             let handle = self.0.replica(request.at).ok_or("its log is not open")?;
             let leader_epoch = handle.leader_epoch();
@@ -89,14 +89,14 @@ impl Reporter<CopyRequest, CopyReport> for Copies {
             }
             let read = handle.read_local(ReadRequest::new(request.from, handle.log_end(), MAX_BYTES));
             let (batches, next_at) = match read.local_batches().await {
-                Ok(batches) => (batches.slice.to_bytes().map_err(|error| error.to_string())?, None),
+                Ok(batches) => (batches.slice.to_bytes()?, None),
                 Err(ReadError::Damaged { offsets, .. }) => (Bytes::new(), Some(offsets.end)),
                 Err(ReadError::OutOfRange { .. }) => (Bytes::new(), Some(handle.local_start())),
-                Err(error) => return Err(error.to_string()),
+                Err(error) => return Err(BoxError::from(error)),
             };
             // Under another leader, this log may have been truncated.
             if handle.leader_epoch() != leader_epoch {
-                return Err("the partition has got another leader".to_owned());
+                return Err("the partition has got another leader".into());
             }
             Ok(CopyReport { batches: STANDARD.encode(batches), next_at, log, held_from })
         })
@@ -194,7 +194,8 @@ impl Source {
         let request = CopyRequest { at: handle.id(), from, anchor: gap_end.next() };
         let (bytes, next_at, log) = match self {
             Self::Node(node) => {
-                let report: CopyReport = cluster.ask_on_channel(Channel::Copies, node, request, NODE_TIMEOUT).await?;
+                let asked = cluster.ask_on_channel(Channel::Copies, node, request, NODE_TIMEOUT).await;
+                let report: CopyReport = asked.map_err(|error| error.to_string())?;
                 let bytes = STANDARD.decode(report.batches).map_err(|error| error.to_string())?;
                 (Bytes::from(bytes), report.next_at, report.log)
             }

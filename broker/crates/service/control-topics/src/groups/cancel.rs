@@ -29,7 +29,7 @@ impl GroupService {
         let unconfirmed = |reason: String| {
             refusal(ErrorKind::Unavailable, format!("{subject} may not be cancelled: {reason}; try again"))
         };
-        if !group.is_share() || !queues.has_begun(&key).await.map_err(unconfirmed)? {
+        if !group.is_share() || !queues.has_begun(&key).await.map_err(|error| unconfirmed(error.to_string()))? {
             let reason =
                 format!("the group {name:.250} does not read partition {partition} of {topic_name} as a queue");
             return Err(refusal(ErrorKind::Conflict, reason));

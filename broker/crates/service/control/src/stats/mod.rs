@@ -29,7 +29,7 @@ use millrace_api::UnansweredBroker;
 use millrace_api::reports::{ReplicaReport, Report, ReportRequest};
 use millrace_cluster::Reporter;
 use millrace_metadata::{CONSUMER_OFFSETS, Image, Topic, topic_of_file};
-use millrace_model::{IntoOrdered as _, NodeId, TopicId, join_all};
+use millrace_model::{BoxError, IntoOrdered as _, NodeId, TopicId, join_all};
 use millrace_problems::Problem;
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
@@ -168,7 +168,7 @@ impl ClusterStats {
         // The pool adds the round trips of this request. For its queues, a coordinator asks further nodes.
         let usual = if request.groups { cluster.stretch(usual) } else { usual };
         let limit = if is_fenced { FENCED_LIMIT } else { usual };
-        self.report_within(node, request, limit).await
+        self.report_within(node, request, limit).await.map_err(|error| error.to_string())
     }
 
     /// Asks one node. Another node than this one must answer within the limit.
@@ -177,12 +177,14 @@ impl ClusterStats {
         node: NodeId,
         request: &'a ReportRequest,
         limit: Duration,
-    ) -> BoxFuture<'a, Result<Report, String>> {
+    ) -> BoxFuture<'a, Result<Report, BoxError>> {
         let cluster = &self.io.cluster;
         if node == cluster.node_id() {
             return self.reporter.report(request);
         }
-        Box::pin(cluster.ask_on_channel(millrace_cluster::Channel::Figures, node, request.clone(), limit))
+        Box::pin(async move {
+            Ok(cluster.ask_on_channel(millrace_cluster::Channel::Figures, node, request.clone(), limit).await?)
+        })
     }
 
     /// Asks the brokers with replicas of these topics or views for their offsets and sizes.

@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use millrace_api::reports::BucketReport;
 use millrace_api::{BucketRequestCounts, NodeBucket, RestorePointInfo, StalePartitionInfo};
 use millrace_backup::{
-    Backup, BucketHistory, Components, Context, OwnerError, Points, archive, check_owner, load_head,
+    Backup, BucketHistory, Components, Context, NoPoint, OwnerError, Points, archive, check_owner, load_head,
 };
 use millrace_bucket::{Bucket, BucketError, Counts, Failure, OpenError, Operation, ProbeError, Seal, open_store};
 use millrace_cluster::{ChannelReporter, ClusterHandle, Promise};
@@ -26,7 +26,7 @@ use millrace_config::bucket::BucketOptions;
 use millrace_files::NodeOptions;
 use millrace_metadata::{BucketAccess, Image};
 use millrace_metrics::{BucketRequests, BucketSample, Metrics};
-use millrace_model::{ContentHash, Offload, Timestamp, duration_of, lock};
+use millrace_model::{BoxError, ContentHash, Offload, Timestamp, duration_of, lock};
 use millrace_partition::{History, Partitions};
 use millrace_plugins::{ComponentBackup, ComponentBackupError, Plugins};
 use std::sync::{Arc, Mutex};
@@ -186,8 +186,8 @@ impl RunningBucket {
     /// Returns when a restore point has all that is committed now.
     ///
     /// # Errors
-    /// Fails with the reason if there is none within the limit.
-    pub fn make_point_now(&self, limit: Duration) -> BoxFuture<'static, Result<(), String>> {
+    /// Fails if there is none within the limit.
+    pub fn make_point_now(&self, limit: Duration) -> BoxFuture<'static, Result<(), NoPoint>> {
         Arc::clone(&self.points).make_now(limit)
     }
 
@@ -339,15 +339,15 @@ struct StoredComponents {
 }
 
 impl Components for StoredComponents {
-    fn load(&self, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
+    fn load(&self, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, BoxError>> {
         Box::pin(async move {
             if !self.plugins.needs_backup(&self.cluster.image(), hash) {
                 return Ok(None);
             }
             let components = Arc::clone(self.plugins.components());
-            Arc::clone(&components).obtain(hash).await.map_err(|error| error.to_string())?;
+            Arc::clone(&components).obtain(hash).await?;
             let read = self.offload.call(move || components.bytes(hash)).await;
-            read.ok_or_else(|| "the node shuts down".to_owned())?.map(Some).map_err(|error| error.to_string())
+            Ok(Some(read.ok_or("the node shuts down")??))
         })
     }
 }

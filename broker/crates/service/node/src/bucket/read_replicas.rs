@@ -11,7 +11,7 @@ use millrace_config::bucket::{BucketOptions, ReadReplicaOptions};
 use millrace_files::NodeOptions;
 use millrace_metadata::schemas::Schemas;
 use millrace_metrics::Metrics;
-use millrace_model::{NodeId, Offload};
+use millrace_model::{BoxError, NodeId, Offload};
 use millrace_partition::{History, Partitions};
 use millrace_registry::outside::Export;
 use millrace_registry::{ImportNote, ImportRequest, ImportStep, Registry};
@@ -99,11 +99,15 @@ struct SchemaImporter {
 }
 
 impl SchemaImport for SchemaImporter {
-    fn import<'a>(&'a self, schemas: &'a Schemas, table: &'a ReadReplicaOptions) -> BoxFuture<'a, Result<(), String>> {
+    fn import<'a>(
+        &'a self,
+        schemas: &'a Schemas,
+        table: &'a ReadReplicaOptions,
+    ) -> BoxFuture<'a, Result<(), BoxError>> {
         let (schemas, table, caller) = (schemas.clone(), table.clone(), Caller::Node(self.node));
         Box::pin(async move {
             let planned = self.offload.call(move || import_steps(&schemas, &table)).await;
-            let steps = planned.ok_or_else(|| "the node shuts down".to_owned())??;
+            let steps = planned.ok_or("the node shuts down")??;
             for dry_run in [true, false] {
                 let answer = self.registry.import(&caller, ImportRequest { steps: steps.clone(), dry_run }).await;
                 let answer = answer.map_err(|error| format!("its schemas are not imported: {error}"))?;

@@ -22,7 +22,7 @@ use millrace_coordinator::share_state::StateKey;
 use millrace_coordinator::transactions::TxnCoordinator;
 use millrace_coordinator::txn::{ListTxns, TxnDescription, TxnState};
 use millrace_metrics::ProcessUsage;
-use millrace_model::{Clock, IntoOrdered as _, Timestamp, TopicId, join_all};
+use millrace_model::{BoxError, Clock, IntoOrdered as _, Timestamp, TopicId, join_all};
 use millrace_partition::{Directory, PartitionHandle, TopicPartitions};
 use millrace_protocol::queues::QueueCounts;
 use millrace_server::clients::{RecentClients, SeenClient};
@@ -68,7 +68,7 @@ pub struct NodeReporter {
 }
 
 impl Reporter<ReportRequest, Report> for NodeReporter {
-    fn report<'a>(&'a self, request: &'a ReportRequest) -> BoxFuture<'a, Result<Report, String>> {
+    fn report<'a>(&'a self, request: &'a ReportRequest) -> BoxFuture<'a, Result<Report, BoxError>> {
         async move {
             let ends = self.of_topics(&request.ends, ends).await;
             let mut report = Report { ends, logs: self.logs(&request.logs).await, ..Report::default() };
@@ -82,7 +82,7 @@ impl Reporter<ReportRequest, Report> for NodeReporter {
             }
             if request.log_levels {
                 let levels = support::log_levels(self.node.cluster.node_id(), request.log_level_change.as_ref());
-                report.log_levels = Some(levels.map_err(|error| error.to_string())?);
+                report.log_levels = Some(levels?);
             }
             if request.support {
                 report.support = Some(support::collect(&self.node, &self.options).boxed().await);

@@ -135,7 +135,7 @@ impl Scraper {
             for (node, usage) in self.cluster.plugin_usage().await {
                 match usage {
                     Ok(usage) => all.extend(usage),
-                    Err(reason) => unanswered.push(UnansweredBroker { id: node.get(), reason }),
+                    Err(error) => unanswered.push(UnansweredBroker { id: node.get(), reason: error.to_string() }),
                 }
             }
             UsageAnswer::total(&self.cluster.image(), all, unanswered)

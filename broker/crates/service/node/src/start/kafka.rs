@@ -13,6 +13,7 @@ use millrace_client::Client;
 use millrace_coordinator::NodeContext;
 use millrace_coordinator::groups::GroupCoordinator;
 use millrace_coordinator::transactions::TxnCoordinator;
+use millrace_model::BoxError;
 use millrace_partition::Partitions;
 use millrace_server::{Context, KafkaApi, RestorePoints, Subsystems};
 use millrace_topic_io::{NamedLocks, TopicIo};
@@ -55,8 +56,9 @@ impl Kafka {
 struct BucketPoints(Arc<RunningBucket>);
 
 impl RestorePoints for BucketPoints {
-    fn make_now(&self, limit: Duration) -> BoxFuture<'static, Result<(), String>> {
-        self.0.make_point_now(limit)
+    fn make_now(&self, limit: Duration) -> BoxFuture<'static, Result<(), BoxError>> {
+        let made = self.0.make_point_now(limit);
+        Box::pin(async move { Ok(made.await?) })
     }
 }
 

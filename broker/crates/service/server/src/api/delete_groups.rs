@@ -21,7 +21,8 @@ pub(super) async fn handle(cx: RequestContext, request: DeleteGroupsRequest) -> 
         if let Err(error) = cx.server.queues.end_queue_of_workers(id).await {
             tracing::warn!(group = ?id, %error, "a queue outlasts the deletion of its group; delete the group again");
         }
-        if let Err(reason) = cx.server.queues.refresh_holds(id).await {
+        if let Err(error) = cx.server.queues.refresh_holds(id).await {
+            let reason = error.to_string();
             tracing::warn!(group = ?id, reason, "the leader of a queue has not confirmed the deletion of its group");
         }
     }

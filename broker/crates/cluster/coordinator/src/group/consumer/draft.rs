@@ -76,7 +76,7 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     /// Fails with a message if the new expression is invalid.
-    pub fn follow_regexes(
+    pub(super) fn follow_regexes(
         &mut self,
         (old, new): (&str, &str),
         topics_may_differ: bool,

@@ -56,6 +56,6 @@ async fn alter(cx: &RequestContext, request: AlterShareGroupOffsetsRequest) -> R
     cx.server.groups.alter_share_offsets(&request.group_id.as_str().into(), &starts).await.map_err(explained)?;
     cx.changed(&format!("offsets of share group {}", request.group_id.as_str()));
     let refreshed = cx.server.queues.refresh_holds(request.group_id.as_str()).await;
-    refreshed.map_err(|reason| (ErrorCode::CoordinatorNotAvailable, Some(text(reason))))?;
+    refreshed.map_err(|error| (ErrorCode::CoordinatorNotAvailable, Some(text(error.to_string()))))?;
     Ok(topics)
 }

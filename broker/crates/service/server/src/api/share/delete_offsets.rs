@@ -43,7 +43,7 @@ async fn delete(cx: &RequestContext, request: DeleteShareGroupOffsetsRequest) ->
         .map_err(explained)?;
     cx.changed(&format!("offsets of share group {}", request.group_id.as_str()));
     let refreshed = cx.server.queues.refresh_holds(request.group_id.as_str()).await;
-    refreshed.map_err(|reason| (ErrorCode::CoordinatorNotAvailable, Some(text(reason))))?;
+    refreshed.map_err(|error| (ErrorCode::CoordinatorNotAvailable, Some(text(error.to_string()))))?;
     let topics = found.into_iter().map(|(name, id)| {
         let (topic, unused) = (
             Topic::default().with_topic_name(name),

@@ -101,8 +101,8 @@ async fn partition(cx: &RequestContext, group: &Arc<str>, topic: &Topic, unknown
     let known = unknown.with_start_offset(stored.start).with_leader_epoch(stored.leader_epoch);
     match cx.server.queues.counts(&key).await {
         Ok(counts) => known.with_lag(if cx.version >= 1 { counts.lag() } else { -1 }).with_counts(counts),
-        Err(reason) => {
-            known.with_error_code(ErrorCode::LeaderNotAvailable.code()).with_error_message(Some(text(reason)))
-        }
+        Err(error) => known
+            .with_error_code(ErrorCode::LeaderNotAvailable.code())
+            .with_error_message(Some(text(error.to_string()))),
     }
 }
