@@ -166,7 +166,7 @@ async fn a_pack_returns_the_batches_of_each_partition() {
     let given = [(AT, 5, batch(3..9)), (other, 0, batch(0..1)), (AT, 9, batch(9..11))];
     let (mut builder, epoch) = (PackBuilder::default(), LeaderEpoch::new(4));
     let ends = given.clone().map(|(at, start, batches)| builder.push((at, epoch), Offset::new(start), batches));
-    assert_eq!(ends, [9, 1, 11].map(|end| Ok::<_, String>(Offset::new(end))));
+    assert_eq!(ends.map(Result::unwrap), [9, 1, 11].map(Offset::new));
     assert!(builder.push((AT, epoch), Offset::new(11), batch(11..12).slice(..65)).is_err());
     let (pieces, pack) = builder.finish(2).unwrap();
     let stream = StreamId { incarnation: 1, node: NodeId::new(1), epoch: 1, random: 1 };
