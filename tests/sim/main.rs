@@ -33,6 +33,7 @@ mod lake;
 mod liveness;
 mod losses;
 mod machine;
+mod migration;
 mod names;
 mod network;
 mod node;
@@ -59,6 +60,7 @@ mod transactions;
 mod warehouse;
 mod world;
 
+use migration::Migration;
 use scenario::Scenario;
 use std::panic::AssertUnwindSafe;
 use std::process::ExitCode;
@@ -72,12 +74,17 @@ fn main() -> ExitCode {
             scale::run(partitions.parse().unwrap()).unwrap();
             return ExitCode::SUCCESS;
         }
+        [command, rest @ ..] if command == "migration" => match Migration::parse(rest) {
+            Some(migration) => return migrate(&migration),
+            None => None,
+        },
         [scenario, seed] => Scenario::parse(scenario).zip(seed.parse().ok()),
         _ => None,
     };
     let Some((scenario, seed)) = run else {
         eprintln!(
-            "usage: simulation SCENARIO SEED, or simulation scale PARTITIONS\nscenarios: {}",
+            "usage: simulation SCENARIO SEED, or simulation scale PARTITIONS, or \
+             simulation migration ARCHIVE start|restore [process|power OPERATION]\nscenarios: {}",
             Scenario::names().join(", ")
         );
         return ExitCode::from(2);
@@ -98,6 +105,22 @@ fn main() -> ExitCode {
         Ok(Err(reason)) => eprintln!("{reason}"),
         Ok(Ok(())) if !panicked.load(Ordering::Relaxed) => return ExitCode::SUCCESS,
         _ => eprintln!("a task panicked"),
+    }
+    ExitCode::FAILURE
+}
+
+fn migrate(migration: &Migration) -> ExitCode {
+    let panicked = watch_for_panics();
+    if let Ok(filter) = std::env::var("MILLRACE_LOG") {
+        let log = tracing_subscriber::fmt().without_time().with_ansi(false).with_writer(std::io::stderr);
+        // The filter creates hash maps, as in `main`.
+        std::thread::spawn(|| log.with_env_filter(filter).init()).join().unwrap();
+    }
+    seeded::seed_process(1);
+    match migration.run() {
+        Err(reason) => eprintln!("{reason}"),
+        Ok(()) if !panicked.load(Ordering::Relaxed) => return ExitCode::SUCCESS,
+        Ok(()) => eprintln!("a task panicked"),
     }
     ExitCode::FAILURE
 }

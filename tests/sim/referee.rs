@@ -360,7 +360,7 @@ fn unreadable(offset: Offset, error: impl Display) -> String {
 }
 
 /// Returns the checksums of the local batches by their base offsets.
-fn checksums(partition: &PartitionHandle, from: Offset, upto: Offset) -> Outcome<BTreeMap<Offset, u32>> {
+pub fn checksums(partition: &PartitionHandle, from: Offset, upto: Offset) -> Outcome<BTreeMap<Offset, u32>> {
     let (mut found, mut next) = (BTreeMap::new(), from.max(partition.local_start()));
     while next < upto {
         let read = partition.reader().read(next, upto, READ, true).map_err(|error| unreadable(next, error))?;

@@ -7,6 +7,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod frozen;
 mod variants;
 
 use millrace_tests::damage::{Harm, required_cells};
