@@ -92,6 +92,7 @@ mod remount;
 mod replicas;
 mod reserve;
 mod restart;
+mod rolling_upgrade;
 mod scale;
 mod schema_registry;
 mod schemas;

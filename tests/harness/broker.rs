@@ -77,7 +77,7 @@ pub struct Options {
     pub config: Vec<(String, String)>,
     /// The log file; by default a file that [`Broker::log`] reads.
     pub log: Option<PathBuf>,
-    /// Another binary than the one under test, for a comparison.
+    /// Another binary than the one under test, for a comparison or an upgrade.
     pub binary: Option<PathBuf>,
     /// Further environment variables (only for a single node of Millrace).
     pub env: Vec<(&'static str, String)>,

@@ -295,6 +295,11 @@ impl Cluster {
         Usage::of(self.node(id).process.as_mut().expect("it runs").child().id())
     }
 
+    /// Lets all later starts use the binary under test, in place of [`Options::binary`].
+    pub fn use_the_binary_under_test(&mut self) {
+        self.options.binary = None;
+    }
+
     /// Starts the process of a node.
     pub fn spawn(&mut self, id: usize) {
         self.node(id).process = Some(Leashed::spawn(&mut self.command(id)));
@@ -345,7 +350,7 @@ impl Cluster {
             command = self.network.command(id, java.get_program());
             command.args(java.get_args());
         } else {
-            command = self.network.command(id, millrace());
+            command = self.network.command(id, self.options.binary.as_deref().unwrap_or(millrace()));
             command.arg("serve").arg("--config").arg(file);
         }
         command.stdin(Stdio::null()).stdout(log.try_clone().expect("a second handle")).stderr(log);
