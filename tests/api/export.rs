@@ -26,7 +26,6 @@ use = "set-key"
 stage = "follow"
 from = "2026-01-02T03:04"
 rate = 500
-repartition = 3
 config = { field = "id" }
 [[plugin]]
 use = "count-by-window"
@@ -34,6 +33,7 @@ name = "once"
 stage = "follow"
 outputs = ["out"]
 state = "1MiB"
+partitions = 3
 idle-timeout = "90s"
 config = { window = { tumbling = "1d" } }
 [[queue]]

@@ -109,8 +109,13 @@ fn the_clock_closes_windows_in_a_cluster_also_after_a_repartition() {
              idle-timeout = \"1h\"\nconfig = {{ window = {{ tumbling = \"1h\" }} }}\n"
         )
     };
-    let by_user = "[[plugin]]\nuse = \"set-key\"\nstage = \"follow\"\nrepartition = 2\nconfig = { field = \"user\" }\n";
-    let files = [topic("views") + &count("a"), topic("clicks") + by_user + &count("b"), topic("a"), topic("b")];
+    let by_user = "[[plugin]]\nuse = \"set-key\"\nstage = \"follow\"\nconfig = { field = \"user\" }\n";
+    let files = [
+        topic("views") + &count("a"),
+        topic("clicks") + by_user + &count("b") + "partitions = 2",
+        topic("a"),
+        topic("b"),
+    ];
     let sandbox = Sandbox::with_topics(&files.each_ref().map(String::as_str), &["--nodes", "3"]);
     let (mut client, click) = (Librdkafka::new(sandbox.bootstrap()), record(r#"{"user":"ann"}"#));
     for topic in ["views", "clicks"] {

@@ -52,6 +52,15 @@ pub fn read_partition(bootstrap: &str, topic: &str, partition: i32) -> Vec<(Stri
     }
 }
 
+/// Returns an aggregate that passes on every record, and so only puts an internal topic between two steps. `keys` has
+/// at least its `partitions`.
+pub fn internal_topic(name: &str, keys: &str) -> String {
+    format!(
+        "[[plugin]]\nuse = 'rate-limit'\nname = '{name}'\nstage = 'follow'\nstate = '1MiB'\nlimits.time = '10s'\n\
+         config = {{ records = 1000000, per = '1s', by = 'partition' }}\n{keys}\n"
+    )
+}
+
 /// Waits until a topic has as many committed values as `expected` has words, and compares them.
 #[track_caller]
 pub fn expect_values(broker: &Broker, topic: &str, expected: &str) {
@@ -400,16 +409,10 @@ fn a_new_key_is_repartitioned_and_a_large_state_is_in_a_file() {
     }
     let page = std::fs::read_to_string(paths::root().join("broker/docs/plugins/state.md")).unwrap();
     let plugins = page.split_once("## A new key").unwrap().1.split("```").nth(1).unwrap().trim_start_matches("toml");
-    // The older notation has a topic that the steps on its two sides can be reset around.
-    let plugins = plugins.replace("partitions = 4", "").replacen(
-        "stage = \"follow\"\n",
-        "stage = \"follow\"\nrepartition = 4\n",
-        1,
-    );
-    let plugins = plugins.as_str();
     let file = format!("partitions = 2\n{}", plugins.replace("= 4", "= 1"));
     let env = vec![("MILLRACE_PLUGINS_STATE_MEMORY", "256KiB".to_owned())];
-    let (mut broker, internal) = (Broker::with(Options { env, ..Options::default() }), "__repartition.clicks.set-key");
+    let mut broker = Broker::with(Options { env, ..Options::default() });
+    let internal = "__repartition.clicks.to_dedupe";
     apply(&broker, &[("clicks", &file), ("first-clicks", "")]);
     // A thousand of these keys exceed the memory of a state.
     let click = |broker: &Broker, partition, users: std::ops::Range<usize>, expected| {
@@ -436,7 +439,7 @@ fn a_new_key_is_repartitioned_and_a_large_state_is_in_a_file() {
     let more = CreatePartitionsRequest::default().with_timeout_ms(50_000).with_topics(vec![more]);
     assert_eq!(ask(&broker.bootstrap(), &more).unwrap().results[0].error_code, ErrorCode::PolicyViolation.code());
     for (text, reason) in
-        [(plugins, "are in 1 partitions"), (plugins.split("\n\n").next().unwrap(), "the next [[plugin]]")]
+        [(plugins, "are in 1 partitions"), (plugins.split("\n\n").next().unwrap(), "add a next plugin")]
     {
         let (_, _, error) = run(&broker, &["plan", files(&[("clicks", text)]).path().to_str().unwrap()], "");
         assert!(error.contains(reason), "{error}");

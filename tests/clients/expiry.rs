@@ -1,4 +1,4 @@
-//! An entry of the state expires at the time that a plugin has computed from its record, also behind a repartition.
+//! An entry of the state expires at the time that a plugin has computed from its record, also if that is ahead of the stream time.
 
 use crate::aggregates::read;
 use crate::new_plugin::Author;
@@ -43,8 +43,9 @@ export const { lifecycle, aggregate } = plugin({
     yield record.copy({ value: stringify(parse(record.text)) });
   },
 });"#;
-const FILE: &str = "[topic]\nname = 'alerts'\npartitions = 1\nconfig = { 'retention.ms' = -1 }\n\
-    [[plugin]]\nuse = 'set-key'\nstage = 'follow'\nrepartition = 2\nconfig.field = 'host'\n\
+const ALERTS: &str = "[topic]\nname = 'alerts'\npartitions = 1\nconfig = { 'retention.ms' = -1 }\n\
+    [[plugin]]\nuse = 'set-key'\nstage = 'follow'\noutputs = ['hosts']\nconfig.field = 'host'";
+const FILE: &str = "[topic]\nname = 'hosts'\npartitions = 2\nconfig = { 'retention.ms' = -1 }\n\
     [[plugin]]\npath = 'once.wasm'\nstage = 'follow'\noutputs = ['passed']\nstate = '1MiB'\nlimits = { memory = '64MiB', time = '10s' }";
 
 fn passes_one_record_in_each_minute(language: &str, file: &str, source: &str) {
@@ -56,6 +57,8 @@ fn passes_one_record_in_each_minute(language: &str, file: &str, source: &str) {
         "millrace plugin build && millrace topic create passed -p 1 -c retention.ms=-1 && millrace apply topic.toml",
         &project,
     );
+    fs::write(project.join("alerts.toml"), ALERTS).unwrap();
+    author.types("millrace apply alerts.toml", &project);
     let bootstrap = author.broker.bootstrap();
     let producer: Closing<BaseProducer> = config(&bootstrap).create().map(Closing::new).unwrap();
     let value = |second: i64| format!(r#"{{"host":"db","id":{}}}"#, i64::MAX - second);

@@ -45,9 +45,3 @@ fn generated_pauses_give_the_same_results_live_and_on_a_backlog() {
     command.current_dir(paths::root().join("tests/clients/python")).env("MILLRACE_BIN", millrace());
     eprintln!("{}", tools::stdout(command.args(["-B", "-m", "pauses", "--cases", &cases])));
 }
-
-#[test]
-#[ignore = "a campaign: .ci/campaign pipelines"]
-fn generated_steps_with_repartition_between_them_equal_duckdb() {
-    compare(4, &["--repartition"]);
-}

@@ -1,6 +1,6 @@
 //! Tables: those that plugins and sources fill, their history, and those of views and of the produce stage.
 
-use crate::aggregates::{apply, expect_values, files, read, read_partition};
+use crate::aggregates::{apply, expect_values, files, internal_topic, read, read_partition};
 use crate::cluster_admin;
 use crate::commands::{done, run};
 use crate::problems::{await_problem, list};
@@ -16,7 +16,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 const COMPACTED: &str = "config = { 'cleanup.policy' = 'compact' }\n";
 const READER: &str = "topic orders, plugin enrich";
 
-/// Returns a plugin that sets the key to the field `id`. `options` has its `repartition` or its `outputs`.
+/// Returns a plugin that sets the key to the field `id`. `options` has its other keys.
 fn set_key(name: &str, options: &str) -> String {
     format!(
         "[[plugin]]\nuse = 'set-key'\nname = '{name}'\nstage = 'follow'\n{options}\nconfig.field = 'id'\n\
@@ -56,7 +56,9 @@ fn a_look_up_waits_for_all_steps_that_are_applied_with_it() {
     done(&broker, &["produce", "raw"], &(0..200).map(|id| row(id) + "\n").collect::<String>());
     done(&broker, &["produce", "orders"], &format!("{}\n{}\n", row(199), row(0)));
     // The rate keeps the first step busy long after the reader could have finished.
-    let steps = set_key("first", "repartition = 3\nrate = 100") + &set_key("second", "outputs = ['customers']");
+    let steps = set_key("first", "rate = 100")
+        + &internal_topic("between", "partitions = 3")
+        + &set_key("second", "outputs = ['customers']");
     apply_join(&broker, &steps);
     expect_values(&broker, "joined", &format!("{} {}", joined(199), joined(0)));
 }

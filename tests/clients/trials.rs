@@ -110,7 +110,6 @@ fn shadow_gives_each_plugin_the_output_of_the_one_before_it_and_compares_the_who
 
 const DEDUPE: &str =
     "[[plugin]]\nuse = 'dedupe'\nstage = 'follow'\noutputs = ['out']\nstate = '1MiB'\nconfig = { within = '1h' }\n";
-const REKEY: &str = "[[plugin]]\nuse = 'set-key'\nstage = 'follow'\nrepartition = 1\nconfig = { field = 'user' }\n";
 
 #[test]
 fn replay_and_shadow_say_that_they_leave_out_state_and_earlier_rows() {
@@ -141,14 +140,14 @@ fn replay_and_shadow_say_that_they_leave_out_state_and_earlier_rows() {
 #[test]
 fn a_test_says_that_it_leaves_out_state_the_table_and_the_other_plugins() {
     let with_state =
-        ("dedupe", "state = '1MiB'\nconfig.within = '1h'", ["an empty state", "`repartition` has no effect"]);
+        ("dedupe", "state = '1MiB'\nconfig.within = '1h'", ["an empty state", "`millrace plugin test --chain`"]);
     let with_table =
         ("enrich", "table = { topic = 'users' }\nconfig.into = 'user'", ["not those of users", "the other plugins"]);
     for (name, keys, notes) in [with_state, with_table] {
         let own = format!("stage = 'follow'\noutputs = ['out']\n{keys}");
         let project = project_of(&plugin(name), &own);
         let write = |name: &str, text: &str| std::fs::write(project.path().join(name), text).unwrap();
-        write("topic.toml", &format!("[topic]\nname = 't'\n{REKEY}[[plugin]]\npath = 'plugin.wasm'\n{own}\n"));
+        write("topic.toml", &format!("[topic]\nname = 't'\n{SET_KEY}[[plugin]]\npath = 'plugin.wasm'\n{own}\n"));
         write("test/input.jsonl", r#"{"key":"k","value":"{}"}"#);
         write("test/table.jsonl", "");
         let (code, said) = run_in(&["plugin", "test", "--update", "--json"], project.path());

@@ -1,6 +1,6 @@
 //! Event time after a repartition, and late records.
 
-use crate::aggregates::{apply, expect_values, files, read};
+use crate::aggregates::{apply, expect_values, files, internal_topic, read};
 use crate::commands::{done, run};
 use crate::problems::await_problem;
 use millrace_tests::broker::{Broker, Options, skipped_on_kafka};
@@ -47,10 +47,10 @@ fn flights(minutes: i64) -> Vec<Flight> {
     (0..minutes).map(flight).chain([(0, minutes + 120, "end".to_owned())]).collect()
 }
 
-/// Returns a plugin that sets the key to a field. `to` is its `repartition` or its `outputs`.
-fn set_key(name: &str, field: &str, to: &str) -> String {
+/// Returns a plugin that sets the key to a field. `keys` are its other keys.
+fn set_key(name: &str, field: &str, keys: &str) -> String {
     format!(
-        "[[plugin]]\nuse = 'set-key'\nname = '{name}'\nstage = 'follow'\n{to}\nconfig.field = '{field}'\nlimits.time = '10s'\n"
+        "[[plugin]]\nuse = 'set-key'\nname = '{name}'\nstage = 'follow'\n{keys}\nconfig.field = '{field}'\nlimits.time = '10s'\n"
     )
 }
 
@@ -95,9 +95,9 @@ fn stored_records_are_all_counted_after_repartitions_and_in_an_ordinary_topic_an
     apply(&broker, &[("in", "partitions = 4")]);
     produce(&bootstrap, "in", first, &flights);
     let plugins = [
-        set_key("once", "origin", "repartition = 1") + &count("count", "after-one", ""),
-        set_key("first", "gate", "repartition = 3") + &set_key("second", "origin", "repartition = 5"),
-        count("count", "after-two", ""),
+        set_key("once", "origin", "") + &count("count", "after-one", "partitions = 1"),
+        set_key("first", "gate", "") + &internal_topic("between", "partitions = 3"),
+        set_key("second", "origin", "") + &count("count-again", "after-two", "partitions = 5"),
         set_key("copy", "origin", "outputs = ['keyed']"),
     ];
     let (source, keyed) = (
@@ -108,17 +108,9 @@ fn stored_records_are_all_counted_after_repartitions_and_in_an_ordinary_topic_an
     let outputs = ["after-one", "after-two", "of-keyed"];
     outputs.iter().for_each(|topic| expect_counts(&bootstrap, topic, first, &flights, 1));
 
-    for command in [
-        "pause in --name once",
-        "reset __repartition.in.once --to now",
-        "reset in --name once --to beginning",
-        "resume in --name once",
-        "pause in --name first",
-        "reset __repartition.in.second --to now",
-        "reset in --name first --to beginning",
-        "resume in --name first",
-        "reset keyed --to beginning",
-    ] {
+    for command in
+        ["reset in --name once --to beginning", "reset in --name first --to beginning", "reset keyed --to beginning"]
+    {
         done(&broker, &Vec::from_iter(["plugin"].into_iter().chain(command.split(' '))), "");
     }
     outputs.iter().for_each(|topic| expect_counts(&bootstrap, topic, first, &flights, 2));
@@ -131,9 +123,10 @@ fn counts_after_two_repartitions_are_exact_though_each_of_three_nodes_is_killed(
         return;
     }
     // The rate lets the sparse partition run far ahead. No producer has a pause, so no partition may count as idle for long.
+    let keys = "partitions = 2\nupstream-idle = '5s'";
     let plugins =
-        set_key("first", "gate", "repartition = 2\nrate = 150") + &set_key("second", "origin", "repartition = 2");
-    let source = format!("partitions = 3\n{plugins}{}", count("count", "out", "upstream-idle = '5s'"));
+        set_key("first", "gate", "rate = 150") + &internal_topic("between", keys) + &set_key("second", "origin", "");
+    let source = format!("partitions = 3\n{plugins}{}", count("count", "out", keys));
     let dir = files(&[("in", &source), ("out", "")]);
     let options = Options { topics: Some(dir.path().to_owned()), ..Options::default() };
     let (mut cluster, first, flights) = (Cluster::with(&options, Network::Loopback), first_hour(), flights(3000));
@@ -228,7 +221,7 @@ fn a_roll_up_behind_a_repartitioned_aggregate_has_each_hour_in_its_day() {
     let (broker, first) = (Broker::start(), first_hour() / DAY * DAY);
     apply(&broker, &[("in", "partitions = 3")]);
     produce(&broker.bootstrap(), "in", first, &flights(3000));
-    let plugins = set_key("key", "origin", "repartition = 5") + &count("count", "hours", "");
+    let plugins = set_key("key", "origin", "") + &count("count", "hours", "partitions = 5");
     let (source, hours) = (format!("partitions = 3\n{plugins}"), format!("partitions = 2\n{}", roll_up("")));
     apply(&broker, &[("in", &source), ("hours", &hours), ("days", "")]);
     let mut found = until(|| read(&broker.bootstrap(), "days"), |found| found.len() >= 6);
@@ -266,7 +259,7 @@ fn an_idle_timeout_closes_the_windows_that_have_ended_by_the_clock() {
     }
     let (mut broker, first) = (Broker::start(), first_hour());
     let file = |options: &str| {
-        let repartitioned = set_key("key", "origin", "repartition = 2") + &count("count", "mixed", options);
+        let repartitioned = set_key("key", "origin", "") + &count("count", "mixed", options);
         format!("partitions = 2\n{repartitioned}{}", count("direct", "direct", options))
     };
     apply(&broker, &[("in", &file("")), ("mixed", ""), ("direct", "")]);

@@ -25,9 +25,9 @@ pub const BROKER: i8 = 4;
 
 const ORDERS: &str = "[topic]\nname = 'orders'\n\
     config = { 'max.message.bytes' = 100000, 'cleanup.policy' = 'delete', 'message.timestamp.before.max.ms' = 86400000 }\n\
-    [[plugin]]\nuse = 'set-key'\nstage = 'follow'\nrepartition = 1\nconfig.field = 'number'\nlimits.time = '5s'\n\
+    [[plugin]]\nuse = 'set-key'\nstage = 'follow'\nconfig.field = 'number'\nlimits.time = '5s'\n\
     [[plugin]]\nuse = 'dedupe'\nstage = 'follow'\noutputs = ['out']\nstate = '1MiB'\nconfig.within = '1h'\n\
-    [[queue]]\ngroup = 'workers'";
+    upstream-idle = '100ms'\n[[queue]]\ngroup = 'workers'";
 const OUT: &str = "[topic]\nname = 'out'\n\
     config = { 'max.message.bytes' = 100000, 'cleanup.policy' = 'delete', 'message.timestamp.before.max.ms' = 86400000 }";
 
@@ -88,8 +88,8 @@ fn no_request_makes_an_internal_topic_lose_or_refuse_records() {
         ("__transaction_state", "compact,delete", PolicyViolation),
         ("__share_group_state", "compact", PolicyViolation),
         ("__millrace_audit", "compact", PolicyViolation),
-        ("__repartition.orders.set-key", "compact", InvalidRequest),
-        ("__state.__repartition.orders.set-key.dedupe", "delete", InvalidRequest),
+        ("__repartition.orders.to_dedupe", "compact", InvalidRequest),
+        ("__state.__repartition.orders.to_dedupe.dedupe", "delete", InvalidRequest),
     ] {
         for (key, value) in [
             ("cleanup.policy", other_policy),
@@ -105,7 +105,7 @@ fn no_request_makes_an_internal_topic_lose_or_refuse_records() {
         assert_eq!(set_config(&site, (TOPIC, topic), "segment.ms", "3600000"), 0, "{topic}");
         assert_eq!(damage(&site, topic), [PolicyViolation, InvalidTopicException, deletion].map(ErrorCode::code));
     }
-    for topic in ["__share_group_state", "__millrace_audit", "__repartition.orders.set-key"] {
+    for topic in ["__share_group_state", "__millrace_audit", "__repartition.orders.to_dedupe"] {
         for key in ["retention.ms", "retention.bytes"] {
             assert_eq!(set_config(&site, (TOPIC, topic), key, "1"), PolicyViolation.code(), "{topic}: {key}");
         }

@@ -9,7 +9,8 @@ use crate::site::{Site, files, node_file};
 const ON_TABLE: &str = "READ on the topic \"customers\"";
 const ENRICH: &str = "use = 'enrich'\ntable.topic = 'customers'\nconfig = { into = 'found', missing = 'keep' }";
 const QUOTE: &str = "use = 'dynamic'\nconfig.quote = true";
-const SECOND: &str = "__repartition.orders.first";
+/// The topic that the second step of a [`chain`] reads.
+const SECOND: &str = "__repartition.orders.to_between";
 
 /// Starts a node with the table `customers`, and gives Bob all rights on `orders`, on `orders-copy` and on the broker's own topics.
 /// He may describe the table, so errors name it.
@@ -23,9 +24,27 @@ fn start() -> Site {
     site
 }
 
-fn chain(first: &str, second: &str, output: &str) -> String {
+/// Returns an aggregate that passes on every record, and so only puts an internal topic between two steps.
+pub fn internal_topic(name: &str) -> String {
     format!(
-        "[topic]\nname = 'orders'\n[[plugin]]\n{first}\nstage = 'follow'\nname = 'first'\nrepartition = 1\n\
+        "[[plugin]]\nuse = 'rate-limit'\nname = '{name}'\nstage = 'follow'\nstate = '1MiB'\npartitions = 1\n\
+         upstream-idle = '100ms'\nlimits.time = '10s'\nconfig = {{ records = 1000000, per = '1s', by = 'partition' }}\n"
+    )
+}
+
+/// Returns a file with two steps, and an internal topic between them.
+fn chain(first: &str, second: &str, output: &str) -> String {
+    file(first, &internal_topic("between"), second, output)
+}
+
+/// Returns a file in which one step directly follows the other.
+fn steps(first: &str, second: &str, output: &str) -> String {
+    file(first, "", second, output)
+}
+
+fn file(first: &str, between: &str, second: &str, output: &str) -> String {
+    format!(
+        "[topic]\nname = 'orders'\n[[plugin]]\n{first}\nstage = 'follow'\nname = 'first'\n{between}\
          [[plugin]]\n{second}\nstage = 'follow'\nname = 'second'\noutputs = ['{output}']\n"
     )
 }
@@ -45,7 +64,6 @@ fn a_table_protects_all_later_steps_also_after_its_plugin_is_gone_and_the_node_h
     site.apply("bob", &["[topic]\nname = 'orders'"]);
     site.0.stop();
     site.0.start(&node_file("", ""));
-    site.lacks("bob", &format!("POST /v1/topics/{SECOND}/rollback"), &json!({}), ON_TABLE);
     for route in [format!("{SECOND}/logs"), format!("{SECOND}/refusals"), "orders/logs".to_owned()] {
         site.lacks("bob", &format!("GET /v1/topics/{route}"), &Value::Null, ON_TABLE);
     }
@@ -61,7 +79,7 @@ fn a_step_stops_when_an_earlier_one_gets_a_table_that_its_owner_may_not_read() {
     site.post("orders", 1);
     site.await_numbers("orders-copy", &[1]);
     let warnings = site.apply("admin", &[&chain(ENRICH, QUOTE, "orders-copy")])["warnings"].to_string();
-    assert!(warnings.contains("second of __repartition.orders.first will stop"), "{warnings}");
+    assert!(warnings.contains(&format!("second of {SECOND} will stop")), "{warnings}");
     site.produce("admin", "orders", "{}", "");
     site.await_problem("right-missing", &format!("User:bob lacks {ON_TABLE}"));
     site.await_text(&format!("/v1/topics/{SECOND}/records"), "private");
@@ -78,7 +96,6 @@ fn a_change_of_one_step_needs_the_table_and_the_inputs_of_those_before_it() {
     const DEDUPE: &str = "use = 'dedupe'\nstate = '1MiB'\nconfig.within = '1h'";
     let site = start();
     site.create(&["reports"]);
-    let steps = |first, second, output| chain(first, second, output).replace("repartition = 1\n", "");
     for (first, second, right) in [(ENRICH, QUOTE, ON_TABLE), (JOIN, QUOTE, ON_INPUT), (JOIN, DEDUPE, ON_INPUT)] {
         site.apply("admin", &[&steps(first, second, "reports")]);
         site.lacks("bob", "POST /v1/apply", &files(&[&steps(first, second, "orders-copy")]), right);
@@ -97,19 +114,19 @@ fn a_changed_step_needs_the_outputs_of_later_ones() {
 }
 
 #[test]
-fn a_state_and_a_reset_before_the_start_need_the_table_of_an_earlier_step() {
+fn a_state_needs_the_table_of_an_earlier_step() {
     let site = start();
-    let aggregate = "use = 'dedupe'\nstate = '1MiB'\nconfig.within = '1h'\nfrom = 'now'";
-    site.apply("admin", &[&chain(ENRICH, aggregate, "finance")]);
+    let aggregate = "use = 'dedupe'\nstate = '1MiB'\nconfig.within = '1h'\npartitions = 1";
+    site.apply("admin", &[&steps(ENRICH, aggregate, "finance")]);
     site.produce("bob", "orders", "{}", "");
     site.await_text("/v1/topics/finance/records", "private");
     for first in [QUOTE, "use = 'flatten'"] {
-        site.apply("admin", &[&chain(first, aggregate, "finance")]);
+        site.apply("admin", &[&steps(first, aggregate, "finance")]);
     }
-    let plugin = format!("/v1/topics/{SECOND}/plugins/second");
+    let internal = "__repartition.orders.to_second";
+    let plugin = format!("/v1/topics/{internal}/plugins/second");
     site.lacks("bob", &format!("GET {plugin}/state"), &Value::Null, ON_TABLE);
-    assert_eq!(site.ask("bob", &format!("GET /v1/topics/__state.{SECOND}.second/records"), &Value::Null).0, 403);
-    site.lacks("bob", &format!("POST {plugin}"), &json!({"reset": "beginning"}), ON_TABLE);
+    assert_eq!(site.ask("bob", &format!("GET /v1/topics/__state.{internal}.second/records"), &Value::Null).0, 403);
     for action in [json!("pause"), json!({"reset": "now"})] {
         site.ok("bob", &format!("POST {plugin}"), &action);
     }

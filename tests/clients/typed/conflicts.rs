@@ -56,7 +56,7 @@ fn plan_compares_conditions_with_the_schema() {
     }
     let (code, printed) = plan(filter("produce", "total > 100 and state == 'NEW' and email != null", ""));
     assert!(code == 0 && !printed.contains("warning"), "{printed}");
-    let rename = plugin("rename-fields", "follow", "repartition = 1\nconfig = { fields = { total = 'sum' } }");
+    let rename = before_internal_topic("rename-fields", "config = { fields = { total = 'sum' } }");
     let (code, printed) = plan(rename + &filter("follow", "sum > 100", "outputs = ['out']\n"));
     assert!(code == 0 && !printed.contains("never true"), "{printed}");
 }

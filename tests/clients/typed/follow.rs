@@ -74,7 +74,7 @@ fn an_aggregate_after_a_new_key_counts_typed_records_into_a_typed_output() {
     let fields = [("start", "long"), ("end", "long"), ("count", "long")];
     register(broker.http(), "counts-value", "AVRO", &crate::schemas::avro_record("Count", &fields));
     let key = register(broker.http(), "counts-key", "AVRO", "\"string\"");
-    let by_region = plugin("set-key", "follow", "repartition = 1\nconfig = { field = 'region' }");
+    let by_region = plugin("set-key", "follow", "config = { field = 'region' }");
     let window = "outputs = ['counts']\nstate = '1MiB'\nidle-timeout = '1s'\nconfig = { window = { tumbling = '1s' } }";
     let orders = format!("{TYPED}{by_region}{}", plugin("count-by-window", "follow", window));
     apply(&broker, &[("orders", &orders), ("counts", &format!("{TYPED}'millrace.key.format' = 'registry'\n"))]);
@@ -162,7 +162,7 @@ fn a_copy_into_another_version_is_resolved_and_stays_the_same_event() {
 fn a_new_key_has_one_form_whatever_the_old_one_was() {
     let Some(broker) = start() else { return };
     let key = register(broker.http(), "orders-key", "AVRO", "\"string\"");
-    let by_region = plugin("set-key", "follow", "repartition = 1\nconfig = { field = 'region' }");
+    let by_region = before_internal_topic("set-key", "config = { field = 'region' }");
     let copy = plugin("filter-fields", "follow", "outputs = ['out']\nconfig = { where = 'id > 0' }");
     apply(
         &broker,

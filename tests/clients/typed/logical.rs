@@ -151,7 +151,7 @@ fn types_pass_through_a_join_and_through_steps_whose_values_have_lost_their_sche
         step("join", "join", join) + &filter("joined", "left.total > 50 and left.day > '2022-01-05'"),
         step("rename-fields", "rename", "config.fields = { total = 'sum', day = 'on' }")
             + &filter("renamed", "sum > 50 and on > '2022-01-05'"),
-        step("rename-fields", "move", "config.fields = { total = 'sum' }\nrepartition = 1")
+        before_internal_topic("rename-fields", "name = 'move'\nconfig.fields = { total = 'sum' }")
             + &filter("moved", "sum > 50"),
     ];
     apply(

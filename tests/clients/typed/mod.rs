@@ -18,7 +18,7 @@ mod validation;
 mod views;
 mod zeros;
 
-use crate::aggregates::files;
+use crate::aggregates::{files, internal_topic};
 use crate::commands::{done, run};
 use crate::schemas::register;
 use millrace_tests::broker::{Broker, skipped_on_kafka};
@@ -62,6 +62,11 @@ fn record(value: &[u8]) -> Record {
 /// Returns a `[[plugin]]` with a time limit that a busy machine meets.
 fn plugin(name: &str, stage: &str, keys: &str) -> String {
     format!("[[plugin]]\nuse = '{name}'\nstage = '{stage}'\nlimits = {{ time = '5s' }}\n{keys}\n")
+}
+
+/// Returns a plugin at the follow stage whose results pass through an internal topic.
+fn before_internal_topic(name: &str, keys: &str) -> String {
+    plugin(name, "follow", keys) + &internal_topic(&format!("after-{name}"), "partitions = 1\nupstream-idle = '100ms'")
 }
 
 #[track_caller]

@@ -30,7 +30,7 @@ fn a_renamed_field_keeps_its_tag_also_behind_a_repartition_and_in_a_copy() {
     let renamed = ORDER
         .replace(r#""email","type":"string","confluent:tags":["PII"]"#, r#""to","type":"string","aliases":["email"]"#);
     let renamed = frame(register(broker.http(), "orders-value", "AVRO", &renamed));
-    let by_region = plugin("set-key", "follow", "repartition = 1\nconfig = { field = 'region' }");
+    let by_region = before_internal_topic("set-key", "config = { field = 'region' }");
     let copy = plugin("filter-fields", "follow", "outputs = ['copy']\nconfig = { where = 'id > 0' }");
     let orders = format!("{TYPED}{copy}{by_region}{}", by_tag("follow", "outputs = ['out']"));
     let view = format!("kind = 'view'\nof = 'copy'\n{}", by_tag("fetch", ""));
@@ -44,8 +44,8 @@ fn a_renamed_field_keeps_its_tag_also_behind_a_repartition_and_in_a_copy() {
 #[test]
 fn a_value_that_loses_its_schema_before_a_repartition_keeps_its_tags() {
     let Some(broker) = start() else { return };
-    let cast = plugin("cast-fields", "follow", "repartition = 1\nconfig = { fields = { id = 'string' } }");
-    let filter = plugin("filter-fields", "follow", "repartition = 1\nconfig = { where = \"id == '1'\" }");
+    let cast = before_internal_topic("cast-fields", "config = { fields = { id = 'string' } }");
+    let filter = before_internal_topic("filter-fields", "config = { where = \"id == '1'\" }");
     let orders = format!("{TYPED}{cast}{filter}{}", by_tag("follow", "outputs = ['out']"));
     apply(&broker, &[("orders", &orders), ("out", &TYPED.replace("'registry'", "'json'"))]);
     store(&broker, "orders", &[record(&order(1, "secret", "eu")).header("millrace.tagged", Some(b"{}"))]);
@@ -59,7 +59,8 @@ fn a_mask_keeps_the_type_before_a_repartition_and_if_the_output_reuses_the_name(
     let old = proto(&broker, "events-value", "message E { ?int32 total = 1 !; }");
     let new = proto(&broker, "reused-value", "message E { ?int32 sum = 1; ?string total = 2; }");
     let copy = plugin("filter-fields", "follow", "outputs = ['same']\nconfig = { where = 'total >= 0' }");
-    let masks = by_tag("follow", "name = 'direct'\noutputs = ['reused']") + &by_tag("follow", "repartition = 1");
+    let masks = by_tag("follow", "name = 'direct'\noutputs = ['reused']")
+        + &before_internal_topic("mask-fields", "config = { tags = ['PII'] }");
     let untyped = TYPED.replace("'millrace.value.format' = 'registry'", "");
     apply(&broker, &[("events", &format!("{TYPED}{masks}{copy}")), ("reused", TYPED), ("same", &untyped)]);
     store(&broker, "events", &[record(&[&old[..], &[8, 7]].concat())]);
@@ -202,11 +203,11 @@ fn a_mask_by_tags_is_refused_after_a_plugin_that_may_take_a_tagged_field_elsewhe
     std::fs::write(&own, millrace_tests::guests::guest("dynamic")).unwrap();
     let view = |first: String| format!("{VIEW}{AS_JSON}{first}{}", by_tag("fetch", ""));
     let first = |name, config: &str| view(plugin(name, "fetch", &format!("config = {{ {config} }}")));
-    let steps =
-        format!("{TYPED}{}{}", plugin("flatten", "follow", "repartition = 1"), by_tag("follow", "outputs = ['view']"));
+    let steps = format!("{TYPED}{}{}", before_internal_topic("flatten", ""), by_tag("follow", "outputs = ['view']"));
     let stored_key = format!("{TYPED}{}", plugin("set-key", "produce", "config = { field = 'email' }"));
-    let lookup = "repartition = 1\ntable = { topic = 'regions' }\nconfig = { field = 'region', into = 'in' }";
-    let enriched = format!("{TYPED}{}{}", plugin("enrich", "follow", lookup), by_tag("follow", "outputs = ['view']"));
+    let lookup = "table = { topic = 'regions' }\nconfig = { field = 'region', into = 'in' }";
+    let enriched =
+        format!("{TYPED}{}{}", before_internal_topic("enrich", lookup), by_tag("follow", "outputs = ['view']"));
     apply(&broker, &[("regions", &format!("{TYPED}'cleanup.policy' = 'compact'\n"))]);
     for (view, orders, expected) in [
         (view(String::new()), &*stored_key, "set-key copies the field email"),

@@ -1,7 +1,8 @@
-//! Generated topic files: a chain of steps with `repartition` between them, and perhaps a plugin at the produce stage.
+//! Generated topic files: a chain of steps with internal topics between them, and perhaps a plugin at the produce stage.
 
 use super::oracle::{Marker, Release};
 use super::world::{LETTERS, OUTPUTS, TABLES, World};
+use crate::origins::internal_topic;
 
 /// The names of steps. There are few, so that a new step often inherits the state or the topic of an earlier one.
 pub const STEPS: [&str; 3] = ["a", "b", "c"];
@@ -55,7 +56,10 @@ impl Step {
             Some(letters) => format!("'dead-letter'\ndead-letter-topic = '{letters}'"),
             None => if self.halts { "'halt'" } else { "'drop'" }.to_owned(),
         };
-        let output = output.map_or("repartition = 1".to_owned(), |output| format!("outputs = ['{output}']"));
+        let output = match output {
+            Some(output) => format!("outputs = ['{output}']"),
+            None => internal_topic(&format!("after-{}", self.name)),
+        };
         format!(
             "[[plugin]]\nuse = {plugin}\nstage = 'follow'\nname = '{}'\n{table}on-fault = {policy}\n{output}\n",
             self.name

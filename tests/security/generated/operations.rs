@@ -110,16 +110,9 @@ impl World<'_> {
         self.ask(user, &format!("POST /v1/topics/{topic}/trial"), &json!({"bundle": files(&[&file.text(&topic)])}));
     }
 
-    /// Returns an input, and that or one of its repartition topics.
-    fn pick_step(&mut self, user: &str, operation: &str) -> (String, String) {
-        let (input, step) = (self.pick_for(user, operation, &INPUTS), self.pick(&STEPS[..2]));
-        let topic = if self.chance(50) { input.clone() } else { format!("__repartition.{input}.{step}") };
-        (input, topic)
-    }
-
     fn roll_back(&mut self, user: &'static str) {
-        let (input, topic) = self.pick_step(user, "alter-configs");
-        if self.ask(user, &format!("POST /v1/topics/{topic}/rollback"), &json!({})) {
+        let input = self.pick_for(user, "alter-configs", &INPUTS);
+        if self.ask(user, &format!("POST /v1/topics/{input}/rollback"), &json!({})) {
             for stage in ["produce", "follow"] {
                 self.oracle.release(user, self.ever.get(&format!("{input} {stage}")).cloned().unwrap_or_default());
             }
@@ -127,7 +120,10 @@ impl World<'_> {
     }
 
     fn control_plugin(&mut self, user: &'static str) {
-        let ((_, topic), step) = (self.pick_step(user, "alter"), self.pick(&STEPS[..2]));
+        let input = self.pick_for(user, "alter", &INPUTS);
+        let earlier = self.pick(&STEPS[..2]);
+        let topic = if self.chance(50) { input } else { format!("__repartition.{input}.to_after-{earlier}") };
+        let step = self.pick(&STEPS[..2]);
         let action = self.pick(&[json!("pause"), json!("resume"), json!("resume"), json!({"reset": "beginning"})]);
         self.ask(user, &format!("POST /v1/topics/{topic}/plugins/{step}"), &action);
     }

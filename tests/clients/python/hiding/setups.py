@@ -20,6 +20,17 @@ ROUTES = {
     "follow": [OWN, PLAIN, OTHER, OTHER, OTHER],
     "repartition": [OWN, PLAIN, OTHER],
 }
+# An aggregate that passes on every record, and so only puts an internal topic between two steps.
+INTERNAL_TOPIC = {
+    "use": "rate-limit",
+    "stage": "follow",
+    "state": "1MiB",
+    "partitions": 1,
+    "upstream-idle": "100ms",
+    "config": {"records": 1000000, "per": "1s", "by": "partition"},
+    "on-fault": "drop",
+    "limits": {"time": "5s"},
+}
 
 
 @dataclasses.dataclass
@@ -108,6 +119,8 @@ class Setup:
             files[self.visible if plugin.stage == "fetch" else self.source] += table(
                 "[[plugin]]", self.attachment(at, plugin)
             )
+            if plugin.stage == "follow" and at < len(self.chain.plugins) - 1:
+                files[self.source] += table("[[plugin]]", INTERNAL_TOPIC | {"name": f"after{at}"})
         return {f"{name}.toml": text for name, text in files.items()}
 
     def attachment(self, at, plugin):
@@ -121,17 +134,19 @@ class Setup:
         if plugin.name == "encrypt-fields":
             keys["random"] = True
         if plugin.name == "dedupe":
-            keys["state"] = "1MiB"
+            keys |= {"state": "1MiB", "upstream-idle": "100ms"}
         if plugin.stage == "follow":
             is_last = at == len(self.chain.plugins) - 1
-            keys |= {"name": f"step{at}"} | ({"outputs": [self.visible]} if is_last else {"repartition": 1})
+            keys |= {"name": f"step{at}"} | ({"outputs": [self.visible]} if is_last else {})
             if plugin.name == "route-by-field":
                 keys["config"] = plugin.config | {"routes": {"1": self.visible}, "otherwise": self.visible}
         return keys
 
     def topics(self):
         follows = [at for at, it in enumerate(self.chain.plugins) if it.stage == "follow"]
-        internal = [f"__repartition.{self.source}.step{at}" for at in follows[:-1]]
+        readers = [f"after{at}" for at in follows[:-1]]
+        readers += [f"step{at}" for at in follows[1:] if self.chain.plugins[at].name == "dedupe"]
+        internal = [f"__repartition.{self.source}.to_{name}" for name in readers]
         return list(dict.fromkeys([self.source, *internal, self.visible]))
 
     def describe(self, case):

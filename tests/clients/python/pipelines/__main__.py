@@ -55,7 +55,6 @@ def parse() -> argparse.Namespace:
     add("--cases", type=int, default=40, help="default: %(default)s")
     add("--at-once", type=int, default=25, help="the cases that share a cluster (default: %(default)s)")
     add("--patience", type=float, default=60, help="the seconds without progress after which a case fails")
-    add("--repartition", action="store_true", help="put `repartition = N` between the steps, and leave out joins")
     add("--sql", action="store_true", help="generate queries instead of chains of plugins")
     add("--keep-going", action="store_true", help="go on after a cluster on which a case has failed")
     options = parser.parse_args()
@@ -70,10 +69,7 @@ def main() -> int:
     totals, kinds = collections.Counter[str](), collections.Counter[str]()
     with workspace("millrace-pipelines-", keep_after_failure=False) as processes:
         for setting, seeds in batches(range(options.seed, options.seed + options.cases), options.at_once):
-            cases = [
-                query_cases.generate(seed) if options.sql else generate(seed, repartitions=options.repartition)
-                for seed in seeds
-            ]
+            cases = [query_cases.generate(seed) if options.sql else generate(seed) for seed in seeds]
             print(f"{time.monotonic() - began:.0f} s: {setting}, seeds {' '.join(map(str, seeds))}", flush=True)
             with Cluster(processes, options.binary, setting.nodes, PIPELINE_TABLES) as cluster:
                 cluster.start()

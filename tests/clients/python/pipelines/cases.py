@@ -101,18 +101,16 @@ class Case:
         return bool(self.expected and self.expected_markers)
 
 
-def draw_steps(rng: random.Random, traffic: Traffic, *, repartitions: bool) -> list[Step]:
+def draw_steps(rng: random.Random, traffic: Traffic) -> list[Step]:
     kinds: list[steps.Kind] = [*[steps.filter_, steps.rekey, steps.window] * 2, steps.dedupe_by_value]
     windows: list[steps.Kind] = [steps.session_window, steps.sliding_window]
     chain: list[Step] = []
-    if not repartitions:
-        windows.append(functools.partial(steps.calendar_window, zone=traffic.zone))
-        interval_join = functools.partial(steps.interval_join, other_disorder=traffic.disorder)
-        kinds += [interval_join, interval_join, steps.key_join, steps.foreign_key_join]
+    windows.append(functools.partial(steps.calendar_window, zone=traffic.zone))
+    interval_join = functools.partial(steps.interval_join, other_disorder=traffic.disorder)
+    kinds += [interval_join, interval_join, steps.key_join, steps.foreign_key_join]
     length, shape = max(rng.randint(1, MOST_STEPS) for _ in range(2)), Shape(traffic.disorder)
     while len(chain) < length:
-        # Behind `repartition = N`, records arrive in any order.
-        ordered = [] if repartitions and chain else [steps.dedupe_by_key] * 2
+        ordered = [steps.dedupe_by_key] * 2
         roll_up = [steps.window, steps.window, *windows] if shape.window else []
         if step := rng.choice([*kinds, *windows, *ordered, *roll_up])(rng, shape):
             chain.append(step)
@@ -123,7 +121,7 @@ def draw_steps(rng: random.Random, traffic: Traffic, *, repartitions: bool) -> l
     return chain
 
 
-def attachments(rng: random.Random, chain: list[Step], topics: list[Topic], *, repartitions: bool) -> str:
+def attachments(rng: random.Random, chain: list[Step], topics: list[Topic]) -> str:
     """Returns the plugins of the topic file. `topics` are the other sides of the joins, and then the output."""
     lines, names = [], (topic.name for topic in topics)
     for number, step in enumerate(chain, 1):
@@ -131,23 +129,20 @@ def attachments(rng: random.Random, chain: list[Step], topics: list[Topic], *, r
         lines += [f"config = {{ {step.config} }}", 'limits = { time = "5s" }']
         if step.is_aggregate:
             lines += ['state = "8MiB"', f'upstream-idle = "{UPSTREAM_IDLE}"']
-            if not repartitions and rng.random() < 0.3:
+            if rng.random() < 0.3:
                 lines.append(f"partitions = {rng.randint(1, MOST_PARTITIONS)}")
         if step.other:
             lines.append(f'{step.other} = ["{next(names)}"]')
         if number == len(chain):
             lines.append(f'outputs = ["{next(names)}"]')
-        elif repartitions:
-            lines.append(f"repartition = {rng.randint(1, MOST_PARTITIONS)}")
     return "\n".join(lines) + "\n"
 
 
-def generate(seed: int, *, repartitions: bool) -> Case:
-    """With `repartitions`, the steps have `repartition = N` between them, and none is a join or a calendar window."""
+def generate(seed: int) -> Case:
     rng, name = random.Random(seed), f"case{seed}"
     while True:
         traffic = Traffic.draw(rng)
-        chain = draw_steps(rng, traffic, repartitions=repartitions)
+        chain = draw_steps(rng, traffic)
         # An aggregate can hold back two waves: one in the merge before it, and one in its open windows.
         waves = 2 + 2 * sum(step.is_aggregate for step in chain)
         # Filters and dedupe pass tombstones on. They have no meaning for the other steps before a table.
@@ -158,7 +153,7 @@ def generate(seed: int, *, repartitions: bool) -> Case:
                 is_table = step.shape.is_table
                 inputs.append(traffic.topic(rng, f"{name}-in{number}", waves, deletes=is_table, is_compacted=is_table))
         output = Topic(f"{name}-out", rng.randint(1, MOST_PARTITIONS), False, [], [])
-        plugins = attachments(rng, chain, [*inputs[1:], output], repartitions=repartitions)
+        plugins = attachments(rng, chain, [*inputs[1:], output])
         case = Case(seed, rng.random() < 0.5, chain, inputs, output, plugins)
         if case.compute():
             return case

@@ -61,7 +61,7 @@ impl Order<Arc<Link>> for ByRelation {
     }
 }
 
-/// Returns the topic whose file describes this one: the topic itself, unless `repartition` has made it.
+/// Returns the topic whose file describes this one: the topic itself, unless it is an internal one between steps.
 pub fn topic_of_file(name: &str) -> &str {
     name.strip_prefix(REPARTITION_PREFIX).and_then(|rest| rest.rsplit_once('.')).map_or(name, |(topic, _)| topic)
 }

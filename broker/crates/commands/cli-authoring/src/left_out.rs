@@ -41,10 +41,6 @@ pub(crate) fn of_project(project: &Project) -> Vec<String> {
     let others = (plugins.len() > 1).then(|| {
         format!("the other plugins of topic.toml do not run, so this one gets the records as they are{advice}")
     });
-    let repartition = plugins
-        .iter()
-        .any(|it| it.follow.as_ref().is_some_and(|follow| follow.repartition.is_some()))
-        .then(|| "`repartition` has no effect, so the records are not grouped by their new keys".to_owned());
     let routed = follow.and_then(|it| it.routed.as_ref()).map(|_| ANY_OUTPUT.to_owned());
-    [state, table, others, repartition, routed].into_iter().flatten().collect()
+    [state, table, others, routed].into_iter().flatten().collect()
 }

@@ -219,7 +219,7 @@ pub fn to_read(image: &Image, holder: RecordHolder<'_>, purpose: &'static str) -
     origins(image, holder).iter().map(|topic| Right::topic(Operation::Read, topic).needed_for(purpose)).collect()
 }
 
-/// Returns the rights to give records to the plugins behind an attachment's `repartition`, which may have other owners.
+/// Returns the rights to give records to the plugins behind an attachment's internal topic, which may have other owners.
 pub fn of_later_steps(image: &Image, topic: &str, attachment: &Attachment) -> Vec<Right> {
     let (mut next, mut seen, mut rights) = (Vec::from_iter(attachment.next_steps(topic)), BTreeSet::new(), Vec::new());
     while let Some(step) = next.pop() {

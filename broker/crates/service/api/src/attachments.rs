@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AttachmentFilter {
-    /// Only those in the file of this topic, which includes the plugins behind `repartition`.
+    /// Only those in the file of this topic, which includes the plugins behind its internal topics.
     pub topic: Option<String>,
 }
 

@@ -10,7 +10,7 @@ use millrace_files::iceberg::{absolute_warehouse, relative_warehouse};
 use millrace_files::oci::OciReference;
 use millrace_files::paths::check_topics;
 use millrace_files::schema_file::{SchemaFile, parse_schemas, read_schema};
-use millrace_files::topic::{Component, SourceFile, TopicFile, parse_all, read_files};
+use millrace_files::topic::{Component, SourceFile, TopicFile, parse_each, read_files};
 use millrace_metadata::ContentHash;
 use std::path::{Path, PathBuf};
 
@@ -74,7 +74,7 @@ impl Bundle {
             let reason = "there are no topic files or connector files; such a file is a *.toml that begins with [topic] or [connector]";
             return Err(source.problem(reason).into());
         }
-        let (topics, connectors) = (parse_all(&files), parse_connectors(&files));
+        let (topics, connectors) = (parse_each(&files), parse_connectors(&files));
         let access = parse_access(&files);
         let schemas = parse_schemas(&files, topics.as_deref().unwrap_or_default());
         let problems =

@@ -12,7 +12,7 @@ use millrace_control::{ControlError, WITHHELD};
 use millrace_control_plan::{Desired, Differences, FileGuard, Plan, takes_durations, with_durations};
 use millrace_files::connector::{ConnectorFile, parse_connectors};
 use millrace_files::durations::with_forms;
-use millrace_files::topic::{Component, parse_all};
+use millrace_files::topic::{Component, parse_each};
 use millrace_metadata::{
     Command, Connector, ConnectorChange, ConnectorSpec, FileSubject, IN_TOPIC_FILE, Image, PluginReference, Settings,
 };
@@ -151,7 +151,7 @@ impl FileService {
         let shown = move |connector: &Connector, trace: &str| {
             if self.guard.may_see_errors(caller, connector) { trace } else { WITHHELD }.to_owned()
         };
-        let tables = parse_all(&request.files)?.into_iter().filter_map(|topic| topic.iceberg);
+        let tables = parse_each(&request.files)?.into_iter().filter_map(|topic| topic.iceberg);
         let started = parse_connectors(&request.files)?.into_iter().chain(tables).map(|file| async move {
             let reason = connectors.started(&file.name.value, shown).await?;
             Some((

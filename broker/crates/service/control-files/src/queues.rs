@@ -14,7 +14,7 @@ use millrace_control::{ClusterMetadata, ControlError, Guard};
 use millrace_control_plan::{Desired, Differences, FileGuard, Plan};
 use millrace_dead_letter_format::topic::missing_configs;
 use millrace_files::queue::Queue;
-use millrace_files::topic::{TopicFile, parse_all};
+use millrace_files::topic::{TopicFile, parse_each};
 use millrace_metadata::{Command, Feature, Image, QueueChange, Topic, default_dead_letter_topic};
 use millrace_model::Random;
 use millrace_share::{StateKey, dead_letters};
@@ -88,7 +88,7 @@ impl FileService {
         let Some(queues) = self.queues.as_ref().filter(|_| image.group_configs().next().is_some()) else {
             return warnings;
         };
-        for file in parse_all(&request.files).unwrap_or_default() {
+        for file in parse_each(&request.files).unwrap_or_default() {
             let Some(topic) = image.topic(&file.name.value) else { continue };
             for group in file.queues.iter().map(|queue| &queue.group.value) {
                 let all_run = async {

@@ -8,7 +8,7 @@ use millrace_api::ApplyRequest;
 use millrace_control::ControlError;
 use millrace_control::requests::invalid;
 use millrace_control_plan::{Desired, FileGuard, FilePlanner, Plan, settle_grants};
-use millrace_files::topic::parse_all;
+use millrace_files::topic::parse_each;
 use millrace_metadata::Image;
 
 impl FilePlanner for FileService {
@@ -29,7 +29,7 @@ impl FilePlanner for FileService {
     ) -> BoxFuture<'a, Result<(Vec<Desired>, Image), ControlError>> {
         Box::pin(async move {
             let image = self.metadata.image();
-            let files = parse_all(&request.files)?;
+            let files = parse_each(&request.files)?;
             if files.iter().all(|file| file.name.value != name) {
                 return Err(invalid(format!("no file describes the topic {name}; give its [topic] this name")));
             }

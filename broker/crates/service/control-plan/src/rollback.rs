@@ -15,44 +15,24 @@ const NO_PLUGINS: &str = "it has no earlier plugins; to remove plugins, apply a 
 /// The change that a rollback undoes.
 #[derive(Clone, Debug)]
 pub struct Rollback {
-    /// The topic that the caller has named.
+    /// The topic of the file.
     name: String,
     /// The topics whose plugins change. They get their `previous_attachments`.
     pub topics: Vec<Topic>,
     /// The internal topics that the change has created.
     created: Vec<String>,
-    /// Why a part of the change remains, if one does.
-    warning: Option<String>,
 }
 
 impl Rollback {
-    /// Finds the last change of a file's plugins. The topic of a `repartition = N` stands only for itself.
-    pub fn of(topic: &Topic, image: &Image, limits: StateLimits, builtins: &[Builtin]) -> Result<Self, String> {
-        let name = topic.name.as_str();
+    /// Finds the last change of a file's plugins.
+    pub fn of(topic: &Topic, image: &Image) -> Result<Self, String> {
         let file = topic_of_file(&topic.name);
-        if is_merged(name) {
+        if file != topic.name {
             return Err(format!("they belong to the file of {file}; use `millrace plugin rollback {file}`"));
         }
-        let alone = || Self::undoing(name, &[topic], image);
-        if name != file {
-            return if topic.previous_attachments.is_empty() { Err(NO_PLUGINS.to_owned()) } else { Ok(alone()) };
-        }
-        // The reader of a new `repartition` topic may remain when its writer is gone.
-        let counts = |it: &&Topic| it.name == file || is_merged(&it.name) || !it.previous_attachments.is_empty();
-        let mut changed = Vec::from_iter(image.topics_of_file(file).map(|it| &**it).filter(counts));
-        let last = changed.iter().map(|it| it.generation).max();
-        changed.retain(|it| Some(it.generation) == last);
-        let whole = Self::undoing(name, &changed, image);
-        // The two sides of a `repartition` have offsets of their own, so the first can go back without the second.
-        let is_separable =
-            changed.len() > 1 && last == Some(topic.generation) && !changed.iter().any(|it| is_merged(&it.name));
-        let Some(Err(reason)) = is_separable.then(|| whole.plan(image, limits, builtins)) else { return Ok(whole) };
-        let warning = format!("the steps after `repartition` are not rolled back: {reason}");
-        Ok(Self { warning: Some(warning), ..alone() })
-    }
-
-    fn undoing(name: &str, changed: &[&Topic], image: &Image) -> Self {
-        let file = topic_of_file(name);
+        let mut changed = Vec::from_iter(image.topics_of_file(file));
+        let last = changed.iter().map(|topic| topic.generation).max();
+        changed.retain(|topic| Some(topic.generation) == last);
         let earlier = |topic: &Topic| match changed.iter().any(|it| it.id == topic.id) {
             true => (topic.name.clone(), topic.previous_attachments.clone()),
             false => (topic.name.clone(), topic.attachments.clone()),
@@ -68,7 +48,7 @@ impl Rollback {
                 None => {}
             }
         }
-        Self { name: name.to_owned(), topics, created, warning: None }
+        Ok(Self { name: file.to_owned(), topics, created })
     }
 
     /// Returns true if both undo the same change.
@@ -80,7 +60,7 @@ impl Rollback {
     /// Returns the plan. Fails with the reason if there were no plugins, if a plugin at the produce or fetch stage would
     /// be removed, or if they cannot be attached any more.
     pub fn plan(&self, image: &Image, limits: StateLimits, builtins: &[Builtin]) -> Result<Plan, String> {
-        let file = topic_of_file(&self.name);
+        let file = self.name.as_str();
         let restore = |topic: &Topic| Command::SetAttachments {
             topic: topic.id,
             attachments: topic.previous_attachments.clone(),
@@ -111,7 +91,6 @@ impl Rollback {
             plan.differences.extend(differences.all);
             plan.warnings.extend(warnings::of_change(Some(&**old), new, &after));
         }
-        plan.warnings.extend(self.warning.clone());
         Ok(plan)
     }
 }

@@ -149,12 +149,13 @@ fn loss(old: FileStep<'_>, successor: Option<FileStep<'_>>, can_roll_back: bool)
     let name = &old.follow.name;
     let topic = old.topic;
     let empty = "starts with an empty state, which it rebuilds only from records that it reads again";
+    let is_internal = topic != topic_of_file(topic);
     let reason = match successor {
         None => "it is removed; to prevent that, keep it attached".to_owned(),
-        Some(new) if new.topic == topic || is_merged(new.topic) && is_merged(topic) => {
+        Some(new) if new.topic == topic || is_internal && is_merged(new.topic) && new.follow.name != *name => {
             format!("it is renamed to {} and {empty}; to prevent that, write name = \"{name}\"", new.follow.name)
         }
-        Some(new) if is_merged(new.topic) && !is_merged(topic) && new.follow.inputs.is_empty() => format!(
+        Some(new) if is_merged(new.topic) && !is_internal && new.follow.inputs.is_empty() => format!(
             "a step before it may change keys, so it reads {} and {empty}; if those steps change no keys, give them \
              `repartition = false`",
             new.topic

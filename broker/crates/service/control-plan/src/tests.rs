@@ -1,5 +1,6 @@
 //! Tests of the checks of a plan.
 
+mod between_steps;
 mod chains;
 mod rollbacks;
 
@@ -78,7 +79,7 @@ fn plan_of(image: &Image, files: &[(&str, &str)]) -> Result<Plan, Problems> {
     for plugin in files.iter_mut().flat_map(|file| &mut file.plugins) {
         plugin.declared = described(&plugin.component.value.name(), &plugin.config.value).into();
     }
-    let files = with_internal_topics(files, None).unwrap();
+    let files = with_internal_topics(files, Some(image)).unwrap();
     let defaults = Defaults { partitions: 1, replication_factor: 1 };
     Plan::new(
         &resolve(files, image, &[], builtins())?,
@@ -104,11 +105,7 @@ fn cluster_with(lists: &[&str]) -> Image {
 }
 
 fn rollback_of(image: &Image, topic: &str) -> Result<Plan, String> {
-    Rollback::of(image.topic(topic).unwrap(), image, StateLimits::DEFAULT, builtins())?.plan(
-        image,
-        StateLimits::DEFAULT,
-        builtins(),
-    )
+    Rollback::of(image.topic(topic).unwrap(), image)?.plan(image, StateLimits::DEFAULT, builtins())
 }
 
 /// Returns the lost states and the warnings of a change of the plugins of the topic `in`, one in each line.
@@ -222,14 +219,14 @@ fn plugins_of_one_file_that_share_an_output_get_a_warning_when_one_of_them_chang
         assert!(found.starts_with(expected) && found.lines().count() == 1, "{found}");
     }
     assert_eq!(warnings_of(&both, &both), "");
-    let found = warnings_of("", &format!("{}{both}", follower("set-key", "repartition = 2")));
-    assert!(found.contains("filter-fields (line 10) and mask-fields both write to out"), "{found}");
+    let found = warnings_of("", &format!("{}{both}", follower("dedupe", "state = '1MiB'\npartitions = 2")));
+    assert!(found.contains("filter-fields (line 11) and mask-fields both write to out"), "{found}");
 }
 
 #[test]
 fn a_sequence_a_merge_and_a_shared_dead_letter_topic_get_no_warning() {
     let mask = follower("mask-fields", "outputs = ['out']");
-    assert_eq!(warnings_of("", &format!("{}{mask}", follower("filter-fields", "repartition = 1"))), "");
+    assert_eq!(warnings_of("", &format!("{}{mask}", follower("filter-fields", ""))), "");
 
     let letters = "on-fault = 'dead-letter'\ndead-letter-topic = 'letters'\n";
     let a = format!("{}{letters}{mask}{letters}", topic("a", &["b"]));
@@ -264,29 +261,6 @@ fn an_aggregate_that_is_removed_or_renamed_loses_its_state() {
 }
 
 #[test]
-fn an_aggregate_loses_its_state_when_the_steps_before_it_change() {
-    let hourly = count("tumbling = '1h'");
-    let [key, filter] = ["set-key", "filter-fields"].map(|plugin| follower(plugin, "repartition = 2"));
-    let (short, long) = (format!("{key}{hourly}"), format!("{key}{filter}{hourly}"));
-    let renamed = format!("{key}name = 'key'\n{hourly}");
-    for (old, new, expected) in [
-        (&short, &long, "it reads __repartition.in.filter-fields instead of __repartition.in.set-key"),
-        (&long, &short, "it reads __repartition.in.set-key instead of __repartition.in.filter-fields"),
-        (&short, &renamed, "it reads __repartition.in.key instead of __repartition.in.set-key"),
-        (&short, &hourly, "it reads in instead of __repartition.in.set-key"),
-        (&hourly, &short, "it reads __repartition.in.set-key instead of in"),
-        (&long, &String::new(), "it is removed"),
-    ] {
-        let found = warnings_of(old, new);
-        let expected = format!("count-by-window of in loses its state and its open windows, because {expected}");
-        assert!(found.contains(&expected) && found.matches("loses").count() == 1, "{found}");
-    }
-    // The aggregate of the left-over topic is still attached, but its loss is in the past.
-    let image = cluster_with(&[&long, &short]);
-    assert_eq!(consequences(&image, &plan_of_plugins(&image, &short), Origin::Files), "");
-}
-
-#[test]
 fn a_state_that_no_longer_fits_gets_a_warning() {
     let (hourly, window) = (count("tumbling = '1h'"), "open windows that do not fit its new `window`");
     for (old, new, expected) in [
@@ -308,7 +282,7 @@ fn a_state_that_no_longer_fits_gets_a_warning() {
 
 #[test]
 fn a_change_that_keeps_the_state_gets_no_warning() {
-    let (hourly, key) = (count("tumbling = '1h'"), follower("set-key", "repartition = 2"));
+    let (hourly, key) = (count("tumbling = '1h'"), follower("set-key", ""));
     let mask = follower("mask-fields", "outputs = ['other']");
     for (old, new) in [
         (hourly.clone(), count("tumbling = '60m', grace = '1m'")),

@@ -30,8 +30,8 @@ fn warning(image: &Image, topic: &Topic, aggregate: &Follow, source: &str) -> St
     let names: Vec<_> =
         writers.iter().map(|(from, it)| format!("{} of {}", it.name, topic_of_file(&from.name))).collect();
     let way_out = match names.as_slice() {
-        [writer] if source.starts_with(REPARTITION_PREFIX) => {
-            format!("remove `repartition` from {writer}, and give the next aggregate `partitions` instead")
+        _ if source.starts_with(REPARTITION_PREFIX) => {
+            format!("give each plugin that reads {source} another `name`, with which it starts over")
         }
         [writer] => format!("make {name} a later step in the chain of {writer}, and give it `partitions`"),
         _ => format!("give each of these plugins an output of its own, and name those in the `inputs` of {name}"),

@@ -129,7 +129,7 @@ impl PluginService {
         let named = image.topic(name).ok_or_else(|| ControlError::UnknownTopic(name.to_owned()))?;
         let found = match named.query() {
             Some(_) => Err("a query defines the topic, and has no rollback; apply its earlier file".to_owned()),
-            None => Rollback::of(named, image, self.state_limits, self.builtins),
+            None => Rollback::of(named, image),
         };
         let mut rollback = found.map_err(|reason| ControlError::Rollback { topic: name.to_owned(), reason })?;
         for Topic { name, previous_attachments, .. } in &mut rollback.topics {

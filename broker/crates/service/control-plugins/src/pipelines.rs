@@ -1,7 +1,7 @@
 //! Resets of files whose steps are attached to several topics.
 //!
-//! An internal topic has no old records, and those that it still has would be written again. So a pipeline with a
-//! merged topic starts over as a whole: its chains stop, the readers of its internal topics move to their ends, the
+//! An internal topic has no old records, and those that it still has would be written again. So a pipeline with
+//! such a topic starts over as a whole: its chains stop, the readers of its internal topics move to their ends, the
 //! others move to the wanted start, and all continue.
 
 use super::PluginService;
@@ -11,9 +11,7 @@ use millrace_cluster::ProposeError;
 use millrace_control::ControlError;
 use millrace_control::requests::refusal;
 use millrace_control::rollout::in_force;
-use millrace_metadata::{
-    Attachment, Command, FollowAction, Image, REPARTITION_PREFIX, StartAt, Topic, is_merged, topic_of_file,
-};
+use millrace_metadata::{Attachment, Command, FollowAction, Image, REPARTITION_PREFIX, StartAt, Topic, topic_of_file};
 use std::collections::BTreeSet;
 
 fn is_internal(topic: &str) -> bool {
@@ -57,9 +55,8 @@ impl<'a> TopicChain<'a> {
     }
 }
 
-/// Returns the chains and feeds that internal topics connect with a step. There are none unless one of those topics is
-/// merged.
-fn merged_pipeline<'a>(image: &'a Image, topic: &Topic, name: &str) -> Vec<TopicChain<'a>> {
+/// Returns the chains and feeds that internal topics connect with a step.
+fn pipeline<'a>(image: &'a Image, topic: &Topic, name: &str) -> Vec<TopicChain<'a>> {
     let own = std::iter::once(&topic.name).chain(topic.outputs_after(name)).filter(|it| is_internal(it));
     let mut internal: BTreeSet<String> = own.cloned().collect();
     if internal.is_empty() || topic.chain_of(name).is_empty() {
@@ -72,12 +69,12 @@ fn merged_pipeline<'a>(image: &'a Image, topic: &Topic, name: &str) -> Vec<Topic
         found.push(chain);
     }
     // An aggregate that its file no longer has is alone.
-    if found.len() > 1 && internal.iter().any(|topic| is_merged(topic)) { found } else { Vec::new() }
+    if found.len() > 1 { found } else { Vec::new() }
 }
 
 /// Returns the commands that resume the feeds of a step's pipeline. They are paused only if a reset was interrupted.
 pub(super) fn resume_feeds(image: &Image, topic: &Topic, name: &str) -> Vec<Command> {
-    let feeds = merged_pipeline(image, topic, name).into_iter().filter(|it| it.last.is_feed() && it.is_paused());
+    let feeds = pipeline(image, topic, name).into_iter().filter(|it| it.last.is_feed() && it.is_paused());
     feeds.map(|feed| feed.command(FollowAction::Resume)).collect()
 }
 
@@ -91,7 +88,7 @@ impl PluginService {
         to: StartAt,
     ) -> Result<Vec<TopicChain<'a>>, ControlError> {
         self.authorize_reset(caller, topic, name, to)?;
-        let all = merged_pipeline(image, topic, name);
+        let all = pipeline(image, topic, name);
         let (readers, sources): (Vec<&TopicChain<'_>>, Vec<_>) = all.iter().partition(|it| is_internal(&it.topic.name));
         for reader in readers {
             self.guard.authorize_topic(caller, Operation::Alter, &reader.topic.name)?;

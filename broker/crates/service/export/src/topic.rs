@@ -11,7 +11,7 @@ use millrace_files::topic::{MEMORY, TIME, TIME_WITH_STATE};
 use millrace_metadata::Property;
 use millrace_metadata::{
     Attachment, Follow, Grants, HostGrants, Image, LookupTable, REPARTITION_PREFIX, StartAt, Topic,
-    default_dead_letter_topic, is_merged, topic_of_file,
+    default_dead_letter_topic, topic_of_file,
 };
 use millrace_secrets::withheld;
 use serde_json::{Map, Value};
@@ -77,10 +77,8 @@ fn plugins(file: &mut ExportedFile, image: &Image, topic: &Topic, is_registered:
         file.set("stage", attachment.stage.name());
         if let Some(follow) = &attachment.follow {
             file.set("name", (key == "path" || follow.name != attachment.plugin.name).then_some(follow.name.as_str()));
-            match internal {
-                Some(internal) if is_merged(&internal.name) => {}
-                Some(internal) => file.set("repartition", internal.partitions.len()),
-                None => file.set("outputs", attachment.outputs_in_file().to_vec()),
+            if internal.is_none() {
+                file.set("outputs", attachment.outputs_in_file().to_vec());
             }
             let mut later = topic.chain_of(&follow.name).into_iter().skip_while(|it| *it != attachment).skip(1);
             let is_known = key == "use" && attachment.has(Property::KeepsKeys);
@@ -90,7 +88,7 @@ fn plugins(file: &mut ExportedFile, image: &Image, topic: &Topic, is_registered:
             // By default, only the readers of internal topics delete what they have processed.
             let deletes = steps.iter().flat_map(|step| &step.follow).any(|step| step.deletes_processed);
             file.set("keep", (deletes != (is_internal && at == 0)).then_some(!deletes));
-            if is_merged(&topic.name) && at == 0 {
+            if is_internal && at == 0 && follow.state_bytes.is_some() {
                 write_inputs(file, topic, follow);
             }
             write_follow(file, follow);
@@ -115,7 +113,7 @@ fn plugins(file: &mut ExportedFile, image: &Image, topic: &Topic, is_registered:
     }
 }
 
-/// Writes what the aggregate of a merged topic reads.
+/// Writes what the aggregate of an internal topic reads.
 fn write_inputs(file: &mut ExportedFile, merged: &Topic, follow: &Follow) {
     for (key, broadcast) in [("inputs", false), ("broadcast", true)] {
         let others =

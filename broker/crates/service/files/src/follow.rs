@@ -4,7 +4,7 @@
 //! [[plugin]]
 //! use = "filter-fields@1"
 //! stage = "follow"
-//! outputs = ["orders-eu"]              # or repartition = 6; without both, the next plugin gets the records
+//! outputs = ["orders-eu"]              # without it, the next plugin gets the records
 //! routed-outputs = { pattern = "orders.*", max = 100 }  # further outputs, which results name in a header
 //! from = "beginning"                   # or "now", an offset, a date
 //! keep = false                         # deletes processed records
@@ -49,8 +49,6 @@ pub const TABLE_MEMORY: u64 = 64 << 20;
 pub struct FollowOptions {
     /// The topics to which it writes. Without any, the next plugin gets its records.
     pub outputs: Located<Vec<String>>,
-    /// The number of partitions of the internal topic that is its output, if it has one.
-    pub repartition: Option<Located<i64>>,
     /// Whether the file says that it changes no keys (`repartition = false`).
     pub keeps_keys: bool,
     /// The topics that the broker copies for it.
@@ -84,7 +82,6 @@ impl FollowOptions {
     pub fn new(place: &FileLocation) -> Self {
         Self {
             outputs: Located { value: Vec::new(), place: place.clone() },
-            repartition: None,
             keeps_keys: false,
             inputs: Located { value: Vec::new(), place: place.clone() },
             partitions: None,
@@ -113,21 +110,22 @@ pub(super) fn refuse(section: &Section<'_, '_>) {
 pub(super) fn read(section: &Section<'_, '_>, has_next: bool) -> Option<FollowOptions> {
     let outputs = section.texts("outputs");
     let keeps_keys = section.is_false("repartition");
-    let repartition = if keeps_keys { None } else { section.integer("repartition", 1, 10_000) };
+    if section.has("repartition") && !keeps_keys {
+        let reason = "only false is allowed here; remove the key, and if the next plugin is an aggregate, give that \
+                      one the number as `partitions`. Plugins that already run keep their internal topic and their \
+                      states";
+        section.complain("repartition", reason);
+    }
     match &outputs {
-        Some(_) if section.has("repartition") => {
+        Some(_) if keeps_keys => {
             section
                 .complain("outputs", "with repartition, the next plugin gets the records: remove one of the two keys");
         }
-        None if section.has("outputs") || section.has("repartition") && !keeps_keys => {}
+        None if section.has("outputs") => {}
         None if !has_next => section.complain(
             "outputs",
             "missing: name the topic that gets the records, as in outputs = [\"TOPIC\"], or add a next plugin at this stage",
         ),
-        None if section.has("retract") => {
-            let reason = "the tombstones need a topic; give this plugin outputs, or repartition = N for the next one";
-            section.complain("retract", reason);
-        }
         Some(outputs) if outputs.value.is_empty() => {
             section.complain("outputs", "empty: name the topic that gets the records, as in outputs = [\"TOPIC\"]");
         }
@@ -155,13 +153,12 @@ pub(super) fn read(section: &Section<'_, '_>, has_next: bool) -> Option<FollowOp
         section.complain("standby", "a standby is a copy of the state, so it is for plugins with state");
     }
     let time = read_time(section);
-    let place = repartition.as_ref().map_or_else(|| section.place_of("outputs"), |it| it.place.clone());
+    let place = section.place_of("outputs");
     let (inputs, partitions) = (read_inputs(section, from), section.integer("partitions", 1, 10_000));
     let routed = read_routed(section, outputs.as_ref().map_or(0, |outputs| outputs.value.len()));
     Some(FollowOptions {
         routed,
         outputs: outputs.unwrap_or(Located { value: Vec::new(), place }),
-        repartition,
         keeps_keys,
         inputs,
         partitions,

@@ -1,9 +1,8 @@
 //! The internal topics between the plugins at the follow stage of one file.
 //!
-//! A plugin without `outputs` passes its records to the next one, usually in the same task. A topic lies between the two:
-//! - if the first has `repartition = N`. The topic is named after that plugin.
-//! - if the second is an aggregate that needs all records of a key in one partition, and may not get them otherwise. The topic is named
-//!   after the aggregate, so its state stays when the steps before it change.
+//! A plugin without `outputs` passes its records to the next one, usually in the same task. A topic lies between the
+//! two if the second is an aggregate that needs all records of a key in one partition, and may not get them otherwise.
+//! The topic is named after the aggregate, so its state stays when the steps before it change.
 //!
 //! The file then stands for several topics, and the rest of the broker treats them like any others.
 //!
@@ -13,11 +12,10 @@
 use super::document::Located;
 use super::follow::FollowOptions;
 use super::topic::TopicFile;
-use crate::component::Component;
 use crate::plugin_use::PluginUse;
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
 use millrace_config::{FileLocation, Problem};
-use millrace_metadata::{Image, Input, Property, REPARTITION_PREFIX, StartAt, VIEW_KEYS, merged_topic};
+use millrace_metadata::{Image, Input, Property, StartAt, VIEW_KEYS, merged_topic};
 
 /// Records stay until they are processed, and keep their timestamps.
 const CONFIG: [(&str, &str); 5] = [
@@ -35,42 +33,44 @@ const SCHEMA_SOURCES: [&str; 2] = ["millrace.schema.registry", "confluent.schema
 
 /// Returns the topic of a file, and then its internal topics.
 pub(super) fn expand(mut file: TopicFile, image: Option<&Image>) -> Result<Vec<TopicFile>, Problem> {
-    let (plugins, mut topics) = (std::mem::take(&mut file.plugins), vec![file.clone()]);
+    let plugins = std::mem::take(&mut file.plugins);
+    let mut topics = vec![file.clone()];
     // The steps whose records no topic has got yet, and the position of the topic that they read.
-    let (mut steps, mut source) = (Vec::<PluginUse>::new(), 0);
+    let mut steps = Vec::<PluginUse>::new();
+    let mut source = 0;
     for mut plugin in plugins {
         let Some(follow) = &plugin.follow else {
-            check_end(&topics, source)?;
             add(&mut topics, 0, vec![plugin]);
             continue;
         };
-        if source > 0 && steps.is_empty() {
-            check_behind_repartition(follow)?;
-        }
+        let is_last = !follow.outputs.value.is_empty();
         let has_merged_topic = image.is_some_and(|image| is_fed(image, &file.name.value, &plugin));
-        if needs_merged_topic(&steps, follow, has_merged_topic) {
-            let merged = merge_before(&file, &mut plugin, &mut steps, source > 0)?;
-            if topics.iter().any(|other| other.name.value == merged.name.value) {
+        let is_merged = needs_merged_topic(&steps, follow, has_merged_topic);
+        let stored = image.and_then(|image| stored_topic(image, topics.get(source)?, &steps, &plugin));
+        let internal = if let Some(name) = stored {
+            Some(keep_before(&file, &plugin, &mut steps, name))
+        } else {
+            check_passing(&steps)?;
+            is_merged.then(|| merge_before(&file, &mut plugin, &mut steps, source > 0)).transpose()?
+        };
+        if let Some(internal) = internal {
+            if topics.iter().any(|other| other.name.value == internal.name.value) {
                 let reason = format!("two aggregates are called {}; give one a name = \"…\"", plugin.step_name());
                 return Err(plugin.component.place.problem(reason));
             }
             add(&mut topics, source, std::mem::take(&mut steps));
             source = topics.len();
-            topics.push(merged);
+            topics.push(internal);
         }
         if source > 0 {
             read_internal_topic(&file, &mut plugin, steps.is_empty());
         }
-        let output = output(&file, &mut plugin)?;
-        let is_last = plugin.follow.as_ref().is_some_and(|follow| !follow.outputs.value.is_empty());
         steps.push(plugin);
         if is_last {
             add(&mut topics, source, std::mem::take(&mut steps));
-            source = if output.is_some() { topics.len() } else { 0 };
-            topics.extend(output);
+            source = 0;
         }
     }
-    check_end(&topics, source)?;
     Ok(topics)
 }
 
@@ -84,19 +84,35 @@ fn at<T>(place: &FileLocation, value: T) -> Located<T> {
     Located { value, place: place.clone() }
 }
 
-/// Refuses the end of the plugins at the follow stage if the topic at the position `source` is internal, and so has no reader.
-fn check_end(topics: &[TopicFile], source: usize) -> Result<(), Problem> {
-    let reason = "the next [[plugin]] gets these records, so there must be one with stage = \"follow\"";
-    topics.get(source).filter(|_| source > 0).map_or(Ok(()), |topic| Err(topic.name.place.problem(reason)))
+/// Refuses `retract` for the last of these steps, which passes its records on to the next one.
+fn check_passing(steps: &[PluginUse]) -> Result<(), Problem> {
+    match steps.last().and_then(|last| last.follow.as_ref()) {
+        Some(last) if last.retracts => {
+            Err(last.outputs.place.problem("missing: the tombstones of `retract` need a topic"))
+        }
+        _ => Ok(()),
+    }
 }
 
-/// Refuses the keys with which an aggregate would get a second internal topic directly behind that of a `repartition`.
-fn check_behind_repartition(follow: &FollowOptions) -> Result<(), Problem> {
-    let inputs = Some(&follow.inputs.place).filter(|_| !follow.inputs.value.is_empty());
-    inputs.or(follow.partitions.as_ref().map(|count| &count.place)).map_or(Ok(()), |place| {
-        Err(place
-            .problem("the broker divides the records of this plugin; remove repartition from the plugin before it"))
-    })
+/// Returns the internal topic that a plugin reads and must keep, unless that is a merged one. `steps` precede it, and
+/// read `source`.
+fn stored_topic<'i>(image: &'i Image, source: &TopicFile, steps: &[PluginUse], plugin: &PluginUse) -> Option<&'i str> {
+    // Only a merged topic can have the copies of inputs.
+    if !plugin.follow.as_ref()?.inputs.value.is_empty() {
+        return None;
+    }
+    let names: Vec<String> = steps.iter().map(PluginUse::step_name).collect();
+    image.stored_topic_before(&source.name.value, &names, &plugin.step_name())
+}
+
+/// Returns the stored topic with this name that a plugin reads, and makes that the output of the steps before it.
+fn keep_before(file: &TopicFile, plugin: &PluginUse, steps: &mut [PluginUse], name: &str) -> TopicFile {
+    let place = &plugin.component.place;
+    if let Some(last) = steps.last_mut().and_then(|last| last.follow.as_mut()) {
+        last.outputs = at(place, vec![name.to_owned()]);
+    }
+    let partitions = plugin.follow.as_ref().and_then(|follow| follow.partitions.clone());
+    internal_topic(file, at(place, name.to_owned()), partitions)
 }
 
 /// Returns true if the broker must divide the records of a plugin by their keys. `steps` precede it in its chain.
@@ -158,18 +174,6 @@ fn read_internal_topic(file: &TopicFile, plugin: &mut PluginUse, is_first: bool)
     if let Some(follow) = plugin.follow.as_mut().filter(|_| is_first) {
         follow.keep.get_or_insert_with(|| at(place, false));
     }
-}
-
-/// Returns the internal topic of a plugin with `repartition`, and makes that its output.
-fn output(file: &TopicFile, plugin: &mut PluginUse) -> Result<Option<TopicFile>, Problem> {
-    let Some(follow) = &mut plugin.follow else { return Ok(None) };
-    let Some(partitions @ Located { place, .. }) = &follow.repartition else { return Ok(None) };
-    let ((Some(name), _) | (None, Component::Registered { name, .. })) = (&follow.name, &plugin.component.value) else {
-        return Err(place.problem("the internal topic is named after the plugin; give it a name = \"…\""));
-    };
-    let name = format!("{REPARTITION_PREFIX}{}.{name}", file.name.value);
-    follow.outputs = at(place, vec![name.clone()]);
-    Ok(Some(internal_topic(file, at(place, name), Some(partitions.clone()))))
 }
 
 /// Returns an internal topic of a file. Without a number of partitions, it is created with that of the file's topic.
@@ -268,12 +272,6 @@ mod tests {
     }
 
     #[test]
-    fn the_topic_of_a_numbered_repartition_is_named_after_its_writer() {
-        let steps = ["split", "set-key; repartition = 2", "flatten", COUNT];
-        assert_eq!(layout(&steps), "a: split set-key | set-key: flatten count-by-window");
-    }
-
-    #[test]
     fn the_beginning_of_an_aggregate_holds_for_the_named_topics() {
         let topics = parse(&["split", &format!("{JOIN}; from = 'now'")]).unwrap();
         let [split, join] = [0, 1].map(|at| topics[at].plugins[0].follow.as_ref().unwrap());
@@ -289,7 +287,7 @@ mod tests {
                 &["join; from = '5'; inputs = ['b']; state = '1MiB'"],
                 "a.toml:6: plugin[0].from: the plugin reads several",
             ),
-            (&["set-key; repartition = 2", JOIN], "a.toml:10: plugin[1].inputs: the broker divides the records"),
+            (&["filter-fields; retract = true", COUNT], "a.toml:3: plugin[0].outputs: missing: the tombstones"),
             (&["set-key", COUNT, COUNT], "a.toml:12: plugin[2].use: two aggregates are called count-by-window"),
         ] {
             let found = parse(steps).unwrap_err();

@@ -134,14 +134,20 @@ pub fn parse_all(files: &[SourceFile]) -> Result<Vec<TopicFile>, Problems> {
 /// Parses the topic files among these.
 ///
 /// # Errors
-/// Fails with all problems of all files.
+/// Fails with all problems of all files, or if two files describe the same topic.
 pub fn parse_each(files: &[SourceFile]) -> Result<Vec<TopicFile>, Problems> {
-    let mut topics = Vec::new();
+    let mut topics: Vec<TopicFile> = Vec::new();
     let mut problems = Vec::new();
     let is_other = |text| describes_connector(text) || describes_access(text) || describes_schemas(text);
     for file in files.iter().filter(|file| !is_other(&file.text)) {
         match TopicFile::parse(&file.file, &file.text) {
-            Ok(topic) => topics.push(topic),
+            Ok(topic) => match topics.iter().find(|other| other.name.value == topic.name.value) {
+                None => topics.push(topic),
+                Some(first) => {
+                    let reason = format!("{} already describes the topic {}", first.name.place.file, topic.name.value);
+                    problems.push(topic.name.place.problem(reason));
+                }
+            },
             Err(found) => problems.extend(found.into_vec()),
         }
     }
@@ -152,19 +158,14 @@ pub fn parse_each(files: &[SourceFile]) -> Result<Vec<TopicFile>, Problems> {
 /// Returns the topic of each file, followed by its internal topics. `image` has those that exist.
 ///
 /// # Errors
-/// Fails if the steps of a file do not fit together, or if two files describe the same topic.
+/// Fails if the steps of a file do not fit together.
 pub fn with_internal_topics(files: Vec<TopicFile>, image: Option<&Image>) -> Result<Vec<TopicFile>, Problems> {
-    let mut topics: Vec<TopicFile> = Vec::new();
+    let mut topics = Vec::new();
     let mut problems = Vec::new();
     for file in files {
-        for topic in repartition::expand(file, image).map_err(|problem| problems.push(problem)).unwrap_or_default() {
-            match topics.iter().find(|other| other.name.value == topic.name.value) {
-                None => topics.push(topic),
-                Some(first) => {
-                    let reason = format!("{} already describes the topic {}", first.name.place.file, topic.name.value);
-                    problems.push(topic.name.place.problem(reason));
-                }
-            }
+        match repartition::expand(file, image) {
+            Ok(expanded) => topics.extend(expanded),
+            Err(problem) => problems.push(problem),
         }
     }
     Problems::check(problems)?;

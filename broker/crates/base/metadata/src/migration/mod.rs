@@ -1,5 +1,6 @@
 //! Brings the metadata of any release to the present form. No other module of this crate knows an earlier one.
 //!
+//! - `between_steps` finds the internal topics that a file keeps and would not create.
 //! - `replay` has the rules by which old entries of the Raft log are applied.
 //! - `traces` tells the kind of a connector's trace that is only a text.
 //! - An attachment passes [`Attachment::migrate`] whenever it enters an image: from a command, or from a snapshot,
@@ -12,6 +13,7 @@
 //!   without it, and must get the same responses and generations.
 //! - Commands stay as they were written, because a leader sends the entries of its log on to other nodes.
 
+mod between_steps;
 mod replay;
 mod traces;
 mod traits;

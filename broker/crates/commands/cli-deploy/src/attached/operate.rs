@@ -11,7 +11,7 @@ use millrace_cli_base::preview::{DryRun, warn_if_changed};
 use millrace_cli_base::steps::{FileStep, pipelines, topics_of_file};
 use millrace_cli_base::time::moment;
 use millrace_files::follow::start_at;
-use millrace_metadata::{FollowAction, StartAt, is_merged, topic_of_file};
+use millrace_metadata::{FollowAction, StartAt, topic_of_file};
 use serde_json::{Value, json};
 
 /// The commands of `millrace plugin` for attached plugins.
@@ -115,16 +115,9 @@ fn note_other_steps(steps: &[FileStep], (topic, name): (&str, &str), output: &mu
     let file = topic_of_file(topic);
     let is_it = |step: &FileStep| step.topic == topic && step.name() == Some(name);
     let pipeline = pipelines(steps, file).into_iter().find(|all| all.iter().any(is_it)).unwrap_or_default();
-    if pipeline.iter().any(|step| is_merged(&step.topic)) {
+    if pipeline.iter().any(FileStep::is_internal) {
         let names = pipeline.iter().filter_map(FileStep::name).join(", ");
-        return output.note(format!("note: all steps of its pipeline start over, on all their inputs: {names}"));
-    }
-    let later = pipeline.iter().skip_while(|step| !is_it(step)).filter(|step| step.topic != topic && step.has_state());
-    for later in later.filter_map(FileStep::name) {
-        output.note(format!(
-            "note: {later} comes after `repartition`, and keeps its state unless you reset it, too: \
-             `millrace plugin reset {file} --name {later} --to now`"
-        ));
+        output.note(format!("note: all steps of its pipeline start over, on all their inputs: {names}"));
     }
 }
 

@@ -89,7 +89,7 @@ impl Decoder<'_> {
     fn append(&self, Origin { stored, data, .. }: &Origin<'_>, out: &mut Vec<u8>) -> Result<(), RecordError> {
         let [key, value] = data;
         let [key_json, value_json] = &self.json;
-        // The step before a `repartition` has left the tags of a value that no longer fits its schema.
+        // The step before an internal topic has left the tags of a value that no longer fits its schema.
         let has_tags = self.typing.uses_tags() && (value.is_some() || !self.typing.source.is_mixed());
         let pairs = (has_tags || data.iter().flatten().any(|datum| datum.is_in_header)).then(|| {
             let own = stored.headers().iter().filter(|header| !is_of_host(header.key, data, has_tags));

@@ -185,7 +185,7 @@ pub struct Typing {
     /// The topics that get the results: the source itself, the view, or the outputs.
     targets: Vec<TypedTopic>,
     traits: PipelineTraits,
-    /// The topic whose subjects have the tags: the source, or the one that the records of a `repartition` come from.
+    /// The topic whose subjects have the tags: the source, or the one that the records of an internal topic come from.
     origin: TypedTopic,
     later: LaterSteps,
     tagged: hiding::KnownFields,
@@ -370,7 +370,7 @@ impl LaterSteps {
     }
 }
 
-/// Returns the topic whose file has the plugins before and after the internal topic of a `repartition`.
+/// Returns the topic whose file has the plugins before and after an internal topic.
 fn origin_of<'a>(image: &Image, internal: &'a str) -> Option<&'a str> {
     let (topic, _plugin) = internal.strip_prefix(REPARTITION_PREFIX)?.rsplit_once('.')?;
     image.topic(topic).map(|_| topic)

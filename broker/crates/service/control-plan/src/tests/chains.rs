@@ -17,7 +17,7 @@ fn step(plugin: &str) -> String {
 /// Applies plugins to the topic `in`, and checks that a second plan and that of an export are empty. Returns the new
 /// image and the warnings.
 #[track_caller]
-fn applied(image: &Image, plugins: &str) -> (Image, String) {
+pub(super) fn applied(image: &Image, plugins: &str) -> (Image, String) {
     let plan = plan_of_plugins(image, plugins);
     let warnings = super::consequences(image, &plan, crate::Origin::Files);
     let next = after(image, &Command::All(plan.commands));
@@ -42,7 +42,6 @@ fn a_plan_after_an_apply_and_that_of_an_export_are_empty() {
         format!("{filter}{mask}"),
         format!("{}{hourly}", follower("set-key", "repartition = false")),
         format!("{key}{filter}{}", dedupe("from = 'now'\npartitions = 3")),
-        format!("{}{filter}{hourly}", follower("set-key", "repartition = 2")),
         format!("{}{hourly}", follower("dedupe", "state = '1MiB'")),
         format!("{}{mask}", join("from = 'now'\nkeep = true")),
         format!("{}{mask}", join("").replace("inputs", "broadcast")),
@@ -195,19 +194,17 @@ fn an_aggregate_whose_records_are_not_sorted_gets_a_warning_with_the_way_out() {
         (after(image, &Command::All(plan.commands)), plan.warnings.join("\n"))
     };
     let (empty, _) = planned(&cluster(), &[("out", ""), ("other", "")]);
-    let (old_notation, unique) = (follower("set-key", "repartition = 2"), dedupe(""));
+    let unique = dedupe("");
     let [rekey, filter] = ["set-key", "filter-fields"].map(|plugin| follower(plugin, "outputs = ['other']"));
     let warnings = |first: &str, second: &str| planned(&empty, &[("in", first), ("other", second)]).1;
 
-    let found = warnings(&format!("{old_notation}{unique}"), "");
-    assert!(found.starts_with("dedupe of in can give different results"), "{found}");
-    assert!(found.contains("remove `repartition` from set-key of in"), "{found}");
     for reader in [dedupe(""), dedupe("partitions = 2")] {
         let found = warnings(&rekey, &reader);
+        assert!(found.starts_with("dedupe of other can give different results"), "{found}");
         assert!(found.contains("make dedupe a later step in the chain of set-key of in"), "{found}");
     }
     assert_eq!(warnings(&format!("{}{unique}", step("set-key")), ""), "");
-    assert_eq!(warnings(&format!("{old_notation}{}", count("tumbling = '1h'")), ""), "");
+    assert_eq!(warnings(&rekey, &count("tumbling = '1h'")), "");
 
     // The file of the aggregate is not part of the plan that adds a second writer.
     let (image, found) = planned(&empty, &[("in", &filter), ("other", &unique)]);

@@ -18,7 +18,6 @@ fn rolled_back(image: &Image, topic: &str) -> (Image, String) {
 fn a_rollback_does_what_an_apply_of_the_earlier_file_does_and_a_second_one_undoes_it() {
     let key = |keys: &str| follower("set-key", keys);
     for (old, new) in [
-        (key("repartition = 2") + &dedupe(""), key("repartition = 2\nrate = 5") + &dedupe("rate = 5")),
         (key("") + &dedupe(""), key("rate = 5") + &dedupe("rate = 5")),
         (key("") + &dedupe(""), key("name = 'renamed'") + &dedupe("")),
         (join(""), join("rate = 5")),
@@ -42,20 +41,6 @@ fn the_rollback_of_a_new_join_closes_its_inputs_and_cannot_be_undone() {
     assert!(warnings.contains("join still processes the rest of __repartition.in.to_join"), "{warnings}");
     assert!(plan_of_plugins(&image, &mask).is_empty() && image.topic("other").unwrap().feeds.is_empty());
     assert!(rollback_of(&image, "in").unwrap_err().contains("remains from an earlier plugin"));
-}
-
-#[test]
-fn each_side_of_a_numbered_repartition_can_go_back_alone() {
-    let key = |keys: &str| follower("set-key", &format!("repartition = 2\n{keys}"));
-    let image = cluster_with(&[&(key("") + &dedupe("")), &(key("rate = 5") + &dedupe("rate = 5"))]);
-    let (image, _) = rolled_back(&image, "__repartition.in.set-key");
-    assert!(plan_of_plugins(&image, &(key("rate = 5") + &dedupe(""))).is_empty());
-
-    // The second internal topic was left behind, so its writer cannot return.
-    let long = key("") + &follower("filter-fields", "repartition = 2") + &dedupe("");
-    let (image, warnings) = rolled_back(&cluster_with(&[&long, &(key("rate = 5") + &dedupe(""))]), "in");
-    assert!(warnings.contains("the steps after `repartition` are not rolled back"), "{warnings}");
-    assert!(plan_of_plugins(&image, &(key("") + &dedupe(""))).is_empty());
 }
 
 #[test]
