@@ -567,6 +567,81 @@ fn names_that_clients_choose_are_logged_with_escapes() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// Returns the declarations that other crates can see, each in one line. A trait and an enum are whole, and a function
+/// has only its signature. It relies on rustfmt, like [`without_tests`].
+fn public_declarations(code: &str) -> Vec<String> {
+    let indent = |line: &str| line.len() - line.trim_start().len();
+    let lines: Vec<_> = code.lines().collect();
+    let mut declarations = Vec::new();
+    for (at, first) in lines.iter().enumerate() {
+        let begins_with = |starts: &[&str]| starts.iter().any(|start| first.trim_start().starts_with(start));
+        if !begins_with(&["pub ", "type Err"]) {
+            continue;
+        }
+        let is_block = begins_with(&["pub trait ", "pub enum "]);
+        let is_last = |line: &&str| {
+            let is_outer = indent(line) <= indent(first);
+            if is_block {
+                is_outer && line.ends_with('}')
+            } else {
+                line.ends_with(';') || is_outer && line.ends_with(['{', '}', ','])
+            }
+        };
+        let last = lines[at..].iter().position(is_last).unwrap_or(0);
+        declarations.push(lines[at..=at + last].iter().map(|line| line.trim()).collect());
+    }
+    declarations
+}
+
+/// Returns true if a declaration has `String` as the type of an error.
+fn fails_with_text(declaration: &str) -> bool {
+    let text = declaration.replace("->", "").replace(' ', "");
+    let has_text_last = |(at, start): (usize, &str)| {
+        let rest = &text[at + start.len()..];
+        let mut depth = 1;
+        let end = rest.find(|character: char| {
+            depth += i32::from(character == '<') - i32::from(character == '>');
+            depth == 0
+        });
+        end.is_some_and(|end| rest[..end].trim_end_matches(',').ends_with(",String"))
+    };
+    ["typeErr=String;", "typeError=String;"].contains(&text.as_str())
+        || text.match_indices("Result<").any(has_text_last)
+}
+
+/// A caller can decide by the variant and the operands of an error, but not by a text.
+#[test]
+fn no_error_is_a_string_at_the_border_of_a_crate() {
+    let mut wrong = Vec::new();
+    for (path, code) in sources("broker/crates") {
+        let found = public_declarations(&code).into_iter().filter(|declaration| fails_with_text(declaration));
+        wrong.extend(found.map(|declaration| format!("{path}: {declaration}")));
+    }
+    assert!(wrong.is_empty(), "give these an error type, or make them pub(crate):\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn a_string_as_an_error_is_found_in_each_kind_of_declaration() {
+    let count = |code: &str| public_declarations(code).iter().filter(|found| fails_with_text(found)).count();
+    for code in [
+        "pub fn a(\n    b: [u8; 2],\n) -> BoxFuture<'_, Result<Vec<u8>, String>> {\n}",
+        "pub fn a(b: impl Fn() -> Result<(), String>) {\n}",
+        "pub trait A {\n    fn b();\n\n    fn c() -> Result<(), String>;\n}",
+        "pub type A =\n    fn() -> Result<\n        fn() -> u8,\n        String,\n    >;",
+        "pub struct A {\n    pub b: Result<u8, String>,\n}",
+        "impl FromStr for A {\n    type Err = String;\n}",
+    ] {
+        assert_eq!(count(code), 1, "{code}");
+    }
+    for code in [
+        "pub(crate) fn a() -> Result<(), String> {\n}",
+        "pub fn a() -> Result<BTreeMap<u8, String>> {\n    let b: Result<(), String> = c();\n}",
+        "pub struct A {\n    pub b: u8,\n    c: Result<u8, String>,\n}",
+    ] {
+        assert_eq!(count(code), 0, "{code}");
+    }
+}
+
 /// Returns the lines of a test file that sleep, or assert an upper bound on elapsed time in a test that is not ignored.
 fn lines_that_depend_on_time(code: &str) -> Vec<&str> {
     let (mut found, mut is_ignored, mut in_assert) = (Vec::new(), false, false);
