@@ -1,8 +1,8 @@
 //! The errors of settings.
 
 use millrace_iceberg_format::FormatError;
+use millrace_model::BoxError;
 use millrace_schema::ValueError;
-use std::error::Error;
 
 /// What is wrong with a setting.
 #[derive(Debug, thiserror::Error)]
@@ -19,7 +19,7 @@ pub enum OptionError {
     #[error("the column {0} cannot be in the key, because it is nested or a float; change key.columns")]
     UnfitKeyColumn(String),
     #[error(transparent)]
-    Declaration(Box<dyn Error + Send + Sync>),
+    Declaration(BoxError),
     #[error(transparent)]
     Column(#[from] ValueError),
     #[error(transparent)]

@@ -3,7 +3,7 @@
 use crate::shape::{Member, Shape};
 use crate::{OptionError, evolve, key};
 use millrace_iceberg_format::{FieldId, Schema};
-use std::error::Error;
+use millrace_model::BoxError;
 use std::str::FromStr;
 
 /// The settings of a [`Mapper`](crate::Mapper).
@@ -130,7 +130,7 @@ pub struct Columns(pub(crate) Shape);
 ///
 /// The SQL planner has the only such function. It is passed as a value, so that a change in the planner does not
 /// rebuild the connectors.
-pub type ColumnParser = fn(&str) -> Result<Vec<(String, sql_expr::Type)>, Box<dyn Error + Send + Sync>>;
+pub type ColumnParser = fn(&str) -> Result<Vec<(String, sql_expr::Type)>, BoxError>;
 
 impl Columns {
     /// Parses a declaration, which may be blank.

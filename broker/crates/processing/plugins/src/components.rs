@@ -12,7 +12,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, ready};
 use millrace_cluster::ClusterHandle;
 use millrace_config::builtin::Builtin;
-use millrace_model::{Clock, ContentHash, ProblemSubject, lock};
+use millrace_model::{BoxError, Clock, ContentHash, ProblemSubject, lock};
 use millrace_plugin_host::{CancelToken, GuestThreads, Lane, LoadError, Plugin, Runtime};
 use millrace_plugin_types::MAX_COMPONENT;
 use millrace_problems::{Problems, Repaired, quotes_full_disk};
@@ -66,13 +66,10 @@ impl ComponentError {
     }
 }
 
-/// The error of a [`ComponentBackup`]. This crate does not know the backup's types.
-pub type ComponentBackupError = Box<dyn std::error::Error + Send + Sync>;
-
 /// The copies of components outside of the cluster.
 pub trait ComponentBackup: Send + Sync {
     /// Returns a component, or `None` if the backup does not have it.
-    fn find(&self, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, ComponentBackupError>>;
+    fn find(&self, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, BoxError>>;
 }
 
 type Compiled = Shared<BoxFuture<'static, Result<Plugin, ComponentError>>>;

@@ -55,7 +55,7 @@ mod tally;
 mod tests;
 pub mod typed;
 
-pub use components::{ComponentBackup, ComponentBackupError, ComponentError, Components};
+pub use components::{ComponentBackup, ComponentError, Components};
 pub use connector_descriptions::{ConnectorDescription, describe_connector};
 pub use descriptions::{traits_of, window_lifetime};
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};

@@ -20,7 +20,7 @@ use millrace_metadata::{Limits as StoredLimits, PluginReference};
 use millrace_model::codec::Compression;
 use millrace_model::record::encode::{HeaderSource, RecordParts};
 use millrace_model::{
-    Batch, PartitionId, ProducerEpoch, ProducerId, Random, SystemClock, SystemRandom, Timestamp, rewrite,
+    Batch, BoxError, PartitionId, ProducerEpoch, ProducerId, Random, SystemClock, SystemRandom, Timestamp, rewrite,
 };
 use millrace_partition::{StageContext, StageOutcome};
 use millrace_plugin_host::{OsThreads, RuntimeOptions};
@@ -436,7 +436,7 @@ fn a_component_that_no_node_has_comes_from_the_backup_if_it_is_intact() {
     struct OneComponent;
 
     impl ComponentBackup for OneComponent {
-        fn find(&self, _: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, ComponentBackupError>> {
+        fn find(&self, _: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, BoxError>> {
             Box::pin(std::future::ready(Ok(Some(Bytes::from_static(b"a component")))))
         }
     }

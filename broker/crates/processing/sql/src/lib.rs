@@ -27,6 +27,7 @@ mod tree;
 
 pub use bind::{AGGREGATE_NAMES, FOREIGN_FUNCTIONS};
 pub use error::SqlError;
+use millrace_model::BoxError;
 pub use plan::{Plan, Program, ResultKey, StateBound, Step, StepRows, StepState, Task, TaskInput, TaskOutput};
 use planner::{MAX_DURATION, OPERATOR_COST, Planner, duration_text, milliseconds};
 pub use request::{Catalog, Column, KeyIndex, Place, Request, Settings, Signature, Source, Stage};
@@ -88,7 +89,7 @@ pub fn parse_columns(text: &str) -> Result<Vec<Column>, SqlError> {
 }
 
 /// Parses a declaration like [`parse_columns`], for crates that do not know the types of the planner.
-pub fn parse_column_types(text: &str) -> Result<Vec<(String, Type)>, Box<dyn std::error::Error + Send + Sync>> {
+pub fn parse_column_types(text: &str) -> Result<Vec<(String, Type)>, BoxError> {
     let columns = parse_columns(text)?;
     Ok(columns.into_iter().map(|column| (column.field.name, column.field.shape.sql_type())).collect())
 }

@@ -61,7 +61,7 @@ impl Bundle {
     /// # Errors
     /// Fails like [`Bundle::read`], and for each component in an OCI registry.
     pub fn of_node(topics: &Located<PathBuf>) -> Result<Self, Problems> {
-        check_topics(&topics.value).map_err(|error| topics.place.problem(error.to_string()))?;
+        check_topics(&topics.value).map_err(|error| topics.place.problem(error))?;
         Self::new(
             read_files(&[&topics.value])?,
             &topics.place,
@@ -99,7 +99,7 @@ impl Bundle {
         SchemaFile { path: Located { value: path, place }, .. }: &SchemaFile,
     ) -> Result<(), Problem> {
         let dir = Path::new(&place.file).parent().unwrap_or(Path::new(""));
-        let text = read_schema(&dir.join(path)).map_err(|error| place.problem(error.to_string()))?;
+        let text = read_schema(&dir.join(path)).map_err(|error| place.problem(error))?;
         let schema = SchemaText { file: place.file.clone(), path: path.clone(), text };
         if !self.request.schemas.contains(&schema) {
             self.request.schemas.push(schema);
@@ -113,7 +113,7 @@ impl Bundle {
         let (path, bytes) = match value {
             Component::Registered { .. } => return Ok(()),
             Component::File(path) => {
-                let bytes = read_component(&dir.join(path)).map_err(|error| place.problem(error.to_string()))?;
+                let bytes = read_component(&dir.join(path)).map_err(|error| place.problem(error))?;
                 (path.clone(), bytes)
             }
             Component::Oci(reference) => (reference.to_string(), pull(reference, place)?),

@@ -10,7 +10,7 @@ use millrace_access::Caller;
 use millrace_api::{ErrorKind, SqlEvent, SqlProgress};
 use millrace_control::ControlError;
 use millrace_control_records::{ReadLane, RecordService, SequentialReader, panicked, pause};
-use millrace_model::PartitionId;
+use millrace_model::{BoxError, PartitionId};
 use millrace_plugin_host::CancelToken;
 use millrace_plugins::Plugins;
 use millrace_shares::Permit;
@@ -215,8 +215,7 @@ impl SqlQuery {
         let _turn = if self.is_follower() { Some(self.records.budget().follower_turn().await) } else { None };
         let (input, reader) = self.readers.get_mut(at).ok_or_else(panicked)?;
         let mut reads = self.prepared.reads.get(&*input.topic).cloned().unwrap_or_default();
-        let check =
-            Box::new(move |part, writer: &_| reads.check(part, writer).map_err(Box::<dyn std::error::Error>::from));
+        let check = Box::new(move |part, writer: &_| reads.check(part, writer).map_err(BoxError::from));
         let portion = reader.read(partition, (input.position, check), self.prepared.options.halts).await?;
         let input = input.clone();
         let merges = self.prepared.options.follows && reader.partitions() > 1;

@@ -141,11 +141,11 @@ pub(super) fn read(section: &Section<'_, '_>, has_next: bool) -> Option<FollowOp
     }
     let from = match section.text("from") {
         None => StartAt::Beginning,
-        Some(from) => start_at(&from.value).map_err(|error| section.complain("from", error.to_string())).ok()?,
+        Some(from) => start_at(&from.value).map_err(|error| section.complain("from", error)).ok()?,
     };
     let name = section.text("name").map(|name| name.value);
     if let Some(Err(error)) = name.as_deref().map(check_plugin_name) {
-        section.complain("name", error.to_string());
+        section.complain("name", error);
     }
     let (state, table) = (size(section, "state"), read_table(section));
     let (keep, rate, standby) = (section.flag("keep"), section.count("rate"), section.is_on("standby"));

@@ -20,16 +20,15 @@ use millrace_files::directory::visible;
 use millrace_files::topic::{parse_each, read_files};
 use millrace_metadata::ContentHash;
 use millrace_metadata::security::{Acl, Operation, Pattern, Permission, QuotaName, ResourceType, Subject};
-use millrace_model::SystemRandom;
+use millrace_model::{BoxError, SystemRandom};
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// Reads the credentials by user from a copy of Kafka's metadata log.
-pub type KafkaCredentials = fn(&Path) -> Result<BTreeMap<String, Credentials>, Box<dyn Error>>;
+pub type KafkaCredentials = fn(&Path) -> Result<BTreeMap<String, Credentials>, BoxError>;
 
 /// The most bytes of a password.
 const LONGEST_PASSWORD: usize = 4096;

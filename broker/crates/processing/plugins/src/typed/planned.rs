@@ -8,11 +8,10 @@ use super::{Decoded, Session, TypedError, TypedTopic};
 use crate::known_faults::KnownFaults;
 use millrace_config::kafka_keys::SubjectName;
 use millrace_metadata::{Attachment, FaultPolicy, Stage, topic_of_file};
-use millrace_model::lock;
+use millrace_model::{BoxError, lock};
 use millrace_schema::{Kin, Lookups, Part, Query, ReadError, Registered, Relatives, SchemaId, TypeId, Writer};
 use serde_json::Value;
 use std::collections::VecDeque;
-use std::error::Error;
 use std::sync::{Arc, Mutex};
 
 /// The number of verdicts that a step keeps.
@@ -22,7 +21,7 @@ const LATER_VERSIONS: usize = 100;
 
 /// Compares `reads` in the config of a step with the first of some versions, and fails with the difference. The others
 /// are the later versions of its subject.
-pub type SchemaCheck = fn(reads: &Value, Part, versions: &[Writer], &Kin) -> Result<(), Box<dyn Error>>;
+pub type SchemaCheck = fn(reads: &Value, Part, versions: &[Writer], &Kin) -> Result<(), BoxError>;
 
 /// A step of a query that reads typed records.
 #[derive(Debug)]

@@ -9,6 +9,7 @@ use super::shapes::{CommonShape, common_shape, describe, shape_of_rows, widen};
 use super::stored::{StoredColumn, columns_read};
 use super::tags::{self, SubjectTags, TooManyTags};
 use super::{TopicColumns, Versions};
+use millrace_model::BoxError;
 use millrace_schema::{Kin, Part, ReadError, Writer};
 use millrace_sql::Plan;
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,6 @@ use sql_expr::Type;
 use sql_expr::json::{Field, Shape};
 use sql_expr::plan::RecordPart;
 use std::collections::BTreeSet;
-use std::error::Error;
 use std::sync::Arc;
 
 /// The content of `reads` in the config of a step that gets typed records. It can only gain fields.
@@ -74,12 +74,7 @@ struct InvalidPlan(serde_json::Error);
 ///
 /// # Errors
 /// Fails with the reason why the step cannot read the first of these versions.
-pub fn check_schema(
-    reads: &serde_json::Value,
-    part: Part,
-    versions: &[Writer],
-    kin: &Kin,
-) -> Result<(), Box<dyn Error>> {
+pub fn check_schema(reads: &serde_json::Value, part: Part, versions: &[Writer], kin: &Kin) -> Result<(), BoxError> {
     let reads = SourceReads::deserialize(reads).map_err(InvalidPlan)?;
     Ok(reads.check(part, versions, kin)?)
 }

@@ -249,8 +249,7 @@ fn read_rule(table: &Section<'_, '_>, principal: &str, permission: Permission, r
         table.complain_of_table(format!("the file makes more than {MOST_ACLS} ACLs; use prefixes such as \"logs-*\""));
         return Vec::new();
     }
-    rights::check_operations(&operations, &resources)
-        .unwrap_or_else(|error| table.complain("operation", error.to_string()));
+    rights::check_operations(&operations, &resources).unwrap_or_else(|error| table.complain("operation", error));
     rights::acls(principal, permission, &operations, &resources, &hosts)
 }
 
@@ -259,7 +258,7 @@ fn each<T, E: Display>(section: &Section<'_, '_>, key: &'static str, parse: impl
     let is_list = section.json(key).is_some_and(|found| found.value.is_array());
     let texts = if is_list { section.texts(key) } else { section.one_or_more_texts(key) };
     let texts = texts.map(|texts| texts.value).unwrap_or_default();
-    texts.iter().filter_map(|text| parse(text).map_err(|error| section.complain(key, error.to_string())).ok()).collect()
+    texts.iter().filter_map(|text| parse(text).map_err(|error| section.complain(key, error)).ok()).collect()
 }
 
 fn read_quotas(section: &Section<'_, '_>, is_of_address: bool) -> BTreeMap<String, Quota> {

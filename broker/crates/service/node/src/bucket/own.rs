@@ -28,7 +28,7 @@ use millrace_metadata::{BucketAccess, Image};
 use millrace_metrics::{BucketRequests, BucketSample, Metrics};
 use millrace_model::{BoxError, ContentHash, Offload, Timestamp, duration_of, lock};
 use millrace_partition::{History, Partitions};
-use millrace_plugins::{ComponentBackup, ComponentBackupError, Plugins};
+use millrace_plugins::{ComponentBackup, Plugins};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -324,9 +324,9 @@ struct BucketComponents {
 }
 
 impl ComponentBackup for BucketComponents {
-    fn find(&self, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, ComponentBackupError>> {
+    fn find(&self, hash: ContentHash) -> BoxFuture<'_, Result<Option<Bytes>, BoxError>> {
         let found = Backup::find_component(self.bucket.clone(), self.seal.clone(), hash);
-        found.map(|found| found.map_err(ComponentBackupError::from)).boxed()
+        found.map(|found| found.map_err(BoxError::from)).boxed()
     }
 }
 

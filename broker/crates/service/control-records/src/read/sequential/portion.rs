@@ -6,12 +6,11 @@ use super::super::selection::NAMED_SKIPS;
 use super::current::{Chosen, Survey};
 use millrace_model::builder::BuildError;
 use millrace_model::record::{NewRecord, RecordView};
-use millrace_model::{Batch, Offset, PartitionId, Timestamp, rewrite};
+use millrace_model::{Batch, BoxError, Offset, PartitionId, Timestamp, rewrite};
 use millrace_plugin_host::CancelToken;
 use millrace_plugins::{RecordOrigin, TracedRecords};
 use millrace_schema::{Part, Writer};
 use std::collections::{BTreeMap, VecDeque};
-use std::error::Error;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
@@ -55,7 +54,7 @@ impl Backlog {
 }
 
 /// Fails if a query cannot read a key or a value with this schema.
-pub type WriterCheck = Box<dyn FnMut(Part, &Arc<Writer>) -> Result<(), Box<dyn Error>> + Send>;
+pub type WriterCheck = Box<dyn FnMut(Part, &Arc<Writer>) -> Result<(), BoxError> + Send>;
 
 /// The records of one read.
 pub struct Portion {
