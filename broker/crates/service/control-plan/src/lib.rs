@@ -39,10 +39,12 @@ pub use differences::Differences;
 pub use grants::{settle_grants, unusable_grants};
 pub use guard::FileGuard;
 pub use hazards::{Hazards, Origin, check_version, refuse_omissions, version};
+pub use links::LeftOverTopic;
 pub use planner::FilePlanner;
 pub use queries::{DesiredQuery, QueryReport};
 pub use resolve::{Desired, attachment, component, resolve, resolved};
-pub use rollback::Rollback;
+pub use rollback::{Rollback, RollbackError};
+pub use state_budget::BudgetError;
 pub use warnings::{lost_history, reordered_rows, stopped_dependents};
 
 use millrace_api::{Difference, Hazard, KeptValue, PlanAnswer, PlannedQuery};

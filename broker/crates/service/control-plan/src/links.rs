@@ -49,8 +49,16 @@ pub(super) fn internal_output(attachment: &Attachment) -> Option<&String> {
     attachment.outputs.iter().find(|output| output.starts_with(REPARTITION_PREFIX))
 }
 
+/// An internal topic that remains from an earlier plugin.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0} remains from an earlier plugin, and its records would count twice; use `millrace topic delete {0}`, and \
+     apply the topic file"
+)]
+pub struct LeftOverTopic(String);
+
 /// Refuses to add a plugin whose internal topic remains from an earlier one. The plugin that reads it would get the records twice.
-pub(super) fn check_unused(topic: &str, attachments: &[Attachment], image: &Image) -> Result<(), String> {
+pub(super) fn check_unused(topic: &str, attachments: &[Attachment], image: &Image) -> Result<(), LeftOverTopic> {
     let attached = image.topic(topic).map_or(&[][..], |topic| &topic.attachments);
     // A new writer continues at the offsets of the one before it.
     let in_use = successors::in_use(image, topic_of_file(topic));
@@ -61,9 +69,5 @@ pub(super) fn check_unused(topic: &str, attachments: &[Attachment], image: &Imag
     let mut inputs = attachments.iter().flat_map(|it| &it.follow).flat_map(Follow::open_inputs);
     let copied = inputs.any(|input| input.topic == topic_of_file(topic)).then_some(topic);
     let mut internal = attachments.iter().filter_map(internal_output).map(String::as_str).chain(copied);
-    internal.find(is_left_over).map_or(Ok(()), |name| {
-        Err(format!(
-            "{name} remains from an earlier plugin, and its records would count twice; use `millrace topic delete {name}`, and apply the topic file"
-        ))
-    })
+    internal.find(is_left_over).map_or(Ok(()), |name| Err(LeftOverTopic(name.to_owned())))
 }

@@ -4,13 +4,40 @@
 //! file that have the latest one. It treats their earlier plugins like those of a file that is applied: a chain that
 //! returns before an internal topic continues at the offsets of the chain that it replaces.
 
+use super::links::LeftOverTopic;
 use super::resolve::FILE_VERSION;
+use super::state_budget::BudgetError;
 use super::{Differences, Plan, links, state_budget, state_loss, successors, warnings};
 use millrace_config::builtin::Builtin;
 use millrace_files::follow::StateLimits;
-use millrace_metadata::{Attachment, Command, Image, Topic, is_merged, topic_of_file};
+use millrace_metadata::{ApplyError, Attachment, Command, Image, LinkError, Topic, is_merged, topic_of_file};
 
-const NO_PLUGINS: &str = "it has no earlier plugins; to remove plugins, apply a topic file without them";
+/// The reason why the plugins of a topic cannot be rolled back.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum RollbackError {
+    #[error("a query defines the topic, and has no rollback; apply its earlier file")]
+    Query,
+    #[error("they belong to the file of {file}; use `millrace plugin rollback {file}`")]
+    InternalTopic { file: String },
+    #[error("it has no earlier plugins; to remove plugins, apply a topic file without them")]
+    NoPlugins,
+    #[error("that would remove {plugin}; to remove it, apply a topic file without it")]
+    Removal { plugin: String },
+    #[error(
+        "an aggregate would get its first or lose its last other input, which changes the format of its records; \
+         apply the earlier topic file instead"
+    )]
+    OtherInputs,
+    #[error(transparent)]
+    Refused(#[from] ApplyError),
+    #[error(transparent)]
+    Link(#[from] LinkError),
+    #[error(transparent)]
+    LeftOver(#[from] LeftOverTopic),
+    #[error(transparent)]
+    Budget(#[from] BudgetError),
+}
 
 /// The change that a rollback undoes.
 #[derive(Clone, Debug)]
@@ -25,10 +52,13 @@ pub struct Rollback {
 
 impl Rollback {
     /// Finds the last change of a file's plugins.
-    pub fn of(topic: &Topic, image: &Image) -> Result<Self, String> {
+    pub fn of(topic: &Topic, image: &Image) -> Result<Self, RollbackError> {
+        if topic.query().is_some() {
+            return Err(RollbackError::Query);
+        }
         let file = topic_of_file(&topic.name);
         if file != topic.name {
-            return Err(format!("they belong to the file of {file}; use `millrace plugin rollback {file}`"));
+            return Err(RollbackError::InternalTopic { file: file.to_owned() });
         }
         let mut changed = Vec::from_iter(image.topics_of_file(file));
         let last = changed.iter().map(|topic| topic.generation).max();
@@ -57,9 +87,9 @@ impl Rollback {
         self.created == other.created && self.topics.iter().map(version).eq(other.topics.iter().map(version))
     }
 
-    /// Returns the plan. Fails with the reason if there were no plugins, if a plugin at the produce or fetch stage would
+    /// Returns the plan. Fails if there were no plugins, if a plugin at the produce or fetch stage would
     /// be removed, or if they cannot be attached any more.
-    pub fn plan(&self, image: &Image, limits: StateLimits, builtins: &[Builtin]) -> Result<Plan, String> {
+    pub fn plan(&self, image: &Image, limits: StateLimits, builtins: &[Builtin]) -> Result<Plan, RollbackError> {
         let file = self.name.as_str();
         let restore = |topic: &Topic| Command::SetAttachments {
             topic: topic.id,
@@ -79,7 +109,7 @@ impl Rollback {
         let has_plugins = after.topic(&self.name).is_some_and(|it| !it.attachments.is_empty())
             || successors::in_use(&after, file).iter().any(|name| topic_of_file(name) == file);
         if !has_plugins {
-            return Err(NO_PLUGINS.to_owned());
+            return Err(RollbackError::NoPlugins);
         }
         self.topics.iter().try_for_each(|topic| check(topic, image, &after))?;
         state_budget::check_images(limits, image, &after)?;
@@ -95,14 +125,14 @@ impl Rollback {
     }
 }
 
-fn applied(image: &Image, commands: &[Command]) -> Result<Image, String> {
+fn applied(image: &Image, commands: &[Command]) -> Result<Image, RollbackError> {
     let (after, answer) = image.apply(image.index() + 1, &Command::All(commands.to_vec()));
-    answer.map_err(|error| error.to_string())?;
+    answer?;
     Ok(after)
 }
 
 /// Checks that a topic can get its previous attachments.
-fn check(topic: &Topic, before: &Image, after: &Image) -> Result<(), String> {
+fn check(topic: &Topic, before: &Image, after: &Image) -> Result<(), RollbackError> {
     let earlier = topic.previous_attachments.as_slice();
     // A topic can have the same plugin several times, for example to mask different fields. A new version in a file may have another name.
     let is_file = |it: &Attachment| it.plugin.version.starts_with(FILE_VERSION);
@@ -114,11 +144,10 @@ fn check(topic: &Topic, before: &Image, after: &Image) -> Result<(), String> {
         keeps(&|other| other.plugin.name == it.plugin.name, it.stage) || is_file(it) && keeps(&is_file, it.stage)
     };
     if let Some(removed) = topic.attachments.iter().find(|it| it.follow.is_none() && !remains(it)) {
-        let name = &removed.plugin.name;
-        return Err(format!("that would remove {name}; to remove it, apply a topic file without it"));
+        return Err(RollbackError::Removal { plugin: removed.plugin.name.clone() });
     }
     for attachment in earlier {
-        after.check_links(&topic.name, attachment).map_err(|error| error.to_string())?;
+        after.check_links(&topic.name, attachment)?;
     }
     links::check_unused(&topic.name, earlier, before)?;
     // The configs of a merged topic depend on this, and the metadata does not have the earlier ones.
@@ -126,9 +155,7 @@ fn check(topic: &Topic, before: &Image, after: &Image) -> Result<(), String> {
     let reads_others =
         |all: &[Attachment]| all.iter().flat_map(|it| &it.follow).flat_map(|it| &it.inputs).any(|it| it.topic != file);
     if reads_others(earlier) != reads_others(&topic.attachments) {
-        let reason = "an aggregate would get its first or lose its last other input, which changes the format of its \
-                      records; apply the earlier topic file instead";
-        return Err(reason.to_owned());
+        return Err(RollbackError::OtherInputs);
     }
     Ok(())
 }

@@ -1,9 +1,25 @@
 //! Checks that the states and tables of all plugins fit the memory that a node has for them.
 
 use super::Desired;
+use millrace_access::{StatesExceedShare, check_share_of_states};
 use millrace_config::{Problem, units};
 use millrace_files::follow::StateLimits;
 use millrace_metadata::Image;
+
+/// The states and tables of plugins could take too much memory.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum BudgetError {
+    #[error(
+        "the states and tables of all plugins could take {} on one node, which has {} for them; lower their limits, \
+         or raise state-budget in the [plugins] table of the nodes",
+        units::show_bytes(*needed),
+        units::show_bytes(*budget)
+    )]
+    Node { needed: u64, budget: u64 },
+    #[error(transparent)]
+    Tenant(#[from] StatesExceedShare),
+}
 
 /// Like [`check_images`], with the place of the last state or table in the files.
 pub(super) fn check_files(
@@ -20,16 +36,12 @@ pub(super) fn check_files(
 }
 
 /// Refuses a change after which a broker could need more than the budget, unless that is no more than before.
-pub(super) fn check_images(limits: StateLimits, before: &Image, after: &Image) -> Result<(), String> {
+pub(super) fn check_images(limits: StateLimits, before: &Image, after: &Image) -> Result<(), BudgetError> {
     let needed = after.state_memory(limits.of_partition);
     if needed <= most(limits, before) {
-        return millrace_access::check_share_of_states(limits, before, after).map_err(|error| error.to_string());
+        return Ok(check_share_of_states(limits, before, after)?);
     }
-    let [needed, budget] = [needed, limits.budget].map(units::show_bytes);
-    Err(format!(
-        "the states and tables of all plugins could take {needed} on one node, which has {budget} for them; \
-             lower their limits, or raise state-budget in the [plugins] table of the nodes"
-    ))
+    Err(BudgetError::Node { needed, budget: limits.budget })
 }
 
 /// Returns the most that the brokers may need after a change of this image.

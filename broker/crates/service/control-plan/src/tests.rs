@@ -104,7 +104,7 @@ fn cluster_with(lists: &[&str]) -> Image {
         .fold(cluster(), |image, plugins| after(&image, &Command::All(plan_of_plugins(&image, plugins).commands)))
 }
 
-fn rollback_of(image: &Image, topic: &str) -> Result<Plan, String> {
+fn rollback_of(image: &Image, topic: &str) -> Result<Plan, crate::RollbackError> {
     Rollback::of(image.topic(topic).unwrap(), image)?.plan(image, StateLimits::DEFAULT, builtins())
 }
 

@@ -127,11 +127,8 @@ impl PluginService {
         image: &Image,
     ) -> Result<Rollback, ControlError> {
         let named = image.topic(name).ok_or_else(|| ControlError::UnknownTopic(name.to_owned()))?;
-        let found = match named.query() {
-            Some(_) => Err("a query defines the topic, and has no rollback; apply its earlier file".to_owned()),
-            None => Rollback::of(named, image),
-        };
-        let mut rollback = found.map_err(|reason| ControlError::Rollback { topic: name.to_owned(), reason })?;
+        let mut rollback = Rollback::of(named, image)
+            .map_err(|error| ControlError::Rollback { topic: name.to_owned(), reason: error.to_string() })?;
         for Topic { name, previous_attachments, .. } in &mut rollback.topics {
             let topics = (name.as_str(), rights::input(image, name));
             FileGuard(&self.guard).authorize_attachments(caller, image, topics, previous_attachments)?;
@@ -147,7 +144,8 @@ impl PluginService {
         image: &Image,
     ) -> Result<Plan, ControlError> {
         let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
-        let mut plan = rollback.plan(image, self.state_limits, self.builtins).map_err(refused)?;
+        let mut plan =
+            rollback.plan(image, self.state_limits, self.builtins).map_err(|error| refused(error.to_string()))?;
         FileGuard(&self.guard).authorize_steps(caller, image, &mut plan)?;
         let Some(io) = &self.io else { return Ok(plan) };
         for topic in &rollback.topics {

@@ -40,7 +40,7 @@ fn the_rollback_of_a_new_join_closes_its_inputs_and_cannot_be_undone() {
     let (image, warnings) = rolled_back(&cluster_with(&[&mask, &format!("{mask}{}", join(""))]), "in");
     assert!(warnings.contains("join still processes the rest of __repartition.in.to_join"), "{warnings}");
     assert!(plan_of_plugins(&image, &mask).is_empty() && image.topic("other").unwrap().feeds.is_empty());
-    assert!(rollback_of(&image, "in").unwrap_err().contains("remains from an earlier plugin"));
+    assert!(rollback_of(&image, "in").unwrap_err().to_string().contains("remains from an earlier plugin"));
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn a_rollback_that_cannot_work_names_the_way_out() {
         (cluster_with(&[&both, &alone]), "in", "apply the earlier topic file"),
         (cluster_with(&[&both, &alone]), "__repartition.in.to_dedupe", "use `millrace plugin rollback in`"),
     ] {
-        let found = rollback_of(&image, topic).unwrap_err();
+        let found = rollback_of(&image, topic).unwrap_err().to_string();
         assert!(found.contains(expected), "{found}");
     }
 }
