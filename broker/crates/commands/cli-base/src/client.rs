@@ -303,9 +303,9 @@ impl Client {
                     self.target.file_name()
                 ))
             }
-            _ if error.error.ends_with("use https://") => {
-                error.next("write https:// in --broker, or in millrace.http.url of the client config")
-            }
+            // The routes answer in JSON. A port with TLS, also that of a proxy, refuses plaintext with a plain text.
+            _ if error.kind.is_none() && status == StatusCode::BAD_REQUEST && !self.url.has_tls => error
+                .next("if the port has TLS, write https:// in --broker, or in millrace.http.url of the client config"),
             _ => error,
         }
     }

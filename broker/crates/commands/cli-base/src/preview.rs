@@ -91,9 +91,8 @@ pub fn warn(impacts: &[Impact], output: &mut Output) {
 }
 
 /// Returns an impact as a sentence.
-pub fn describe(Impact { subject, repeated, skipped, exact, reason }: &Impact) -> String {
-    // The reason of a dependent that stops is a whole sentence, and nothing is counted for it.
-    if skipped.is_none() && reason.starts_with(subject) {
+pub fn describe(Impact { subject, repeated, skipped, exact, reason, stops }: &Impact) -> String {
+    if *stops {
         return printable(reason);
     }
     let records = |count: &Option<u64>| match count {

@@ -398,10 +398,10 @@ fn refused(error: ClientError, records: &[&NewRecord], sent: usize, json: bool) 
     if error.response().is_some_and(|it| it.code() == Some(ErrorCode::InvalidTopicException) && it.message.is_none()) {
         next.push_str("; clients cannot write to internal topics, so choose another topic");
     }
-    // The message ends with the first reasons, which the problems show, too. Kafka's is a raw list.
-    let repeated = faulty.first().filter(|_| !json).map(|(index, _)| format!("; record {index}: "));
+    let shows_problems = !faulty.is_empty() && !json;
     let mut error = CliError::from(error);
-    if let Some(at) = repeated.and_then(|first| error.error.find(RAW_REASONS).or_else(|| error.error.find(&first))) {
+    // Kafka ends its message with a raw list of the reasons that the problems show. Its protocol has no shorter one.
+    if shows_problems && let Some(at) = error.error.find(RAW_REASONS) {
         error.error.truncate(at);
     }
     CliError { problems, next: error.next.or(Some(next)), ..error }
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reason_of_an_invalid_record_is_printed_once_and_json_keeps_the_message_of_the_broker() {
+    fn kafkas_raw_list_of_reasons_is_left_out_and_json_keeps_the_message_of_the_broker() {
         let head = "One or more records have been rejected due to 1 record errors in total";
         let message = format!("{head}{RAW_REASONS} at most: [RecordError(batchIndex=0, message='no key')]");
         let error = |message: &str, json| {
@@ -436,7 +436,7 @@ mod tests {
         };
         assert_eq!(error(&message, false).error, format!("INVALID_RECORD: {head}"));
         let of_plugin = error("check refuses 1 of 1 records; record 0: no key", false);
-        assert_eq!(of_plugin.error, "INVALID_RECORD: check refuses 1 of 1 records");
+        assert_eq!(of_plugin.error, "INVALID_RECORD: check refuses 1 of 1 records; record 0: no key");
         assert_eq!(error(&message, false).problems, [FileLocation::file("record").problem("no key")]);
         assert_eq!(error(&message, true).error, format!("INVALID_RECORD: {message}"));
     }

@@ -275,6 +275,9 @@ pub struct Impact {
     pub exact: bool,
     /// Why, and how to avoid it.
     pub reason: String,
+    /// True for a view, a query or a plugin that the change stops. Nothing is counted, and the reason names the subject.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stops: bool,
 }
 
 impl Impact {

@@ -129,6 +129,7 @@ impl PreviewService {
                 skipped: None,
                 exact: false,
                 reason: conflict.consequence(),
+                stops: true,
             });
         }
         Ok(PlanAnswer { impacts, version, ..plan.into() })

@@ -291,7 +291,7 @@ fn may_coordinate(image: &Image, broker: &UnansweredBroker) -> bool {
 }
 
 fn skipping(subject: String, skipped: Option<u64>, reason: String) -> Impact {
-    Impact { subject, repeated: Some(0), skipped, exact: false, reason }
+    Impact { subject, repeated: Some(0), skipped, exact: false, reason, stops: false }
 }
 
 fn subject(reader: &TopicReader, topic: &Topic) -> String {

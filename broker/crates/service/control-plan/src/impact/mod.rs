@@ -104,11 +104,18 @@ impl<'a> Counter<'a> {
         match counts.unwrap_or(Err(CountError::TimedOut)) {
             Ok([repeated, skipped]) => {
                 let exact = !(repeated + skipped).is_bound;
-                Impact { subject, repeated: Some(repeated.records), skipped: Some(skipped.records), exact, reason }
+                Impact {
+                    subject,
+                    repeated: Some(repeated.records),
+                    skipped: Some(skipped.records),
+                    exact,
+                    reason,
+                    stops: false,
+                }
             }
             Err(error) => {
                 let reason = format!("{reason} (they cannot be counted now: {error})");
-                Impact { subject, repeated: None, skipped: None, exact: false, reason }
+                Impact { subject, repeated: None, skipped: None, exact: false, reason, stops: false }
             }
         }
     }
@@ -202,7 +209,7 @@ impl<'a> Counter<'a> {
 
 /// Returns the impact of a change that repeats and skips no record.
 const fn harmless(subject: String, reason: String) -> Impact {
-    Impact { subject, repeated: Some(0), skipped: Some(0), exact: true, reason }
+    Impact { subject, repeated: Some(0), skipped: Some(0), exact: true, reason, stops: false }
 }
 
 fn offsets(saved: &[GroupOffset]) -> Offsets {
