@@ -154,6 +154,8 @@ fn a_syntax_error_in_a_schema_has_its_line_and_its_column() {
         let (_, error) = site.ask("POST", "/subjects/a/versions", &json!({"schemaType": format, "schema": text}));
         let message = error["message"].as_str().unwrap();
         assert!(message.contains(place) && !message.contains("byte"), "{text}: {message}");
+        let (_, plan) = site.ask("POST", "/v1/subjects/a/plan", &json!({"schemaType": format, "schema": text}));
+        assert!(place.starts_with(&format!("line {}, ", plan["line"])), "{text}: {plan}");
     }
 }
 

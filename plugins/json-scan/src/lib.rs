@@ -136,6 +136,8 @@ pub struct Scanner<'a> {
     depth: u32,
     /// True if the innermost of them has just begun, so that no comma comes next.
     has_entered: bool,
+    /// Whether a syntax error names its offset.
+    names_offsets: bool,
     names: Names,
 }
 
@@ -156,7 +158,13 @@ impl<'a> Scanner<'a> {
 
     #[inline]
     fn at(text: &'a [u8], at: usize) -> Self {
-        Self { text, at, depth: 0, has_entered: false, names: Names::new() }
+        Self { text, at, depth: 0, has_entered: false, names_offsets: true, names: Names::new() }
+    }
+
+    /// Leaves the offset out of its syntax errors, for a caller that names the place itself.
+    #[must_use]
+    pub fn without_offsets(self) -> Self {
+        Self { names_offsets: false, ..self }
     }
 
     /// Creates a scanner at the value of a field of the outermost object, for a caller that reads the rest itself.
@@ -439,7 +447,11 @@ impl<'a> Scanner<'a> {
 
     #[cold]
     fn error(&self, reason: &str) -> ValueError {
-        ValueError::Invalid(format!("invalid JSON at byte {}: {reason}", self.at))
+        if self.names_offsets {
+            ValueError::Invalid(format!("invalid JSON at byte {}: {reason}", self.at))
+        } else {
+            ValueError::Invalid(format!("invalid JSON: {reason}"))
+        }
     }
 }
 

@@ -92,7 +92,7 @@ function SchemaForm({ fixed, latest }) {
 		schema: latest ? textOf(latest) : "",
 		references: latest?.references ?? [],
 	});
-	const [objections, setObjections] = useState(/** @type {string[]} */ ([]));
+	const [marks, setMarks] = useState(/** @type {{reason: string, line: number}[]} */ ([]));
 	async function check() {
 		if (!(await rightsOn("subject", subject)).includes("write"))
 			throw new Error(`you lack WRITE on the subject ${subject}`);
@@ -102,14 +102,13 @@ function SchemaForm({ fixed, latest }) {
 		const status = await get(statusUrl(subject));
 		/** @type {RegistrationPlan} */
 		const plan = await send("POST", `${statusUrl(subject)}/plan`, registration);
-		setObjections(plan.objections);
+		setMarks(plan.objections.map((reason) => ({ reason, line: plan.line ?? 0 })));
 		if (plan.objections.length > 0)
 			throw new Error("the registry would refuse this schema; the reason is below the editor");
 		if (plan.existing !== null)
 			throw new Error(`this is already version ${plan.existing} of ${subject}, so registering it would change nothing`);
 		review(subject, registration, status, await latestOf(subject));
 	}
-	const marks = objections.map((reason) => ({ reason, line: Number(/\bline (\d+)/.exec(reason)?.[1] ?? 0) }));
 	return html`
 		<${Form} submit="Check" onSubmit=${check} actions=${html`<${Button} kind="quiet" href=${fixed ? link`/schemas/${fixed}` : link`/schemas`}>Cancel<//>`}>
 			<${Card}>

@@ -38,4 +38,6 @@ export interface SubjectStatus {
 export interface RegistrationPlan {
 	existing: number | null;
 	objections: string[];
+	/** The line of a syntax error, from 1. */
+	line?: number;
 }

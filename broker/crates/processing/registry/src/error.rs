@@ -5,7 +5,7 @@ use millrace_access::Denied;
 use millrace_cluster::ProposeError;
 use millrace_metadata::ApplyError;
 use millrace_metadata::schemas::SchemaRefusal;
-use millrace_schema::CatalogError;
+use millrace_schema::{CatalogError, SchemaError};
 use thiserror::Error;
 
 /// The reason why an operation of the registry has failed.
@@ -39,7 +39,7 @@ pub enum RegistryError {
     },
     /// The schema is not valid.
     #[error("Invalid schema: {0}")]
-    InvalidSchema(String),
+    InvalidSchema(SchemaError),
     /// A rule set is not valid.
     #[error("the rule set is not valid: {0}")]
     InvalidRules(String),
@@ -58,6 +58,11 @@ pub enum RegistryError {
 }
 
 impl RegistryError {
+    /// Returns the error for a schema that is invalid as a whole.
+    pub fn invalid_schema(reason: impl Into<String>) -> Self {
+        Self::InvalidSchema(SchemaError::new(reason.into()))
+    }
+
     /// Returns true if the error may be due to a change that this node has not applied yet.
     pub(crate) const fn may_be_outdated(&self) -> bool {
         !matches!(

@@ -61,7 +61,7 @@ pub(crate) fn texts<'a>(
 }
 
 pub(crate) fn parse(format: Format, text: &str, used: &[Reference<'_>]) -> Result<Schema, RegistryError> {
-    Schema::parse(format, text, used).map_err(|error| RegistryError::InvalidSchema(error.0))
+    Schema::parse(format, text, used).map_err(RegistryError::InvalidSchema)
 }
 
 impl Parser {
@@ -86,7 +86,7 @@ impl Parser {
         let StoredSchema { context, id, guid, definition } = &**stored;
         let used = texts(schemas, context, &definition.references)?;
         let schema = Schema::parse(format_of(definition.schema_type), &definition.text, &used)
-            .map_err(|error| RegistryError::InvalidSchema(format!("the stored schema {id}: {error}")))?;
+            .map_err(|error| RegistryError::invalid_schema(format!("the stored schema {id}: {error}")))?;
         let tags = definition.metadata.as_ref().map(|metadata| metadata.tags.clone()).unwrap_or_default();
         let parsed = Arc::new(Registered { id: *id, guid: Some(*guid), schema: Arc::new(schema), tags });
         let bytes =

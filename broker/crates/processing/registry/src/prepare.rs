@@ -10,7 +10,7 @@ use millrace_metadata::schemas::{
     Definition, GLOBAL_SCOPE, Mode, NewVersion, RuleSet, SchemaMetadata, SchemaReference, SchemaRefusal, SchemaType,
     Schemas, SubjectConfig, Version, qualify, split,
 };
-use millrace_schema::{Format, Schema, limits};
+use millrace_schema::{Format, Schema, SchemaError, limits};
 use std::sync::Arc;
 
 /// The most bytes of the name of a subject, as of that in an ACL.
@@ -148,7 +148,7 @@ impl Registration {
         let (format, text, references) = match latest.map(|version| &version.schema.definition) {
             _ if !self.text.trim().is_empty() => (self.format, &self.text, &self.references),
             Some(latest) => (format_of(latest.schema_type), &latest.text, &latest.references),
-            None => return Err(RegistryError::InvalidSchema("the schema is empty".to_owned())),
+            None => return Err(RegistryError::invalid_schema("the schema is empty")),
         };
         check_size("the schema", text.len(), limits::SCHEMA_BYTES)?;
         let (context, mut rule_set) = (split(subject).0, self.rule_set.clone());
@@ -200,9 +200,9 @@ impl Registration {
             }
         }
         Schema::check_new(self.format, &self.text, &texts(schemas, context, &self.references)?).map_err(|error| {
-            RegistryError::InvalidSchema(format!(
-                "{error}; fix the schema, or set validateNewSchemas to false in the subject's config"
-            ))
+            let advice = "fix the schema, or set validateNewSchemas to false in the subject's config";
+            let reason = format!("{}; {advice}", error.reason);
+            RegistryError::InvalidSchema(SchemaError { reason, ..error })
         })
     }
 
@@ -211,12 +211,12 @@ impl Registration {
         let refuse = |reason: &str| Err(RegistryError::NotPermitted(format!("Subject {subject} {reason}")));
         match (schemas.mode(subject) == Mode::Import, self.id, self.version, schemas.next_version(subject)) {
             (_, Some(..0), ..) | (_, _, Some(..=-2 | 0), _) => {
-                Err(RegistryError::InvalidSchema("its id or version is out of range".to_owned()))
+                Err(RegistryError::invalid_schema("its id or version is out of range"))
             }
             (true, None, ..) => refuse("is not in read-write mode: in the mode IMPORT, a schema needs an id"),
             (false, Some(_), ..) => refuse("is not in import mode: leave the id out, or set the mode IMPORT"),
             (false, None, Some(number @ 1..), Some(next)) if number != next => {
-                Err(RegistryError::InvalidSchema(format!("its version is {number}, but the next one is {next}")))
+                Err(RegistryError::invalid_schema(format!("its version is {number}, but the next one is {next}")))
             }
             _ => Ok(()),
         }

@@ -250,7 +250,9 @@ fn an_invalid_default_is_accepted_only_by_an_import_or_a_lenient_subject() {
     let mut site = Site::new();
     let text = r#"{"type": "record", "name": "R", "fields": [{"name": "a", "type": "int", "default": null}]}"#;
     let of = |subject: &str| Registration::new(subject, Format::Avro, text);
-    assert!(matches!(site.register(&of("s")), Err(RegistryError::InvalidSchema(it)) if it.contains("field a")));
+    assert!(
+        matches!(site.register(&of("s")), Err(RegistryError::InvalidSchema(error)) if error.reason.contains("field a"))
+    );
     site.configure("lenient", SubjectConfig { validate_new_schemas: Some(false), ..Default::default() });
     assert_eq!(site.register(&of("lenient")), Ok((1, 1)));
     site.set_mode("s", Mode::Import);

@@ -5,8 +5,28 @@ use thiserror::Error;
 
 /// The reason why a text is not a valid schema.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{0}")]
-pub struct SchemaError(pub String);
+pub struct SchemaError {
+    /// What is wrong.
+    pub reason: String,
+    /// The line and the column of a syntax error, both counted from 1.
+    pub place: Option<(usize, usize)>,
+}
+
+impl SchemaError {
+    /// Returns an error that is not at one place of the text.
+    pub const fn new(reason: String) -> Self {
+        Self { reason, place: None }
+    }
+}
+
+impl fmt::Display for SchemaError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some((line, column)) = self.place {
+            write!(f, "line {line}, column {column}: ")?;
+        }
+        f.write_str(&self.reason)
+    }
+}
 
 /// The reason why a value does not match a schema.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

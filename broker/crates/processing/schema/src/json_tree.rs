@@ -193,12 +193,12 @@ pub(crate) fn java_order(one: &str, other: &str) -> Ordering {
 }
 
 pub(crate) fn too_deep() -> SchemaError {
-    SchemaError(format!("the schema is nested deeper than {} objects and arrays", limits::DEPTH))
+    SchemaError::new(format!("the schema is nested deeper than {} objects and arrays", limits::DEPTH))
 }
 
 impl From<json_scan::ValueError> for SchemaError {
     fn from(error: json_scan::ValueError) -> Self {
-        Self(error.to_string())
+        Self::new(error.to_string())
     }
 }
 

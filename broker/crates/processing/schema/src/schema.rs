@@ -149,7 +149,7 @@ impl Schema {
             (all, limits::REFERENCED_BYTES, "bytes with its references"),
         ] {
             if found > limit {
-                return Err(SchemaError(format!("the schema has {found} {what}, and the limit is {limit}")));
+                return Err(SchemaError::new(format!("the schema has {found} {what}, and the limit is {limit}")));
             }
         }
         let text = without_mark(text);

@@ -13,19 +13,18 @@ pub(crate) fn read_whole<T>(
     text: &[u8],
     read: impl FnOnce(&mut Scanner<'_>) -> Result<T, SchemaError>,
 ) -> Result<T, SchemaError> {
-    let mut scanner = Scanner::new(text)?;
-    let value = read(&mut scanner).map_err(|error| at_line(text, scanner.offset(), &error.0))?;
+    let mut scanner = Scanner::new(text)?.without_offsets();
+    let value = read(&mut scanner).map_err(|error| at_line(text, scanner.offset(), error.reason))?;
     let rest = text.get(scanner.offset()..).unwrap_or_default().trim_ascii_start();
     match scanner.end() {
         Ok(()) | Err(ValueError::Rejected(_)) => Ok(value),
-        Err(ValueError::Invalid(reason)) => Err(at_line(text, text.len() - rest.len(), &reason)),
+        Err(ValueError::Invalid(reason)) => Err(at_line(text, text.len() - rest.len(), reason)),
     }
 }
 
-fn at_line(text: &[u8], offset: usize, reason: &str) -> SchemaError {
+fn at_line(text: &[u8], offset: usize, reason: String) -> SchemaError {
     let before = String::from_utf8_lossy(text.get(..offset).unwrap_or(text));
     let line = before.split('\n').count();
     let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
-    let reason = reason.replace(&format!(" at byte {offset}"), "");
-    SchemaError(format!("line {line}, column {column}: {reason}"))
+    SchemaError { reason, place: Some((line, column)) }
 }

@@ -42,7 +42,7 @@ pub(super) fn check(model: &Model) -> Result<(), SchemaError> {
         if field.default.as_ref().is_some_and(|default| writer.whole(field.of, default).is_none()) {
             writer.check_steps()?;
             let (record, field) = (record.name(), &field.name);
-            return Err(SchemaError(format!(
+            return Err(SchemaError::new(format!(
                 "record {record:.200}: field {field:.100}: the default does not have its type"
             )));
         }
@@ -61,7 +61,7 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn check_steps(&self) -> Result<(), SchemaError> {
         let reason = "the defaults are too large once those of nested records are filled in";
-        if self.steps > STEPS { Err(SchemaError(reason.to_owned())) } else { Ok(()) }
+        if self.steps > STEPS { Err(SchemaError::new(reason.to_owned())) } else { Ok(()) }
     }
 
     fn whole(&mut self, id: TypeId, value: &Tree) -> Option<Box<[u8]>> {

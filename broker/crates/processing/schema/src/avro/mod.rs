@@ -54,7 +54,7 @@ impl AvroSchema {
         let (length, limit) =
             (print::print(&model, Form::Canonical).ok_or_else(json_tree::too_deep)?.len(), limits::SCHEMA_BYTES);
         if length > limit {
-            return Err(SchemaError(format!(
+            return Err(SchemaError::new(format!(
                 "the schema has {length} bytes as it is stored, and the limit is {limit}"
             )));
         }

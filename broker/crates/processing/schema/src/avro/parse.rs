@@ -17,7 +17,7 @@ const OF_FIELDS: [&str; 6] = ["type", "name", "doc", "aliases", "default", "orde
 const NAME_BYTES: usize = 2 * limits::REFERENCED_BYTES;
 
 macro_rules! invalid {
-    ($($reason:tt)*) => { SchemaError(format!($($reason)*)) };
+    ($($reason:tt)*) => { SchemaError::new(format!($($reason)*)) };
 }
 
 pub(super) fn parse(text: &str, references: &[Reference<'_>]) -> Result<Model, SchemaError> {

@@ -80,7 +80,7 @@ impl ConnectSchema {
 
     fn unsupported(&self, format: &str) -> SchemaError {
         let place = if self.field.is_empty() { "the record".to_owned() } else { format!("the field {}", self.field) };
-        SchemaError(format!("{place} has the type {self}, for which no schema of {format} can be derived"))
+        SchemaError::new(format!("{place} has the type {self}, for which no schema of {format} can be derived"))
     }
 }
 

@@ -200,7 +200,7 @@ impl ConnectSchema {
     /// # Errors
     /// Fails if it is none.
     pub fn parse(json: &[u8]) -> Result<Self, SchemaError> {
-        serde_json::from_slice(json).map_err(|error| SchemaError(format!("{:.200}", error.to_string())))
+        serde_json::from_slice(json).map_err(|error| SchemaError::new(format!("{:.200}", error.to_string())))
     }
 
     /// Returns its JSON.

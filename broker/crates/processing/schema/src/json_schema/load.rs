@@ -93,7 +93,7 @@ impl<'a> Loader<'_, 'a> {
             return Ok(*id);
         }
         let Some(id) = u32::try_from(self.ids.len()).ok().filter(|_| self.ids.len() < SUBSCHEMAS).map(NodeId) else {
-            return Err(SchemaError(format!("the schema has more than the limit of {SUBSCHEMAS} subschemas")));
+            return Err(SchemaError::new(format!("the schema has more than the limit of {SUBSCHEMAS} subschemas")));
         };
         self.ids.insert(tree.address(), id);
         let place = format!("{:.300}", place());

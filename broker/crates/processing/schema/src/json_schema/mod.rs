@@ -48,7 +48,7 @@ impl JsonSchema {
         let root = text::parse(text)?;
         let others = references.iter().map(|Reference { name, text }| match text::parse(text) {
             Ok(tree) => Ok((*name, tree)),
-            Err(reason) => Err(SchemaError(format!("the reference {name:.200} cannot be read: {reason}"))),
+            Err(reason) => Err(SchemaError::new(format!("the reference {name:.200} cannot be read: {reason}"))),
         });
         let others = others.collect::<Result<Vec<_>, _>>()?;
         let graph = load::graph(&Sources::new(&root, &others)?)?;

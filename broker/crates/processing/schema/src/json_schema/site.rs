@@ -21,7 +21,7 @@ pub(super) struct Site<'a> {
 
 impl<'a> Site<'a> {
     pub fn error(&self, reason: &str) -> SchemaError {
-        SchemaError(format!("the schema is invalid at {}: {reason}", self.place))
+        SchemaError::new(format!("the schema is invalid at {}: {reason}", self.place))
     }
 
     /// Returns the value of a keyword, if it is there and the draft has it.

@@ -94,7 +94,7 @@ impl<'a> Sources<'a> {
         document: ResourceId,
     ) -> Result<ResourceId, SchemaError> {
         if url.len() > URL_BYTES {
-            return Err(SchemaError(format!("the URL {url:.100}… is longer than the limit of {URL_BYTES} bytes")));
+            return Err(SchemaError::new(format!("the URL {url:.100}… is longer than the limit of {URL_BYTES} bytes")));
         }
         let (id, anchors, dynamic_anchors) = (ResourceId(self.resources.len()), BTreeMap::new(), BTreeMap::new());
         self.by_url.entry(url.clone()).or_insert(id);

@@ -125,7 +125,7 @@ impl<'g> Builder<'g> {
     fn spend(&mut self, steps: usize) -> Result<()> {
         self.steps += steps;
         if self.steps > STEPS {
-            return Err(SchemaError(format!(
+            return Err(SchemaError::new(format!(
                 "finding the fields of the schema takes more than the limit of {STEPS} steps; nest allOf, anyOf and oneOf less"
             )));
         }
@@ -154,7 +154,7 @@ impl<'g> Builder<'g> {
         let is_record = |node: &Node| node.object.as_ref().is_some_and(|rules| !rules.properties.is_empty());
         let found = self.search(&parts, Reach::Unnamed)?;
         match found.into_iter().filter(|node| !is_record(node)).find_map(|node| node.notes.tags.first()) {
-            Some(tag) => Err(SchemaError(format!(
+            Some(tag) => Err(SchemaError::new(format!(
                 "the tag {tag:.100} is in no property, so it would select no field; put it on or below an entry of properties"
             ))),
             None => Ok(()),

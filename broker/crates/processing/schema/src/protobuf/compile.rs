@@ -146,7 +146,7 @@ impl<'a> Compiler<'a> {
         if let Some([(one, _), (other, _)]) = sorted.array_windows().find(|[one, other]| one.0.number == other.0.number)
         {
             let fields = format!("{} and {}", one.name, other.name);
-            return Err(SchemaError(format!("the fields {fields} of {name} both have the number {}", one.number)));
+            return Err(SchemaError::new(format!("the fields {fields} of {name} both have the number {}", one.number)));
         }
         let features = self.names.scope(scope).features;
         let of_oneofs = written.oneofs.iter().map(|oneof| features.with(&oneof.options, &oneof.name));
@@ -187,7 +187,8 @@ impl<'a> Compiler<'a> {
             FieldType::Group(_) => None,
         };
         let names = self.names;
-        let invalid = |reason: &str| SchemaError(format!("the map {} {reason}", names.qualified(scope, &written.name)));
+        let invalid =
+            |reason: &str| SchemaError::new(format!("the map {} {reason}", names.qualified(scope, &written.name)));
         let kind = match (&written.of, entry) {
             (_, Some(_)) if oneof.is_some() => return Err(invalid("cannot be in a oneof")),
             (_, Some((scope, (key, value)))) => {

@@ -60,7 +60,7 @@ impl Features {
             else {
                 let values = values.iter().map(|(name, _)| *name).join(", ");
                 let owner = if name.is_empty() { "the file" } else { name };
-                return Err(SchemaError(format!("features.{feature} of {owner} must be one of {values}")));
+                return Err(SchemaError::new(format!("features.{feature} of {owner} must be one of {values}")));
             };
             match *value {
                 "EXPLICIT" => self.presence = Presence::Explicit,

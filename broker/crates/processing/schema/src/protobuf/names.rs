@@ -72,7 +72,7 @@ impl<'a> Names<'a> {
         let size = (bytes + usize::from(parts > 0) + name.len(), parts + 1);
         if size.0 > NAME_BYTES || size.1 > limits::DEPTH {
             let limit = format!("{NAME_BYTES} bytes or {} parts", limits::DEPTH);
-            return Err(SchemaError(format!("the full name of {name:.100} has more than {limit}")));
+            return Err(SchemaError::new(format!("the full name of {name:.100} has more than {limit}")));
         }
         let id = *self.scope_mut(parent).children.entry(name).or_insert(new);
         if id == new {
@@ -135,7 +135,7 @@ impl<'a> Names<'a> {
 
     /// Returns the error for a name that a scope has twice.
     pub fn twice(&self, scope: ScopeId, name: &str) -> SchemaError {
-        SchemaError(format!("{} is defined twice", self.qualified(scope, name)))
+        SchemaError::new(format!("{} is defined twice", self.qualified(scope, name)))
     }
 
     /// Returns the scope that a path of names leads to, or `from` if there is none. It is for names that were declared there.
@@ -169,7 +169,7 @@ impl<'a> Names<'a> {
         found.ok_or_else(|| {
             let place = Some(self.full_name(from)).filter(|it| !it.is_empty());
             let place = place.as_deref().unwrap_or("the file");
-            SchemaError(format!(
+            SchemaError::new(format!(
                 "{place} uses the type {name}, which is not defined; if another file has it, give that file as a reference"
             ))
         })

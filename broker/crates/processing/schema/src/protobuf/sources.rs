@@ -36,7 +36,7 @@ impl Sources {
         let main = Source { name: String::new(), file: read_file(text, parse)? };
         let read = |Reference { name, text }: &Reference<'_>| match read_file(text, text::parse) {
             Ok(file) => Ok(Source { name: (*name).to_owned(), file }),
-            Err(error) => Err(SchemaError(format!("in the reference {name:.200}: {error}"))),
+            Err(error) => Err(SchemaError::new(format!("in the reference {name:.200}: {error}"))),
         };
         let references = references.iter().map(read).collect::<Result<Vec<_>, _>>()?;
         let mut unvisited = references.iter().map(|it| (it.name.as_str(), &it.file)).into_map();
@@ -86,7 +86,7 @@ fn refuse_circles<'a>(
     if let Some(file) = unvisited.get(name).copied() {
         if path.contains(&name) {
             let circle: Vec<_> = path.iter().copied().skip_while(|it| *it != name).chain([name]).collect();
-            return Err(SchemaError(format!("the imports form a circle: {:.500}", circle.join(" imports "))));
+            return Err(SchemaError::new(format!("the imports form a circle: {:.500}", circle.join(" imports "))));
         }
         path.push(name);
         for import in file.all_imports() {

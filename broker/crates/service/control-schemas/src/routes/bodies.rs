@@ -64,7 +64,7 @@ pub(super) async fn registration(call: &RegistryCall) -> Answer<Registration> {
     coerce(&mut body);
     let posted = Posted::deserialize(body)
         .map_err(|error| RestError::invalid(format!("the body is invalid: {:.500}", error.to_string())))?;
-    let invalid = |reason: &str| RestError::from(RegistryError::InvalidSchema(reason.to_owned()));
+    let invalid = |reason: &str| RestError::from(RegistryError::invalid_schema(reason));
     let has_tags = posted.schema_tags_to_add.iter().chain(&posted.schema_tags_to_remove).any(|it| !it.is_empty());
     if has_tags || posted.propagate_schema_tags == Some(true) {
         return Err(RestError::not_served("schemaTagsToAdd, schemaTagsToRemove and propagateSchemaTags"));

@@ -44,6 +44,9 @@ pub(super) struct RegistrationPlan {
     existing: Option<i32>,
     /// Why the registry would refuse the schema.
     objections: Vec<String>,
+    /// The line of the schema, from 1, if the objection is a syntax error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    line: Option<usize>,
 }
 
 pub(super) async fn status(call: RegistryCall) -> Answer {
@@ -60,7 +63,10 @@ pub(super) async fn plan(call: RegistryCall) -> Answer {
         Ok(Prepared::New(_)) => {}
         Ok(Prepared::Existing(version)) => plan.existing = Some(version.number),
         Err(RegistryError::Incompatible(conflict)) => plan.objections.push(conflict.to_string()),
-        Err(RegistryError::InvalidSchema(reason)) => plan.objections.push(reason),
+        Err(RegistryError::InvalidSchema(error)) => {
+            plan.objections.push(error.to_string());
+            plan.line = error.place.map(|(line, _)| line);
+        }
         Err(RegistryError::Refused(refusal @ SchemaRefusal::UnknownReference { .. })) => {
             plan.objections.push(refusal.to_string());
         }

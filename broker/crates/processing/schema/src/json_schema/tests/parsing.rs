@@ -32,7 +32,7 @@ fn an_invalid_schema_is_refused_with_the_place_and_the_keyword() {
         (r##"{"not":{"$ref":"#/definitions/a"}}"##, "at #/not: the $ref #/definitions/a points to nothing"),
         (r#"{"$schema":"https://json-schema.org/draft/2020-12/schema","items":[]}"#, "write prefixItems"),
     ] {
-        let error = parse(text).unwrap_err().0;
+        let error = parse(text).unwrap_err().to_string();
         assert!(error.contains(expected), "{text}: {error}");
     }
 }
@@ -63,7 +63,7 @@ fn an_absent_or_unknown_draft_is_draft_7() {
 fn a_file_or_a_url_is_only_a_name() {
     let file = concat!("file://", env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     for name in [file, "https://schemas.invalid/a.json", "a.json"] {
-        let error = with_references(&json!({"$ref": name}), &[]).unwrap_err().0;
+        let error = with_references(&json!({"$ref": name}), &[]).unwrap_err().to_string();
         assert!(error.contains("is not among the references"), "{error}");
         let schema = with_references(&json!({"$ref": name}), &[(name, json!({"type": "null"}))]).unwrap();
         assert!(validate(&schema, "null").is_ok() && validate(&schema, 1).is_err());
@@ -110,7 +110,7 @@ fn a_schema_beyond_a_limit_is_refused_with_the_limit() {
         (json!({"pattern": format!("(?i){}", "[ -\u{10ffff}]".repeat(1000))}).to_string(), "limit of 64 MiB"),
         (chain(2000, wide, json!({})).to_string(), "limit of 2000000 steps"),
     ] {
-        let error = parse(&text).map(drop).unwrap_err().0;
+        let error = parse(&text).map(drop).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
 }

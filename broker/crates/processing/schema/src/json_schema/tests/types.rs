@@ -107,7 +107,7 @@ fn a_tag_is_found_wherever_it_can_apply() {
 fn a_tag_that_no_field_can_take_is_refused() {
     let tag = json!({"type": "string", "confluent:tags": ["PII"]});
     for value in [json!({"items": tag}), json!({"anyOf": [{"patternProperties": {"^card": tag}}]})] {
-        assert!(with_references(&value, &[]).unwrap_err().0.starts_with("the tag PII is in no property"));
+        assert!(with_references(&value, &[]).unwrap_err().to_string().starts_with("the tag PII is in no property"));
     }
     let record = json!({"properties": {"a": {}}, "confluent:tags": ["PII"]});
     assert_eq!(fields(&schema(&record))[0].tags, [""; 0]);

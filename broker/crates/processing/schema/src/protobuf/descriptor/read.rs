@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub fn read(bytes: &[u8]) -> Result<File, SchemaError> {
     let invalid = |reason: &str| {
-        SchemaError(format!(
+        SchemaError::new(format!(
             "the schema is neither the text of a .proto file nor a FileDescriptorProto in Base64: {reason:.300}"
         ))
     };
@@ -23,7 +23,7 @@ pub fn read(bytes: &[u8]) -> Result<File, SchemaError> {
     }
     // A registry stores the text, so the text decides what the schema is. The parser also checks names and numbers.
     let text = text::print_within(&file(&value_of(&message))?, limits::SCHEMA_BYTES)?;
-    text::parse(&text).map_err(|error| SchemaError(format!("the descriptor is not valid as text: {error}")))
+    text::parse(&text).map_err(|error| SchemaError::new(format!("the descriptor is not valid as text: {error}")))
 }
 
 fn string(of: &Value, field: &str) -> String {
@@ -37,7 +37,9 @@ fn number(of: &Value, field: &str) -> i32 {
 fn file(of: &Value) -> Result<File, SchemaError> {
     let edition = || Syntax::edition(string(of, "edition").trim_start_matches("EDITION_"));
     let syntax = match &*string(of, "syntax") {
-        "editions" => Some(edition().ok_or_else(|| SchemaError("the edition is neither 2023 nor 2024".to_owned()))?),
+        "editions" => {
+            Some(edition().ok_or_else(|| SchemaError::new("the edition is neither 2023 nor 2024".to_owned()))?)
+        }
         other => Syntax::named(other),
     };
     let mut file = File { syntax, package: string(of, "package"), ..File::default() };
@@ -73,7 +75,8 @@ fn message(of: &Value, nested: &str, syntax: Syntax) -> Result<Message, SchemaEr
             found.fields.push(field);
         } else {
             let oneof = usize::try_from(number(of, "oneof_index")).ok().and_then(|at| found.oneofs.get_mut(at));
-            let missing = || SchemaError(format!("the field {:.100} is in a oneof that is not declared", field.name));
+            let missing =
+                || SchemaError::new(format!("the field {:.100} is in a oneof that is not declared", field.name));
             oneof.ok_or_else(missing)?.fields.push(Field { label: None, ..field });
         }
     }

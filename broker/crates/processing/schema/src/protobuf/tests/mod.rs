@@ -13,7 +13,7 @@ use crate::{Format, Reference, Schema};
 
 fn parse_with(text: &str, references: &[(&str, &str)]) -> Result<Schema, String> {
     let references: Vec<_> = references.iter().map(|(name, text)| Reference { name, text }).collect();
-    Schema::parse(Format::Protobuf, text, &references).map_err(|error| error.0)
+    Schema::parse(Format::Protobuf, text, &references).map_err(|error| error.to_string())
 }
 
 fn parse(text: &str) -> Schema {

@@ -231,7 +231,7 @@ impl<'a> Cursor<'a> {
     pub fn error(&self, reason: &str) -> SchemaError {
         let before = self.text.get(..self.text.len() - self.rest.len()).unwrap_or_default();
         let (line, column) = (before.matches('\n').count(), before.chars().rev().take_while(|it| *it != '\n').count());
-        SchemaError(format!("line {}, column {}: {reason}", line + 1, column + 1))
+        SchemaError { reason: reason.to_owned(), place: Some((line + 1, column + 1)) }
     }
 }
 

@@ -12,7 +12,7 @@ pub fn print_within(file: &File, limit: usize) -> Result<String, SchemaError> {
     let mut printer = Printer { out: String::new(), level: 0, limit, is_edition };
     printer.file(file);
     if printer.out.len() > limit {
-        return Err(SchemaError(format!("the canonical text of the schema has more than {limit} bytes")));
+        return Err(SchemaError::new(format!("the canonical text of the schema has more than {limit} bytes")));
     }
     Ok(printer.out)
 }
