@@ -153,6 +153,7 @@ fn a_search_counts_what_it_cannot_judge_and_streams_its_progress() {
     site.post("/v1/topics/orders/produce", &json!({"key": {"text": "${env:PATH}"}, "tombstone": true}));
     let (status, error) = site.ask("GET", &format!("/v1/topics/orders/records?{}", search("n >> 1")), &Value::Null);
     assert!(status == 400 && error["error"].as_str().unwrap().starts_with("the condition is wrong"), "{error}");
+    assert_eq!(error["parameter"], "where");
     assert_eq!(values(&site.read("orders", &search("$key == '${env:PATH}'"), ALL)), [""]);
 
     let path = format!("/v1/topics/orders/records?order=newest&{}", search("n >= 2"));

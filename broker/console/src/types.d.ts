@@ -124,6 +124,8 @@ export interface FileProblem {
 	column?: number;
 	key: string;
 	reason: string;
+	/** The output, the input or the dead-letter topic that does not exist. */
+	missing_topic?: string;
 }
 
 export interface Difference {

@@ -52,11 +52,7 @@ const Outdated = ({ draft, inForce }) => html`
  * @param {{problems?: FileProblem[], creates: string[], onChange: (creates: string[]) => void}} props
  */
 function NewTopics({ problems = [], creates, onChange }) {
-	// An empty table would be of no use.
-	const missing = problems.flatMap(
-		({ key, reason }) =>
-			(!key.endsWith("table.topic") && /^the topic ([\w.-]+) does not exist/.exec(reason)?.[1]) || [],
-	);
+	const missing = problems.flatMap((problem) => problem.missing_topic ?? []);
 	const box = (/** @type {string} */ name) => html`
 		<${ui.CheckField} key=${name} label="Also create the topic ${name}" value=${creates.includes(name)}
 			onChange=${(isOn) => onChange(isOn ? [...creates, name] : creates.filter((it) => it !== name))} />`;

@@ -1,5 +1,4 @@
 import {
-	ApiError,
 	Button,
 	CheckField,
 	done,
@@ -41,13 +40,6 @@ function Headers({ value: headers, onChange }) {
 	return html`${rows}<div><${Button} icon="plus" onClick=${() => onChange([...headers, { name: "", value: "" }])}>Add a header<//></div>`;
 }
 
-/** Adds the reasons of a plugin to its error. @param {unknown} thrown @returns {never} */
-function explain(thrown) {
-	const error = ApiError.from(thrown);
-	const reasons = /** @type {{reason: string}[]} */ (error.body.refused ?? []).map((it) => it.reason);
-	throw new Error([error.message, ...reasons.filter((it) => !error.message.includes(it))].join("\n"));
-}
-
 /** @param {{topic: TopicSummary}} props */
 export function Produce({ topic: { name, partitions } }) {
 	const headers = /** @type {Header[]} */ ([]);
@@ -70,7 +62,7 @@ export function Produce({ topic: { name, partitions } }) {
 			partition: partition === "" ? undefined : Number(partition),
 		};
 		const stored = /** @type {{partition: number, offset: unknown}} */ (
-			await send("POST", path`/v1/topics/${name}/produce`, record).catch(explain)
+			await send("POST", path`/v1/topics/${name}/produce`, record)
 		);
 		done(`Partition ${stored.partition} has taken the record at offset ${stored.offset}.`);
 	}

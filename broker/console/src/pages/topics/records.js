@@ -263,7 +263,7 @@ export function Records({ topic: { name, partitions } }) {
 	const { records, progress, error, reload } = reading;
 	const all = isLive ? undefined : withQuery(url, queryOf({ ...given, order: undefined, cursor: undefined }));
 	const downloads = html`<${Downloads} topic=${name} url=${all} shown=${records} />`;
-	const wrong = error?.message.startsWith("the condition") ? error.message.replace("`where`, ", "") : undefined;
+	const wrong = error?.body.parameter === "where" ? error.message : undefined;
 	return html`
 		<div class="card list">
 			<div class="toolbar">

@@ -34,7 +34,7 @@ impl FileLocation {
 
     /// Creates a problem at this place.
     pub fn problem(&self, reason: impl ToString) -> Problem {
-        Problem { place: self.clone(), column: 0, reason: reason.to_string() }
+        Problem { place: self.clone(), column: 0, reason: reason.to_string(), missing_topic: None }
     }
 }
 
@@ -50,6 +50,9 @@ pub struct Problem {
     pub column: usize,
     /// What is wrong, and how to correct it.
     pub reason: String,
+    /// The output, the input or the dead-letter topic of a plugin, if the problem is that it does not exist.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_topic: Option<Box<str>>,
 }
 
 const fn is_zero(number: &usize) -> bool {

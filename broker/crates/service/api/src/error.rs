@@ -65,11 +65,14 @@ pub struct ErrorAnswer {
     /// How far the node has built the index that a look-up needs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<crate::IndexProgress>,
+    /// `where`, if the condition of a search is at fault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parameter: Option<Box<str>>,
 }
 
 impl ErrorAnswer {
     /// Creates an error without a controller and without problems.
     pub fn new(kind: ErrorKind, error: impl Into<String>) -> Self {
-        Self { kind, error: error.into(), controller: None, problems: Vec::new(), progress: None }
+        Self { kind, error: error.into(), controller: None, problems: Vec::new(), progress: None, parameter: None }
     }
 }

@@ -1,9 +1,9 @@
 //! Checks the topics that plugins write to and look up in: outputs, dead-letter topics, changelogs and tables.
 
 use super::{Desired, successors};
-use millrace_config::Problem;
+use millrace_config::{FileLocation, Problem};
 use millrace_files::topic::PluginUse;
-use millrace_metadata::{Attachment, Follow, Image, MAX_TOPIC_NAME, REPARTITION_PREFIX, topic_of_file};
+use millrace_metadata::{Attachment, Follow, Image, LinkError, MAX_TOPIC_NAME, REPARTITION_PREFIX, topic_of_file};
 use std::collections::BTreeSet;
 
 /// Checks the outputs of a desired topic in the image that will have it.
@@ -13,9 +13,9 @@ pub(super) fn check(topic: &Desired, image: &Image) -> Vec<Problem> {
     for (plugin, attachment) in topic.file.plugins.iter().zip(&topic.attachments) {
         let name = &topic.file.name.value;
         let checked = attachment.dead_letters().map(|dead_letters| image.check_output(name, dead_letters));
-        if let Err(reason) = checked.unwrap_or(Ok(())).and_then(|()| image.check_produce_stage(name, attachment)) {
+        if let Err(error) = checked.unwrap_or(Ok(())).and_then(|()| image.check_produce_stage(name, attachment)) {
             let place = plugin.dead_letter_topic.as_ref().map_or(&plugin.component.place, |topic| &topic.place);
-            problems.push(place.problem(reason));
+            problems.push(problem_of_link(place, &error));
         }
         if let Some(table) = plugin.lookup_table() {
             problems.extend(image.check_table(&table.value).err().map(|reason| table.place.problem(reason)));
@@ -37,11 +37,20 @@ pub(super) fn check(topic: &Desired, image: &Image) -> Vec<Problem> {
             problems.push(keep.place.problem(reason));
         }
         let refused = follow.open_inputs().filter_map(|input| image.check_input(name, &input.topic).err());
-        problems.extend(refused.map(|reason| options.inputs.place.problem(reason)));
+        problems.extend(refused.map(|error| problem_of_link(&options.inputs.place, &error)));
         let refused = attachment.outputs.iter().filter_map(|output| image.check_output(name, output).err());
-        problems.extend(refused.map(|reason| options.outputs.place.problem(reason)));
+        problems.extend(refused.map(|error| problem_of_link(&options.outputs.place, &error)));
     }
     problems
+}
+
+/// Returns the problem of a topic that a plugin writes or reads. If it is missing, the console offers to create it.
+fn problem_of_link(place: &FileLocation, error: &LinkError) -> Problem {
+    let missing_topic = match error {
+        LinkError::Missing(topic) => Some(topic.as_str().into()),
+        _ => None,
+    };
+    Problem { missing_topic, ..place.problem(error) }
 }
 
 /// Returns the internal topic to which a plugin writes, if it has one.

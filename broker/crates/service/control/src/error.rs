@@ -30,6 +30,9 @@ pub enum ControlError {
     /// An ad hoc query is wrong.
     #[error("{0}")]
     Query(Problem),
+    /// The plugin that searches records refuses the parameter `where`.
+    #[error("the condition is wrong: {0:.1000}")]
+    Condition(String),
     /// A broker has not confirmed the files, or cannot run the plugins of a topic.
     #[error("{NOT_IN_FORCE}\n{0}")]
     NotInForce(Problems),
@@ -123,7 +126,7 @@ impl ControlError {
             Self::Rollback { .. } | Self::NoMirror(_) | Self::ReservedName(_) | Self::PartOfMillrace(_) => {
                 ErrorKind::Conflict
             }
-            Self::Query(_) | Self::Relay(RelayError::Invalid(_)) => ErrorKind::InvalidRequest,
+            Self::Query(_) | Self::Condition(_) | Self::Relay(RelayError::Invalid(_)) => ErrorKind::InvalidRequest,
             Self::Relay(RelayError::UnknownBroker(_)) => ErrorKind::NotFound,
             Self::Relay(RelayError::Unsent(_)) | Self::IndexBuilding { .. } => ErrorKind::Unavailable,
             Self::Relay(RelayError::NoResponse { .. }) => ErrorKind::TimedOut,
@@ -171,6 +174,7 @@ impl From<ControlError> for ErrorAnswer {
             ControlError::Cluster(ProposeError::NotController { controller }) => {
                 Self { controller: controller.map(millrace_model::NodeId::get), ..answer }
             }
+            ControlError::Condition(_) => Self { parameter: Some("where".into()), ..answer },
             ControlError::IndexBuilding { progress, .. } => Self { progress: Some(progress), ..answer },
             _ => answer,
         }

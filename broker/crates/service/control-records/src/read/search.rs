@@ -1,7 +1,6 @@
 //! Judges records by a condition. The plugin `filter-fields` does that, so a search finds what a filter would keep.
 
 use super::decode::Decoded;
-use super::invalid;
 use crate::RecordService;
 use millrace_access::Caller;
 use millrace_config::builtin::CONDITION;
@@ -87,7 +86,7 @@ async fn sandbox(service: &RecordService, topic: &str, condition: &str) -> Resul
     let started = plugins.sandbox(&[topic.into()], &[attachment], Purpose::Trial).await;
     started.map_err(|(_, error)| match error.cause {
         AttachmentFault::Attach(AttachError::Configure(reason)) => {
-            invalid(format!("the condition is wrong: {:.1000}", millrace_files::serde_text::plain(&reason)))
+            ControlError::Condition(millrace_files::serde_text::plain(&reason))
         }
         cause => ControlError::Unavailable(format!("the search does not start: {cause}")),
     })
