@@ -8,18 +8,29 @@ const MAX_LENGTH: usize = 400;
 
 /// The reason why a value cannot be computed, read or written. It must not quote a record, because it is logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Error(Box<str>);
+pub struct Error(Box<Parts>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Parts {
+    /// The path of the field whose value has the error.
+    field: Option<String>,
+    message: String,
+}
+
+fn shortened(text: &str) -> String {
+    let kept = &text[..text.floor_char_boundary(MAX_LENGTH)];
+    [kept, if kept.len() < text.len() { "…" } else { "" }].concat()
+}
 
 impl Error {
     /// Creates an error. A long message is shortened.
     #[cold]
     pub fn new(message: impl AsRef<str>) -> Self {
-        Self::shortened(message.as_ref())
+        Self::of_message(message.as_ref())
     }
 
-    fn shortened(message: &str) -> Self {
-        let kept = &message[..message.floor_char_boundary(MAX_LENGTH)];
-        Self([kept, if kept.len() < message.len() { "…" } else { "" }].concat().into())
+    fn of_message(message: &str) -> Self {
+        Self(Box::new(Parts { field: None, message: shortened(message) }))
     }
 
     /// Returns the error for a value that a type cannot hold.
@@ -48,17 +59,22 @@ impl Error {
 
     /// Adds the name of the field whose value has this error.
     #[cold]
-    pub fn in_field(self, name: &str) -> Self {
-        match self.0.strip_prefix("in the field `") {
-            Some(inner) => Self::new(format!("in the field `{name}.{inner}")),
-            None => Self::new(format!("in the field `{name}`, {self}")),
-        }
+    pub fn in_field(mut self, name: &str) -> Self {
+        self.0.field = Some(match &self.0.field {
+            Some(inner) => format!("{name}.{inner}"),
+            None => name.to_owned(),
+        });
+        self
     }
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        let Parts { field, message } = &*self.0;
+        match field {
+            Some(field) => f.write_str(&shortened(&format!("in the field `{field}`, {message}"))),
+            None => f.write_str(message),
+        }
     }
 }
 
@@ -66,7 +82,7 @@ impl std::error::Error for Error {}
 
 impl From<Error> for String {
     fn from(error: Error) -> Self {
-        error.0.into()
+        error.to_string()
     }
 }
 

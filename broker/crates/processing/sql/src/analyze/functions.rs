@@ -183,8 +183,9 @@ impl<'a> Resolver<'_, 'a> {
     /// Binds `unnest` or `generate_series` in the list after `SELECT`.
     fn unnest(&mut self, name: &str, arguments: &[&ast::Expr], guard: &[Expr], span: Span) -> Result<Typed, SqlError> {
         let misplaced = || {
-            let message = format!("{name} can be in SELECT for one array; otherwise write FROM topic, {name}(…)");
-            SqlError::at(span, message.replace("explode(", "unnest("))
+            let in_from = if name == "explode" { "unnest" } else { name };
+            let message = format!("{name} can be in SELECT for one array; otherwise write FROM topic, {in_from}(…)");
+            SqlError::at(span, message)
         };
         let array = match (arguments, self.clause, guard) {
             (_, Clause::Select, []) if name == "generate_series" => self.series(arguments, span)?,

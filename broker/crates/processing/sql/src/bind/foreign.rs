@@ -165,20 +165,22 @@ impl Binder<'_> {
         let mut first_error = None;
         for (known, kinds, meaning) in FOREIGN_FUNCTIONS {
             if *known == name && kinds.len() == arguments.len() && kinds.iter().zip(arguments).all(fits) {
-                match self.expand(kinds, meaning, arguments) {
+                match self.expand(name, kinds, meaning, arguments) {
                     Ok(value) => return Some(Ok(value)),
                     Err(error) => _ = first_error.get_or_insert(error),
                 }
             }
         }
-        let place = format!("{name}: ");
-        first_error.map(|error| Err(format!("{place}{}", error.trim_start_matches(&place))))
+        let error = first_error?;
+        // If one overload is defined by another, only the outer call adds the name.
+        let is_nested = self.scope.expanded_function() == Some(name);
+        Some(Err(if is_nested { error } else { format!("{name}: {error}") }))
     }
 
-    fn expand(&self, kinds: &[Kind], meaning: &str, arguments: &[Typed]) -> Result<Typed, String> {
+    fn expand(&self, function: &str, kinds: &[Kind], meaning: &str, arguments: &[Typed]) -> Result<Typed, String> {
         let cast = |(kind, value): (&Kind, &Typed)| self.builder().cast(value.clone(), &type_of(*kind, &value.ty));
         let values = kinds.iter().zip(arguments).map(cast).collect::<Result<_, _>>()?;
-        let mut scope = Arguments { values, zone: self.scope.zone() };
+        let mut scope = Arguments { function, values, zone: self.scope.zone() };
         let body = parser(meaning, |parser| parser.parse_expr().map_err(|error| parser_error(parser, error)));
         body.and_then(|body| Binder::new(&mut scope, &self.guard).bind(&body)).map_err(|error| error.message)
     }
@@ -196,6 +198,7 @@ pub(super) fn no_overload(name: &str, arguments: &[Typed]) -> String {
 
 /// The scope of the meaning of a function.
 struct Arguments<'a> {
+    function: &'a str,
     values: Vec<Typed>,
     zone: Option<&'a str>,
 }
@@ -241,6 +244,10 @@ impl Scope for Arguments<'_> {
 
     fn column(&mut self, _: &[ast::Ident]) -> Result<(Typed, usize), SqlError> {
         Err(SqlError::at(Span::empty(), "the definition of this function names a column"))
+    }
+
+    fn expanded_function(&self) -> Option<&str> {
+        Some(self.function)
     }
 
     fn zone(&self) -> Option<&str> {

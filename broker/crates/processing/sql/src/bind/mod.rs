@@ -95,6 +95,11 @@ pub(crate) trait Scope {
     /// Returns the query's time zone, unless it is UTC.
     fn zone(&self) -> Option<&str>;
 
+    /// Returns the function of another dialect whose definition is being bound, if it is that.
+    fn expanded_function(&self) -> Option<&str> {
+        None
+    }
+
     /// Returns the names of the functions that it intercepts, for suggestions.
     fn function_names(&self) -> Vec<String>;
 }
