@@ -37,6 +37,17 @@ pub struct HttpError {
     pub may_have_arrived: bool,
     /// The status of the response, if the reason is that its body has more than [`Request::most_bytes`].
     pub oversized_status: Option<u16>,
+    /// The side that has refused TLS, if other certificates may help.
+    pub tls_refusal: Option<TlsRefusal>,
+}
+
+/// The side that has refused a TLS handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsRefusal {
+    /// The certificate of the server is not valid, or not trusted.
+    ByClient,
+    /// The server has sent an alert, for example because it needs a client certificate.
+    ByServer,
 }
 
 impl fmt::Display for HttpError {
@@ -54,11 +65,11 @@ impl From<HttpError> for super::Error {
 }
 
 fn not_sent(reason: impl fmt::Display) -> HttpError {
-    HttpError { reason: reason.to_string(), may_have_arrived: false, oversized_status: None }
+    HttpError { reason: reason.to_string(), may_have_arrived: false, oversized_status: None, tls_refusal: None }
 }
 
 fn interrupted(reason: impl fmt::Display) -> HttpError {
-    HttpError { reason: reason.to_string(), may_have_arrived: true, oversized_status: None }
+    HttpError { reason: reason.to_string(), may_have_arrived: true, oversized_status: None, tls_refusal: None }
 }
 
 fn failed(code: ErrorCode) -> HttpError {
@@ -68,10 +79,14 @@ fn failed(code: ErrorCode) -> HttpError {
         ErrorCode::DestinationNotFound => not_sent("the name of the host is not known"),
         ErrorCode::ConnectionRefused => not_sent("the connection was refused"),
         ErrorCode::ConnectionTimeout => not_sent("the connection timed out"),
-        ErrorCode::TlsCertificateError => not_sent("the certificate of the server is not valid, or not trusted"),
+        ErrorCode::TlsCertificateError => {
+            let reason = "the certificate of the server is not valid, or not trusted";
+            HttpError { tls_refusal: Some(TlsRefusal::ByClient), ..not_sent(reason) }
+        }
         ErrorCode::TlsProtocolError => not_sent("the TLS handshake failed"),
         ErrorCode::TlsAlertReceived(alert) => {
-            not_sent(format!("the server has refused TLS ({})", alert.alert_message.unwrap_or_default()))
+            let reason = format!("the server has refused TLS ({})", alert.alert_message.unwrap_or_default());
+            HttpError { tls_refusal: Some(TlsRefusal::ByServer), ..not_sent(reason) }
         }
         other => interrupted(format!("the exchange was interrupted ({other:?})")),
     }

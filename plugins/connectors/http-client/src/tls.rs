@@ -1,7 +1,7 @@
 //! The certificates for HTTPS. A task reads them when it is opened, so it must be opened again after TLS has failed.
 
 use crate::Url;
-use millrace::connector::http::{HttpError, Request, Response};
+use millrace::connector::http::{HttpError, Request, Response, TlsRefusal};
 use millrace::connector::tls::{Config, Store, Stores, Verification};
 use millrace::connector::{Description, Error, Field, Problem};
 
@@ -64,7 +64,7 @@ impl TlsConfig {
 /// # Errors
 /// Fails like [`Request::send`].
 pub fn send(request: &Request<'_>) -> Result<Response, HttpError> {
-    request.send().map_err(|error| match advice(&error) {
+    request.send().map_err(|error| match error.tls_refusal.map(advice) {
         Some(advice) => HttpError { reason: format!("{error}; {advice}"), ..error },
         None => error,
     })
@@ -72,16 +72,13 @@ pub fn send(request: &Request<'_>) -> Result<Response, HttpError> {
 
 /// Returns true if other certificates may end an error.
 pub fn concerns_certificates(error: &HttpError) -> bool {
-    advice(error).is_some()
+    error.tls_refusal.is_some()
 }
 
-fn advice(error: &HttpError) -> Option<&'static str> {
-    if error.reason.starts_with("the certificate of the server") {
-        Some("check `http.ssl.ca`, and the name and the dates in the certificate")
-    } else if error.reason.starts_with("the server has refused TLS") {
-        Some("check `http.ssl.certificate` and `http.ssl.key`")
-    } else {
-        None
+fn advice(refusal: TlsRefusal) -> &'static str {
+    match refusal {
+        TlsRefusal::ByClient => "check `http.ssl.ca`, and the name and the dates in the certificate",
+        TlsRefusal::ByServer => "check `http.ssl.certificate` and `http.ssl.key`",
     }
 }
 

@@ -50,7 +50,12 @@ fn put_until(
         call.keys
             .extend(request.headers.iter().filter(|(name, _)| name == "idempotency-key").map(|(_, key)| key.clone()));
         match status(body) {
-            TIMEOUT => Err(HttpError { reason: "late".into(), may_have_arrived: true, oversized_status: None }),
+            TIMEOUT => Err(HttpError {
+                reason: "late".into(),
+                may_have_arrived: true,
+                oversized_status: None,
+                tls_refusal: None,
+            }),
             429 => Ok(Response { status: 429, headers: vec![("retry-after".into(), "600".into())], body: Vec::new() }),
             IN_USE => Ok(Response { status: 409, headers: Vec::new(), body: b"idempotency_key_in_use".into() }),
             status @ 1000.. => Ok(Response {

@@ -57,7 +57,9 @@ impl<'d, 'a> Decoder<'d, 'a> {
         for (index, record) in self.records.batch.records().enumerate() {
             match self.add(index, record) {
                 Ok(()) => self.decoded.events.extend(self.parsed.is_event.then_some(index)),
-                Err(WriteError::Rejected(reason) | WriteError::Duplicate(reason)) => rejected.push((index, reason)),
+                Err(WriteError::Rejected(reason) | WriteError::Duplicate(reason) | WriteError::Overlap(reason)) => {
+                    rejected.push((index, reason))
+                }
                 Err(WriteError::Failed(error)) => return Err(error),
             }
             if index == 0 && !self.table.has_warned {

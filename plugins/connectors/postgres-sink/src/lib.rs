@@ -137,9 +137,22 @@ impl PostgresSink {
         let earlier = earlier.as_deref().or(first.filter(|key| history.deleted == Some(digest(key.iter().copied()))));
         let batch = Decoder::new(config, transaction, table, records, earlier).decode(rejected)?;
         let (all, events, watch) = (&batch.changes, &batch.events, &Watch::new(&batch.key_events, &mut history));
-        let waiting =
-            Writer { transaction, config, table, all, data, rejected, records, events, watch, journal, waiting: None }
-                .write_all()?;
+        let mut has_overlapped = false;
+        let waiting = Writer {
+            transaction,
+            config,
+            table,
+            all,
+            data,
+            rejected,
+            has_overlapped: &mut has_overlapped,
+            records,
+            events,
+            watch,
+            journal,
+            waiting: None,
+        }
+        .write_all()?;
         let end = waiting.as_ref().map_or(records.offsets.len(), |(index, _)| *index);
         if waiting.is_some() {
             // The records that wait come again, and are no replay then.
@@ -149,7 +162,7 @@ impl PostgresSink {
                 &mut history,
             );
         }
-        history.has_overlapped |= rejected.iter().any(|(_, reason)| reason == script::OVERLAP);
+        history.has_overlapped |= has_overlapped;
         // Other tombstones only delete a key that has no row.
         let is_harmful =
             table.key.is_empty() || table.has_policies || rejected.iter().any(|(index, _)| index + 1 == end);

@@ -21,7 +21,7 @@ pub enum Mismatch {
     Overlap,
 }
 
-pub const OVERLAP: &str = "a new row of the same transaction has replaced another row with this key, so the deletion could remove the \
+const OVERLAP: &str = "a new row of the same transaction has replaced another row with this key, so the deletion could remove the \
     wrong one; if the original can have two rows with one key, as with a deferrable key, give the copy no key, and in any case copy the \
     table again";
 
@@ -57,7 +57,7 @@ impl Mismatch {
                 give the original table REPLICA IDENTITY FULL, or unset `verify.row.counts`".into(),
             Self::Cascade => "the row has a new key or is found without one, so it is deleted and inserted, and a foreign key would pass \
                 that deletion on to rows that refer to it or that the role cannot read; drop the foreign keys of the copy".into(),
-            Self::Overlap => OVERLAP.into(),
+            Self::Overlap => return WriteError::Overlap(OVERLAP.into()),
             Self::Cut => "the declared type of an interval or an array would lose a part of the value; change the type, or set \
                           `rounding.enabled`"
                 .into(),

@@ -19,6 +19,8 @@ pub enum WriteError {
     Rejected(String),
     /// Like `Rejected`, because another row has a unique value of the data.
     Duplicate(String),
+    /// Like `Rejected`, because the original table has had two rows with the key of a deletion.
+    Overlap(String),
     /// The task cannot go on.
     Failed(Error),
 }

@@ -27,6 +27,8 @@ pub struct Writer<'w> {
     pub data: &'w mut Vec<u8>,
     /// The index of each rejected record with the reason.
     pub rejected: &'w mut Vec<(usize, String)>,
+    /// Is set when a record is rejected with [`WriteError::Overlap`].
+    pub has_overlapped: &'w mut bool,
     pub records: SinkRecords<'w>,
     /// The indexes of the records that are change events, in ascending order.
     pub events: &'w [usize],
@@ -90,6 +92,10 @@ impl<'w> Writer<'w> {
                 (Err(WriteError::Rejected(reason) | WriteError::Duplicate(reason)), Some(record)) => {
                     self.rejected.push((record, reason));
                 }
+                (Err(WriteError::Overlap(reason)), Some(record)) => {
+                    *self.has_overlapped = true;
+                    self.rejected.push((record, reason));
+                }
                 (Err(_), None) => {
                     let (first, second) = head.split_at(record_start(head, head.len() / 2).max(first_record(head)));
                     self.write(first)?;
@@ -107,7 +113,10 @@ impl<'w> Writer<'w> {
             return self.attempt(changes, Proof::None);
         }
         let (error, record) = match (self.attempt(changes, Proof::Count), single) {
-            (Err(error @ (WriteError::Rejected(_) | WriteError::Duplicate(_))), Some(record)) => (error, record),
+            (
+                Err(error @ (WriteError::Rejected(_) | WriteError::Duplicate(_) | WriteError::Overlap(_))),
+                Some(record),
+            ) => (error, record),
             (result, _) => return result,
         };
         let has = |action| changes.iter().any(|change| change.action == action);

@@ -25,6 +25,7 @@ impl Failure {
         let fatal = |advice| Self::Task(Error::fatal(format!("{}; {advice}", error.trim_end_matches('.'))));
         match error.split(' ').next().unwrap_or_default() {
             "NOAUTH" | "WRONGPASS" => fatal("check `redis.username` and `redis.password`"),
+            // Redis has this one code for many errors, so only its words tell them apart.
             "ERR" if error.contains("password") => fatal("check `redis.username` and `redis.password`"),
             "ERR" if error.contains("DB index") => fatal("check `redis.database`"),
             "ERR" if error.contains("unknown command") => fatal("use Redis 5 or later, and do not disable the command"),
@@ -40,13 +41,6 @@ impl Failure {
     /// Returns the failure of a connection over which no record was sent.
     fn before_records(error: Error) -> Self {
         if error.retriable { Self::NotWritten(error.reason) } else { Self::Task(error) }
-    }
-
-    fn without_arguments(self) -> Self {
-        match self {
-            Self::Task(error) if error.reason.contains("unknown command") => Self::refused("ERR unknown command AUTH"),
-            other => other,
-        }
     }
 
     pub fn into_error(self, config: &Config) -> Error {
@@ -103,8 +97,7 @@ impl Connection {
         let mut connection = Self { stream, timeout, reply: Vec::new() };
         if let Some(password) = &config.redis_password {
             let words = ["AUTH"].into_iter().chain(config.redis_username.as_deref()).chain([password.as_str()]);
-            // A server that does not know the command repeats its arguments, and the broker hides only the whole of `redis.uri`.
-            connection.call(&words.map(str::as_bytes).collect::<Vec<_>>()).map_err(Failure::without_arguments)?;
+            connection.log_in(&words.map(str::as_bytes).collect::<Vec<_>>())?;
         }
         if config.redis_database != 0 {
             connection.call(&[b"SELECT", config.redis_database.to_string().as_bytes()])?;
@@ -134,7 +127,7 @@ impl Connection {
 
     /// Reads the reply to a command that writes nothing, and fails if it is an error.
     pub fn success(&mut self) -> Result<Reply<'_>, Failure> {
-        match resp::read(&mut self.stream, &mut self.reply).map_err(explained).map_err(Failure::before_records)? {
+        match self.reply_before_records()? {
             Reply::Error(error) => Err(Failure::refused(&error)),
             reply => Ok(reply),
         }
@@ -142,9 +135,31 @@ impl Connection {
 
     /// Calls a command that writes nothing.
     pub fn call(&mut self, arguments: &[&[u8]]) -> Result<Reply<'_>, Failure> {
+        self.send_before_records(arguments)?;
+        self.success()
+    }
+
+    /// Calls `AUTH`, whose arguments have the password.
+    fn log_in(&mut self, arguments: &[&[u8]]) -> Result<(), Failure> {
+        self.send_before_records(arguments)?;
+        match self.reply_before_records()? {
+            // A server that does not know the command says so only in words, and repeats the arguments. The broker
+            // hides only the whole of `redis.uri`.
+            Reply::Error(error) if error.contains("unknown command") => {
+                Err(Failure::refused("ERR unknown command AUTH"))
+            }
+            Reply::Error(error) => Err(Failure::refused(&error)),
+            _ => Ok(()),
+        }
+    }
+
+    fn send_before_records(&mut self, arguments: &[&[u8]]) -> Result<(), Failure> {
         let mut pipeline = Pipeline::default();
         pipeline.command(arguments);
-        self.stream.get_mut().write_all(&pipeline.bytes).map_err(explained).map_err(Failure::before_records)?;
-        self.success()
+        self.stream.get_mut().write_all(&pipeline.bytes).map_err(explained).map_err(Failure::before_records)
+    }
+
+    fn reply_before_records(&mut self) -> Result<Reply<'_>, Failure> {
+        resp::read(&mut self.stream, &mut self.reply).map_err(explained).map_err(Failure::before_records)
     }
 }
