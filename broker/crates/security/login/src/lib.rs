@@ -235,9 +235,7 @@ impl Login {
                 guesses.right(user, host, &self.settings, began).await;
                 Ok(right)
             }
-            Err(cause) if matches!(cause.refused, Refused::Unavailable(_)) || cause.reason == passwords::NO_USERS => {
-                Err(cause)
-            }
+            Err(cause) if !cause.is_guess => Err(cause),
             Err(cause) => Err(Cause { delay: guesses.wrong(user, host, &self.settings), ..cause }),
         }
     }

@@ -22,7 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 const MOST_WAIT: Duration = Duration::from_secs(10);
 /// The number of queues among which the addresses are divided.
 const LANES: usize = 61;
-pub(crate) const NO_USERS: &str = "the cluster has no users yet; it is still starting, or its nodes need the access file of an administrator in `topics`";
+const NO_USERS: &str = "the cluster has no users yet; it is still starting, or its nodes need the access file of an administrator in `topics`";
 const BUSY: &str = "too many passwords wait to be checked";
 
 /// The checks of passwords of a node.
@@ -89,7 +89,7 @@ impl Passwords {
         let fingerprints: Vec<_> = stored.iter().map(|(_, credential)| of(credential)).collect();
         let is_remembered = || fingerprints.iter().any(|it| self.remembered.contains(it));
         if stored.is_empty() && plain.is_none_or(|it| it.jaas.users().next().is_none()) {
-            return Err(Cause::told(NO_USERS));
+            return Err(Cause { is_guess: false, ..Cause::told(NO_USERS) });
         } else if stored.is_empty() {
             return Err(wrong());
         } else if is_remembered() {

@@ -25,12 +25,15 @@ pub(crate) struct Cause {
     pub(crate) user: Option<String>,
     /// The delay of the refusal, if it is longer than that of the port.
     pub(crate) delay: Duration,
+    /// False if no password could have been right, so that the attempt does not count as a wrong guess.
+    pub(crate) is_guess: bool,
 }
 
 impl Cause {
     /// The client gets `message`, which does not give the reason away.
     pub(crate) fn hidden(reason: impl Into<String>, message: impl Into<String>) -> Self {
-        Self { refused: Refused::Invalid(message.into()), reason: reason.into(), user: None, delay: Duration::ZERO }
+        let refused = Refused::Invalid(message.into());
+        Self { refused, reason: reason.into(), user: None, delay: Duration::ZERO, is_guess: true }
     }
 
     /// The client gets the reason.
@@ -41,7 +44,7 @@ impl Cause {
 
     pub(crate) fn unavailable(reason: &str) -> Self {
         let refused = Refused::Unavailable(format!("Authentication is not possible now: {reason}"));
-        Self { refused, reason: reason.to_owned(), user: None, delay: Duration::ZERO }
+        Self { refused, reason: reason.to_owned(), user: None, delay: Duration::ZERO, is_guess: false }
     }
 
     /// Adds the name that the client has claimed.

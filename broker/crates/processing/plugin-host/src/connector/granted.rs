@@ -103,7 +103,8 @@ impl Mode for ConnectorState {
         let result = wait_for(waiting(store), func.call_async(&mut *store, arguments));
         store.data_mut().log_printed();
         if let Some(denied) = store.data().gate.take_denied() {
-            store.data_mut().base.log(crate::state::Level::Warn, denied.replacen("grants.", "", 1));
+            let line = format!("{} does not have {}", denied.key, denied.address);
+            store.data_mut().base.log(crate::state::Level::Warn, line);
         }
         let result = result?;
         store.data_mut().requests.as_mut().map_or(Ok(()), Requests::end_call)?;

@@ -45,7 +45,7 @@ pub fn connect_granted<'a>(grants: &'a Grants, address: &'a Address) -> BoxFutur
             allowed.extend(found.filter(|found| gate.may_resolve_to(address, *found)));
         }
         if let Some(denied) = gate.take_denied().filter(|_| allowed.is_empty()) {
-            return Err(io::Error::new(ErrorKind::PermissionDenied, denied));
+            return Err(io::Error::new(ErrorKind::PermissionDenied, denied.to_string()));
         }
         if !has_spare_descriptors() {
             return Err(io::Error::other("the broker has too few file descriptors left"));
@@ -55,13 +55,28 @@ pub fn connect_granted<'a>(grants: &'a Grants, address: &'a Address) -> BoxFutur
     })
 }
 
+/// A request for an address that a grant does not have.
+#[derive(Debug)]
+pub(super) struct DeniedRequest {
+    /// `network` or `listen`.
+    pub(super) key: &'static str,
+    pub(super) address: String,
+}
+
+/// Names the grant as the config of a connector does.
+impl fmt::Display for DeniedRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "grants.{} does not have {}", self.key, self.address)
+    }
+}
+
 /// Decides about the network requests of one instance.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
     network: Vec<Address>,
     listen: Vec<Address>,
     /// The last request that was denied. It often explains a failure.
-    denied: Mutex<Option<String>>,
+    denied: Mutex<Option<DeniedRequest>>,
     /// Whether a request was denied only because a look-up has failed.
     is_unsure: AtomicBool,
     /// The latest addresses that the instance was given for each granted name. Another look-up could fail, or give other addresses.
@@ -73,7 +88,7 @@ impl Gate {
         Self { network: grants.network.clone(), listen: grants.listen.clone(), ..Self::default() }
     }
 
-    pub(super) fn take_denied(&self) -> Option<String> {
+    pub(super) fn take_denied(&self) -> Option<DeniedRequest> {
         lock(&self.denied).take()
     }
 
@@ -94,9 +109,9 @@ impl Gate {
         }
     }
 
-    fn decide(&self, is_allowed: bool, key: &str, subject: &dyn fmt::Display) -> bool {
+    fn decide(&self, is_allowed: bool, key: &'static str, subject: &dyn fmt::Display) -> bool {
         if !is_allowed {
-            let denied = format!("grants.{key} does not have {:.300}", subject.to_string());
+            let denied = DeniedRequest { key, address: format!("{:.300}", subject.to_string()) };
             *lock(&self.denied) = Some(denied);
         }
         is_allowed
@@ -195,6 +210,6 @@ mod tests {
         for found in ["127.0.0.1:80", "[::ffff:127.0.0.1]:80", "0.0.0.0:80", "[fe80::1]:80", "169.254.169.254:80"] {
             assert!(!allowed(0, found), "{found}");
         }
-        assert_eq!(gate.take_denied().as_deref(), Some("grants.network does not have 169.254.169.254:80"));
+        assert_eq!(gate.take_denied().unwrap().to_string(), "grants.network does not have 169.254.169.254:80");
     }
 }
