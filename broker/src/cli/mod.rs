@@ -298,6 +298,7 @@ fn refuse(error: &clap::Error) -> ExitCode {
         Output::of_the_process().note(text.trim_end());
         return ExitCode::from(2);
     }
+    // Clap renders the mistake and the usage only as one text.
     let paragraphs = text.trim_start_matches("error: ").split("\n\n").map(str::trim);
     let (usage, said): (Vec<_>, Vec<_>) =
         paragraphs.filter(|it| !it.starts_with("For more information")).partition(|it| it.starts_with("Usage: "));

@@ -96,6 +96,7 @@ fn describe(error: BuildError) -> String {
     }
     // The lines before the last one show the expanded pattern, which the user has never seen.
     let message = error.source().map_or_else(|| error.to_string(), ToString::to_string);
+    // The engine passes the kind of a syntax error on only in this text.
     let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
     let advice = if reason == "unclosed character class" { r"; add ], or write \[ for a bracket" } else { "" };
     format!("invalid regular expression: {reason}{advice}")

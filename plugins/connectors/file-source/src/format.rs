@@ -60,6 +60,7 @@ pub struct Decoder {
 
 fn check_json(line: &str) -> Result<(), String> {
     serde_json::from_str::<serde::de::IgnoredAny>(line).map(drop).map_err(|error| {
+        // serde_json has its message only with the place in it.
         let error = error.to_string().replace(" at line 1 column ", " at column ");
         format!("is not JSON: {error}; write one value in each line")
     })

@@ -134,6 +134,7 @@ impl Client {
         Err(match FATAL.iter().find(|(codes, _)| codes.contains(&code)) {
             Some((_, advice)) => Error::fatal(format!("{message}; {advice}")).into(),
             // When a materialized view fails, its source table can have the rows.
+            // Only the server's text tells that, because the code is that of the value.
             None if OF_VALUES.contains(&code) && !text.contains("while pushing to view") => Failure::Refused(message),
             None => Error::retriable(message).into(),
         })

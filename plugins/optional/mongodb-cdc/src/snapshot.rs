@@ -134,6 +134,7 @@ impl Round {
         let exact = rawdoc! { "level": "snapshot", "atClusterTime": self.origin.time };
         let mut cursor = match Cursor::open(connection, database, command(exact)) {
             // Some versions keep no earlier states of a capped collection. Later events then repeat what was read.
+            // The code is the same for other causes, so only the server's text tells.
             Err(MongoError::Server(error))
                 if error.code == SNAPSHOT_UNAVAILABLE && error.message.contains("capped") =>
             {

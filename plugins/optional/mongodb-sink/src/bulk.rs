@@ -32,6 +32,7 @@ pub fn explained(error: MongoError) -> MongoError {
         Some(72) => "if the collection is a time series, write to it with InsertOneDefaultStrategy",
         // An invalid name, a view, and the name of another database in other letters.
         Some(73 | 166 | 13297) => "correct the settings database and collection",
+        // The server names the unknown option only in its text.
         Some(40415) if error.to_string().contains(KEEPS_EMPTY_TIMESTAMPS.as_str()) => {
             "this server would replace an empty timestamp by its own time; update it, or remove the field"
         }

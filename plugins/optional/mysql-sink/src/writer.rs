@@ -73,6 +73,7 @@ impl Writer<'_> {
         let outcome = match connection.execute(&text) {
             Ok(response) if self.config.verify_row_counts => verify(changes, &response.completions),
             Ok(_) => Ok(()),
+            // The server has one code for all values that are out of range, and names the expression only in its text.
             Err(MysqlError::Server { code: OUT_OF_RANGE, message, .. }) if message.contains(OTHER_ROW) => {
                 Err(WriteError::Duplicate(COLLISION.into()))
             }

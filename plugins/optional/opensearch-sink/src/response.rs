@@ -86,6 +86,7 @@ impl Item {
             };
         };
         let reason = cause.reason.as_deref().unwrap_or_default();
+        // The server uses these types for several causes, so only its words tell them apart.
         let is_of_target = OF_TARGET.iter().any(|(kind, words)| cause.kind == *kind && reason.contains(words));
         match (self.status, action.verb, action.version) {
             (404, Verb::Delete, _) => Outcome::Done,
@@ -138,7 +139,7 @@ impl Cause {
     }
 }
 
-/// The reason begins with the id, which may contain the same words.
+/// The server has the version only in its reason. That begins with the id, which may contain the same words.
 fn current_version(reason: &str) -> Option<u64> {
     let (_, rest) = reason.rsplit_once("current version [")?;
     rest.split_once(']')?.0.parse().ok()

@@ -181,6 +181,7 @@ fn error_of(status: ExitStatus, reason: &str) -> LoadError {
     const KILLED: i32 = 9;
     const CPU_TIME: i32 = 24;
     const FILE_SIZE: i32 = 25;
+    // Rust's allocator and the system report this only in what the child prints.
     let is_out_of_memory = reason.contains("memory allocation of") || reason.contains("(os error 12)");
     match (status.signal(), status.code()) {
         (Some(CPU_TIME), _) => CompileLimit::CpuTime.into(),
@@ -269,6 +270,7 @@ pub(crate) fn compile_in_process(engine: &Engine, bytes: &[u8]) -> Result<Compon
 
 /// Returns the error for a component that the compiler refuses.
 fn compile_error(reason: String) -> LoadError {
+    // The errors of wasmtime have no types for these refusals.
     match too_many_parts(&reason) {
         Some(error) => error,
         None if reason.contains("component model async") => LoadError::Async,

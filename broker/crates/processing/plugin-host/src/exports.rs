@@ -55,6 +55,7 @@ pub(crate) fn fault(state: &mut State, error: &wasmtime::Error) -> Fault {
     }
     let cause = error.root_cause().to_string();
     // Toolchains import HTTP by default, so only a call shows that the plugin needs the network.
+    // wasmtime names the import of such a trap only in its text.
     if cause.starts_with("unknown import: `wasi:http/") {
         return Fault::NotGranted("network");
     }

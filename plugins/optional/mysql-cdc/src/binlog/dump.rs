@@ -37,6 +37,7 @@ fn explain(error: MysqlError) -> Error {
     const UNREADABLE: u16 = 1236;
     const SAME_ID: u16 = 4052;
     let text = error.to_string();
+    // MySQL reports a duplicate id with the code of an unreadable log, so only its text tells them apart.
     if error.has_code(&[SAME_ID]) || text.contains("same server_uuid/server_id") {
         return Error::fatal(format!("{text}; give each connector and each replica its own `database.server.id`"));
     }

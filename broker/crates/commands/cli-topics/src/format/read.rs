@@ -181,6 +181,7 @@ impl<'a, R: Read> RecordReader<'a, R> {
 
     fn json(&mut self, record: &mut NewRecord) -> Result<(), String> {
         let line = self.take(self.rest().len());
+        // serde_json has its message only with the place in it.
         let JsonLine { partition, timestamp, key, value, headers, .. } = serde_json::from_slice(line.trim_ascii_end())
             .map_err(|error| format!("{:.300}", error.to_string().replace(" at line 1 column ", " at character ")))?;
         let headers = headers.into_iter().map(|it| (it.key.into_bytes(), it.value.map(|value| value.0))).collect();

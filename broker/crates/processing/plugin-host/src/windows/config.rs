@@ -32,6 +32,7 @@ impl Windows {
             let error = error.into_inner();
             let message = error.to_string();
             let place = format!(" at line {} column {}", error.line(), error.column());
+            // serde_json has its message only with the place in it.
             let message = message.strip_suffix(&place).unwrap_or(&message);
             if path == "." { message.to_owned() } else { format!("`{path}`: {message}") }
         })

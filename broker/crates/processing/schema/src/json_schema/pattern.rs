@@ -116,6 +116,7 @@ pub(super) fn mistake(text: &str) -> Option<&'static str> {
     let Err(regex::Error::Syntax(message)) = Regex::new(&format!(r"\p{{none}}|{}", translate(text))) else {
         return None;
     };
+    // The crate regex has the kind of a syntax error only in its text.
     let reason = message.lines().last()?;
     let is_mistake = MISTAKES.iter().any(|mistake| reason.contains(mistake));
     is_mistake.then_some("a bracket has no partner, a range is reversed, or a repetition follows nothing")

@@ -84,6 +84,7 @@ pub(crate) fn parser_error(parser: &Parser, error: ParserError) -> SqlError {
     let (ParserError::ParserError(message) | ParserError::TokenizerError(message)) = error else {
         return SqlError::at(here, "the query is nested too deeply; divide it with WITH");
     };
+    // sqlparser has the place and the expected token only in its text.
     let located = message.rsplit_once(" at Line: ").and_then(|(message, place)| {
         let (line, column) = place.split_once(", Column: ")?;
         let start = Location::new(line.parse().ok()?, column.parse().ok()?);

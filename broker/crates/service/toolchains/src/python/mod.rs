@@ -118,6 +118,7 @@ impl Tool<'_> {
 /// Returns the error that componentize-py has printed, without its own traceback and the frames of the interpreter.
 fn failure(ran: &process::Output) -> BuildError {
     let printed = String::from_utf8_lossy(&ran.stderr);
+    // The builder reports its errors only in what it prints.
     let cause = printed.split_once("AssertionError: ").map_or(&*printed, |(_, cause)| cause);
     let lines = cause.lines().take_while(|line| !line.starts_with("Stack backtrace:"));
     let lines: Vec<_> = lines.filter(|line| !line.trim().is_empty() && !line.contains(".so!")).take(LINES).collect();

@@ -23,6 +23,7 @@ pub(super) fn compile(expression: &str) -> Result<Regex, String> {
     // It is compiled without the added parentheses first, which could otherwise match an unbalanced one.
     build(&plain).and_then(|_| build(&format!(r"\A(?:{plain})\z"))).map_err(|error| {
         let text = error.to_string();
+        // The crate regex has its reason only as the last line of a text.
         text.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
     })
 }
