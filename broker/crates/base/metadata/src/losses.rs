@@ -22,7 +22,7 @@ const MOST_COUNTED: usize = 64;
 pub struct Loss {
     /// The code of the problem.
     pub code: String,
-    /// The reader, as text.
+    /// The [key](ProblemSubject::loss_key) of the reader.
     pub subject: String,
     /// The reader. No command depends on it, so a node of metadata version 13 that drops it computes the same results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -68,8 +68,10 @@ impl Image {
     }
 
     /// Returns the offset before which the deleted records of a partition are counted for a reader.
-    pub fn counted_as_lost(&self, subject: &str, at: TopicPartition) -> Option<Offset> {
-        let (key, of_reader) = (Loss::key_of(at), self.losses.iter().filter(|loss| loss.subject == subject));
+    pub fn counted_as_lost(&self, reader: &ProblemSubject, at: TopicPartition) -> Option<Offset> {
+        let subject = reader.loss_key();
+        let key = Loss::key_of(at);
+        let of_reader = self.losses.iter().filter(|loss| loss.subject == subject);
         of_reader.filter_map(|loss| loss.counted.get(&key).copied()).max().map(Offset::new)
     }
 

@@ -13,8 +13,8 @@ pub enum StepName<'a> {
     Plugin { topic: &'a str, name: &'a str },
     /// A step of the query that defines `topic`.
     Query { topic: &'a str, step: &'a str },
-    /// The feed that copies `topic` for an aggregate of the topic `file`.
-    Feed { topic: &'a str, aggregate: &'a str, file: &'a str },
+    /// The feed `name` that copies `topic` for an aggregate of the topic `file`.
+    Feed { topic: &'a str, name: &'a str, aggregate: &'a str, file: &'a str },
 }
 
 impl<'a> StepName<'a> {
@@ -30,10 +30,11 @@ impl<'a> StepName<'a> {
         match self {
             Self::Plugin { topic, name } => ProblemSubject::plugin(topic, name),
             Self::Query { topic, step } => ProblemSubject::plugin(topic, step),
-            Self::Feed { topic, aggregate, file } => ProblemSubject::PluginInput {
+            Self::Feed { topic, name, aggregate, file } => ProblemSubject::PluginInput {
                 topic: topic.to_owned(),
                 plugin: aggregate.to_owned(),
                 file: file.to_owned(),
+                feed: name.to_owned(),
             },
         }
     }
@@ -70,13 +71,13 @@ impl fmt::Display for StepName<'_> {
 impl Attachment {
     /// Returns the name of this attachment to a topic.
     pub fn step_name<'a>(&'a self, topic: &'a str) -> StepName<'a> {
+        let name = self.follow.as_ref().map_or(&self.plugin.name, |follow| &follow.name);
         if let Some((file, aggregate)) = self.fed_aggregate() {
-            return StepName::Feed { topic, aggregate, file };
+            return StepName::Feed { topic, name, aggregate, file };
         }
         if let Some(mark) = self.query_mark() {
             return StepName::Query { topic: &mark.topic, step: &mark.step };
         }
-        let name = self.follow.as_ref().map_or(&self.plugin.name, |follow| &follow.name);
         StepName::Plugin { topic, name }
     }
 }
@@ -92,12 +93,27 @@ impl Image {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Loss;
+    use millrace_model::{Offset, PartitionId, SystemRandom, TopicId, TopicPartition};
 
     #[test]
     fn a_feed_is_named_after_its_aggregate_and_resumes_with_it() {
-        let feed = StepName::Feed { topic: "pay", aggregate: "join", file: "ord" };
+        let feed = StepName::Feed { topic: "pay", name: "join_of_ord", aggregate: "join", file: "ord" };
         assert_eq!(feed.to_string(), "the input of the plugin join of ord");
         assert_eq!(feed.subject().to_string(), "topic pay, input of the plugin join of ord");
         assert_eq!(feed.resume_command(), "millrace plugin resume ord --name join");
+    }
+
+    #[test]
+    fn a_feed_finds_what_a_node_of_metadata_version_13_has_counted_as_lost() {
+        let at = TopicPartition { topic: TopicId::random(&SystemRandom), partition: PartitionId::new(0) };
+        let stored = serde_json::json!({
+            "code": "records-skipped", "subject": "topic pay, plugin join_of_ord", "since": 0, "until": 100,
+            "records": 7, "earlier": 0, "cause": "", "next-step": "", "counted": {Loss::key_of(at): 7},
+        });
+        let mut image = Image::default();
+        image.record_losses(0, &[serde_json::from_value(stored).unwrap()]);
+        let feed = StepName::Feed { topic: "pay", name: "join_of_ord", aggregate: "join", file: "ord" };
+        assert_eq!(image.counted_as_lost(&feed.subject(), at), Some(Offset::new(7)));
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// What has a problem. It decides who may see the problem, and next to which topic, plugin or connector it is shown.
-// Its text is a label of the metrics and the key of a stored loss, so it must not change.
+// Its text is a label of the metrics, and most keys of stored losses are made of it, so it must not change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the text of each variant describes its fields")]
@@ -25,8 +25,8 @@ pub enum ProblemSubject {
     TopicPart { topic: String, part: String },
     /// A plugin of a topic, or a step of its query.
     Plugin { topic: String, plugin: String },
-    /// The copying of `topic` for the aggregate `plugin` of the topic `file`.
-    PluginInput { topic: String, plugin: String, file: String },
+    /// The copying of `topic` for the aggregate `plugin` of the topic `file`. `feed` is the broker's name for it.
+    PluginInput { topic: String, plugin: String, file: String, feed: String },
     /// A connector.
     Connector { connector: String },
     /// A task of a connector.
@@ -91,6 +91,15 @@ impl ProblemSubject {
         }
     }
 
+    /// Returns the key under which the metadata stores and counts its losses. All nodes must use the same one, or a new
+    /// leader counts the same records again.
+    pub fn loss_key(&self) -> String {
+        match self {
+            Self::PluginInput { topic, feed, .. } => Self::plugin(topic, feed).to_string(),
+            _ => self.to_string(),
+        }
+    }
+
     /// Returns all texts in it, so that the names which a caller may not know can be hidden.
     pub fn names_mut(&mut self) -> Vec<&mut String> {
         match self {
@@ -99,7 +108,7 @@ impl ProblemSubject {
             Self::Topic { topic } => vec![topic],
             Self::TopicPart { topic, part } => vec![topic, part],
             Self::Plugin { topic, plugin } => vec![topic, plugin],
-            Self::PluginInput { topic, plugin, file } => vec![topic, plugin, file],
+            Self::PluginInput { topic, plugin, file, feed } => vec![topic, plugin, file, feed],
             Self::Connector { connector } | Self::Task { connector, .. } => vec![connector],
             Self::Sink { connector, topic } => vec![connector, topic],
             Self::Group { group, topic, .. } | Self::Queue { group, topic, .. } => vec![group, topic],
@@ -118,7 +127,7 @@ impl fmt::Display for ProblemSubject {
             Self::Topic { topic } => write!(f, "topic {topic}"),
             Self::TopicPart { topic, part } => write!(f, "topic {topic}, {part}"),
             Self::Plugin { topic, plugin } => write!(f, "topic {topic}, plugin {plugin}"),
-            Self::PluginInput { topic, plugin, file } => {
+            Self::PluginInput { topic, plugin, file, .. } => {
                 write!(f, "topic {topic}, input of the plugin {plugin} of {file}")
             }
             Self::Connector { connector } => write!(f, "connector {connector}"),

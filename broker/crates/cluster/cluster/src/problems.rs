@@ -39,7 +39,7 @@ impl ClusterHandle {
         offsets: Range<Offset>,
         describe: impl FnOnce(u64, Offset) -> (String, String),
     ) {
-        let counted = self.image().counted_as_lost(&subject.to_string(), at);
+        let counted = self.image().counted_as_lost(subject, at);
         let first = counted.map_or(offsets.start, |end| end.max(offsets.start));
         self.problems().report_deleted((subject, at), first..offsets.end, describe);
     }

@@ -93,7 +93,7 @@ impl Task {
             node.cluster.problems().await_loss(Code::RecordsSkipped, &subject).await;
             // Workers can reject jobs all day, so their acknowledgements wait only for the first entry.
             let (image, now) = (node.cluster.image(), node.clock.earliest().get());
-            let key = subject.to_string();
+            let key = subject.loss_key();
             let is_listed = image.losses(now).any(|loss| loss.code == Code::JobsGivenUp.name() && loss.subject == key);
             if !is_listed {
                 node.cluster.problems().await_loss(Code::JobsGivenUp, &subject).await;

@@ -23,7 +23,7 @@ const MAX_NAMED: usize = 10;
 pub(super) fn stored(image: &Image, now: Timestamp) -> Vec<Problem> {
     let problem = |loss: &Loss| Problem {
         code: loss.code.clone(),
-        subject: loss.subject.clone(),
+        subject: loss.about.as_ref().map_or_else(|| loss.subject.clone(), ToString::to_string),
         about: loss.about.clone(),
         since: loss.since,
         cause: cause_of_loss(&loss.cause, loss.earlier),
@@ -80,7 +80,7 @@ fn keys(image: &Image, now: Timestamp) -> BTreeSet<(&str, &str)> {
 }
 
 fn is_among(keys: &BTreeSet<(&str, &str)>, loss: &UnstoredLoss) -> bool {
-    let subject = loss.subject.to_string();
+    let subject = loss.subject.loss_key();
     keys.contains(&(loss.code.name(), subject.as_str()))
 }
 
@@ -88,7 +88,7 @@ fn entry(loss: &UnstoredLoss, now: Timestamp) -> Loss {
     let (since, until) = loss.period(now);
     Loss {
         code: loss.code.name().to_owned(),
-        subject: loss.subject.to_string(),
+        subject: loss.subject.loss_key(),
         about: Some(loss.subject.clone()),
         since,
         until,
