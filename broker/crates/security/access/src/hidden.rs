@@ -1,7 +1,10 @@
 //! Takes the names of the topics that a caller may not describe out of errors, warnings and problems.
 //!
-//! These texts are written without a caller, in the state machine or on another node, so the ports pass them through
-//! [`HiddenTopics::hide`]. A text about one topic can name another only if a view, a query, a plugin, a connector or a
+//! These texts are written without a caller. Some have no operands that could be left out: plugins write them, Kafka's
+//! protocol carries them between nodes, or the metadata stores them. So the ports pass all through
+//! [`HiddenTopics::hide`], as the configs of connectors pass theirs through a filter for secrets.
+//!
+//! A text about one topic can name another only if a view, a query, a plugin, a connector or a
 //! queue connects the two, or if their names collide. Only such topics are hidden. Any other topic has no effect on the
 //! result, so a topic with the name `state` garbles nobody else's sentences, and a caller cannot find out which names
 //! exist.

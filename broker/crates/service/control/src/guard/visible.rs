@@ -145,9 +145,11 @@ impl Guard {
         let hidden = self.authorizer.hidden_topics(&image, caller, "");
         for Problem { subject, about, cause, next_step, .. } in &mut problems {
             let names = about.iter_mut().flat_map(ProblemSubject::names_mut);
-            for text in names.chain([subject, cause, next_step]) {
+            for text in names.chain([cause, next_step]) {
                 *text = hidden.hide(text);
             }
+            // Only problems with a subject as data have come this far.
+            *subject = about.as_ref().map(ToString::to_string).unwrap_or_default();
         }
         problems
     }
