@@ -10,12 +10,15 @@ pub fn borrow(plan: &mut Plan, other: &Plan, pairs: &Pairs, visibility: Visibili
     let partners = each_pair(pairs).map(|(own, theirs)| (Kind::Message(theirs), own));
     let mut import = Import { known: partners.into_map(), open: Vec::new(), plan, other };
     for (own, theirs) in each_pair(pairs) {
+        let mut added = Vec::new();
         for field in &other.message(theirs).fields {
             let message = import.plan.message(own);
             if message.form == Form::Object && message.numbered(field.number).is_none() {
-                let field = Field { kind: import.kind(field.kind), visibility, ..field.clone() };
-                import.plan.messages.get_mut(own).into_iter().for_each(|message| message.add(field.clone()));
+                added.push(Field { kind: import.kind(field.kind), visibility, ..field.clone() });
             }
+        }
+        if let Some(message) = import.plan.messages.get_mut(own).filter(|_| !added.is_empty()) {
+            message.add(added);
         }
     }
     for (id, _) in other.messages.iter().enumerate().filter(|(_, message)| message.form != Form::Entry) {
@@ -64,20 +67,30 @@ impl Import<'_> {
 }
 
 impl Message {
-    /// Adds a field that its declaration lacks, unless it has the number. The field is optional, and gets another name if its own is taken.
-    pub fn add(&mut self, mut field: Field) {
-        let Err(at) = self.fields.binary_search_by_key(&field.number, |field| field.number) else { return };
-        if self.by_name.contains_key(field.name.as_bytes()) {
-            field.name = format!("{}#{}", field.name, field.number);
+    /// Adds fields that its declaration lacks, unless it has their numbers. Each is optional, and gets another name if
+    /// its own is taken.
+    pub fn add(&mut self, added: Vec<Field>) {
+        let mut taken = self.fields.iter().map(|field| field.number).into_set();
+        for mut field in added.into_iter().filter(|field| taken.insert(field.number)) {
+            if self.by_name.contains_key(field.name.as_bytes()) {
+                field.name = format!("{}#{}", field.name, field.number);
+            }
+            field.key = format!("\"{}\":", field.name).into_bytes().into();
+            field.oneof = None;
+            if field.shape == Shape::Required {
+                field.shape = Shape::Optional;
+            }
+            self.by_name.insert(field.name.as_bytes().into(), self.fields.len());
+            self.fields.push(field);
         }
-        field.key = format!("\"{}\":", field.name).into_bytes().into();
-        field.oneof = None;
-        if field.shape == Shape::Required {
-            field.shape = Shape::Optional;
+
+        // The positions change only once, because a schema can have some hundred thousand extensions.
+        let unsorted = Vec::from_iter(self.fields.iter().map(|field| field.number));
+        self.fields.sort_by_key(|field| field.number);
+        for position in self.by_name.values_mut().chain(&mut self.required) {
+            let number = unsorted.get(*position).copied().unwrap_or_default();
+            *position = self.fields.partition_point(|field| field.number < number);
         }
-        self.by_name.values_mut().chain(&mut self.required).filter(|it| **it >= at).for_each(|it| *it += 1);
-        self.by_name.insert(field.name.as_bytes().into(), at);
-        self.fields.insert(at, field);
     }
 
     /// Removes the added fields that are not wanted.

@@ -32,10 +32,17 @@ pub fn library(names: &Names<'_>, sources: &Sources) -> Compiled<Plan> {
     let mut plan = compiler.finish();
     let named = plan.messages.iter().enumerate().filter(|(_, message)| !message.name.is_empty());
     plan.library.messages = named.map(|(id, message)| (message.name.clone(), id)).into_map();
+    let mut added: BTreeMap<usize, Vec<Field>> = BTreeMap::new();
     for (id, name, field) in extensions {
-        let Some(message) = plan.messages.get_mut(id).filter(|it| it.form == Form::Object) else { continue };
-        message.add(Field { name: format!("[{name}]"), visibility: Visibility::IfSet, ..field.clone() });
+        let Some(message) = plan.messages.get(id).filter(|message| message.form == Form::Object) else { continue };
+        let member = Field { name: format!("[{name}]"), visibility: Visibility::IfSet, ..field.clone() };
+        added.entry(id).or_default().push(member);
         plan.library.extensions.insert(name, (message.name.clone(), field));
+    }
+    for (id, fields) in added {
+        if let Some(message) = plan.messages.get_mut(id) {
+            message.add(fields);
+        }
     }
     Ok(plan)
 }
