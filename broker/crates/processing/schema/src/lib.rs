@@ -31,6 +31,7 @@ mod protobuf;
 mod schema;
 mod source_text;
 mod tagged;
+mod transcoder;
 mod types;
 pub mod wire;
 
@@ -46,5 +47,6 @@ pub use lookups::{Datum, Lookups, ReadError, Writer};
 pub use meaning::ChangeOfMeaning;
 pub use schema::{Earlier, FieldEnd, Format, Incompatibility, Reference, Schema};
 pub use tagged::{Kin, Selection, TagHeaders, TaggedFields, Unseen};
+pub use transcoder::{Transcoder, TranscoderError};
 pub use types::{Field, TimeUnit, Type, TypeId, Types};
 pub use wire::{Part, SchemaId};

@@ -93,8 +93,7 @@ impl AvroSchema {
         result: Option<&[u8]>,
         out: &mut Vec<u8>,
     ) -> Option<Result<(), ValueError>> {
-        let is_bytes = |schema: &Self| matches!(schema.model[schema.model.root].shape, Shape::Bytes);
-        (!is_bytes(self) && !is_bytes(writer)).then(|| encode::copy((writer, payload), result, self, out))
+        (!self.is_bytes() && !writer.is_bytes()).then(|| encode::copy((writer, payload), result, self, out))
     }
 
     /// Returns true if the outermost type has a full name as an alias, or has that name in any namespace.
@@ -126,6 +125,26 @@ impl AvroSchema {
         let (position, branch) = union.branches.iter().enumerate().find(|(_, id)| is_it(id))?;
         binary::write_length(position, out);
         Some(encode::write(&self.model, *branch, json, None, out))
+    }
+
+    /// Returns the bytes of the names and the default of each type and field. They can be far more than its text has,
+    /// because namespaces and defaults are inherited.
+    pub fn parts(&self) -> impl Iterator<Item = usize> {
+        let types = self.model.nodes.iter().map(|node| {
+            let aliases = node.title.iter().flat_map(|title| &title.aliases);
+            node.name().len() + aliases.map(|alias| alias.0.len()).sum::<usize>()
+        });
+        let fields = self.model.fields();
+        types.chain(fields.map(|(_, field)| field.name.len() + field.fallback.as_deref().map_or(0, <[u8]>::len)))
+    }
+
+    pub const fn root_type(&self) -> TypeId {
+        self.model.root
+    }
+
+    /// Returns true if the whole schema is `bytes`.
+    pub fn is_bytes(&self) -> bool {
+        matches!(self.model[self.model.root].shape, Shape::Bytes)
     }
 
     pub fn fixed_size(&self, id: TypeId) -> Option<usize> {

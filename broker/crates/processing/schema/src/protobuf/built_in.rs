@@ -1,6 +1,4 @@
 //! The files that a schema can import from Confluent's registry without a reference, apart from `google/protobuf/*`.
-//!
-//! The plugins `validate-schema` and `convert-schema` include this module, so it uses nothing else of the crate.
 
 /// The path of each file without `.proto`, and its definitions. The package is the directory.
 const FILES: [(&str, &str); 19] = [

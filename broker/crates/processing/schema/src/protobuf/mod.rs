@@ -19,6 +19,7 @@ mod library;
 mod names;
 mod plan;
 mod sources;
+mod standard;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -29,6 +30,7 @@ mod versions;
 mod widened;
 
 pub(crate) use plan::ANY;
+pub(crate) use standard::StandardMapping;
 pub(crate) use value::wire;
 pub(crate) use versions::Versions;
 pub(crate) use widened::Widened;
@@ -95,20 +97,7 @@ impl ProtobufSchema {
     }
 
     pub fn indexes(&self, message: &str) -> Option<Vec<i32>> {
-        let wanted = message.strip_prefix('.').unwrap_or(message);
-        let (mut level, mut indexes) = (&self.plan.roots, Vec::new());
-        loop {
-            let (index, found, rest) = level.iter().zip(0..).find_map(|(id, index)| {
-                let candidate = self.plan.message(*id);
-                let rest = wanted.strip_prefix(&candidate.name)?;
-                (rest.is_empty() || rest.starts_with('.')).then_some((index, candidate, rest))
-            })?;
-            indexes.push(index);
-            if rest.is_empty() {
-                return Some(indexes);
-            }
-            level = &found.nested;
-        }
+        self.plan.indexes(message)
     }
 
     pub fn message_name(&self, root: TypeId) -> Option<&str> {
@@ -140,16 +129,7 @@ impl Codec for ProtobufSchema {
     }
 
     fn root(&self, indexes: &[i32]) -> Result<TypeId, ValueError> {
-        let (mut level, mut found) = (&self.plan.roots, 0);
-        for index in if indexes.is_empty() { &[0] } else { indexes } {
-            let message = usize::try_from(*index).ok().and_then(|index| level.get(index));
-            found = *message.ok_or_else(|| match indexes {
-                [] => ValueError::new("the schema has no message"),
-                _ => ValueError::new(format!("the schema has no message with the indexes {indexes:?}")),
-            })?;
-            level = &self.plan.message(found).nested;
-        }
-        Ok(TypeId(found))
+        self.plan.root(indexes)
     }
 
     fn validate(&self, root: TypeId, payload: &[u8]) -> Result<(), ValueError> {

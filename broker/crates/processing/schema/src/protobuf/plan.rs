@@ -2,7 +2,7 @@
 
 use super::library::Library;
 use super::tree::Label;
-use crate::ValueError;
+use crate::{TypeId, ValueError};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The name of the message that has another one as bytes.
@@ -22,6 +22,8 @@ pub struct Plan {
     pub library: Library,
     /// The messages that appear in the JSON of an `Any` as objects, and not in Base64. Only a [widened](super::Widened) plan has any.
     pub opened: BTreeSet<usize>,
+    /// Whether the JSON that is written is that of a [`StandardMapping`](super::StandardMapping).
+    pub is_standard: bool,
 }
 
 #[expect(clippy::indexing_slicing, reason = "the positions come from the plan itself")]
@@ -34,6 +36,40 @@ impl Plan {
     #[inline]
     pub fn enumeration(&self, id: usize) -> &Enum {
         &self.enums[id]
+    }
+
+    /// Returns the message that the indexes of a record name.
+    pub fn root(&self, indexes: &[i32]) -> Result<TypeId, ValueError> {
+        let mut level = &self.roots;
+        let mut found = 0;
+        for index in if indexes.is_empty() { &[0] } else { indexes } {
+            let message = usize::try_from(*index).ok().and_then(|index| level.get(index));
+            found = *message.ok_or_else(|| match indexes {
+                [] => ValueError::new("the schema has no message"),
+                _ => ValueError::new(format!("the schema has no message with the indexes {indexes:?}")),
+            })?;
+            level = &self.message(found).nested;
+        }
+        Ok(TypeId(found))
+    }
+
+    /// Returns the indexes of the message with this full name.
+    pub fn indexes(&self, message: &str) -> Option<Vec<i32>> {
+        let wanted = message.strip_prefix('.').unwrap_or(message);
+        let mut level = &self.roots;
+        let mut indexes = Vec::new();
+        loop {
+            let (index, found, rest) = level.iter().zip(0..).find_map(|(id, index)| {
+                let candidate = self.message(*id);
+                let rest = wanted.strip_prefix(&candidate.name)?;
+                (rest.is_empty() || rest.starts_with('.')).then_some((index, candidate, rest))
+            })?;
+            indexes.push(index);
+            if rest.is_empty() {
+                return Some(indexes);
+            }
+            level = &found.nested;
+        }
     }
 
     /// Returns the message that the URL of an `Any` names.

@@ -48,8 +48,13 @@ pub fn check_size(bytes: usize) -> Decoded {
 }
 
 #[inline]
-fn is_shown(field: &Field, run: &[Item<'_>]) -> bool {
-    field.visibility == Visibility::Always || field.visibility == Visibility::IfSet && !run.is_empty()
+fn is_shown(field: &Field, run: &[Item<'_>], omits_nulls: bool) -> bool {
+    match field.visibility {
+        Visibility::Always if omits_nulls && field.shape == Shape::Optional => !run.is_empty(),
+        Visibility::Always => true,
+        Visibility::IfSet => !run.is_empty(),
+        Visibility::Never => false,
+    }
 }
 
 struct Decoder<'a> {
@@ -82,9 +87,18 @@ impl Decoder<'_> {
                 self.message(content, &parts, fields.budget).map_err(|error| error.in_field("value"))?;
                 self.out.push(b'}');
             }
+            Form::Object
+                if self.plan.is_standard
+                    && message.is_any
+                    && let Some(content) = self.plan.packed(fields.scalar(0)) =>
+            {
+                self.standard_any(self.plan.message(content), &fields)?;
+            }
             Form::Object | Form::Entry | Form::Text(_) => {
+                // The outermost message keeps its nulls, because a sink leaves the column of a missing field as it is.
+                let omits_nulls = self.plan.is_standard && self.out.len() > self.start;
                 self.out.push(b'{');
-                for (field, run) in runs.filter(|(field, run)| is_shown(field, run)) {
+                for (field, run) in runs.filter(|(field, run)| is_shown(field, run, omits_nulls)) {
                     self.out.extend_from_slice(&field.key);
                     self.field(field, run, fields.budget).map_err(|error| message.locate(field, error))?;
                     self.out.push(b',');
@@ -93,6 +107,28 @@ impl Decoder<'_> {
             }
         }
         self.check_size()
+    }
+
+    /// Writes an `Any` as ProtoJSON does: `@type`, and then the fields of its content.
+    #[cold]
+    fn standard_any(&mut self, content: &Message, any: &Fields<'_>) -> Decoded {
+        let parts = [Item::whole(any.scalar(1))];
+        self.out.extend_from_slice(br#"{"@type":"#);
+        json::write_text(any.scalar(0), self.out);
+        if content.is_any || content.form != Form::Object {
+            self.out.extend_from_slice(br#","value":"#);
+            self.message(content, &parts, any.budget)?;
+        } else {
+            // The content continues this object, so it loses its own braces.
+            let brace = self.out.len();
+            self.message(content, &parts, any.budget)?;
+            self.out.pop();
+            if let Some(brace) = self.out.get_mut(brace) {
+                *brace = b',';
+            }
+        }
+        self.close(b'}');
+        Ok(())
     }
 
     #[inline]

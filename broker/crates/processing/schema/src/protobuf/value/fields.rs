@@ -240,6 +240,22 @@ fn check_field(plan: &Plan, field: &Field, run: &[Item<'_>], budget: Budget) -> 
     }
 }
 
+/// Fails if a valid message, or one in it, has a field that the schema lacks.
+pub fn refuse_unknown(plan: &Plan, message: &Message, mut bytes: &[u8], budget: Budget) -> Result<(), ValueError> {
+    let budget = budget.enter()?;
+    while !bytes.is_empty() {
+        let tag = wire::read_tag(&mut bytes)?;
+        let value = wire::read_value(&mut bytes, tag, budget.levels)?;
+        let Some((_, field)) = message.numbered(tag.0) else {
+            return Err(ValueError::new(format!("the message has no field with the number {}", tag.0)));
+        };
+        if let Some(inner) = plan.message_of(field) {
+            refuse_unknown(plan, inner, value, budget).map_err(|error| message.locate(field, error))?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns true if the JSON of a valid message says all that the message has. It is much faster than [`check`].
 pub fn is_all_in_json(plan: &Plan, message: &Message, mut bytes: &[u8], budget: Budget) -> bool {
     let Ok(budget) = budget.enter() else { return false };

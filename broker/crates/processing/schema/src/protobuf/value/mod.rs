@@ -23,6 +23,12 @@ pub fn validate(plan: &Plan, message: &Message, payload: &[u8]) -> Result<(), Va
     fields::check(plan, message, &[Item::whole(payload)], Budget::FULL)
 }
 
+/// Like [`validate`], but also fails for a field that the schema lacks.
+pub fn validate_strictly(plan: &Plan, message: &Message, payload: &[u8]) -> Result<(), ValueError> {
+    validate(plan, message, payload)?;
+    fields::refuse_unknown(plan, message, payload, Budget::FULL)
+}
+
 pub fn decode(plan: &Plan, message: &Message, payload: &[u8], json: &mut Vec<u8>) -> Result<(), ValueError> {
     decode::append(plan, message, &[Item::whole(payload)], Budget::FULL, json)
 }
