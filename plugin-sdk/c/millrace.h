@@ -149,6 +149,20 @@ millrace_bytes millrace_look_up(millrace_bytes key);
 // Returns the value that a key had at a time, or null. The table needs a `history`. If that does not reach back far enough, it rejects the record.
 millrace_bytes millrace_look_up_at(millrace_bytes key, int64_t time);
 
+// For every kind of plugin: the broker's codecs for Avro and Protobuf. If a key or a value does not fit, they reject the record, and return
+// false or null. A result is valid until the next call of millrace_decode or millrace_encode.
+typedef uint32_t millrace_codec;
+
+// For plugin_configure. Returns NULL, or the reason why the schema is refused. The schema is a JSON object that has "avro" or "protobuf" with
+// the text, and optionally "message", "references" and "id", as wit/codecs.wit describes.
+const char *millrace_parse_schema(const char *schema, millrace_codec *codec);
+// Checks a key or a value. A field of Protobuf that the schema lacks is an error.
+bool millrace_validate(millrace_codec codec, millrace_bytes bytes);
+// Returns the JSON of a key or a value. A field of Protobuf that the schema lacks is left out.
+millrace_bytes millrace_decode(millrace_codec codec, millrace_bytes bytes);
+// Returns the key or the value for JSON. A field that the schema lacks is an error.
+millrace_bytes millrace_encode(millrace_codec codec, millrace_bytes json);
+
 // The place of a record. The topic is valid until the plugin's function returns.
 typedef struct {
     millrace_bytes topic;

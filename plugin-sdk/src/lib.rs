@@ -68,6 +68,10 @@
 //!
 //! A [`mod@function`] computes a value from its arguments. Queries can call it.
 //!
+//! # Avro and Protobuf
+//!
+//! On a typed topic, a plugin gets JSON. For other bytes, a [`Codec`] converts with a schema that the plugin brings itself.
+//!
 //! # Services
 //!
 //! At the stage follow, a filter, a transform or a router can be an `async fn` that awaits [`http`] requests.
@@ -104,6 +108,7 @@ mod answer;
 #[allow(missing_docs, reason = "generated")]
 pub mod bindings;
 mod caller;
+mod codec;
 pub mod connector;
 pub mod describe;
 pub mod examples;
@@ -127,6 +132,7 @@ pub mod window;
 pub use aggregate::IntoEmitted;
 pub use answer::{Change, Changes, IntoChange, IntoKeep, Keep, NewRecord};
 pub use caller::{Caller, caller};
+pub use codec::{Codec, CodecError};
 pub use host::{Level, log, now, random, stage};
 pub use millrace_macros::{aggregate, filter, function, route, transform};
 pub use reads::Reads;

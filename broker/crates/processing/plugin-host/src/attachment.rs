@@ -149,7 +149,7 @@ impl Attachment {
 
     /// Returns true if [`Self::call_inline`] would find an instance now.
     pub fn can_run_inline(&self) -> bool {
-        !self.can_wait() && !self.uses_caller && self.idle.has_small(inline::MEMORY)
+        !self.can_wait() && !self.uses_caller && !self.plugin.uses_codecs() && self.idle.has_small(inline::MEMORY)
     }
 
     /// Returns true if the plugin accepts calls without records. See [`Self::wake`].

@@ -5,7 +5,7 @@ use crate::error::LoadError;
 use crate::host_function::{define_function, granted, state};
 use crate::keyed::KeyedStore;
 use crate::state::{Level, State};
-use crate::{inputs, timers, wasi, windows};
+use crate::{codecs, inputs, timers, wasi, windows};
 use wasmtime::component::{Component, Linker, LinkerInstance, WasmList};
 use wasmtime::{Engine, Result, StoreContextMut};
 
@@ -38,7 +38,7 @@ fn define(linker: &mut Linker<State>, name: &str) -> Result<(), LoadError> {
 }
 
 /// The interfaces of `millrace:plugin` that a plugin can import.
-pub(crate) const OURS: [&str; 19] = [
+pub(crate) const OURS: [&str; 20] = [
     "types",
     "connector-types",
     "logging",
@@ -56,6 +56,7 @@ pub(crate) const OURS: [&str; 19] = [
     "table",
     "table-history",
     "waiting",
+    "codecs",
     // The functions of these two trap, except in the engine of the connectors.
     "tls",
     "http",
@@ -89,6 +90,7 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
         "inputs" => inputs::define_inputs(instance),
         "outputs" => inputs::define_outputs(instance),
         "ordering" => inputs::define_ordering(instance),
+        "codecs" => codecs::define(instance),
         "table" => define_function(instance, "get", |host, (key,): (Vec<u8>,)| {
             Ok((granted(host.stores.table.as_ref(), "table")?.lock().row(&key)?,))
         }),

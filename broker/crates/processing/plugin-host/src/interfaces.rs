@@ -1,5 +1,6 @@
 //! Lists what a component imports and exports, also if it is no plugin.
 
+use crate::codecs;
 use crate::plugin::Direction;
 use wasmparser::{Parser, Payload};
 
@@ -31,6 +32,11 @@ impl Interfaces {
             }
         }
         interfaces
+    }
+
+    /// Returns true if the component imports `wit/codecs.wit`.
+    pub fn uses_codecs(&self) -> bool {
+        self.imports.iter().any(|name| name.starts_with(codecs::INTERFACE))
     }
 
     /// Returns the direction of the component if it is a connector.

@@ -28,7 +28,7 @@
 //! - TLS adds nothing to the reach of a connector. The guest reads its own files and sockets, and the host only turns
 //!   bytes into other bytes, within the memory of the task (`plugin-host/connector/sessions.rs`).
 //!
-//! This crate does not know batch headers, codecs, topic files or fault policies.
+//! This crate does not know batch headers, compression, topic files or fault policies.
 //!
 //! A call gets at most 256 KiB, unless a single record is larger. The data then fits the processor's cache, and guests
 //! need little memory. A release contains the compiled code of its own plugins, and only unpacks it
@@ -51,6 +51,7 @@ mod bundled;
 mod cache;
 mod caller;
 mod cancel;
+mod codecs;
 mod compiler;
 pub mod connector;
 pub mod description;

@@ -1,6 +1,7 @@
 //! A compiled component that was checked to be a plugin.
 
 use crate::bundled::BundledFiles;
+use crate::codecs;
 use crate::connector::linker;
 use crate::connector::store::ConnectorState;
 use crate::error::LoadError;
@@ -77,6 +78,7 @@ pub(crate) struct Compiled {
     pub hash: ContentHash,
     pub direction: Option<Direction>,
     pub uses_table: bool,
+    pub uses_codecs: bool,
     pub describes_itself: bool,
     /// Whether it needs the clock, and random numbers.
     pub needs: [Need; 2],
@@ -162,6 +164,11 @@ impl Plugin {
         self.0.imports.iter().any(|name| name.starts_with("millrace:plugin/http@"))
     }
 
+    /// Returns true if the plugin converts values through `wit/codecs.wit`.
+    pub fn uses_codecs(&self) -> bool {
+        self.0.uses_codecs
+    }
+
     /// Checks that a compiled component is a plugin.
     pub(crate) fn inspect(component: &Component, hash: ContentHash) -> Result<Self, LoadError> {
         let engine = component.engine();
@@ -169,6 +176,7 @@ impl Plugin {
         let direction = Direction::of(ty.exports(engine).map(|(name, _)| name));
         let imports: Vec<String> = ty.imports(engine).map(|(name, _)| name.to_owned()).collect();
         let exports = |prefix: &str| ty.exports(engine).any(|(name, _)| name.starts_with(prefix));
+        let uses_codecs = imports.iter().any(|name| name.starts_with(codecs::INTERFACE));
         if direction.is_some() {
             let pre = linker::link(component)?.instantiate_pre(component);
             let linked = Linked::Connector(pre.map_err(|error| LoadError::Link(format!("{error:#}")))?);
@@ -176,6 +184,7 @@ impl Plugin {
                 hash,
                 direction,
                 uses_table: false,
+                uses_codecs,
                 describes_itself: exports("millrace:plugin/describe-connector@"),
                 needs: [Need::None; 2],
                 can_close_windows: false,
@@ -208,6 +217,7 @@ impl Plugin {
             hash,
             direction,
             uses_table: imports.iter().any(|name| name.starts_with("millrace:plugin/table@")),
+            uses_codecs,
             describes_itself: exports("millrace:plugin/describe@"),
             needs: needs::of(&ty, engine),
             can_close_windows: needs::can_close_windows(&ty, engine),

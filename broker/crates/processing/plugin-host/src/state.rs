@@ -17,6 +17,7 @@ use crate::wasi::open_files::OpenFiles;
 use crate::windows::config::Windows;
 use millrace_model::{Clock, Random};
 use millrace_plugin_types::{AttachmentOptions, Fault};
+use millrace_schema::Transcoder;
 use rustix::time::ClockId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,6 +69,8 @@ pub(crate) struct State {
     /// The cause and the next step, if a source has reported input that waits.
     pub(crate) waiting: Option<[String; 2]>,
     pub(crate) files: OpenFiles,
+    /// The schemas that the guest has parsed. They count towards its memory.
+    pub(crate) transcoders: Vec<Transcoder>,
     /// Texts that must not be shown.
     pub(crate) secrets: Vec<String>,
     shows_exceptions: bool,
@@ -176,6 +179,7 @@ impl State {
             waits: false,
             waiting: None,
             files: OpenFiles::default(),
+            transcoders: Vec::new(),
             secrets: Vec::new(),
             log_clock: Arc::clone(&host.clock),
             clock: Some(Arc::clone(&host.clock)),

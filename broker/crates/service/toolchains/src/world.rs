@@ -11,8 +11,8 @@ use std::{fs, io};
 const VERSION: &str = "0.1.1";
 
 /// The interfaces of `millrace:plugin` that a world can import in addition to those of its kind.
-pub(crate) const OPTIONAL: [&str; 8] =
-    ["windows", "timers", "table", "table-history", "inputs", "outputs", "ordering", "http"];
+pub(crate) const OPTIONAL: [&str; 9] =
+    ["windows", "timers", "table", "table-history", "inputs", "outputs", "ordering", "http", "codecs"];
 
 /// Replaces a directory by a copy of the project's `wit/`, whose world also imports these interfaces.
 pub(crate) fn write_with_imports(sources: &Sources, interfaces: &[&str], to: &Path) -> Result<(), BuildError> {

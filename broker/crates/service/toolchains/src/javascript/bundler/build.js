@@ -25,7 +25,7 @@ const GLOBALS = Object.entries({
 
 /** The imports of interfaces that a world can have in addition to those of its kind. */
 const OPTIONAL =
-	/(?<= from ")millrace:plugin\/(windows|timers|table|table-history|inputs|outputs|ordering|http|packed|tls)@0\.1\.\d+/g;
+	/(?<= from ")millrace:plugin\/(windows|timers|table|table-history|inputs|outputs|ordering|http|codecs|packed|tls)@0\.1\.\d+/g;
 
 /** The imports of the interfaces in wit/deps/wasi.wit, which only a connector can have. */
 const SOCKETS = /(?<= from ")wasi:(sockets\/[a-z-]+|io\/poll|clocks\/monotonic-clock)@0\.2\.\d+/g;

@@ -54,6 +54,16 @@ declare module "millrace:plugin/table-history@0.1.1" {
 	export default host;
 }
 
+declare module "millrace:plugin/codecs@0.1.1" {
+	const host: {
+		parse(config: string): number;
+		validate(codec: number, bytes: Uint8Array): void;
+		decode(codec: number, bytes: Uint8Array): Uint8Array;
+		encode(codec: number, json: Uint8Array): Uint8Array;
+	};
+	export default host;
+}
+
 declare module "millrace:plugin/inputs@0.1.1" {
 	const host: { get(): { topics: string[]; index: Uint8Array } };
 	export default host;
