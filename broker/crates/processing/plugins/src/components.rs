@@ -12,6 +12,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, ready};
 use millrace_cluster::ClusterHandle;
 use millrace_config::builtin::Builtin;
+use millrace_metadata::{Image, MetadataVersion};
 use millrace_model::{BoxError, Clock, ContentHash, ProblemSubject, lock};
 use millrace_plugin_host::{CancelToken, GuestThreads, Lane, LoadError, Plugin, Runtime};
 use millrace_plugin_types::MAX_COMPONENT;
@@ -22,9 +23,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use thiserror::Error;
+use tokio::sync::watch;
 
 /// How long an unused component is kept, in nanoseconds. A request that uploads components and then uses them may take almost as long.
 pub(super) const KEPT_NS: u64 = 600_000_000_000;
+
+/// The metadata version from which all nodes have the interface `codecs`, and none can go back to a release without it.
+pub const CODECS_VERSION: MetadataVersion = MetadataVersion::V14;
 
 /// The reason why a component cannot be loaded or stored.
 #[derive(Clone, Debug, Error)]
@@ -54,15 +59,23 @@ pub enum ComponentError {
     /// The component is not a plugin.
     #[error(transparent)]
     Load(#[from] LoadError),
+    /// The component needs an interface that not every node must have at the cluster's metadata version.
+    #[error(
+        "the plugin imports millrace:plugin/codecs, which needs metadata version {CODECS_VERSION}; raise the version first"
+    )]
+    NeedsUpgrade,
     /// The job ended without a result.
     #[error("compiling the component was interrupted")]
     Interrupted,
 }
 
 impl ComponentError {
-    /// Returns true if the component is not a plugin that this version of Millrace supports. No node can load it.
+    /// Returns true if the component is not a plugin that this cluster supports. No node can load it.
     pub const fn is_of_component(&self) -> bool {
-        matches!(self, Self::Load(error) if !matches!(error, LoadError::Compiler(_)))
+        match self {
+            Self::Load(error) => !matches!(error, LoadError::Compiler(_)),
+            other => matches!(other, Self::NeedsUpgrade),
+        }
     }
 }
 
@@ -86,6 +99,8 @@ pub struct Components {
     clock: Arc<dyn Clock>,
     /// `None` if there are no other nodes.
     cluster: Option<ClusterHandle>,
+    /// The metadata, also of a single node. `None` in a command that runs plugins by itself.
+    images: Option<watch::Receiver<Arc<Image>>>,
     backup: OnceLock<Box<dyn ComponentBackup>>,
     /// Allows one fetch at a time, because the whole component is in memory.
     fetching: tokio::sync::Mutex<()>,
@@ -114,6 +129,7 @@ impl Components {
             threads,
             clock,
             cluster: options.cluster.clone(),
+            images: options.node.as_ref().map(|node| node.cluster.watch()),
             backup: OnceLock::new(),
             fetching: tokio::sync::Mutex::default(),
             compiled: Mutex::default(),
@@ -308,6 +324,11 @@ impl Components {
             .map_err(|error| if quotes_full_disk(&error.to_string()) { self.disk_full() } else { error.into() })?;
         for path in self.runtime.take_damaged_code() {
             self.report_repair(&path, "the compiled code of a plugin was damaged, and was compiled again");
+        }
+        // Each push, attachment and connector loads its component first, so the metadata cannot come to name this one.
+        let lacks_codecs = self.images.as_ref().is_some_and(|images| images.borrow().version() < CODECS_VERSION);
+        if plugin.uses_codecs() && lacks_codecs {
+            return Err(ComponentError::NeedsUpgrade);
         }
         Ok(plugin)
     }

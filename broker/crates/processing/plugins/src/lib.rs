@@ -55,7 +55,7 @@ mod tally;
 mod tests;
 pub mod typed;
 
-pub use components::{ComponentBackup, ComponentError, Components};
+pub use components::{CODECS_VERSION, ComponentBackup, ComponentError, Components};
 pub use connector_descriptions::{ConnectorDescription, describe_connector};
 pub use descriptions::{traits_of, window_lifetime};
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
@@ -86,7 +86,7 @@ use millrace_model::{Clock, IntoOrdered as _, TopicId, lock};
 use millrace_partition::{BatchStage, StageProvider};
 use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Failure};
 use millrace_plugin_host::inline::InlineBudget;
-use millrace_plugin_host::{Attachment as Attached, GuestThreads, Lane, Plugin, Runtime};
+use millrace_plugin_host::{Attachment as Attached, GuestThreads, Interfaces, Lane, Plugin, Runtime};
 use millrace_plugin_types::{AttachmentOptions, Limits, RefusalInfo};
 use millrace_problems::Problems;
 use millrace_schema::Catalogs;
@@ -198,6 +198,9 @@ impl Plugins {
     ///
     /// Their components become files only when they are used. So the plugin store may name one that was only in another build of the broker.
     /// Such an entry is replaced, unless a topic uses it.
+    ///
+    /// Those that use the host's codecs are left out before [`CODECS_VERSION`], so that files keep getting a version
+    /// that every node can run.
     pub fn register_builtins(&self, image: &Image) -> Vec<Command> {
         let mut commands = Vec::new();
         for builtin in self.builtins() {
@@ -207,6 +210,7 @@ impl Plugins {
                     continue;
                 }
                 Some(_) => commands.push(Command::RemovePlugin { name: name.to_owned(), version: version.to_owned() }),
+                None if image.version() < CODECS_VERSION && Interfaces::of(component).uses_codecs() => continue,
                 None => {}
             }
             commands.push(Command::RegisterPlugin(Registration::new(name, version, hash, component.len() as u64)));

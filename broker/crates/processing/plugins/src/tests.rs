@@ -354,11 +354,23 @@ fn components_are_kept_by_their_hash_and_only_plugins_are() {
     assert_eq!(plugins.components().bytes(builtin.hash).unwrap(), builtin.component);
 }
 
+fn at_version(version: millrace_metadata::MetadataVersion) -> Image {
+    Image::default().apply(1, &Command::Upgrade(version)).0
+}
+
+#[test]
+fn only_the_first_party_plugins_with_codecs_wait_for_their_metadata_version() {
+    let oldest = at_version(millrace_metadata::MetadataVersion::OLDEST);
+    let (image, _) = oldest.apply(2, &Command::All(room().plugins.register_builtins(&oldest)));
+    let absent = builtins().iter().filter(|builtin| image.plugin(builtin.name, builtin.version).is_none());
+    assert_eq!(Vec::from_iter(absent.map(|builtin| builtin.name)), ["convert-schema", "validate-schema"]);
+}
+
 #[test]
 fn a_first_party_plugin_becomes_a_file_only_when_it_is_used() {
     let room = Room::new(Arc::new(OsThreads::new(1)));
     let files = || std::fs::read_dir(room.dir.path().join("plugins")).unwrap().count();
-    assert_eq!((room.plugins.register_builtins(&Image::default()).len(), files()), (builtins().len(), 0));
+    assert_eq!((room.plugins.register_builtins(&at_version(CODECS_VERSION)).len(), files()), (builtins().len(), 0));
     futures::executor::block_on(room.plugins.check("orders", &attachment("flatten", "{}", FaultPolicy::Reject)))
         .unwrap();
     assert_eq!(files(), 1);

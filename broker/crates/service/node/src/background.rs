@@ -4,6 +4,7 @@ use crate::base::Seams;
 use crate::base::tasks::{keep_running, once};
 use crate::broker_configs::{cleaner_options, follow_keys};
 use crate::dirs::{disks, shared_configs};
+use crate::plugin_runtime::register_after_upgrade;
 use millrace_cluster::{ClusterHandle, move_changelogs, spread_replicas};
 use millrace_files::NodeOptions;
 use millrace_metrics::Metrics;
@@ -57,6 +58,9 @@ pub(super) fn background_tasks(
         }),
         keep_running("configs of the node file", (cluster.clone(), options.keys.clone()), |(cluster, keys)| {
             once(shared_configs::report_after_upgrade(cluster, keys))
+        }),
+        keep_running("first-party plugins", for_plugins(), |(cluster, plugins)| {
+            once(register_after_upgrade(cluster, plugins))
         }),
         keep_running("unused plugins", for_plugins(), |(cluster, plugins)| plugins.remove_unused(cluster.watch())),
     ];

@@ -8,7 +8,7 @@ use millrace_metadata::{Command, Image};
 use millrace_metrics::Metrics;
 use millrace_model::join_all;
 use millrace_plugin_host::{Runtime, RuntimeOptions};
-use millrace_plugins::{NodeAccess, Plugins};
+use millrace_plugins::{CODECS_VERSION, NodeAccess, Plugins};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,6 +52,11 @@ pub(super) async fn open_plugins(
     let (disk, clock) = (Arc::clone(&seams.disk), Arc::clone(&seams.clock));
     let plugins = Plugins::open(plugin_options, disk, clock, runtime, Arc::clone(&seams.guests), metrics.clone())
         .map_err(|error| failed(&error))?;
+    register_builtins(cluster, &plugins).await?;
+    Ok(plugins)
+}
+
+async fn register_builtins(cluster: &ClusterHandle, plugins: &Plugins) -> Result<(), ProposeError> {
     let commands = plugins.register_builtins(&cluster.image());
     if !commands.is_empty() {
         match cluster.propose_at_start(Command::All(commands)).await {
@@ -60,7 +65,20 @@ pub(super) async fn open_plugins(
             outcome => drop(outcome?),
         }
     }
-    Ok(plugins)
+    Ok(())
+}
+
+/// Registers the first-party plugins that the start has left out, once the cluster has their metadata version.
+pub(super) async fn register_after_upgrade(cluster: ClusterHandle, plugins: Plugins) {
+    const PAUSE: Duration = Duration::from_secs(1);
+    if cluster.watch().wait_for(|image| image.version() >= CODECS_VERSION).await.is_err() {
+        return;
+    }
+    while plugins.builtins().iter().any(|builtin| cluster.image().plugin(builtin.name, builtin.version).is_none()) {
+        let Err(error) = register_builtins(&cluster, &plugins).await else { return };
+        tracing::debug!(%error, "the first-party plugins were not registered; trying again");
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 /// Returns the files and directories of a node that no connector may reach.
