@@ -47,7 +47,7 @@ pub fn check_json_plugin(name: &str, unsupported: &[&str], run: impl Fn(&[Value]
 }
 
 /// The valid values that the plugins for JSON Schema refuse, as the page of validate-json says.
-pub const BEYOND_JSON_SCHEMA: [&str; 4] = ["escapes", "huge numbers", "deep objects", "deep arrays"];
+const BEYOND_JSON_SCHEMA: [&str; 4] = ["escapes", "huge numbers", "deep objects", "deep arrays"];
 
 #[test]
 fn all_plugins_agree_on_which_awkward_values_are_json_and_none_fails() {
@@ -75,6 +75,8 @@ fn all_plugins_agree_on_which_awkward_values_are_json_and_none_fails() {
     }
     let name = "validate-json";
     check_json_plugin(name, &BEYOND_JSON_SCHEMA, |records| run(name, r#"{ schema.required = ["a"] }"#, records));
+    let name = "validate-schema";
+    check_json_plugin(name, &BEYOND_JSON_SCHEMA, |records| run(name, r#"{ json = '{"required":["a"]}' }"#, records));
 }
 
 #[test]

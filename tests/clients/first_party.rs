@@ -3,7 +3,7 @@
 #[path = "../../plugins/awkward.rs"]
 pub mod awkward;
 
-use crate::agreement::{BEYOND_JSON_SCHEMA, check_json_plugin, with_awkward_values};
+use crate::agreement::{check_json_plugin, with_awkward_values};
 use crate::connect_transforms::compare_with_connect;
 use crate::new_plugin::{Author, results};
 use millrace_tests::guests::plugin;
@@ -24,7 +24,7 @@ pub fn run(name: &str, config: &str, records: &[Value]) -> Vec<Value> {
         _ => "stage = 'produce'",
     };
     let component = match name {
-        "jq" | "validate-schema" => {
+        "jq" => {
             let built = paths::root().join("target/optional-plugins/wasm32-wasip2/release");
             std::fs::read(built.join(name.replace('-', "_")).with_extension("wasm")).expect("the test has built it")
         }
@@ -94,8 +94,11 @@ fn the_optional_plugins_are_built_pushed_and_attached_as_their_pages_say() {
     }
     let dir = tempfile::tempdir().expect("a directory");
     let order = r#"{"id":7,"paid":true,"items":[{"price":2},{"price":3}]}"#;
-    for (name, value, stored) in [("jq", order, r#"{"id":7,"total":5}"#), ("validate-schema", "\n\x01a", "\n\x01a")] {
-        let page = page(&format!("optional/{name}/README.md"));
+    for (folder, value, stored) in
+        [("optional/jq", order, r#"{"id":7,"total":5}"#), ("validate-schema", "\n\x01a", "\n\x01a")]
+    {
+        let name = folder.trim_start_matches("optional/");
+        let page = page(&format!("{folder}/README.md"));
         let plugin = page.split("```").nth(1).and_then(|block| block.strip_prefix("toml")).expect("a topic file");
         std::fs::write(dir.path().join("topic.toml"), format!("[topic]\nname = '{name}'{plugin}")).expect("a file");
         let line =
@@ -104,8 +107,6 @@ fn the_optional_plugins_are_built_pushed_and_attached_as_their_pages_say() {
         assert_eq!(author.types(&format!("millrace consume {name} --values"), dir.path()), format!("{stored}\n"));
     }
     check_json_plugin("jq", &["escapes"], |records| run("jq", "{ filter = '.b' }", records));
-    let schema = r#"{ json = '{"required":["a"]}' }"#;
-    check_json_plugin("validate-schema", &BEYOND_JSON_SCHEMA, |records| run("validate-schema", schema, records));
     compare_with_connect(&[
         (json!({"type": "ExtractField$Value", "field": "user"}), "jq", "{ filter = '.user' }"),
         (json!({"type": "HoistField$Value", "field": "all"}), "jq", "{ filter = '{all: .}' }"),

@@ -30,6 +30,7 @@ mod client_metrics;
 mod clocks;
 mod cluster;
 mod cluster_admin;
+mod codecs;
 mod commands;
 mod compaction;
 mod compile;

@@ -34,10 +34,10 @@ fn start_registry(author: &Author, dir: &Path) -> (Application, String) {
     (registry, format!("http://127.0.0.1:{port}/apis/ccompat/v6"))
 }
 
-/// Follows the section of the plugin's page about registries. The plugin must have been pushed.
+/// Follows the section of the plugin's page about registries.
 pub fn check(author: &Author) {
     let temporary = tempfile::tempdir().expect("a directory");
-    let (dir, plugin) = (temporary.path(), paths::root().join("plugins/optional/validate-schema"));
+    let (dir, plugin) = (temporary.path(), paths::root().join("plugins/validate-schema"));
     let (mut registry, url) = start_registry(author, dir);
     let program = paths::root().join("tests/clients/python/schemas.py");
     author.types(&format!("python3 -m venv venv && venv/bin/pip install -q {PACKAGES}"), dir);

@@ -1,10 +1,9 @@
 //! The converters that have their schemas in the config, with bytes that fastavro and protobuf for Python write and read.
 //!
-//! The broker does not contain their plugin. The variable MILLRACE_OPTIONAL_PLUGINS names the directory of its component. PATH must have a
-//! `python3` with fastavro and grpcio-tools.
+//! For those, PATH must have a `python3` with fastavro and grpcio-tools.
 
 use crate::runtime::{Target, broker, header, source, stored};
-use crate::support::{command, deploy, produce, push, refusal, rest};
+use crate::support::{command, deploy, produce, refusal, rest};
 use crate::typed::{AVRO, PROTOBUF};
 use millrace_tests::broker::Broker;
 use millrace_tests::paths;
@@ -12,7 +11,7 @@ use millrace_tests::record::Record;
 use millrace_tests::tools::{self, stdout};
 use serde_json::{Value, json};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 fn python(dir: &Path, arguments: &[&str]) -> String {
@@ -22,8 +21,7 @@ fn python(dir: &Path, arguments: &[&str]) -> String {
 
 /// Lets `fetch-schemas` complete a file, and applies it.
 fn apply(broker: &Broker, dir: &Path, format: &str, text: &str) {
-    let (file, script) =
-        (dir.join("applied.toml"), paths::root().join("plugins/optional/validate-schema/fetch-schemas"));
+    let (file, script) = (dir.join("applied.toml"), paths::root().join("plugins/validate-schema/fetch-schemas"));
     let (file, script) = (file.to_str().unwrap(), script.to_str().unwrap());
     fs::write(file, text).unwrap();
     python(dir, &["register", format, script, file, "URL", &format!("{format}-value")]);
@@ -32,20 +30,32 @@ fn apply(broker: &Broker, dir: &Path, format: &str, text: &str) {
 }
 
 #[test]
-fn a_converter_with_schemas_in_its_config_says_how_to_get_its_plugin() {
+fn a_source_writes_and_a_sink_reads_with_the_schemas_in_their_configs() {
     let broker = broker();
-    let refused =
-        refusal(broker.http(), "x", source(json!({"key.converter": PROTOBUF, "key.converter.schemas": "{}"})));
-    assert!(refused.contains("key.converter: this converter needs the plugin convert-schema"), "{refused}");
+    let http = broker.http();
+    let schemas = json!({"1": {"avro": "\"long\""}, "2": {"avro": "\"null\""}}).to_string();
+    let config =
+        json!({"key.converter": "AvroConverter", "key.converter.schemas": schemas, "key.converter.use.schema.id": 1});
+    deploy(http, "keys", source(config));
+    assert_eq!(stored(&broker.bootstrap(), "numbers", 1)[0].record.key.as_deref(), Some(&[0, 0, 0, 0, 1, 0][..]));
+
+    produce(&broker.bootstrap(), "orders", &[Record::new(None, Some(&b"\0\0\0\0\x07\0\x08\x05"[..]), 1)]);
+    let schemas = json!({"7": {"protobuf": "message A { optional int32 n = 1; }"}}).to_string();
+    let target = Target::new();
+    let config = json!({"topics": "orders", "value.converter": PROTOBUF, "value.converter.schemas": schemas});
+    deploy(http, "values", target.config(config));
+    assert_eq!(target.values(1)[0].parse::<Value>().unwrap(), json!({"n": 5}));
+
+    let schemas = json!({"7": {"protobuf": "message A { optional B b = 1; }"}}).to_string();
+    let refused = refusal(http, "x", source(json!({"key.converter": PROTOBUF, "key.converter.schemas": schemas})));
+    assert!(refused.contains("A uses the type B, which is not defined"), "{refused}");
 }
 
 #[test]
-#[ignore = "needs a plugin that is not built in: .ci/campaign plugins optional"]
+#[ignore = "needs fastavro and grpcio-tools: .ci/campaign plugins optional"]
 fn avro_and_protobuf_are_converted_as_other_implementations_write_and_read_them() {
     let (broker, temporary) = (broker(), tempfile::tempdir().unwrap());
     let (http, dir) = (broker.http(), temporary.path());
-    let built = PathBuf::from(std::env::var_os("MILLRACE_OPTIONAL_PLUGINS").expect("the campaign sets this"));
-    push(http, "convert-schema", &fs::read(built.join("convert_schema.wasm")).unwrap());
     for (format, class, message) in [("avro", AVRO, ""), ("protobuf", PROTOBUF, "shop.Order.Item")] {
         let written: Vec<(Value, Vec<u8>)> = serde_json::from_str(&python(dir, &["write", format])).unwrap();
         let check_stored = |topic: &str| {
@@ -78,7 +88,7 @@ fn avro_and_protobuf_are_converted_as_other_implementations_write_and_read_them(
         assert_eq!(header(letter, "stage"), "VALUE_CONVERTER");
         assert!(header(letter, "exception.message").contains("no schema with the id 9"));
 
-        let page = fs::read_to_string(paths::root().join("plugins/optional/convert-schema/README.md")).unwrap();
+        let page = fs::read_to_string(paths::root().join("plugins/convert-schema/README.md")).unwrap();
         let (plugin, topic) =
             (page.split("```").nth(1).unwrap().trim_start_matches("toml"), format!("{format}-plugin"));
         let chosen = if message.is_empty() { String::new() } else { format!("message = '{message}'\n") };
@@ -92,9 +102,4 @@ fn avro_and_protobuf_are_converted_as_other_implementations_write_and_read_them(
         produce(&broker.bootstrap(), &topic, &Vec::from_iter(values));
         check_stored(&topic);
     }
-    let schemas = json!({"1": {"avro": "\"long\""}, "2": {"avro": "\"null\""}}).to_string();
-    let config =
-        json!({"key.converter": "AvroConverter", "key.converter.schemas": schemas, "key.converter.use.schema.id": 1});
-    deploy(http, "keys", source(config));
-    assert_eq!(stored(&broker.bootstrap(), "numbers", 1)[0].record.key.as_deref(), Some(&[0, 0, 0, 0, 1, 0][..]));
 }

@@ -31,7 +31,7 @@ fn start(options: RuntimeOptions) -> Runtime {
 }
 
 /// All tests share one runtime and one compiled guest, because compiling takes long.
-fn dynamic() -> &'static (Runtime, Plugin) {
+pub fn dynamic() -> &'static (Runtime, Plugin) {
     static LOADED: OnceLock<(Runtime, Plugin)> = OnceLock::new();
     LOADED.get_or_init(|| {
         let runtime = start(options());
@@ -40,7 +40,7 @@ fn dynamic() -> &'static (Runtime, Plugin) {
     })
 }
 
-fn setting(config: &str, limits: Limits) -> AttachmentOptions {
+pub fn setting(config: &str, limits: Limits) -> AttachmentOptions {
     AttachmentOptions {
         name: "dynamic@1".into(),
         topic: "orders".into(),
@@ -62,7 +62,7 @@ fn attach_with(limits: Limits) -> Attachment {
 }
 
 /// Returns the default limits, with a time limit that only detects hangs.
-fn ample() -> Limits {
+pub fn ample() -> Limits {
     Limits { time: Duration::from_secs(60), ..Limits::default() }
 }
 

@@ -8,6 +8,7 @@
     reason = "helpers of tests"
 )]
 
+mod codecs;
 #[path = "../harness/guests.rs"]
 mod guests;
 mod host;

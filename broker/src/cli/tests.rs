@@ -191,7 +191,7 @@ async fn a_component_is_pushed_under_the_name_of_its_file() {
     let (said, done) = millrace(&port, &["plugin", "list"]).await;
     assert!(done && said.contains("mask-cards"), "{said}");
     assert!(said.lines().nth(1).unwrap().starts_with("mask-cards  1.0.0    14B"), "{said}");
-    assert!(said.contains("available, but not installed: clickhouse-sink, convert-schema, "), "{said}");
+    assert!(said.contains("available, but not installed: clickhouse-sink, datagen, "), "{said}");
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! Reads the config of a plugin key by key. Each error names the key, and none shows a value that could be a secret.
 
 use crate::{Path, Paths};
+use millrace::Codec;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -44,6 +45,19 @@ impl Table {
     /// Removes a required key.
     pub fn require(&mut self, key: &str) -> Result<Setting, String> {
         self.take(key).ok_or_else(|| format!("`{}{key}` is missing", self.prefix))
+    }
+
+    /// Sets or replaces a key.
+    pub fn set(&mut self, key: &str, value: Value) {
+        self.entries.insert(key.to_owned(), value);
+    }
+
+    /// Passes the keys that are not taken to [`Codec::new`].
+    pub fn into_codec(self) -> Result<Codec, String> {
+        Codec::new(&Value::Object(self.entries)).map_err(|error| match self.prefix.strip_suffix('.') {
+            Some(key) => format!("`{key}`: {error}"),
+            None => error.to_string(),
+        })
     }
 }
 

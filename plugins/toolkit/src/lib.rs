@@ -10,6 +10,7 @@ pub mod joins;
 mod json;
 mod lookalikes;
 mod paths;
+pub mod schemas;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod typed;

@@ -28,6 +28,7 @@ pub fn builtins() -> &'static [Builtin] {
         builtin!("add-headers"),
         builtin!("cast-fields"),
         builtin!("connect-transforms"),
+        builtin!("convert-schema"),
         builtin!("count-by-window"),
         builtin!("dedupe"),
         builtin!("encrypt-fields"),
@@ -63,6 +64,7 @@ pub fn builtins() -> &'static [Builtin] {
         builtin!("timestamp"),
         builtin!("unwrap-debezium"),
         builtin!("validate-json"),
+        builtin!("validate-schema"),
     ];
     static BUNDLED: &[Builtin] = include!(concat!(env!("OUT_DIR"), "/optional.rs"));
     static ALL: LazyLock<Vec<Builtin>> = LazyLock::new(|| [BUILTINS, BUNDLED].concat());

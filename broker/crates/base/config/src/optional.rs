@@ -1,9 +1,8 @@
 //! The optional plugins, whose names this crate shares with the build script of `millrace-builtins`.
 
 /// The plugins in `plugins/optional/`. The packages contain them, and a plain build from source does not.
-pub const OPTIONAL: [&str; 14] = [
+pub const OPTIONAL: [&str; 12] = [
     "clickhouse-sink",
-    "convert-schema",
     "datagen",
     "jdbc-source",
     "jq",
@@ -15,5 +14,4 @@ pub const OPTIONAL: [&str; 14] = [
     "object-source",
     "opensearch-sink",
     "unwrap-mongodb",
-    "validate-schema",
 ];

@@ -1,4 +1,4 @@
-//! The key `references`: other schemas that a schema uses, as a schema registry lists them.
+//! The key `references`: other schemas that a JSON Schema uses, as a schema registry lists them.
 
 use jsonschema::{Retrieve, Uri};
 use millrace::serde_json::{self, Value};
@@ -7,7 +7,7 @@ use toolkit::{Setting, Table};
 
 /// The names and texts of schemas. Each comes after those that it uses.
 #[derive(Default)]
-pub struct References(pub Vec<(String, String)>);
+pub struct References(Vec<(String, String)>);
 
 impl References {
     pub fn take(table: &mut Table) -> Result<Self, String> {
@@ -20,7 +20,7 @@ impl References {
         list.list()?.iter().map(read).collect::<Result<_, _>>().map(Self)
     }
 
-    pub fn get(&self, name: &str) -> Option<&str> {
+    fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(other, _)| other == name).map(|(_, text)| text.as_str())
     }
 }
