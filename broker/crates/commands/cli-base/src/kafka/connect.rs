@@ -5,7 +5,7 @@ use crate::client::{Client, HTTP, KafkaConnection};
 use crate::error::CliError;
 use crate::runtime::in_runtime;
 use futures::future::BoxFuture;
-use millrace_api::{CallerProof, ErrorKind, RelayInfo};
+use millrace_api::{CallerProof, RelayInfo};
 use millrace_client::{ClientError, TransportError};
 use millrace_config::client::ClientSecurity;
 use millrace_peer::PeerError;
@@ -36,15 +36,13 @@ impl KafkaConnection {
         let mut addresses = target.kafka.clone();
         if addresses.is_empty() {
             let client = Client::new(&self.http)?;
-            match client.get::<RelayInfo>("/v1/kafka") {
-                Ok(info) if target.security().and_then(kafka_proof).is_none_or(|proof| proof == info.proof) => {
-                    let port = client.into_port()?;
-                    return Ok(Box::pin(async move { Kafka::over_http(port, security).await.map_err(CliError::from) }));
-                }
-                Err(error) if error.kind != Some(ErrorKind::NotFound) => return Err(error),
-                // The Kafka ports know the user by other credentials, or the HTTP port does not have the route.
-                _ => addresses.push(reported_address(&client)?),
+            let relay = client.get::<RelayInfo>("/v1/kafka")?;
+            if target.security().and_then(kafka_proof).is_none_or(|proof| proof == relay.proof) {
+                let port = client.into_port()?;
+                return Ok(Box::pin(async move { Kafka::over_http(port, security).await.map_err(CliError::from) }));
             }
+            // The Kafka ports know the user by other credentials.
+            addresses.push(reported_address(&client)?);
         }
         Ok(Box::pin(async move { Kafka::connect_with(&addresses, security).await.map_err(not_connected) }))
     }
