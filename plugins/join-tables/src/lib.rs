@@ -11,6 +11,7 @@
 //! `partitions.rs` has the entries for a key that is in several partitions of its table.
 
 mod foreign_key;
+mod migration;
 mod partitions;
 #[cfg(test)]
 mod tests;

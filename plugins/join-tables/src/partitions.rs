@@ -7,7 +7,7 @@
 //!
 //! A row without such an entry is from the first partition. So a table that is divided like the join needs them only for deletions.
 
-use crate::Update;
+use crate::{Update, migration};
 use millrace::State;
 use sha2::{Digest, Sha256};
 use table_rows::{Place, Versions};
@@ -79,14 +79,12 @@ pub(crate) fn decide(
 /// Returns the partition of the rows without an entry, and whether the records of the side have come from several.
 fn first_partition(side: Side, partition: i32, state: &mut State) -> Result<(i32, bool), &'static str> {
     let name = [b's', side as u8];
-    let entry = state.get(name);
-    if entry.is_none() && state.first_key(b"s", b"t").is_none() && state.first_key(&[], b"s").is_some() {
-        // An earlier version has not noted from where its rows are.
-        for side in [Side::Left, Side::Right] {
-            state.put([b's', side as u8], [&UNKNOWN[..], b"+"].concat());
-        }
+    let mut entry = state.get(name);
+    if entry.is_none() {
+        migration::migrate(state, &[&UNKNOWN[..], b"+"].concat());
+        entry = state.get(name);
     }
-    let Some(entry) = entry.or_else(|| state.get(name)) else {
+    let Some(entry) = entry else {
         state.put(name, partition.to_be_bytes());
         return Ok((partition, false));
     };

@@ -9,7 +9,7 @@
 //! `losses`, `bucket`, `archives`, `restores` and `node-configs`. `spreading-since` is present while the controller has
 //! to spread the replicas.
 //!
-//! Fields that are added later have defaults, so that older snapshots stay readable. A snapshot with an unknown metadata version is
+//! A new field must have a default, so that stored snapshots stay readable. A snapshot with an unknown metadata version is
 //! rejected, because it may contain metadata that would be lost.
 
 use crate::lineage::Link;

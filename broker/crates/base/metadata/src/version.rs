@@ -5,7 +5,7 @@
 //! the cluster has that version. A node serves only at [`MetadataVersion::OLDEST`] or later, and `migration` has all
 //! that concerns the versions before it.
 
-use crate::migration::Rule;
+use crate::migration::FIRST_LEVEL;
 use crate::{ApplyError, Image, Response};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -18,7 +18,7 @@ use thiserror::Error;
 pub struct MetadataVersion(i16);
 
 impl MetadataVersion {
-    /// The version of the last release.
+    /// The version beside whose nodes this node can run during an upgrade.
     pub const V13: Self = Self(13);
     /// The image knows which values files have set, which users belong to a set of files, and which topics a node's
     /// files reserve. Shared configs follow the node files. A partition records where its log has continued after a
@@ -39,13 +39,13 @@ impl MetadataVersion {
 impl Default for MetadataVersion {
     /// Returns the version of a log before its first [`Command::Upgrade`](crate::Command::Upgrade).
     fn default() -> Self {
-        Self(1)
+        Self(FIRST_LEVEL)
     }
 }
 
 /// A number that is no metadata version of this release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("metadata version {level} is not among the known versions 1 to {}", MetadataVersion::NEWEST)]
+#[error("metadata version {level} is unknown to this node, whose newest is {}", MetadataVersion::NEWEST)]
 pub struct UnknownVersion {
     /// The number.
     pub level: i16,
@@ -61,7 +61,7 @@ impl TryFrom<i16> for MetadataVersion {
     type Error = UnknownVersion;
 
     fn try_from(level: i16) -> Result<Self, UnknownVersion> {
-        let known = Self::default().level()..=Self::NEWEST.level();
+        let known = FIRST_LEVEL..=Self::NEWEST.level();
         if known.contains(&level) { Ok(Self(level)) } else { Err(UnknownVersion { level }) }
     }
 }
@@ -83,10 +83,7 @@ impl Image {
             let reason = format!("the cluster has metadata version {}, and cannot return to {version}", self.version);
             return Err(ApplyError::Request { reason });
         }
-        if !self.version.has(Rule::Spreading) && version.has(Rule::Spreading) {
-            // It is not known which of their replicas a person has chosen.
-            self.pin_all(true);
-        }
+        self.migrate_to(version);
         self.version = version;
         Ok(Response::Done)
     }

@@ -60,7 +60,7 @@ fn attachment(name: &str, version: &str, byte: u8) -> Attachment {
     }
 }
 
-fn image(commands: &[Command]) -> Image {
+pub(super) fn image(commands: &[Command]) -> Image {
     let mut image = Image::default();
     for (index, command) in (1..).zip(commands) {
         let (next, response) = image.apply(index, command);
@@ -473,19 +473,7 @@ fn a_dependent_is_overridden_only_if_its_topic_is_deleted() {
 }
 
 #[test]
-fn links_outlast_their_topics_and_connectors_only_from_version_12_on() {
-    let mut commands: Vec<Command> = serde_json::from_str(include_str!("../fixtures/commands-18.json")).unwrap();
-    commands.retain(|command| !matches!(command, Command::Queue { .. }));
-    let relations = [Relation::TableOf("orders".into()), Relation::UsedByConnector("out".into())];
-    let linked = |commands: &[Command]| relations.each_ref().map(|it| Vec::from_iter(image(commands).linked(it)));
-    assert_eq!(linked(&commands), [["customers"], ["orders"]]);
-    commands[1] = Command::Upgrade(11.try_into().unwrap());
-    assert_eq!(linked(&commands[..4])[0], ["customers"]);
-    assert!(linked(&commands).iter().all(Vec::is_empty));
-}
-
-#[test]
-fn a_snapshot_from_before_deleted_topics_were_remembered_is_readable() {
+fn a_snapshot_without_deleted_topics_and_directories_is_readable() {
     let mut frozen: serde_json::Value = serde_json::from_str(include_str!("../fixtures/image-1.json")).unwrap();
     let image: Image = serde_json::from_value(frozen.clone()).unwrap();
     assert!(image.was_deleted(id(12)) && !image.was_deleted(id(10)));

@@ -1,4 +1,4 @@
-//! Tests of the form that attachments get when they enter an image.
+//! Tests of the form that attachments get when they enter an image, and of the replay of old entries.
 
 use millrace_metadata::*;
 use serde_json::{Value, json};
@@ -106,4 +106,17 @@ fn another_plugin_has_only_the_traits_of_its_config() {
 fn nothing_waits_for_the_windows_of_the_first_versions_of_count_by_window() {
     let stamps = |version| migrated(&stored("count-by-window", version, "{}")).has(Property::StampsWindows);
     assert_eq!(["1.0.4", "0.0.0+ab", "1.0.5", "1.0.10"].map(stamps), [false, false, true, true]);
+}
+
+#[test]
+fn links_outlast_their_topics_and_connectors_only_from_version_12_on() {
+    let mut commands: Vec<Command> = serde_json::from_str(include_str!("../fixtures/commands-18.json")).unwrap();
+    commands.retain(|command| !matches!(command, Command::Queue { .. }));
+    let relations = [Relation::TableOf("orders".into()), Relation::UsedByConnector("out".into())];
+    let linked =
+        |commands: &[Command]| relations.each_ref().map(|it| Vec::from_iter(crate::image::image(commands).linked(it)));
+    assert_eq!(linked(&commands), [["customers"], ["orders"]]);
+    commands[1] = Command::Upgrade(11.try_into().unwrap());
+    assert_eq!(linked(&commands[..4])[0], ["customers"]);
+    assert!(linked(&commands).iter().all(Vec::is_empty));
 }

@@ -478,7 +478,7 @@ mod tests {
     #[test]
     fn a_node_with_a_new_disk_waits_until_another_one_has_migrated_the_cluster() {
         let mut controller = member_of("x", 1, vec![member(1, 1), member(3, 3)]);
-        controller.standing.as_mut().unwrap().version = 12;
+        controller.standing.as_mut().unwrap().version = MetadataVersion::OLDEST.level() - 1;
         let replaced = NodeStatus { directory: Uuid::from_u128(99), ..status(3) };
         let decision = with(&replaced, [Ok(controller), Err("it is down".to_owned())]);
         let Ok(Decision::Wait { reason }) = decision else { panic!("{decision:?}") };

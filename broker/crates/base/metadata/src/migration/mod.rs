@@ -18,7 +18,7 @@ mod replay;
 mod traces;
 mod traits;
 
-pub(crate) use replay::Rule;
+pub(crate) use replay::{FIRST_LEVEL, Rule};
 pub use traces::kind_of_trace;
 
 use crate::{Attachment, Query, Topic};

@@ -11,9 +11,12 @@
 use crate::schemas::SchemaChange;
 use crate::security::{ResourceType, SecurityChange};
 use crate::{
-    ApplyError, Attachment, BucketChange, Command, ConnectorChange, Follow, FollowAction, Grants, MetadataVersion,
-    RestoreChange, StartAt, is_merged,
+    ApplyError, Attachment, BucketChange, Command, ConnectorChange, Follow, FollowAction, Grants, Image,
+    MetadataVersion, RestoreChange, StartAt, is_merged,
 };
+
+/// The version of a log before its first [`Command::Upgrade`]. The first release knew no other one.
+pub(crate) const FIRST_LEVEL: i16 = 1;
 
 /// A behaviour of the state machine that every serving node has, and that the first releases did not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +90,16 @@ impl MetadataVersion {
             return Err(ApplyError::request(format!("the command needs metadata version {needed}")));
         }
         Ok(())
+    }
+}
+
+impl Image {
+    /// Prepares the image for the rules that come with a higher version.
+    pub(crate) fn migrate_to(&mut self, version: MetadataVersion) {
+        if !self.version.has(Rule::Spreading) && version.has(Rule::Spreading) {
+            // It is not known which of their replicas a person has chosen.
+            self.pin_all(true);
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use millrace_model::NodeId;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-fn spec(node: Option<i32>) -> Box<ConnectorSpec> {
+pub(super) fn spec(node: Option<i32>) -> Box<ConnectorSpec> {
     let plugin = PluginReference { name: "p".into(), version: "1.0.0".into(), hash: ContentHash::new([1; 32]) };
     let (settings, transforms, passwords) = (Settings::new(), BTreeMap::new(), BTreeSet::new());
     Box::new(ConnectorSpec {
@@ -28,7 +28,7 @@ impl Cluster {
         cluster
     }
 
-    fn change(&mut self, name: &str, change: ConnectorChange) -> Result<Response, ApplyError> {
+    pub(super) fn change(&mut self, name: &str, change: ConnectorChange) -> Result<Response, ApplyError> {
         self.apply(&Command::Connector { name: name.to_owned(), change })
     }
 
@@ -85,13 +85,6 @@ fn a_connector_of_one_node_waits_for_it_and_keeps_its_plugin_in_the_registry() {
     cluster.register(2);
     assert_eq!(cluster.connector("a").tasks[0].run.broker, Some(cluster.epoch(2)));
     assert!(cluster.apply(&Command::RemovePlugin { name: "p".into(), version: "1.0.0".into() }).is_err());
-}
-
-#[test]
-fn a_connector_that_the_first_release_has_refused_is_refused_again_in_a_replay() {
-    let refused =
-        Cluster::founded(Image::default(), 1, &[&[1]], BTreeMap::new()).change("a", ConnectorChange::Put(spec(None)));
-    assert_eq!(refused.unwrap_err().to_string(), "the command needs metadata version 6");
 }
 
 proptest! {

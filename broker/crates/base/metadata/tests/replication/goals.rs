@@ -27,7 +27,7 @@ impl Cluster {
     }
 
     /// Takes steps of three moves until nothing is left. New replicas catch up after each step.
-    fn reach(&mut self, goal: &Goal) {
+    pub(super) fn reach(&mut self, goal: &Goal) {
         for _ in 0..200 {
             let plan = self.image.plan_moves(goal, Some(3), None).unwrap();
             assert!(plan.moves.len() <= 3);
@@ -55,7 +55,7 @@ impl Cluster {
     }
 
     /// Returns the numbers of replicas and of leaders that a broker has of a topic.
-    fn share(&self, topic: &str, broker: i32) -> (usize, usize) {
+    pub(super) fn share(&self, topic: &str, broker: i32) -> (usize, usize) {
         let (all, id) = (self.image.topic(topic).unwrap().partitions.iter(), NodeId::new(broker));
         (all.clone().filter(|it| it.replicas.contains(&id)).count(), all.filter(|it| it.leader == id).count())
     }
@@ -140,16 +140,6 @@ fn replicas_of_unregistered_brokers_are_replaced_as_brokers_join() {
         assert_eq!(cluster.share("t1", id).0, 6);
     }
     assert_eq!([1, 2, 3].map(|id| cluster.share("t1", id)), [(6, 2), (0, 0), (0, 0)]);
-}
-
-#[test]
-fn the_migration_of_a_cluster_of_the_first_release_moves_nothing() {
-    let mut cluster = Cluster::founded(Image::default(), 2, &[&[1], &[1], &[1]], BTreeMap::new());
-    cluster.register(3);
-    assert!(!cluster.image.needs_spreading() && cluster.image.topic("orders").unwrap().pinned.is_empty());
-    cluster.run(Command::Upgrade(MetadataVersion::OLDEST));
-    cluster.reach(&Goal::Spread);
-    assert_eq!(cluster.share("orders", 1), (3, 3));
 }
 
 #[test]

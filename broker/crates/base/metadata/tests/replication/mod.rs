@@ -5,6 +5,7 @@ mod connectors;
 mod cuts;
 mod goals;
 mod histories;
+mod migration;
 mod moves;
 mod outsiders;
 mod records;
@@ -155,23 +156,6 @@ fn a_replica_that_lost_records_waits_for_one_that_has_them() {
     lost.register_after_power_loss(2);
     assert_eq!(lost.state(), (-1, vec![], vec![]));
     assert!(nodes(&[1, 2]).into_iter().all(|id| lost.partition(0).awaits_log_end(id)), "their logs are compared");
-}
-
-#[test]
-fn a_log_of_the_first_release_is_replayed_with_the_elections_and_moves_of_that_release() {
-    let mut cluster = Cluster::founded(Image::default(), 3, &[&[1, 2, 3]], config("min.insync.replicas", "2"));
-    cluster.fence(&[3]);
-    cluster.fence(&[2]);
-    cluster.register_after_power_loss(1);
-    cluster.register_after_power_loss(2);
-    assert_eq!(cluster.state(), (2, vec![2], vec![]), "no logs are compared");
-
-    let mut cluster = Cluster::founded(Image::default(), 5, &[&[1, 2]], BTreeMap::new());
-    cluster.reassign(Some(&[3, 4]), false).unwrap();
-    cluster.alter_isr(&[1, 2, 3]).unwrap();
-    cluster.reassign(Some(&[1, 5]), false).unwrap();
-    cluster.reassign(None, false).unwrap();
-    assert_eq!(cluster.partition(0).replicas, nodes(&[1, 3, 2]), "the former replicas are not restored");
 }
 
 #[test]

@@ -33,6 +33,7 @@ mod failed_syncs;
 mod identity;
 mod lists;
 mod meta;
+mod migration;
 mod other_writers;
 mod owners;
 mod repairs;
@@ -124,8 +125,9 @@ impl DataDir {
         let repairs = Repairs::default();
         let clean = take_clean_marker(&*disk, &path, &repairs)?;
         let boot = read_text(&*disk, &path.join(BOOT), SMALL_FILE)?;
+        migration::migrate(&*disk, &path, boot.as_deref())?;
         // This comes before the checkpoints are loaded, which removes their outdated copies.
-        other_writers::remove_outdated(&*disk, &path, boot.as_deref())?;
+        other_writers::remove_outdated(&*disk, &path)?;
         let foreign = boot.is_none() && !Self::was_used(&*disk, &path);
         if boot.is_none() && !foreign {
             repairs.record(&path.join(BOOT), "was missing, so the start has assumed that the machine has booted");

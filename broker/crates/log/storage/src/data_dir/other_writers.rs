@@ -1,7 +1,7 @@
-//! A directory whose last writer keeps no summaries: Kafka, or a node whose `boot-id` names no mount.
+//! A directory that Kafka has used since a node did.
 //!
-//! Such a writer changes segments, and leaves the files `OFFSET.summary` and `starts-at-OFFSET` as they are. These
-//! would then make intact logs look damaged.
+//! Kafka changes segments, and leaves the files `OFFSET.summary` and `starts-at-OFFSET` as they are. These would then
+//! make intact logs look damaged.
 //!
 //! Invariant: the files are removed before any sign of the other writer is, so an interrupted start removes the rest.
 
@@ -10,12 +10,17 @@ use crate::StorageError;
 use crate::io::Disk;
 use std::path::Path;
 
-/// Removes those files from all logs if there was another writer. `boot` is the content of `boot-id`.
-pub(super) fn remove_outdated(disk: &dyn Disk, dir: &Path, boot: Option<&str>) -> Result<(), StorageError> {
+/// Removes those files from all logs if the checkpoints show another writer.
+pub(super) fn remove_outdated(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
     let checkpoints = [Checkpoint::RecoveryPoint, Checkpoint::HighWatermark];
-    if !boot.is_some_and(lacks_mount) && !checkpoints.iter().any(|it| it.file(dir).has_other_writer(disk)) {
-        return Ok(());
+    if checkpoints.iter().any(|checkpoint| checkpoint.file(dir).has_other_writer(disk)) {
+        remove_from_all_logs(disk, dir)?;
     }
+    Ok(())
+}
+
+/// Removes those files from all logs of a data directory.
+pub(super) fn remove_from_all_logs(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
     for name in disk.list(dir).map_err(StorageError::io("list", dir))? {
         let log = dir.join(&name);
         if partition_of(&name).is_some() && disk.stat(&log).is_ok_and(|stat| stat.is_dir) {
@@ -23,11 +28,6 @@ pub(super) fn remove_outdated(disk: &dyn Disk, dir: &Path, boot: Option<&str>) -
         }
     }
     Ok(())
-}
-
-/// Returns true for a `boot-id` that has only the UUID of the boot.
-fn lacks_mount(boot: &str) -> bool {
-    boot.strip_suffix('\n').is_some_and(|id| uuid::Uuid::try_parse(id).is_ok())
 }
 
 fn remove_from_log(disk: &dyn Disk, log: &Path) -> Result<(), StorageError> {
