@@ -1,4 +1,4 @@
-//! The errors and the lag of connectors in `/metrics`, and the metrics of earlier releases.
+//! The errors and the lag of connectors in `/metrics`, and the names and labels of all metrics.
 
 use crate::runtime::{Target, broker, write};
 use crate::support::{command, deploy, metric, rest};

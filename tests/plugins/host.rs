@@ -507,9 +507,9 @@ fn impossible_limits_are_refused() {
     }
 }
 
-/// The components were built before the interface had routers.
+/// Their copy of the interface has the version 0.1.0, and no routers.
 #[test]
-fn plugins_that_were_built_for_an_earlier_interface_still_run() {
+fn stored_components_with_a_compatible_interface_run() {
     let (runtime, _) = dynamic();
     let pass = |component: &[u8]| {
         let plugin = runtime.load(component).unwrap();

@@ -95,7 +95,7 @@ fn a_cluster_with_logins_and_an_open_cluster_port_admits_no_new_node() {
     let error = refusal(&mut new_node(), &addresses.file(2, LOGIN));
     assert!(error.contains("the cluster port asks for no proof"), "{error}");
 
-    // A node that does not refuse itself, such as one of an earlier release, gets nothing either.
+    // A node that does not refuse itself, such as one of metadata version 13, gets nothing either.
     let cluster = get(&first, "/v1/status")["cluster_id"].as_str().map(str::to_owned);
     for claimed in [1, 2] {
         block_on(async {

@@ -65,7 +65,7 @@ fn every_way_to_the_records_of_a_chosen_topic_is_recorded() {
 }
 
 #[test]
-fn the_audit_topic_of_an_earlier_release_gets_a_partition_for_reads() {
+fn an_audit_topic_without_a_partition_for_reads_gets_one() {
     let mut site = frozen::continue_with_archive();
     site.0.stop();
     site.0.start(&format!("{}'{KEY}' = 'avro'", frozen::NODE));

@@ -169,7 +169,7 @@ fn a_normalized_schema_stays_in_its_normal_form() {
 }
 
 #[test]
-fn a_new_cluster_takes_the_built_in_plugins_that_an_earlier_release_has_exported() {
+fn a_new_cluster_takes_a_file_that_names_a_lower_patch_version_of_a_built_in_plugin() {
     let site = Site::start();
     let file = |version| format!("[topic]\nname = 'orders'\n[[plugin]]\nuse = 'flatten@{version}'\nstage = 'produce'");
     site.apply("admin", &[&file("1.0.4")]);

@@ -144,7 +144,7 @@ fn a_dead_job_waits_for_its_default_dead_letter_until_all_nodes_can_protect_that
     site.apply("admin", &["[topic]\nname = 'jobs'\n[[queue]]\ngroup = 'workers'\nlock = '60s'"]);
     site.post("jobs", 1);
     site.ok("admin", &route("reject"), &json!({"receipts": [receive(&site, "admin")["jobs"][0]["receipt"]]}));
-    site.await_problem("letters-waiting", "last release");
+    site.await_problem("letters-waiting", "a node of metadata version 13");
     assert_eq!(site.ask("admin", "GET /v1/topics/dlq.queue.workers", &Value::Null).0, 404);
 
     site.0.stop();

@@ -29,7 +29,7 @@ const BATCHES: u64 = 15;
 struct Job {
     /// It must not be delivered before this time.
     due: u64,
-    /// When its last release was confirmed, and when that backoff ends at the earliest.
+    /// When it was last released with a confirmation, and when that backoff ends at the earliest.
     backoff: (u64, u64),
     may_be_accepted: bool,
     /// When its acceptance was confirmed.

@@ -6277,8 +6277,8 @@ pub mod exports {
             }
             /// Tells a plugin who calls: the producer at the stage `produce`, and the consumer in a view.
             ///
-            /// The plugin exports this interface, and does not import it, so that brokers from before it still run the component with configs that do not
-            /// use the caller. If a broker will call these functions, the `context` of `configure` has the name `caller`. Without that name, a plugin that
+            /// The plugin exports this interface, and does not import it.
+            /// If a broker will call these functions, the `context` of `configure` has the name `caller`. Without that name, a plugin that
             /// needs the caller must refuse its config.
             #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
             pub mod caller {

@@ -100,7 +100,7 @@ fn process_tagged(record: &Record, config: &Config, tags: &Tags<Paths>, header: 
 fn process_fields(record: &Record, config: &Config, fields: &Paths) -> Change {
     config.fallbacks.with_fields(record, fields, &|scanner| {
         let replaced = fields.replace(scanner, &|at, value, out| {
-            // Earlier versions did not encrypt what a path implies, and a field can get its tag after a record was stored.
+            // A stored record can have such a field in clear text, for example if the field has got its tag later.
             if config.decrypts && config.fields.is_implied(at) && !value.content().starts_with(PREFIX) {
                 out.extend_from_slice(value.text);
                 return Ok(());

@@ -32,7 +32,7 @@ fn saved(http: u16, name: &str) -> Value {
     rest(http, "GET", &format!("/connectors/{name}/offsets"), None).1["offsets"].take()
 }
 
-/// Gives a stopped mirror the offsets that earlier releases have saved.
+/// Removes the anchors from the offsets of a stopped mirror. A stored offset can lack them.
 fn forget_anchors(http: u16, name: &str) {
     let mut offsets = saved(http, name);
     for entry in offsets.as_array_mut().unwrap() {

@@ -1,4 +1,4 @@
-//! The queries of `postgres-cdc` that find rows by their keys, and the offsets of earlier releases.
+//! The queries of `postgres-cdc` that find rows by their keys, and offsets without definitions.
 
 use millrace_tests::broker::Broker;
 use millrace_tests::patience::until;

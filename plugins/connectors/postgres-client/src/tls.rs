@@ -98,7 +98,7 @@ impl TlsSettings {
             Some(_) => return problem("sslmode", "write disable, allow, prefer, require, verify-ca or verify-full"),
             None if root == Some(SYSTEM) => Mode::VerifyFull,
             None if root.or(given(&self.certificate)).or(given(&self.key)).is_some() => Mode::Prefer,
-            // A config from before TLS connects as it did, wherever the server accepts that.
+            // A config without any setting of TLS connects without it, wherever the server accepts that.
             None => Mode::Allow,
         };
         // Anybody can get a certificate from an authority of the system, so only the name proves something.

@@ -1,4 +1,4 @@
-//! An aggregate that counts records by the hour with the interface `state` alone, as those of other languages and of earlier releases do.
+//! An aggregate that counts records by the hour with the interface `state` alone, as those of other languages do.
 
 use millrace::{NewRecord, Record, State};
 

@@ -1,4 +1,4 @@
-//! Holds the headers of each kind to those that releases have stored, and reads them back.
+//! Holds the headers of each kind to their stored form, and reads them back.
 
 use crate::connector::ErrorContext;
 use crate::plugin::PluginHeaders;

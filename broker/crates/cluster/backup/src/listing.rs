@@ -66,7 +66,7 @@ pub(crate) async fn list_points(bucket: &Bucket, after: u64) -> Result<Listing, 
                     listing.points.push(ListedPoint { origin: *origin, summary });
                 }
                 Ok(_) => {
-                    let reason = format!("{}/{key} is of an earlier release, whose points need the head", bucket.url());
+                    let reason = format!("{}/{key} does not repeat its entry of the head", bucket.url());
                     listing.unusable.push((*number, reason));
                 }
                 Err(error) if error.is_outage() => return Err(error),

@@ -228,7 +228,7 @@ async fn store_default_topic(task: &Task, settings: &DeadLetterSettings) -> Resu
     let Some(configs) = configs.filter(|_| settings.topic == default_dead_letter_topic(group)) else { return Ok(()) };
     if authorizer.is_on() && image.version() < MetadataVersion::V14 {
         return Err(obstacle(
-            format!("a node of the last release could show {} to users who may not read the jobs", settings.topic),
+            format!("a node of metadata version 13 could show {} to users who may not read the jobs", settings.topic),
             "raise the metadata version to 14, or set `dead-letter-topic` in the queue's [[queue]] table",
         ));
     }

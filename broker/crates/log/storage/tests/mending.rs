@@ -331,7 +331,7 @@ fn files_with(disk: &SimDisk, extension: &str) -> Vec<PathBuf> {
     disk.files().into_iter().filter(|file| file.extension().is_some_and(|it| it == extension)).collect()
 }
 
-/// Leaves the files that earlier releases have written.
+/// Leaves the files that Kafka writes.
 fn remove_summaries(disk: &SimDisk) {
     files_with(disk, "summary").iter().for_each(|file| disk.replace_behind(file, None));
 }
@@ -358,7 +358,7 @@ fn a_segment_that_is_put_back_fills_the_holes_that_were_split_from_it() {
 }
 
 #[test]
-fn no_missing_segment_of_an_earlier_release_is_skipped() {
+fn no_missing_segment_without_a_summary_is_skipped() {
     for (place, compact) in [(0, false), (1, false), (1, true)] {
         let config = LogConfig { cleanup: Cleanup { delete: true, compact }, ..config() };
         let (disk, expected, context) = closed_log(config.clone());
@@ -373,7 +373,7 @@ fn no_missing_segment_of_an_earlier_release_is_skipped() {
 }
 
 #[test]
-fn a_cut_transaction_index_of_an_earlier_release_is_rebuilt() {
+fn a_cut_transaction_index_without_a_summary_is_rebuilt() {
     let (disk, expected, context) = closed_log(config());
     remove_summaries(&disk);
     let is_long = |file: &PathBuf| disk.content(file).unwrap().len() > 34;
@@ -385,7 +385,7 @@ fn a_cut_transaction_index_of_an_earlier_release_is_rebuilt() {
 }
 
 #[test]
-fn retention_does_not_follow_a_changed_time_index_of_an_earlier_release() {
+fn retention_does_not_follow_a_changed_time_index_without_a_summary() {
     let config = LogConfig { retention_ms: Some(60_000), ..config() };
     let (disk, _, context) = closed_log(config.clone());
     remove_summaries(&disk);

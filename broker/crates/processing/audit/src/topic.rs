@@ -127,7 +127,7 @@ async fn write(io: &TopicIo, kind: EventKind, records: &[(i64, Bytes)]) -> Resul
     Ok(())
 }
 
-/// Creates the topic, or adds the partition of a kind that the release which has created it did not have.
+/// Creates the topic, or adds the partition of a kind if the topic lacks it.
 async fn prepare(io: &TopicIo, kind: EventKind) -> Result<(), TopicError> {
     let total = EventKind::ALL.map(EventKind::partition).into_iter().max().unwrap_or(0) + 1;
     let command = match io.cluster.image().topic(AUDIT_TOPIC) {

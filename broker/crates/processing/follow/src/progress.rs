@@ -191,7 +191,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn nothing_waits_for_the_windows_of_an_earlier_release() {
+    fn nothing_waits_for_windows_whose_results_have_the_time_at_which_they_close() {
         let quiet = Progress { read: 10, ..Progress::default() };
         assert!(quiet.owes_window_times(true) && !quiet.owes_window_times(false));
         assert!(!Progress { written: 10, ..quiet }.owes_window_times(true), "it emits updates");

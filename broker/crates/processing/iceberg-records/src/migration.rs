@@ -153,7 +153,7 @@ pub(crate) fn note(columns: &mut [Field], before: &[Field], record: &OpenedRecor
     let has_new_column = columns.iter().any(|column| before.iter().all(|it| it.id != column.id));
     let position = position_of(record);
     let original = match names::original(columns) {
-        // An earlier release can have filled the missing columns from other originals.
+        // Without a note, the missing columns can have been filled from other originals.
         None if !missing_columns(columns, record.row_shape().members(), options).is_empty() => return,
         None => Original::One { name, position },
         Some(Original::One { name: known, .. }) if known != name => Original::Several,

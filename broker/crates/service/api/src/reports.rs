@@ -169,8 +169,8 @@ pub struct BacklogReport {
     pub client_start: Option<i64>,
     /// True if the waiting records have reached half of the retention, by their age or by their size.
     pub is_expiring: bool,
-    /// The records before [`BacklogQuery::until`]. Of many, that is an estimate. A node of the last release leaves it
-    /// out.
+    /// The records before [`BacklogQuery::until`]. Of many, that is an estimate. A node of metadata version 13
+    /// leaves it out.
     pub passed: Option<u64>,
 }
 

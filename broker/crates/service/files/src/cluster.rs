@@ -7,7 +7,7 @@
 //! seeds = ["node-1.example:9192", "node-2.example:9192", "node-3.example:9192"]   # the same list on every node
 //! rack = "a"
 //! roles = ["broker", "controller"]     # the default: the node has partitions, and a vote in elections of the controller
-//! max-metadata-version = 13            # keeps the cluster readable for the last release; the default is the newest version
+//! max-metadata-version = 13            # holds a new cluster at this version; the default is the newest version
 //! ```
 
 use super::document::Section;

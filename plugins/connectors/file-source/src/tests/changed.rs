@@ -9,8 +9,8 @@ fn export(second: &str, lines: usize) -> String {
 }
 
 impl Fixture {
-    /// Saves the offset that the first releases have for a position in `a.log`.
-    fn save_old_offset(&mut self, position: u64) {
+    /// Saves an offset without a digest for a position in `a.log`.
+    fn save_bare_offset(&mut self, position: u64) {
         let file = directory::Directory::new(self.path("").to_str().unwrap()).unwrap().open("a.log").unwrap();
         let fingerprint = fingerprint::Fingerprint::of(&file, position).unwrap().to_string();
         let inode = format!("{:016x}", file.inode().unwrap().0);
@@ -57,11 +57,11 @@ fn a_file_is_continued_if_it_is_written_again_with_the_same_bytes() {
 }
 
 #[test]
-fn an_offset_of_the_first_releases_is_continued_and_completed() {
+fn an_offset_without_a_digest_is_continued_and_completed() {
     both(&[("format", "csv")], |files| {
         let old = format!("id,id\n0,0\n{}", "1,2\n".repeat(600));
         files.replace(&format!("{old}3,4\n"), true, 1);
-        files.save_old_offset(old.len() as u64);
+        files.save_bare_offset(old.len() as u64);
         files.expect(&[r#"{"id":"3","id_2":"4"}"#]);
         files.replace(&format!("{}3,4\n", old.replace("0,0", "0,1")), true, 2);
         assert!(files.read()[0].contains("column 2 has the name of column 1"));
@@ -87,11 +87,11 @@ fn the_hole_that_a_writer_leaves_after_a_truncation_is_skipped() {
 }
 
 #[test]
-fn a_table_of_one_column_that_the_first_releases_have_begun_stays_one() {
+fn a_table_of_one_column_with_an_offset_past_its_first_row_stays_one() {
     for old in ["tags\na;b\nc;d\n", "tags\na;b\nc;1\n", "tags\na\nb\nc\n"] {
         both(&[("format", "csv")], |files| {
             files.append("a.log", old);
-            files.save_old_offset(old.len() as u64);
+            files.save_bare_offset(old.len() as u64);
             for _ in 0..2 {
                 files.append("a.log", "e;f\n");
                 files.expect(&[r#"{"tags":"e;f"}"#]);

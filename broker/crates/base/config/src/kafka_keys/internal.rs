@@ -28,7 +28,7 @@ mod tests {
     use crate::kafka_keys::TopicSettings;
 
     #[test]
-    fn a_config_that_an_earlier_release_has_stored_does_not_silence_the_audit_log() {
+    fn a_stored_config_beyond_the_limits_does_not_silence_the_audit_log() {
         let pairs = [("cleanup.policy", "compact"), ("max.message.bytes", "1"), ("retention.ms", "-1")];
         let (own, broker) = (pairs.map(|(key, text)| (key.to_owned(), text.to_owned())).into(), BrokerKeys::default());
         let settings = TopicSettings::resolve(&within_limits("__millrace_audit", &own, &broker), &broker).unwrap();

@@ -24,7 +24,7 @@ pub(super) enum Request {
     Prepare {
         index: u64,
         basis: Basis,
-        /// Always true. Without it, a node of the last release fails instead of leaving partitions out.
+        /// Always true. Without it, a node of metadata version 13 fails instead of leaving partitions out.
         can_skip: bool,
     },
     /// Pauses the commits of the node, and records its cut without the skipped partitions.

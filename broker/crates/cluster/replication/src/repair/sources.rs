@@ -42,7 +42,7 @@ pub struct CopyReport {
     /// If it lacks the record: a later offset from which it may have records.
     next_at: Option<Offset>,
     log: OtherLog,
-    /// See [`PartitionHandle::held_from_cleaner`]. A node of the last release leaves it out.
+    /// See [`PartitionHandle::held_from_cleaner`]. A node of metadata version 13 leaves it out.
     #[serde(default)]
     held_from: Option<Offset>,
 }

@@ -177,7 +177,7 @@ mod tests {
 
     /// Nodes have this format on their disks. The text must never change.
     #[test]
-    fn the_checksum_and_the_sequence_number_are_entries_that_earlier_releases_parse() {
+    fn the_checksum_and_the_sequence_number_are_entries_that_kafka_parses() {
         let disk = SimDisk::new(0);
         writer(&disk).write(Checkpoint::LogStart, || [("t", PartitionId::new(0), Offset::new(5))]).unwrap();
         let text = String::from_utf8(disk.content(Path::new(PATH)).unwrap()).unwrap();

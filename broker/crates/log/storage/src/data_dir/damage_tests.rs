@@ -123,7 +123,7 @@ fn a_crash_while_checkpoints_are_written_is_no_damage() {
 }
 
 #[test]
-fn a_checkpoint_that_an_earlier_release_has_written_outdates_the_copy() {
+fn a_checkpoint_without_a_checksum_outdates_the_copy() {
     let (disk, _) = stopped_node();
     disk.replace_behind(Path::new("/data/log-start-offset-checkpoint"), Some(b"0\n1\nt 0 30\n".to_vec()));
     assert_eq!(open(&disk).first().stored(Checkpoint::LogStart, "t", P0), Some(Offset::new(30)));

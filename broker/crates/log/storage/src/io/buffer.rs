@@ -16,7 +16,7 @@ static SPARE: Mutex<Spare> = Mutex::new(Spare::NONE);
 /// The blocks that no buffer has.
 struct Spare {
     blocks: Vec<Vec<u8>>,
-    /// How many of them nobody has needed since the last release.
+    /// How many of them nobody has needed since blocks were last freed.
     unneeded: usize,
 }
 

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_that_an_earlier_release_has_stored_gives_way_to_a_file_and_other_values_stay() {
+    fn a_stored_default_gives_way_to_a_file_and_other_values_stay() {
         for version in [MetadataVersion::V13, MetadataVersion::V14] {
             for (stored, in_force) in [("1", "2"), ("3", "3")] {
                 let image = at(version, &set(&Image::default(), stored));

@@ -93,7 +93,7 @@ async fn an_empty_bucket_is_told_from_one_whose_points_need_the_head() {
     let (store, backup) = backup().await;
     store.remove(keys::HEAD).unwrap();
     let error = backup.head().await.unwrap_err().to_string();
-    assert!(error.contains("head is missing") && error.contains("of an earlier release"), "{error}");
+    assert!(error.contains("head is missing") && error.contains("does not repeat its entry"), "{error}");
     store.remove(&keys::point(1, 0)).unwrap();
     store.insert("points/readme.txt", Bytes::new());
     let error = backup.head().await.unwrap_err().to_string();

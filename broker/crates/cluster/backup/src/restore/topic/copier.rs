@@ -196,7 +196,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Writes a part for the lost records before an offset. Its index, its state and its manifest are intact, but its chunk
-    /// does not match its checksum. So readers of all releases get the error for a damaged object, with these offsets.
+    /// does not match its checksum. So all readers get the error for a damaged object, with these offsets.
     async fn add_lost(&mut self, upto: Offset) -> Result<(), RestoreError> {
         self.end_part().await?;
         let last = upto.plus(-1);

@@ -341,7 +341,7 @@ fn topics_come_back_without_rules_that_delete_where_the_clusters_facts_are_lost(
     assert!(image.next_producer_id().get() >= 1 << 31);
 }
 
-/// Returns a directory without a witness, as an earlier release leaves it, and its journal before it got the topic `late`.
+/// Returns a directory without a witness, and its journal before it got the topic `late`.
 fn without_witness() -> (SimDisk, Vec<u8>) {
     let disk = kafka(0, &TOPICS[..1], &[]);
     start(&disk, Vec::new()).unwrap();
