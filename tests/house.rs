@@ -11,6 +11,7 @@
 )]
 
 use millrace_config::builtin::{OPTIONAL, OPTIONAL_CLASSES};
+use millrace_metadata::MetadataVersion;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -328,6 +329,126 @@ const MAY_NAME_PLUGINS: [&str; 6] = [
     "plugins/src/migration.rs",
     "sql/src/",
 ];
+
+/// The modules that bring stored data to the present form, as the architecture page names them.
+const MIGRATIONS: [&str; 5] = [
+    "cluster/migration.rs",
+    "metadata/migration/",
+    "plugins/join-tables/src/migration.rs",
+    "plugins/migration.rs",
+    "storage/data_dir/migration.rs",
+];
+
+/// The other files whose subject is the way from one release to the next, apart from tests and fixtures.
+const ABOUT_RELEASES: [&str; 5] = [
+    ".ci/campaign",
+    "broker/docs/changelog.md",
+    "broker/docs/internals/formats.md",
+    "broker/docs/operating/upgrade.md",
+    "tests/house.rs",
+];
+
+/// Returns true if a file may speak of earlier releases. `path` begins at the root.
+fn may_have_history(path: &str) -> bool {
+    let in_crate = path.strip_prefix("broker/crates/").and_then(|rest| Some(rest.split_once('/')?.1));
+    let short = in_crate.map_or(path.to_owned(), |rest| rest.replacen("/src/", "/", 1));
+    let has_any = |words: &[&str]| words.iter().any(|word| path.contains(word));
+    MIGRATIONS.iter().any(|module| short.starts_with(module))
+        || ABOUT_RELEASES.contains(&path)
+        || has_any(&["/fixtures/"])
+        || has_any(&["tests/"]) && has_any(&["/frozen", "/migration.rs", "upgrade.rs"])
+}
+
+/// Returns the first remark on an earlier release of Millrace, or on a metadata version at which no node serves. The
+/// words can be those of a name, and can continue in the next line of a comment.
+fn remark_on_history(text: &str) -> Option<String> {
+    const EARLIER: [&str; 12] = [
+        "earlier", "older", "old", "previous", "former", "past", "last", "first", "second", "third", "fourth", "fifth",
+    ];
+    let text = text.to_lowercase();
+    let parts = text.split(|character: char| !character.is_alphanumeric() && character != '.');
+    let words: Vec<_> = parts.filter(|word| !word.is_empty()).collect();
+    let is_unserved = |word: &str| word.parse::<i16>().is_ok_and(|level| level < MetadataVersion::OLDEST.level());
+    (0..words.len()).find_map(|at| {
+        let is_remark = match words[at..] {
+            // These are the releases of another program.
+            [_, "release" | "releases", "of", program, ..] if program.trim_end_matches('.') != "millrace" => false,
+            [when, "release" | "releases" | "release." | "releases.", ..] => EARLIER.contains(&when),
+            ["metadata", "version" | "versions", level, ..] => is_unserved(level.trim_end_matches('.')),
+            _ => false,
+        };
+        is_remark.then(|| words[at..words.len().min(at + 3)].join(" "))
+    })
+}
+
+/// Returns the paths of all files of the repository, from its root.
+fn repository_files() -> Vec<String> {
+    const GENERATED: [&str; 5] = [".git", "target", "node_modules", "__pycache__", "millrace-data"];
+    let root = root();
+    let mut files = Vec::new();
+    let mut dirs = vec![root.clone()];
+    while let Some(dir) = dirs.pop() {
+        for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+            if GENERATED.iter().any(|name| path.ends_with(name)) {
+                continue;
+            }
+            if path.is_dir() {
+                dirs.push(path);
+            } else {
+                files.push(path.strip_prefix(&root).unwrap().display().to_string());
+            }
+        }
+    }
+    files
+}
+
+/// Code behind the migration knows one form of the data, and one step between versions.
+#[test]
+fn only_the_migration_knows_of_earlier_releases() {
+    let files = repository_files();
+    assert!(files.len() > 1000, "{files:?}");
+    let mut wrong = Vec::new();
+    for path in files.iter().filter(|path| !may_have_history(path)) {
+        let Ok(text) = fs::read_to_string(root().join(path)) else { continue };
+        let lines: Vec<_> = text.lines().collect();
+        // Splitting all lines into words would take seconds.
+        for (at, _) in lines.iter().enumerate().filter(|(_, line)| line.contains("elease") || line.contains("etadata"))
+        {
+            let passage = lines[at.saturating_sub(1)..lines.len().min(at + 2)].join("\n");
+            wrong.extend(remark_on_history(&passage).map(|remark| format!("{path}:{}: {remark}", at + 1)));
+        }
+    }
+    let advice = "name the stored form or metadata version 13, or move the code to a migration";
+    assert!(wrong.is_empty(), "{advice}:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn a_remark_on_history_is_found_in_comments_names_and_files() {
+    for text in [
+        "// Nodes of an earlier\n// release leave it out.",
+        "fn offsets_of_the_first_releases_continue() {",
+        "Older releases of Millrace lack it.",
+        "It is new since the last release.",
+        "/// Before metadata version 12, it is ignored.",
+        "max-metadata-version = 8",
+    ] {
+        assert!(remark_on_history(text).is_some(), "{text}");
+    }
+    for text in
+        ["an earlier release of Kafka", "a node of metadata version 13", "Metadata-Version: 2.4", "a later release"]
+    {
+        assert_eq!(remark_on_history(text), None);
+    }
+    assert!(may_have_history("broker/crates/base/metadata/src/migration/replay.rs"));
+    assert!(!may_have_history("broker/crates/processing/iceberg-records/src/migration.rs"));
+}
+
+#[test]
+fn the_architecture_page_lists_the_migrations() {
+    let page = architecture();
+    let missing: Vec<_> = MIGRATIONS.into_iter().filter(|module| !page.contains(&format!("| `{module}` |"))).collect();
+    assert!(missing.is_empty(), "architecture.md does not list {missing:?}");
+}
 
 /// Returns the names of the first-party plugins and connectors.
 fn first_party_plugins() -> Vec<String> {
