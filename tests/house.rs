@@ -368,7 +368,8 @@ fn remark_on_history(text: &str) -> Option<String> {
     let text = text.to_lowercase();
     let parts = text.split(|character: char| !character.is_alphanumeric() && character != '.');
     let words: Vec<_> = parts.filter(|word| !word.is_empty()).collect();
-    let is_unserved = |word: &str| word.parse::<i16>().is_ok_and(|level| level < MetadataVersion::OLDEST.level());
+    let is_unserved =
+        |word: &str| word.parse::<i16>().is_ok_and(|level| (1..MetadataVersion::OLDEST.level()).contains(&level));
     (0..words.len()).find_map(|at| {
         let is_remark = match words[at..] {
             // These are the releases of another program.
