@@ -245,7 +245,7 @@ impl Topic {
     }
 }
 
-fn refused<T>(reason: impl Into<String>) -> Result<T, ApplyError> {
+fn refused<T>(reason: impl ToString) -> Result<T, ApplyError> {
     Err(ApplyError::request(reason))
 }
 
