@@ -42,7 +42,7 @@ pub enum SecretError {
     #[error("{file}: {source}")]
     Unreadable { file: String, source: ReadError },
     #[error("{0}")]
-    Properties(Problem),
+    Properties(Box<Problem>),
     #[error("{file} has no line {key}=…")]
     NoLine { file: String, key: String },
     #[error("the secrets of a config may have {limit} bytes together")]

@@ -53,7 +53,8 @@ pub(crate) fn value(path: &Path, name: &str, key: &str) -> Result<Option<String>
     let file = File::open(path).map_err(|error| named(error.into()))?;
     // A link, as Kubernetes makes them, may have another name than its target.
     if name.to_ascii_lowercase().ends_with(".properties") {
-        let properties = Properties::parse(name, &bytes(file).map_err(named)?).map_err(SecretError::Properties)?;
+        let properties = Properties::parse(name, &bytes(file).map_err(named)?);
+        let properties = properties.map_err(|problem| SecretError::Properties(Box::new(problem)))?;
         return Ok(properties.trimmed(key).map(|secret| checked(properties.place(key).line, secret)));
     }
     let text = text(file).map_err(named)?;
