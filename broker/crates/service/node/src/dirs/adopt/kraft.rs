@@ -204,10 +204,10 @@ mod tests {
     #[test]
     fn what_kafka_wrote_is_read() {
         for (value, record) in samples() {
-            assert_eq!(read(&value), Ok(record), "{value:02x?}");
+            assert_eq!(read(&value).ok(), Some(record), "{value:02x?}");
         }
         let removed = bytes(&format!("010900{COMP}00"));
-        assert_eq!(read(&removed), Ok(MetadataRecord::RemovedTopic { id: id(COMP) }));
+        assert_eq!(read(&removed).unwrap(), MetadataRecord::RemovedTopic { id: id(COMP) });
         let off = bytes("0104000205636f6d700f636c65616e75702e706f6c6963790000");
         assert!(matches!(read(&off), Ok(MetadataRecord::Config { value: None, .. })));
     }
