@@ -47,7 +47,8 @@ fn serve_reads_variables_below_its_options() {
 #[test]
 fn a_registry_without_an_optional_plugin_says_how_to_add_it() {
     for name in millrace_config::builtin::OPTIONAL {
-        let error = millrace_config::component::newest(&millrace_metadata::Image::default(), name, None).unwrap_err();
+        let error =
+            millrace_config::component::registered(&millrace_metadata::Image::default(), name, None).unwrap_err();
         assert!(error.to_string().ends_with(&format!("plugins/optional/add {name}")), "{error}");
     }
 }

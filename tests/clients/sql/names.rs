@@ -1,39 +1,28 @@
-//! Plugins of users with the names that later releases have given to built-in ones.
+//! The names of built-in plugins.
 
-use super::typed::{plugin, query};
-use super::{apply, expect, exported, has, produce, start};
+use super::{apply, exported, has, refused, start};
 use crate::commands::{done, run};
-use serde_json::json;
 
 #[test]
-fn a_pushed_plugin_keeps_its_name_and_queries_keep_their_plugins() {
+fn the_name_of_a_built_in_plugin_cannot_be_pushed_and_its_version_has_only_numbers() {
     let Some(broker) = start() else { return };
-    let mask = millrace_builtins::builtins().iter().find(|it| it.name == "mask-fields").unwrap();
+    let mask = millrace_builtins::builtins().iter().find(|builtin| builtin.name == "mask-fields").unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, mask.component).unwrap();
-    let push = |name, version| ["plugin", "push", file.path().to_str().unwrap(), "--name", name, "--version", version];
-    let own = |name| {
-        format!("[[plugin]]\nuse = '{name}'\nstage = 'produce'\nconfig.fields = ['{name}']\nlimits.time = '5s'\n")
-    };
-    for (name, version) in [("sql", mask.version), ("sql-aggregate", "1.9.0"), ("join", "0.1.0")] {
-        done(&broker, &push(name, version), "");
+    for name in ["sql", "join", "mask-fields"] {
+        let push = ["plugin", "push", file.path().to_str().unwrap(), "--name", name, "--version", "2.0.0"];
+        has(&run(&broker, &push, "").2, &["choose another name"]);
     }
-    let events = own("sql") + &own("join") + &plugin("produce", "SELECT *, 1 AS n");
-    apply(&broker, &[("events", &events), ("sums", &query("SELECT sql, count(*) AS n FROM events GROUP BY sql"))]);
-    produce(&broker, "events", &[json!({"sql": "a", "join": "b"})]);
-    expect(&broker, "events", &[json!({"sql": "***", "join": "***", "n": 1})]);
-    expect(&broker, "sums", &[json!({"sql": "***", "n": 1})]);
 
-    let joined = |name, config| {
+    let joined = |name: &str| {
         format!(
-            "[[plugin]]\nuse = '{name}'\nstage = 'follow'\ninputs = ['events']\noutputs = ['out']\nstate = '1MiB'\n{config}"
+            "[[plugin]]\nuse = '{name}'\nstage = 'follow'\ninputs = ['events']\noutputs = ['out']\nstate = '1MiB'\n\
+             config.within = '1m'"
         )
     };
-    apply(
-        &broker,
-        &[("a", &joined("join@1+builtin", "config.within = '1m'")), ("b", &joined("join-tables@1", "")), ("out", "")],
-    );
-    has(&exported(&broker, "a"), &["+builtin"]);
-    done(&broker, &push("join", "0.2.0"), "");
-    has(&run(&broker, &push("join-tables", "1.0.0"), "").2, &["choose another name"]);
+    has(&refused(&broker, &[("a", &joined("join@1+builtin"))]), &["write 1, 1.2 or 1.2.3"]);
+    apply(&broker, &[("a", &joined("join@1")), ("events", ""), ("out", "")]);
+    has(&exported(&broker, "a"), &[&format!("\"join@{}\"", mask.version)]);
+    let listed = done(&broker, &["plugin", "list", "--json"], "");
+    assert!(listed.contains("sql-aggregate") && !listed.contains("+builtin"), "{listed}");
 }

@@ -11,8 +11,6 @@ use std::{env, fs, io};
 
 /// The variable with the directory of the optional plugins that the binary is to contain.
 const BUNDLE: &str = "MILLRACE_BUNDLE_PLUGINS";
-/// The optional plugins whose names no user's stored plugin can have. The versions of the others end with `+builtin`.
-const RESERVED: [&str; 5] = ["convert-schema", "jq", "object-sink", "object-source", "validate-schema"];
 
 fn main() {
     if let Err(error) = build() {
@@ -68,7 +66,6 @@ fn list_optional(workspace: &Path, out: &Path) -> Result<(), String> {
             }
             println!("cargo::rerun-if-changed={}", file.display());
             copy_component(&file, out).map_err(|error| format!("{}: {error}", file.display()))?;
-            let version = if RESERVED.contains(&name) { version.clone() } else { format!("{version}+builtin") };
             entries.push_str(&format!("builtin!({name:?}, {version:?}),\n"));
         }
     }

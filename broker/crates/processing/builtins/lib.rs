@@ -5,9 +5,6 @@ use millrace_config::builtin::Builtin;
 use millrace_model::ContentHash;
 use std::sync::LazyLock;
 
-/// The version of a plugin whose name a user's stored plugin can have, too. Every new plugin must have it.
-const UNRESERVED: &str = concat!(env!("PLUGINS_VERSION"), "+builtin");
-
 macro_rules! builtin {
     ($name:literal) => {
         builtin!($name, env!("PLUGINS_VERSION"))
@@ -32,9 +29,9 @@ pub fn builtins() -> &'static [Builtin] {
         builtin!("count-by-window"),
         builtin!("dedupe"),
         builtin!("encrypt-fields"),
-        builtin!("encrypt-per-person", UNRESERVED),
+        builtin!("encrypt-per-person"),
         builtin!("enrich"),
-        builtin!("enrich-as-of", UNRESERVED),
+        builtin!("enrich-as-of"),
         builtin!("file-sink"),
         builtin!("file-source"),
         builtin!("filter-fields"),
@@ -42,12 +39,12 @@ pub fn builtins() -> &'static [Builtin] {
         builtin!("hash-fields"),
         builtin!("http-sink"),
         builtin!("http-source"),
-        builtin!("join", UNRESERVED),
-        builtin!("join-tables", UNRESERVED),
+        builtin!("join"),
+        builtin!("join-tables"),
         builtin!("mask-fields"),
         builtin!("mqtt-sink"),
         builtin!("mqtt-source"),
-        builtin!("parse", UNRESERVED),
+        builtin!("parse"),
         builtin!("postgres-cdc"),
         builtin!("postgres-sink"),
         builtin!("project-fields"),
@@ -58,8 +55,8 @@ pub fn builtins() -> &'static [Builtin] {
         builtin!("sample"),
         builtin!("set-key"),
         builtin!("split"),
-        builtin!("sql", UNRESERVED),
-        builtin!("sql-aggregate", UNRESERVED),
+        builtin!("sql"),
+        builtin!("sql-aggregate"),
         builtin!("syslog-source"),
         builtin!("timestamp"),
         builtin!("unwrap-debezium"),

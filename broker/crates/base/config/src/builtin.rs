@@ -3,12 +3,10 @@
 //! Only the binary depends on `millrace-builtins`, which has their components, and passes the list on. So a change of a
 //! plugin or an SDK compiles no other crate again.
 
+use millrace_metadata::{Image, Plugin, PluginReference};
 use millrace_model::ContentHash;
 
 pub use crate::optional::OPTIONAL;
-
-/// The end of the versions of a first-party plugin whose name users can have, too. They cannot push such a version.
-pub const BUILTIN_SUFFIX: &str = "+builtin";
 
 // The broker runs these plugins for features of its own. It uses nothing of them that a user's plugin could not have.
 /// The plugin for the steps of a query that have no state.
@@ -90,8 +88,24 @@ pub struct Builtin {
     pub component: &'static [u8],
 }
 
+impl Builtin {
+    /// Returns its entry in the plugin store of a cluster.
+    pub fn entry(&self, image: &Image) -> Plugin {
+        image.entry_for_built_in(Plugin::new(self.name, self.version, self.hash, self.component.len() as u64))
+    }
+}
+
 /// Returns the built-in plugin of which an entry of the plugin store is a version, unless that is a user's.
-pub fn first_party<'a>(builtins: &'a [Builtin], name: &str, version: &str) -> Option<&'a Builtin> {
-    let is_reserved = |builtin: &Builtin| !builtin.version.ends_with(BUILTIN_SUFFIX);
-    builtins.iter().find(|it| it.name == name && (is_reserved(it) || version.ends_with(BUILTIN_SUFFIX)))
+pub fn first_party<'a>(builtins: &'a [Builtin], plugin: &Plugin) -> Option<&'a Builtin> {
+    builtins.iter().find(|builtin| builtin.name == plugin.name).filter(|_| plugin.is_built_in())
+}
+
+/// Returns true if an attachment or a connector runs any version of one of these plugins.
+pub fn runs_first_party(builtins: &[Builtin], image: &Image, plugin: &PluginReference) -> bool {
+    image.plugin(&plugin.name, &plugin.version).is_some_and(|entry| first_party(builtins, entry).is_some())
+}
+
+/// Returns true if an entry of the plugin store is the version that the binary contains.
+pub fn is_contained(builtins: &[Builtin], plugin: &Plugin) -> bool {
+    first_party(builtins, plugin).is_some_and(|builtin| builtin.version == plugin.plain_version())
 }

@@ -1,6 +1,6 @@
 //! Finds the plugin that a config names by its name and the beginning of its version.
 
-use super::builtin::{BUILTIN_SUFFIX, OPTIONAL, SIMILAR_PLUGINS};
+use super::builtin::{OPTIONAL, SIMILAR_PLUGINS};
 use super::suggest::nearest;
 use millrace_metadata::{Image, Plugin};
 use millrace_model::IntoOrdered as _;
@@ -43,21 +43,57 @@ fn advice_for_class(class: &str) -> &'static str {
     SIMILAR_PLUGINS.iter().find(|(java, _)| class.contains(java)).map_or(others, |(_, advice)| advice)
 }
 
-/// Returns the newest version of a plugin that begins with the wanted version.
+/// Returns the newest version of a plugin that begins with the wanted one.
+///
+/// A user may have pushed a plugin before Millrace got one with its name. The name then goes on meaning the user's, and
+/// the built-in one needs its whole version.
 ///
 /// # Errors
 /// Fails with the plugins or the versions that the plugin store has instead.
-pub fn newest<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<&'i Plugin, MissingPlugin> {
+pub fn registered<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<&'i Plugin, MissingPlugin> {
+    let (own, pushed): (Vec<_>, Vec<_>) = versions(image, name).into_iter().partition(|plugin| plugin.is_built_in());
+    if pushed.is_empty() {
+        return newest(image, name, &own, wanted);
+    }
+    let exact = own.into_iter().find(|plugin| Some(plugin.plain_version()) == wanted);
+    newest(image, name, &pushed, wanted).or_else(|error| exact.ok_or(error))
+}
+
+/// Like [`registered`], but never returns a user's plugin.
+///
+/// # Errors
+/// Fails in the same way.
+pub fn built_in<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<&'i Plugin, MissingPlugin> {
+    let mut own = versions(image, name);
+    own.retain(|plugin| plugin.is_built_in());
+    newest(image, name, &own, wanted)
+}
+
+/// Returns true if a name means a plugin that a user has pushed.
+pub fn is_pushed(image: &Image, name: &str) -> bool {
+    versions(image, name).iter().any(|plugin| !plugin.is_built_in())
+}
+
+/// Returns the entries that a name can select. The components of files are not among them.
+fn versions<'i>(image: &'i Image, name: &str) -> Vec<&'i Plugin> {
+    let named = image.plugins().filter(|plugin| plugin.name == name && numbers(plugin.plain_version()).is_some());
+    named.map(|plugin| &**plugin).collect()
+}
+
+fn newest<'i>(
+    image: &Image,
+    name: &str,
+    versions: &[&'i Plugin],
+    wanted: Option<&str>,
+) -> Result<&'i Plugin, MissingPlugin> {
     let fits = |version: &str| match wanted {
         None => true,
         Some(wanted) => version == wanted || version.strip_prefix(wanted).is_some_and(|rest| rest.starts_with('.')),
     };
-    let named =
-        || image.plugins().filter(|plugin| plugin.name == name).filter(|plugin| numbers(&plugin.version).is_some());
-    let found = named().filter(|plugin| fits(&plugin.version)).max_by_key(|plugin| numbers(&plugin.version));
-    found.map(|plugin| &**plugin).ok_or_else(|| {
-        let stored = Vec::from_iter(named().map(|plugin| plugin.version.clone()));
-        if !stored.is_empty() {
+    let fitting = versions.iter().copied().filter(|plugin| fits(plugin.plain_version()));
+    fitting.max_by_key(|plugin| numbers(plugin.plain_version())).ok_or_else(|| {
+        if !versions.is_empty() {
+            let stored = versions.iter().map(|plugin| plugin.plain_version().to_owned()).collect();
             return MissingPlugin::Version { name: name.to_owned(), wanted: wanted.map(str::to_owned), stored };
         }
         if OPTIONAL.contains(&name) {
@@ -65,26 +101,6 @@ pub fn newest<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<
         }
         let names = image.plugins().map(|plugin| plugin.name.clone()).into_set();
         MissingPlugin::Name { name: name.to_owned(), stored: Vec::from_iter(names) }
-    })
-}
-
-/// Returns the newest version in the plugin store that begins with the wanted one. A name that is not reserved means a
-/// first-party plugin only if no user has pushed one with it, or if the version says so.
-///
-/// # Errors
-/// Fails like [`newest`].
-pub fn registered<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<&'i Plugin, MissingPlugin> {
-    let of_builtin = |plugin: &Plugin| numbers(plugin.version.strip_suffix(BUILTIN_SUFFIX)?);
-    let all: Vec<_> = image.plugins().filter(|it| it.name == name && of_builtin(it).is_some()).collect();
-    let explicit = wanted.and_then(|it| it.strip_suffix(BUILTIN_SUFFIX));
-    if all.is_empty() || explicit.is_none() && newest(image, name, None).is_ok() {
-        return newest(image, name, wanted);
-    }
-    let start = explicit.or(wanted).and_then(numbers).unwrap_or_default();
-    let fitting = all.iter().copied().filter(|it| of_builtin(it).is_some_and(|own| own.starts_with(&start)));
-    fitting.max_by_key(|it| of_builtin(it)).map(|it| &**it).ok_or_else(|| {
-        let stored = all.iter().map(|plugin| plugin.version.clone()).collect();
-        MissingPlugin::Version { name: name.to_owned(), wanted: wanted.map(str::to_owned), stored }
     })
 }
 

@@ -1,8 +1,6 @@
 //! The Java classes of Kafka Connect and Debezium, and the plugins that stand for them.
 
-use millrace_config::builtin::{
-    BUILTIN_SUFFIX, JAVA_CONNECTORS, JAVA_TRANSFORMS, OPTIONAL_CLASSES, OPTIONAL_TRANSFORMS,
-};
+use millrace_config::builtin::{JAVA_CONNECTORS, JAVA_TRANSFORMS, OPTIONAL_CLASSES, OPTIONAL_TRANSFORMS};
 use millrace_config::component::{self, MissingPlugin};
 use millrace_metadata::{ICEBERG, Image, MIRROR, Plugin, PluginReference};
 
@@ -91,7 +89,7 @@ pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, Missin
         }
         // The plugin store can have a user's plugin with this name, which takes precedence.
         None if name == ICEBERG && version.is_none() => {
-            Ok(component::newest(image, name, None).map_or_else(|_| PluginReference::iceberg(), Plugin::reference))
+            Ok(component::registered(image, name, None).map_or_else(|_| PluginReference::iceberg(), Plugin::reference))
         }
         None => component::registered(image, name, version).map(Plugin::reference),
     }
@@ -115,17 +113,16 @@ fn standing_for(image: &Image, class: &str) -> Option<Result<PluginReference, Mi
         return Some(Ok(newest.reference()));
     }
     let name = optional_plugin_for(class)?;
-    Some(contained(image, name).map(Plugin::reference).map_err(|_| MissingPlugin::Optional(name.to_owned())))
+    Some(
+        component::built_in(image, name, None)
+            .map(Plugin::reference)
+            .map_err(|_| MissingPlugin::Optional(name.to_owned())),
+    )
 }
 
 /// Does the same for the class of a transform, which no plugin can declare.
 fn optional_transform(image: &Image, class: &str) -> Option<Result<PluginReference, MissingPlugin>> {
     let (_, name) = OPTIONAL_TRANSFORMS.iter().find(|(known, _)| *known == class)?;
-    let found = contained(image, name).or_else(|_| component::newest(image, name, None));
+    let found = component::built_in(image, name, None).or_else(|_| component::registered(image, name, None));
     Some(found.map(Plugin::reference))
-}
-
-/// Returns the version of an optional plugin that the binary contains.
-fn contained<'i>(image: &'i Image, name: &str) -> Result<&'i Plugin, MissingPlugin> {
-    component::registered(image, name, Some(&format!("1{BUILTIN_SUFFIX}")))
 }

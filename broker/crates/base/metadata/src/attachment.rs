@@ -25,12 +25,22 @@ pub struct Plugin {
     /// The classes of Java connectors that a config can name in place of it. No other plugin has one of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub java_classes: Vec<String>,
+    /// Whether a node has registered it as a part of Millrace. [`Self::is_built_in`] answers for every stored entry.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub built_in: bool,
 }
 
 impl Plugin {
-    /// Returns the entry of a plugin that stands for no Java class.
+    /// Returns the entry of a user's plugin that stands for no Java class.
     pub fn new(name: &str, version: &str, hash: ContentHash, size: u64) -> Self {
-        Self { name: name.to_owned(), version: version.to_owned(), hash, size, java_classes: Vec::new() }
+        Self {
+            name: name.to_owned(),
+            version: version.to_owned(),
+            hash,
+            size,
+            java_classes: Vec::new(),
+            built_in: false,
+        }
     }
 
     /// Returns the reference with which attachments and connectors name this plugin.

@@ -120,3 +120,43 @@ fn links_outlast_their_topics_and_connectors_only_from_version_12_on() {
     assert_eq!(linked(&commands[..4])[0], ["customers"]);
     assert!(linked(&commands).iter().all(Vec::is_empty));
 }
+
+fn join(version: &str) -> Plugin {
+    Plugin::new("join", version, ContentHash::new([1; 32]), 1)
+}
+
+fn with_plugins(version: MetadataVersion, plugins: &[Plugin]) -> Image {
+    let registrations = plugins.iter().cloned().map(Command::RegisterPlugin);
+    let commands = std::iter::once(Command::Upgrade(version)).chain(registrations).collect();
+    let (image, answer) = Image::default().apply(1, &Command::All(commands));
+    answer.unwrap();
+    image
+}
+
+#[test]
+fn a_built_in_plugin_has_a_mark_only_where_the_last_release_or_a_users_plugin_needs_one() {
+    let marked = join("1.0.7+builtin");
+    let flagged = Plugin { built_in: true, ..join("1.0.7") };
+    for (version, stored, expected) in [
+        (MetadataVersion::V13, vec![], &marked),
+        (MetadataVersion::V14, vec![], &flagged),
+        (MetadataVersion::V14, vec![join("1.0.6+builtin"), join("2.0.0")], &flagged),
+        (MetadataVersion::V14, vec![flagged.clone()], &flagged),
+        (MetadataVersion::V14, vec![marked.clone()], &marked),
+        (MetadataVersion::V14, vec![join("1.0.7")], &marked),
+    ] {
+        let entry = with_plugins(version, &stored).entry_for_built_in(join("1.0.7"));
+        assert_eq!(entry, *expected, "{stored:?}");
+        assert_eq!((entry.is_built_in(), entry.plain_version()), (true, "1.0.7"));
+    }
+    assert!(!join("1.0.7").is_built_in());
+}
+
+#[test]
+fn a_cluster_with_nodes_of_the_last_release_gets_no_flag() {
+    let image = with_plugins(MetadataVersion::V13, &[]);
+    let dedupe = Plugin::new("dedupe", "1.0.7", ContentHash::new([1; 32]), 1);
+    assert_eq!(image.entry_for_built_in(dedupe.clone()), dedupe);
+    assert!(dedupe.is_built_in());
+    assert!(image.apply(2, &Command::RegisterPlugin(Plugin { built_in: true, ..dedupe })).1.is_err());
+}

@@ -9,7 +9,7 @@ use crate::pipeline::LocalPipeline;
 use crate::project::Project;
 use crate::records::JsonRecord;
 use crate::schemas::Schemas;
-use crate::shadow::resolve;
+use crate::shadow::{image_with, resolve};
 use crate::trial::{compiled, config_of, start_error};
 use crate::{exceptions, left_out, local};
 use millrace_api::bundle::Bundle;
@@ -30,7 +30,8 @@ pub(crate) const NO_STORE: &str =
 
 /// Returns the built-in plugins as the entries of a plugin store.
 pub(crate) fn built_in_store(builtins: &[Builtin]) -> Vec<Plugin> {
-    Vec::from_iter(builtins.iter().map(|it| Plugin::new(it.name, it.version, it.hash, it.component.len() as u64)))
+    let empty = image_with(Vec::new());
+    builtins.iter().map(|builtin| builtin.entry(&empty)).collect()
 }
 
 /// Returns the steps of a file without a broker, each with its config.

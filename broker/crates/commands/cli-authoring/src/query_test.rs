@@ -10,7 +10,6 @@ use crate::query_inputs::{NearbyFiles, SampleTopic};
 use crate::records::JsonRecord;
 use crate::shadow::all_pipelines;
 use crate::topic_query::LocalTopicQuery;
-use crate::trial::is_query_step;
 use millrace_api::bundle::Bundle;
 use millrace_cli_base::error::CliError;
 use millrace_cli_base::output::Output;
@@ -137,7 +136,7 @@ impl QueryTest {
         };
         let mut all = Vec::new();
         for (_, plugin) in
-            chain.steps.iter().zip(chain.pipeline.plugins()).filter(|(step, _)| is_query_step(&step.plugin))
+            chain.steps.iter().zip(chain.pipeline.plugins()).filter(|(step, _)| step.plugin.is_query_step())
         {
             plugin.field_reports().if_changed(|fields| all.extend(fields.iter().map(ToString::to_string)));
         }
@@ -166,7 +165,7 @@ impl AttachedQuery {
         let topic = &file.topic;
         let resolved = resolve_locally(bundle, &input.columns, builtins)?;
         let all = all_pipelines(&Vec::from_iter(resolved.iter().map(|(step, _)| step.clone())), &topic.name.value);
-        let steps = all.iter().find(|steps| steps.iter().any(|step| is_query_step(&step.plugin)));
+        let steps = all.iter().find(|steps| steps.iter().any(|step| step.plugin.is_query_step()));
         let steps = steps.ok_or_else(|| CliError::of_path(&file.path, "no record of its topic reaches a query"))?;
         let schemas = input.typed.as_ref().map(|(source, schemas)| schemas.around(source, topic));
         let samples = (file.dir.as_path(), &*file.samples());

@@ -17,7 +17,7 @@ use crate::local;
 use crate::pipeline::LocalStep;
 use crate::records::JsonRecord;
 use crate::schemas::Schemas;
-use crate::trial::{Trial, is_query_step, name};
+use crate::trial::{Trial, name};
 use clap::Args;
 use millrace_api::{AttachmentInfo, ErrorKind, GenerationInfo, JoinInfo, TopicInfo};
 use millrace_cli_base::client::{Client, KafkaConnection};
@@ -440,7 +440,7 @@ impl Selection {
             output.line(output.paint(Paint::Bold, printable(&format!("{plugin} at the {stage} stage{input}"))));
             output.line(printable(&format!("  component  {hash:.12} ({component_origin})")));
             let of_query =
-                config.pointer("/query/text").or(config.get("summary")).filter(|_| is_query_step(attachment));
+                config.pointer("/query/text").or(config.get("summary")).filter(|_| attachment.is_query_step());
             output.line(printable(&format!("  config     {} ({config_origin})", of_query.unwrap_or(config))));
             output.line(printable(&format!("  result     {result}")));
             if !at_end.is_empty() {

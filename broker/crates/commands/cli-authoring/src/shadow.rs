@@ -287,8 +287,8 @@ async fn start(
 
 fn plugin_store(client: &Client) -> Result<Vec<Plugin>, CliError> {
     let all = client.get::<Vec<PluginInfo>>("/v1/plugins")?.into_iter();
-    let all = all.filter_map(|PluginInfo { name, version, hash, size, java_classes, .. }| {
-        Some(Plugin { name, version, hash: hash.parse().ok()?, size, java_classes })
+    let all = all.filter_map(|PluginInfo { name, version, hash, size, java_classes, built_in, .. }| {
+        Some(Plugin { name, version, hash: hash.parse().ok()?, size, java_classes, built_in })
     });
     Ok(all.collect())
 }

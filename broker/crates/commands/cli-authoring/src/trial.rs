@@ -11,7 +11,6 @@ use millrace_cli_base::error::CliError;
 use millrace_cli_base::kafka::Kafka;
 use millrace_cli_base::steps::FileStep;
 use millrace_cli_topics::typed::Reader;
-use millrace_files::query;
 use millrace_metadata::{Attachment, Grants, HostGrants, LookupTable, PluginReference, topic_of_file};
 use millrace_plugin_host::{KeyedStore, Plugin};
 use millrace_plugins::{AttachmentError, AttachmentFault, Plugins};
@@ -90,16 +89,10 @@ impl Trial<'_> {
     }
 }
 
-/// Returns true for a step of a query. Its config has no secrets, whatever the texts in the query look like.
-pub(crate) fn is_query_step(plugin: &AttachmentInfo) -> bool {
-    [query::PLUGIN, query::AGGREGATE].contains(&name(&plugin.plugin))
-        && plugin.plugin.ends_with(millrace_config::builtin::BUILTIN_SUFFIX)
-}
-
 /// Returns the config of a plugin, with its secrets from the config `known`.
 pub(crate) fn config_of(plugin: &AttachmentInfo, known: Option<&Value>) -> Result<Value, CliError> {
     let mut config = plugin.config.clone();
-    if !is_query_step(plugin) && !millrace_secrets::fill_in(&mut config, known) {
+    if !plugin.is_query_step() && !millrace_secrets::fill_in(&mut config, known) {
         return Err(CliError::new(format!(
             "{}: its config has a secret, which the broker does not show",
             plugin.plugin
@@ -124,7 +117,7 @@ fn attachment_of(shown: &AttachmentInfo, config: &Value, compiled: &Plugin) -> A
         dead_letter_topic: shown.dead_letter_topic.clone(),
         table: shown.table.clone(),
         // Without these, `${env:NAME}` in a query stays a text.
-        host_grants: shown.host_grants.filter(|_| !is_query_step(shown)),
+        host_grants: shown.host_grants.filter(|_| !shown.is_query_step()),
         ..Attachment::new(plugin, shown.stage, config.to_string(), shown.limits, shown.on_fault)
     }
 }

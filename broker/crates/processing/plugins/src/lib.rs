@@ -204,16 +204,18 @@ impl Plugins {
     pub fn register_builtins(&self, image: &Image) -> Vec<Command> {
         let mut commands = Vec::new();
         for builtin in self.builtins() {
-            let Builtin { name, version, hash, component } = *builtin;
-            match image.plugin(name, version) {
+            let entry = builtin.entry(image);
+            match image.plugin(&entry.name, &entry.version) {
                 Some(known) if self.0.components.has(known.hash) || attached(image).any(|hash| hash == known.hash) => {
                     continue;
                 }
-                Some(_) => commands.push(Command::RemovePlugin { name: name.to_owned(), version: version.to_owned() }),
-                None if image.version() < CODECS_VERSION && Interfaces::of(component).uses_codecs() => continue,
+                Some(_) => {
+                    commands.push(Command::RemovePlugin { name: entry.name.clone(), version: entry.version.clone() })
+                }
+                None if image.version() < CODECS_VERSION && Interfaces::of(builtin.component).uses_codecs() => continue,
                 None => {}
             }
-            commands.push(Command::RegisterPlugin(Registration::new(name, version, hash, component.len() as u64)));
+            commands.push(Command::RegisterPlugin(entry));
         }
         commands
     }
@@ -233,9 +235,7 @@ impl Plugins {
     pub fn needs_backup(&self, image: &Image, hash: ContentHash) -> bool {
         let builtins = self.builtins();
         let is_built_in = builtins.iter().any(|builtin| builtin.hash == hash);
-        image
-            .plugins()
-            .any(|plugin| plugin.hash == hash && first_party(builtins, &plugin.name, &plugin.version).is_none())
+        image.plugins().any(|plugin| plugin.hash == hash && first_party(builtins, plugin).is_none())
             || attached(image).any(|attached| attached == hash)
             || !is_built_in && self.0.components.has(hash)
     }
@@ -402,15 +402,11 @@ fn attached(image: &Image) -> impl Iterator<Item = ContentHash> {
 
 /// Returns the components of the plugin store that every node must have as files. Unused first-party plugins of other builds may be on no node.
 fn components_to_fetch(image: &Image, builtins: &[Builtin]) -> Vec<ContentHash> {
-    let is_needed = |name: &str, version: &str, hash| match first_party(builtins, name, version) {
-        Some(builtin) => builtin.hash != hash && attached(image).any(|attached| attached == hash),
+    let is_needed = |plugin: &Registration| match first_party(builtins, plugin) {
+        Some(builtin) => builtin.hash != plugin.hash && attached(image).any(|attached| attached == plugin.hash),
         None => true,
     };
-    image
-        .plugins()
-        .filter(|plugin| is_needed(&plugin.name, &plugin.version, plugin.hash))
-        .map(|plugin| plugin.hash)
-        .collect()
+    image.plugins().filter(|plugin| is_needed(plugin)).map(|plugin| plugin.hash).collect()
 }
 
 /// Refuses attachments with options that are not implemented.

@@ -5,7 +5,6 @@
 //! still handles the records, so its results and its state do not change. Both lists of this module are closed.
 
 use super::{AttachmentError, AttachmentFault, ConnectorDescription, Plugins, PluginsInner, describe_connector};
-use millrace_config::builtin::first_party;
 use millrace_config::component::numbers;
 use millrace_connector_config::{Resolved, Translation};
 use millrace_metadata::{Attachment, PluginReference};
@@ -84,7 +83,8 @@ impl Plugins {
         plugin: &PluginReference,
         config: &mut Resolved,
     ) -> Result<ConnectorDescription, Failure> {
-        let Some(builtin) = first_party(self.builtins(), &plugin.name, &plugin.version) else {
+        let builtin = self.builtins().iter().find(|builtin| builtin.name == plugin.name);
+        let Some(builtin) = builtin.filter(|_| plugin.is_marked_built_in()) else {
             config.traits.reads_json = READING_JSON.contains(&plugin.name.as_str());
             return Ok(ConnectorDescription::default());
         };

@@ -362,7 +362,7 @@ fn at_version(version: millrace_metadata::MetadataVersion) -> Image {
 fn only_the_first_party_plugins_with_codecs_wait_for_their_metadata_version() {
     let oldest = at_version(millrace_metadata::MetadataVersion::OLDEST);
     let (image, _) = oldest.apply(2, &Command::All(room().plugins.register_builtins(&oldest)));
-    let absent = builtins().iter().filter(|builtin| image.plugin(builtin.name, builtin.version).is_none());
+    let absent = builtins().iter().filter(|builtin| image.plugins().all(|stored| stored.name != builtin.name));
     assert_eq!(Vec::from_iter(absent.map(|builtin| builtin.name)), ["convert-schema", "validate-schema"]);
 }
 

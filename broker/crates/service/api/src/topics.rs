@@ -1,6 +1,7 @@
 //! Topics and their plugins.
 
 use crate::QueryInfo;
+use millrace_config::builtin::{QUERY_STEP, QUERY_STEP_WITH_STATE};
 use millrace_metadata::{
     Attachment, FaultPolicy, Follow, HostGrants, Image, Limits, LookupTable, Stage, Topic, topic_of_file,
 };
@@ -168,6 +169,14 @@ pub struct AttachmentInfo {
 }
 
 impl AttachmentInfo {
+    /// Returns true for a step of a query. Its config is a plan, and has no secrets, whatever the query's texts are.
+    pub fn is_query_step(&self) -> bool {
+        let name = self.plugin.split('@').next().unwrap_or_default();
+        // A user's plugin can have one of these names.
+        let has_plan = self.config.get("step").is_some() && self.config.get("summary").is_some();
+        [QUERY_STEP, QUERY_STEP_WITH_STATE].contains(&name) && has_plan
+    }
+
     /// Returns its table at any stage, if it has one.
     pub fn lookup_table(&self) -> Option<&LookupTable> {
         self.follow.as_ref().map_or(&self.table, |follow| &follow.table).as_ref()

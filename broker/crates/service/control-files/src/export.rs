@@ -5,7 +5,7 @@ use super::iceberg::stated_settings;
 use itertools::Itertools as _;
 use millrace_access::{Authorizer, Caller, Operation, Resource, rights};
 use millrace_api::{ErrorKind, Export, ExportNote, SchemaText, Upload};
-use millrace_config::builtin::{Builtin, first_party};
+use millrace_config::builtin::{Builtin, first_party, is_contained};
 use millrace_config::kafka_keys::declared_topics;
 use millrace_control::requests::{existing, refusal};
 use millrace_control::{ControlError, required};
@@ -85,8 +85,8 @@ fn can_have_file(topic: &Topic) -> bool {
     !topic.name.starts_with("__")
 }
 
-fn is_built_in(builtins: &[Builtin], plugin: &PluginReference) -> bool {
-    builtins.iter().any(|it| it.name == plugin.name && it.version == plugin.version)
+fn is_built_in(builtins: &[Builtin], image: &Image, plugin: &PluginReference) -> bool {
+    image.plugin(&plugin.name, &plugin.version).is_some_and(|entry| is_contained(builtins, entry))
 }
 
 impl<'a> Exporter<'a> {
@@ -179,7 +179,7 @@ impl<'a> Exporter<'a> {
                 mirrored.push(name);
             } else {
                 let builtins = self.builtins;
-                self.add_topic(topic, |plugin| is_built_in(builtins, plugin));
+                self.add_topic(topic, |plugin| is_built_in(builtins, image, plugin));
             }
         }
         self.note(
@@ -196,7 +196,11 @@ impl<'a> Exporter<'a> {
         for connector in self.image.connectors().filter(|it| !tables.contains(it.name.as_str())) {
             let resource = Resource::connector(&connector.name);
             match self.may(Operation::DescribeConfigs, resource) {
-                true => self.add(connector_file(connector, &|plugin| is_built_in(self.builtins, plugin), self.owners)),
+                true => self.add(connector_file(
+                    connector,
+                    &|plugin| is_built_in(self.builtins, self.image, plugin),
+                    self.owners,
+                )),
                 false => forbidden.extend(self.may(Operation::Describe, resource).then_some(&connector.name)),
             }
         }
@@ -275,9 +279,7 @@ impl<'a> Exporter<'a> {
     fn note_the_rest(&mut self) {
         let image = self.image;
         let used = self.export.bundle.components.iter().map(|it| it.hash).into_set();
-        let unused = image
-            .plugins()
-            .filter(|it| !used.contains(&it.hash) && first_party(self.builtins, &it.name, &it.version).is_none());
+        let unused = image.plugins().filter(|it| !used.contains(&it.hash) && first_party(self.builtins, it).is_none());
         let unused = unused.filter(|it| self.may(Operation::Describe, Resource::plugin(&it.name)));
         let unused: Vec<_> = unused.map(|it| it.reference().to_string()).collect();
         self.note("these plugins of the plugin store are left out, because no file uses them", &unused);

@@ -1,6 +1,6 @@
 //! The settings of connectors, in the form in which files and the REST API both store them.
 
-use millrace_config::builtin::{Builtin, first_party};
+use millrace_config::builtin::{Builtin, runs_first_party};
 use millrace_connector_config::{CLASS, find_plugin};
 use millrace_files::durations::as_numbers;
 use millrace_metadata::{Image, Settings};
@@ -8,7 +8,7 @@ use millrace_metadata::{Image, Settings};
 /// Returns true for the settings of a first-party connector. Another plugin may read `5s` itself.
 pub fn takes_durations(image: &Image, builtins: &[Builtin], settings: &Settings) -> bool {
     let plugin = settings.get(CLASS).and_then(|class| find_plugin(image, class).ok());
-    plugin.is_some_and(|it| it.is_native() || first_party(builtins, &it.name, &it.version).is_some())
+    plugin.is_some_and(|plugin| plugin.is_native() || runs_first_party(builtins, image, &plugin))
 }
 
 /// Returns the settings of a first-party connector with numbers for its durations.

@@ -2,8 +2,8 @@
 
 use super::queries::{DesiredQuery, QueryReport};
 use millrace_api::Upload;
-use millrace_config::builtin::{BUILTIN_SUFFIX, Builtin, first_party};
-use millrace_config::component::registered;
+use millrace_config::builtin::Builtin;
+use millrace_config::component::{built_in, is_pushed, registered};
 use millrace_config::{Problem, Problems};
 use millrace_files::Located;
 use millrace_files::topic::{Component, PluginUse, TopicFile};
@@ -85,7 +85,10 @@ pub fn resolved(
         let reason = "this command cannot plan the query; try it with `millrace plugin test`";
         return Err(plugin.component.place.problem(reason));
     }
-    let (mut reference, register) = component(&plugin.component, image, uploads, builtins)?;
+    let (mut reference, register) = match kept_built_in(plugin, present, image) {
+        Some(reference) => (reference, None),
+        None => component(&plugin.component, image, uploads, builtins)?,
+    };
     if plugin.component.value.is_uploaded() {
         // The store can have one component under several versions.
         let mut attached = present.iter().map(|attachment| &attachment.plugin);
@@ -108,13 +111,31 @@ pub fn resolved(
     Ok((attachment, register))
 }
 
+/// Returns the built-in plugin for a step of a query, or for one that already runs it. Neither gets a user's plugin with
+/// the same name.
+fn kept_built_in(plugin: &PluginUse, present: &[Attachment], image: &Image) -> Option<PluginReference> {
+    let Component::Registered { name, version } = &plugin.component.value else { return None };
+    let step = plugin.step_name();
+    let is_same_step = |old: &&Attachment| {
+        let is_of_file = old.plugin.name == *name && !millrace_secrets::is_query_step(&old.config);
+        is_of_file && old.stage == plugin.stage && (old.follow.is_none() || old.is_step(&step))
+    };
+    let entries = present.iter().filter(is_same_step).filter_map(|old| image.plugin(name, &old.plugin.version));
+    let are_built_in: Vec<bool> = entries.map(|entry| entry.is_built_in()).collect();
+    let runs_built_in = !are_built_in.is_empty() && !are_built_in.contains(&false);
+    if !runs_built_in && !millrace_secrets::is_query_step(&plugin.config.value) {
+        return None;
+    }
+    built_in(image, name, version.as_deref()).ok().map(Plugin::reference)
+}
+
 /// Returns the built-in plugin that has replaced a lower patch version, which an exported file can name.
 fn successor<'i>(image: &'i Image, builtins: &[Builtin], name: &str, wanted: Option<&str>) -> Option<&'i Plugin> {
-    let present = first_party(builtins, name, wanted?)?.version;
-    let [(series, patch), (own_series, own_patch)] = [wanted?.rsplit_once('.')?, present.rsplit_once('.')?];
-    let number = |patch: &str| patch.trim_end_matches(BUILTIN_SUFFIX).parse::<u64>().ok();
-    let is_earlier = series == own_series && number(patch)? < number(own_patch)?;
-    registered(image, name, Some(present)).ok().filter(|_| is_earlier)
+    let present = builtins.iter().find(|builtin| builtin.name == name)?.version;
+    let (series, patch) = wanted?.rsplit_once('.')?;
+    let (own_series, own_patch) = present.rsplit_once('.')?;
+    let is_earlier = series == own_series && patch.parse::<u64>().ok()? < own_patch.parse::<u64>().ok()?;
+    built_in(image, name, Some(present)).ok().filter(|_| is_earlier && !is_pushed(image, name))
 }
 
 /// Returns the plugin that a file names, and its entry for the store if that has none yet.

@@ -8,7 +8,7 @@ mod roll_ups;
 use super::hazards::configs::is_smaller;
 use super::{Desired, Origin};
 use millrace_api::{Hazard, HazardKind};
-use millrace_config::builtin::{Builtin, first_party};
+use millrace_config::builtin::{Builtin, runs_first_party};
 use millrace_config::units;
 use millrace_metadata::{Attachment, Follow, Image, is_merged, topic_of_file};
 use millrace_plugin_host::zone_rules;
@@ -107,7 +107,7 @@ fn steps<'a>(image: &'a Image, file: &str, builtins: &[Builtin]) -> Vec<FileStep
         for (attachment, follow) in topic.followers().filter(|(_, follow)| follow.query.is_none()) {
             let next = attachment.next_steps(&topic.name).filter(|name| topic_of_file(name) == file);
             topics.extend(next.filter_map(|name| image.topic(name)));
-            steps.push(FileStep::new(&topic.name, attachment, follow, builtins));
+            steps.push(FileStep::new(&topic.name, attachment, follow, image, builtins));
         }
     }
     steps
@@ -223,8 +223,14 @@ fn misfit(old: FileStep<'_>, new: FileStep<'_>) -> Option<Misfit> {
 }
 
 impl<'a> FileStep<'a> {
-    fn new(topic: &'a str, attachment: &'a Attachment, follow: &'a Follow, builtins: &[Builtin]) -> Self {
-        let is_first_party = first_party(builtins, &attachment.plugin.name, &attachment.plugin.version).is_some();
+    fn new(
+        topic: &'a str,
+        attachment: &'a Attachment,
+        follow: &'a Follow,
+        image: &Image,
+        builtins: &[Builtin],
+    ) -> Self {
+        let is_first_party = runs_first_party(builtins, image, &attachment.plugin);
         Self { topic, attachment, follow, is_first_party }
     }
 

@@ -2,6 +2,7 @@
 
 mod between_steps;
 mod chains;
+mod names;
 mod rollbacks;
 
 use super::*;

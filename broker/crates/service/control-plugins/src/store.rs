@@ -5,8 +5,8 @@ use bytes::Bytes;
 use millrace_access::{Caller, Denied, Operation, Resource, Right};
 use millrace_api::{ErrorKind, ExpectQuery, Page, PageQuery, PluginHelp, PluginInfo};
 use millrace_cluster::ProposeError;
-use millrace_config::builtin::{BUILTIN_SUFFIX, OPTIONAL, first_party};
-use millrace_config::component::newest;
+use millrace_config::builtin::{Builtin, OPTIONAL, is_contained, runs_first_party};
+use millrace_config::component::{is_pushed, registered};
 use millrace_connector_config::is_free_class;
 use millrace_control::requests::require_revision;
 use millrace_control::rollout::share;
@@ -42,7 +42,7 @@ impl PluginService {
     /// Fails if there is no such plugin, or if it does not start.
     pub async fn help(&self, caller: &Caller, name: &str) -> Result<PluginHelp, ControlError> {
         self.guard.admit(caller)?;
-        let stored = newest(&self.metadata.image(), name, None).ok().map(|plugin| plugin.hash);
+        let stored = registered(&self.metadata.image(), name, None).ok().map(|plugin| plugin.hash);
         let built_in = self.builtins.iter().find(|builtin| builtin.name == name).map(|builtin| builtin.hash);
         let hash = stored.or(built_in);
         if hash.is_none() || hash != built_in {
@@ -77,13 +77,10 @@ impl PluginService {
         self.guard.authorize(caller, Operation::Write, Resource::plugin(name))?;
         check_plugin_name(name)?;
         check_plugin_version(version)?;
-        if version.split('.').count() != 3 || version.ends_with(BUILTIN_SUFFIX) {
+        if version.split('.').count() != 3 {
             return Err(PluginNameError::IncompleteVersion(version.to_owned()).into());
         }
-        // Topic files that name a first-party plugin without a version must continue to get that plugin. An optional
-        // one can be pushed to every build, whether that contains it or not.
-        let is_reserved = !OPTIONAL.contains(&name) && first_party(self.builtins, name, version).is_some();
-        if name == millrace_metadata::MIRROR || is_reserved || would_replace_builtin(&self.metadata.image(), name) {
+        if name == millrace_metadata::MIRROR || is_name_of_millrace(name, &self.metadata.image(), self.builtins) {
             return Err(ControlError::ReservedName(name.to_owned()));
         }
         let hash = ContentHash::of(&component);
@@ -139,7 +136,7 @@ impl PluginService {
         let Some(stored) = image.plugin(name, version) else { return Err(ControlError::UnknownPlugin(plugin)) };
         let present = self.guard.visible_plugin(caller, &image, stored).revision;
         require_revision(expected, &present, &format!("the plugin {plugin} or its use"))?;
-        if self.builtins.iter().any(|builtin| (builtin.name, builtin.version) == (name, version)) {
+        if is_contained(self.builtins, stored) {
             return Err(ControlError::PartOfMillrace(plugin));
         }
         let mut removed =
@@ -197,11 +194,18 @@ impl PluginService {
     }
 }
 
-/// Returns true if files get a first-party plugin under an unreserved name, and would get a pushed one instead.
-fn would_replace_builtin(image: &Image, name: &str) -> bool {
-    let attached = image.topics().flat_map(|topic| &topic.attachments);
-    let mut named = attached.filter(|it| it.plugin.name == name && !millrace_secrets::is_query_step(&it.config));
-    let is_unreserved = |plugin: &PluginReference| plugin.is_native() || plugin.version.ends_with(BUILTIN_SUFFIX);
-    let has_connector = image.connectors().any(|it| it.spec.plugin.name == name && is_unreserved(&it.spec.plugin));
-    (has_connector || named.any(|it| is_unreserved(&it.plugin))) && newest(image, name, None).is_err()
+/// Returns true if files that get a part of Millrace under this name would get a pushed plugin instead.
+///
+/// An optional plugin can be pushed to every build until something uses the one that the binary contains.
+fn is_name_of_millrace(name: &str, image: &Image, builtins: &[Builtin]) -> bool {
+    if is_pushed(image, name) {
+        return false;
+    }
+    if !OPTIONAL.contains(&name) && builtins.iter().any(|builtin| builtin.name == name) {
+        return true;
+    }
+    let attached = image.topics().flat_map(|topic| &topic.attachments).map(|attachment| &attachment.plugin);
+    let used = attached.chain(image.connectors().map(|connector| &connector.spec.plugin));
+    used.filter(|plugin| plugin.name == name)
+        .any(|plugin| plugin.is_native() || runs_first_party(builtins, image, plugin))
 }

@@ -86,7 +86,9 @@ impl ExportedFile {
     ) -> (&'static str, String) {
         match plugin {
             _ if plugin.is_mirror() => ("use", plugin.name.clone()),
-            _ if plugin.is_native() || is_registered(plugin) => ("use", plugin.to_string()),
+            _ if plugin.is_native() || is_registered(plugin) => {
+                ("use", format!("{}@{}", plugin.name, plugin.plain_version()))
+            }
             _ => ("path", self.add_component(plugin)),
         }
     }

@@ -135,10 +135,10 @@ pub fn check_plugin_name(name: &str) -> Result<(), PluginNameError> {
     Ok(())
 }
 
-/// Checks a plugin's version, which may have one to three parts, and then `+builtin`.
+/// Checks a plugin's version, which may have one to three parts.
 pub fn check_plugin_version(version: &str) -> Result<(), PluginNameError> {
     let number = |part: &str| !part.is_empty() && part.len() <= 9 && part.bytes().all(|byte| byte.is_ascii_digit());
-    let parts: Vec<&str> = version.strip_suffix("+builtin").unwrap_or(version).split('.').collect();
+    let parts: Vec<&str> = version.split('.').collect();
     if parts.len() > 3 || !parts.into_iter().all(number) {
         return Err(PluginNameError::Version(version.to_owned()));
     }

@@ -3,6 +3,7 @@
 use crate::base::{PLUGINS_DIR, Seams, StartError};
 use crate::security::gates;
 use millrace_cluster::{ClusterHandle, ProposeError};
+use millrace_config::builtin::Builtin;
 use millrace_files::NodeOptions;
 use millrace_metadata::{Command, Image};
 use millrace_metrics::Metrics;
@@ -74,7 +75,11 @@ pub(super) async fn register_after_upgrade(cluster: ClusterHandle, plugins: Plug
     if cluster.watch().wait_for(|image| image.version() >= CODECS_VERSION).await.is_err() {
         return;
     }
-    while plugins.builtins().iter().any(|builtin| cluster.image().plugin(builtin.name, builtin.version).is_none()) {
+    let is_absent = |builtin: &Builtin| {
+        let image = cluster.image();
+        image.plugin(builtin.name, &builtin.entry(&image).version).is_none()
+    };
+    while plugins.builtins().iter().any(is_absent) {
         let Err(error) = register_builtins(&cluster, &plugins).await else { return };
         tracing::debug!(%error, "the first-party plugins were not registered; trying again");
         tokio::time::sleep(PAUSE).await;

@@ -1,6 +1,7 @@
 //! Brings the metadata of any release to the present form. No other module of this crate knows an earlier one.
 //!
 //! - `between_steps` finds the internal topics that a file keeps and would not create.
+//! - `built_in` tells the built-in plugins in a store from those of users.
 //! - `replay` has the rules by which old entries of the Raft log are applied.
 //! - `traces` tells the kind of a connector's trace that is only a text.
 //! - An attachment passes [`Attachment::migrate`] whenever it enters an image: from a command, or from a snapshot,
@@ -14,6 +15,7 @@
 //! - Commands stay as they were written, because a leader sends the entries of its log on to other nodes.
 
 mod between_steps;
+mod built_in;
 mod replay;
 mod traces;
 mod traits;

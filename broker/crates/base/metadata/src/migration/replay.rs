@@ -110,6 +110,7 @@ fn level_of_command(command: &Command) -> i16 {
         | Command::ReportNodeFile { .. }
         | Command::ReserveTopics { .. }
         | Command::SetFromFile { .. }
+        | Command::RegisterPlugin(crate::Plugin { built_in: true, .. })
         | Command::Security(SecurityChange::SetUserSet(..))
         | Command::Schemas(SchemaChange::SkipIds { .. }) => 14,
         Command::AddOutputs { .. }

@@ -10,7 +10,6 @@ use millrace_cli_base::kafka::{self, EARLIEST, LATEST};
 use millrace_cli_base::output::{Output, Paint, cell, joined, printable};
 use millrace_cli_base::steps::{FileStep, pipelines};
 use millrace_cli_base::{iceberg, problems};
-use millrace_config::builtin::{BUILTIN_SUFFIX, QUERY_STEP};
 use millrace_config::client::path_segment;
 use millrace_config::units::{show_age, show_bytes, timestamp_text};
 use millrace_metadata::{QUERY_STAGE, query_of_internal, topic_of_file};
@@ -204,16 +203,12 @@ fn plugins(topic: &TopicInfo, indent: &str, output: &mut Output) {
     for (at, plugin) in topic.plugins.iter().enumerate() {
         let (stage, policy) = (plugin.stage, plugin.on_fault);
         let owner = plugin.owner.as_ref().map(|owner| format!(", owner {}", printable(owner))).unwrap_or_default();
-        let is_query = plugin
-            .plugin
-            .split_once('@')
-            .is_some_and(|(name, version)| name == QUERY_STEP && version.ends_with(BUILTIN_SUFFIX));
         // The config of a query's step is its plan, which is not for people.
         let of_query = plugin.config.pointer("/query/text").or_else(|| plugin.config.get("summary"));
         output.line(format!(
             "{indent}plugin[{at}] = {} (stage {stage}, on-fault {policy}{owner}) {}",
             plugin.plugin,
-            of_query.filter(|_| is_query).unwrap_or(&plugin.config)
+            of_query.filter(|_| plugin.is_query_step()).unwrap_or(&plugin.config)
         ));
     }
 }

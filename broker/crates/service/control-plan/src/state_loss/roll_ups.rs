@@ -37,7 +37,7 @@ fn windows_before<'a>(image: &'a Image, topic: &'a str, builtins: &[Builtin]) ->
             for (_, last) in source.followers().filter(|(it, _)| it.outputs.iter().any(|name| name == output)) {
                 let steps = source.chain_of(&last.name).into_iter();
                 let mut steps = steps.filter_map(|attachment| {
-                    Some(FileStep::new(topic, attachment, attachment.follow.as_ref()?, builtins))
+                    Some(FileStep::new(topic, attachment, attachment.follow.as_ref()?, image, builtins))
                 });
                 if let Some(step) = steps.rfind(|it| it.windows().is_some()) {
                     found.push(step);

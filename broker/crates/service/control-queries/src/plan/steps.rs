@@ -4,7 +4,6 @@ use super::attached::traits_of_step;
 use super::planner::function_of;
 use super::reads::SourceReads;
 use millrace_api::{QueryStep, StepOutline, TaskOutline, step_titles};
-use millrace_config::builtin::BUILTIN_SUFFIX;
 use millrace_export::duration;
 use millrace_files::follow::{FollowOptions, TABLE_MEMORY};
 use millrace_files::query::{AGGREGATE, Definition, PLUGIN};
@@ -81,8 +80,7 @@ pub fn step_plugin(file: &TopicFile, query: &PluginUse, step: &Step) -> PluginUs
         }
     };
     if let Some((name, config)) = step_config(step) {
-        plugin.component.value =
-            Component::Registered { name: name.to_owned(), version: Some(format!("1{BUILTIN_SUFFIX}")) };
+        plugin.component.value = Component::Registered { name: name.to_owned(), version: None };
         plugin.config = Located { value: config, place: place.clone() };
     }
     if let Some(config) = sql_config(step).filter(|config| config.stateful.is_none()) {

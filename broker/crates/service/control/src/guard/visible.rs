@@ -3,6 +3,7 @@
 use super::Guard;
 use millrace_access::{Caller, Operation, Resource, rights};
 use millrace_api::{Backlog, Hold, OpenTransaction, PluginInfo, Revision, TopicInfo, UsageAnswer};
+use millrace_config::builtin::is_contained;
 use millrace_connect::only_waits_for_right;
 use millrace_metadata::security::Owner;
 use millrace_metadata::{Connector, ConnectorKind, Image, Plugin, Topic};
@@ -64,7 +65,7 @@ impl Guard {
     /// Describes a plugin of the store, with the uses that the caller may see.
     pub fn visible_plugin(&self, caller: &Caller, image: &Image, plugin: &Plugin) -> PluginInfo {
         let mut info = PluginInfo::new(plugin, image);
-        info.built_in = self.builtins.iter().any(|it| it.name == plugin.name && it.version == plugin.version);
+        info.built_in = plugin.built_in || is_contained(self.builtins, plugin);
         info.topics.retain(|topic| self.may_topic(caller, Operation::DescribeConfigs, topic));
         info.rollback_topics.retain(|topic| self.may_topic(caller, Operation::DescribeConfigs, topic));
         info.revision = Revision::of(&serde_json::json!([info.hash, info.rollback_topics]));
