@@ -160,9 +160,13 @@ fn dedupe_and_a_plugin_that_only_knows_the_stream_time_follow_the_slowest_partit
     let dir = files(&[("in", &source), ("mixed", &mixed), ("unique", ""), ("hours", "")]);
     std::fs::write(dir.path().join("hours.wasm"), guest("hours")).unwrap();
     done(&broker, &["apply", dir.path().to_str().unwrap()], "");
-    // This plugin closes windows only when it gets a record, so the one that closes the last hour must be the last of its topic.
     until(|| read(&broker.bootstrap(), "mixed").len(), |found| *found == 600);
-    produce(&broker.bootstrap(), "in", first, &[(1, 700, "end".to_owned())]);
+    // This plugin closes windows only when it gets a record, so one must come after the other partitions count as idle.
+    let closed_after_a_record = || {
+        produce(&broker.bootstrap(), "in", first, &[(1, 700, "end".to_owned())]);
+        read(&broker.bootstrap(), "hours").len()
+    };
+    until(closed_after_a_record, |closed| *closed >= 10);
     expect_values(&broker, "hours", &["60"; 10].join(" "));
     let unique = until(|| read(&broker.bootstrap(), "unique").len(), |found| *found > 300);
     assert_eq!(unique, 301);

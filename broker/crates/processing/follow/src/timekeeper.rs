@@ -25,7 +25,7 @@ use millrace_model::{Batch, Clock, Offset, Timestamp, lock};
 use millrace_partition::{PartitionHandle, Waiter};
 use millrace_plugins::{KeyedStore, Processed, ResultOrdering, window_lifetime};
 use millrace_problems::{Code, Slot};
-use millrace_topic_io::chunk::{self, Chunk};
+use millrace_topic_io::chunk;
 use pauses::Pauses;
 use query::QueryRole;
 use replay::Logging;
@@ -38,8 +38,6 @@ use tokio::time::{Instant, sleep_until};
 const FIRST_SURVEY: Duration = Duration::from_secs(1);
 /// How often a task with open windows checks its `idle-timeout`.
 const IDLE_CHECK: Duration = Duration::from_millis(200);
-/// How long the last record waits for its time, in addition to `upstream-idle`, and at most.
-const LAST_RECORD: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(60));
 /// How long a failure in a call without records is listed. The task repeats the call sooner.
 const FAILURE_LISTED: Duration = Duration::from_secs(30);
 /// How long late records stay in the list of problems.
@@ -79,16 +77,6 @@ impl SharedTime {
     }
 }
 
-/// The last record of the log, which waits for its time.
-#[derive(Clone, Copy, Debug)]
-struct LastRecord {
-    offset: Offset,
-    timestamp: i64,
-    /// The last stable offset when it was found.
-    stable: Offset,
-    deadline: Instant,
-}
-
 /// The time of one task. It remains when the task begins again after an error.
 #[derive(Debug)]
 pub(crate) struct Timekeeper {
@@ -117,7 +105,6 @@ pub(crate) struct Timekeeper {
     clock: Arc<dyn Clock>,
     /// The time up to which `idle-timeout` closes windows.
     timed_out: i64,
-    last_record: Option<LastRecord>,
     late: Slot,
     late_records: u64,
     halted: Slot,
@@ -159,7 +146,6 @@ impl Timekeeper {
             last_read: clock.monotonic(),
             clock,
             timed_out: 0,
-            last_record: None,
             late: slot(Code::RecordsLate),
             late_records: 0,
             halted: slot(Code::PluginHalted),
@@ -190,7 +176,7 @@ impl Timekeeper {
             let has_advanced = self.pass_pause(task, (offset, partition.log_end()), state);
             let stable = partition.last_stable_offset();
             self.logging.replay.take_if(|_| offset >= stable);
-            let postponed = self.postponed(offset, stable, state);
+            let postponed = self.postponed(state);
             // The time of a plugin that only clients write to changes only with its records.
             let is_news = self.lineage.feeds_aggregate
                 && (committed.lineage != 0 || !self.lineage.feeders.is_empty())
@@ -284,7 +270,7 @@ impl Timekeeper {
         self.watermark.pass(offset, if committed == self.progress { committed.time } else { 0 });
         if let Some((survey, (watcher, _))) = self.survey.as_ref().zip(self.watcher.as_ref()) {
             watcher.note_read(self.progress.read);
-            let read = self.progress.read.max(self.last_record.map_or(0, |last| last.timestamp));
+            let read = self.progress.read;
             let most = if self.lineage.may_change_times { read } else { i64::MAX };
             self.watermark.update(survey, self.lineage.upstream_idle, [read, most], partition.log_end());
         }
@@ -327,13 +313,10 @@ impl Timekeeper {
         Some(task.io.clock.earliest().get().min(upstream.unwrap_or(i64::MAX)))
     }
 
-    /// Returns the moment until which the records at an offset wait for their time, if they do.
-    fn postponed(&self, offset: Offset, stable: Offset, state: Option<&KeyedStore>) -> Option<Instant> {
+    /// Returns the moment until which the next records wait for the first survey, if they do.
+    fn postponed(&self, state: Option<&KeyedStore>) -> Option<Instant> {
         let for_survey = self.lineage.is_mixed && state.is_some() && self.survey.is_none() || self.awaits_requests();
-        let last = self.last_record.filter(|last| (last.offset, last.stable) == (offset, stable));
-        let for_time = last.filter(|last| self.lineage.is_mixed && self.watermark.at(offset) < last.timestamp);
-        let deadlines = for_survey.then_some(self.first_survey_by).into_iter().chain(for_time.map(|it| it.deadline));
-        deadlines.max().filter(|deadline| *deadline > Instant::now())
+        for_survey.then_some(self.first_survey_by).filter(|deadline| *deadline > Instant::now())
     }
 
     /// Returns true if the stream time comes from the upstream partitions.
@@ -386,31 +369,6 @@ impl Timekeeper {
     /// Returns the time up to which windows close before the record at an offset.
     pub fn wake_until(&self, offset: Offset) -> i64 {
         self.stream_time(offset).max(self.timed_out)
-    }
-
-    /// Returns the offset of the last record of the log, if a chunk has it and must end before it. The caller's plugin cannot be woken, so it closes
-    /// windows only when it gets a record. If it got the last one before the stream time has reached that, they would stay open.
-    pub fn hold_back(
-        &mut self,
-        chunk: &Chunk,
-        stable: Offset,
-        state: &KeyedStore,
-    ) -> Result<Option<Offset>, FollowError> {
-        let Some(records) = chunk.records.as_ref().filter(|_| chunk.next >= stable && state.may_have_windows()) else {
-            return Ok(None);
-        };
-        let Some((&offset, timestamp)) = chunk.offsets.last().zip(timestamps(records)?.pop()) else { return Ok(None) };
-        let known = self.last_record.filter(|last| last.offset == offset).map(|last| last.deadline);
-        let wait = (self.lineage.upstream_idle + LAST_RECORD.0).min(LAST_RECORD.1);
-        let deadline = known.unwrap_or_else(|| Instant::now() + wait);
-        let is_first = chunk.offsets.len() == 1 && state.bytes() == 0;
-        // All records of a chunk get the time of its first one.
-        let time = self.watermark.at(chunk.offsets.first().copied().unwrap_or(offset));
-        if is_first || time >= timestamp || deadline <= Instant::now() {
-            return Ok(None);
-        }
-        self.last_record = Some(LastRecord { offset, timestamp, stable, deadline });
-        Ok(Some(offset))
     }
 
     /// Notes records that a step has got in the open transaction, and whether they count as read and its results as written.
@@ -547,6 +505,7 @@ mod tests {
     use crate::upstream::tests::survey;
     use millrace_model::SystemClock;
     use millrace_problems::Problems;
+    use millrace_topic_io::chunk::Chunk;
 
     #[tokio::test(start_paused = true)]
     async fn the_release_of_an_aborted_transaction_holds_only_when_its_records_are_scanned_again() {

@@ -105,11 +105,6 @@ impl KeyedStore {
         self.lock().event_time.last_request
     }
 
-    /// Returns false if the guest has been called and has never scanned the state. It then cannot find the windows that a later time closes.
-    pub fn may_have_windows(&self) -> bool {
-        self.lock().event_time.scans != Some(false)
-    }
-
     /// Returns the late records of the last call, which had this many records and this answer.
     pub fn take_late(&self, records: usize, answer: &Answer) -> Vec<LateRecord> {
         let AnswerContent::Emitted(emitted, _) = &answer.0 else { return Vec::new() };

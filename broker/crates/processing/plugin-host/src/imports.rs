@@ -104,9 +104,7 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
 fn define_state<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>) -> Result<()> {
     define_function(instance, "begin-record", |host, (time,): (i64,)| {
         let origin_time = host.next_record_time();
-        let mut state = state(host)?;
-        let stream_time = state.begin_record_at(time, origin_time);
-        Ok((if host.can_close_windows { stream_time } else { state.record_time() },))
+        Ok((state(host)?.begin_record_at(time, origin_time),))
     })?;
     define_function(instance, "undo-record", |host, ()| state(host).map(|mut state| state.undo_record()))?;
     // Those that are called for each record read their arguments in the guest's memory.
@@ -117,11 +115,9 @@ fn define_state<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>)
     })?;
     type Put = (WasmList<u8>, WasmList<u8>, Option<i64>);
     instance.func_wrap("put", |mut store: StoreContextMut<'_, T>, (key, value, expires): Put| {
-        let host = store.data_mut().as_mut();
-        let state = shared_state(host)?;
-        let has_lead = host.can_close_windows;
+        let state = shared_state(store.data_mut().as_mut())?;
         let mut state = state.lock();
-        let expires = expires.map(|expires| if has_lead { state.with_lead(expires) } else { expires });
+        let expires = expires.map(|expires| state.with_lead(expires));
         Ok(state.put(key.as_le_slice(&store), value.as_le_slice(&store), expires)?)
     })?;
     define_function(instance, "delete", |host, (key,): (Vec<u8>,)| Ok(state(host)?.delete(&key)?))?;

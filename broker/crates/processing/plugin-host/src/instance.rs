@@ -114,7 +114,6 @@ impl Instance {
         state.cancel = waiter.cancel.clone();
         state.shared_log = Arc::clone(shared_log);
         state.memory.reservation = waiter.reservation.take();
-        state.can_close_windows = plugin.0.can_close_windows;
         state.files.files = Arc::clone(&plugin.1);
         let client = caller.map(Arc::as_ref);
         let (store, func, uses_caller) = match granted {

@@ -123,7 +123,6 @@ impl KeyedStore {
     /// Keeps the changes of the last call. The caller must have checked its answer.
     pub fn accept(&self) {
         let mut entries = self.lock();
-        entries.event_time.scans.get_or_insert(false);
         // If much expires at once, removing all of it would take longer than a transaction may.
         let most = 2 * entries.undo_bytes + SCAN;
         entries.remove_and_accept(most);
@@ -208,8 +207,6 @@ pub(crate) struct EventTime {
     pub last_request: i64,
     /// Whether the next call has no records.
     pub is_waking: bool,
-    /// Whether the guest scans the state, if it has been called.
-    pub scans: Option<bool>,
     /// The late records of the current call, with their distance from the stream time.
     pub late: BTreeMap<u32, i64>,
     /// The addition to windows that the guest has begun for the current record.
@@ -318,7 +315,6 @@ impl Entries {
         let mut found = Vec::new();
         let mut bytes = 0;
         let time = self.record_time();
-        self.event_time.scans = Some(true);
         let mut visit = |key: &[u8], value: &StoredValue| {
             let is_wanted = end.is_none_or(|end| key < end) && found.len() < limit as usize;
             if is_wanted && is_live(value, time) {
@@ -331,7 +327,7 @@ impl Entries {
         self.check(found)
     }
 
-    /// Returns the first key from `start` on. Unlike [`Self::scan`], this does not count as a scan of the guest.
+    /// Returns the first key from `start` on.
     pub(crate) fn key_from(&mut self, start: &[u8]) -> Option<Vec<u8>> {
         let mut found = None;
         let mut visit = |key: &[u8], _: &StoredValue| {

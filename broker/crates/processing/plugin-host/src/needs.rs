@@ -1,4 +1,4 @@
-//! Finds in the imports of a component what it needs: the clock, random numbers, or the time of the slowest upstream partition.
+//! Finds in the imports of a component whether it needs the clock or random numbers.
 
 use wasmtime::Engine;
 use wasmtime::component::types::{Component, ComponentItem};
@@ -28,12 +28,4 @@ pub(crate) fn of(component: &Component, engine: &Engine) -> [Need; 2] {
         }
     }
     [clock, random]
-}
-
-/// Returns true if a component can close windows: it can scan its state, or knows `event-time`.
-pub(crate) fn can_close_windows(component: &Component, engine: &Engine) -> bool {
-    component.imports(engine).any(|(name, item)| {
-        let scans = matches!(&item.ty, ComponentItem::ComponentInstance(it) if it.get_export(engine, "scan").is_some());
-        name.starts_with("millrace:plugin/event-time@") || name.starts_with("millrace:plugin/state@") && scans
-    })
 }

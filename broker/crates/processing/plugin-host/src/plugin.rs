@@ -82,7 +82,6 @@ pub(crate) struct Compiled {
     pub describes_itself: bool,
     /// Whether it needs the clock, and random numbers.
     pub needs: [Need; 2],
-    pub can_close_windows: bool,
     pub imports: Vec<String>,
     pub linked: Linked,
 }
@@ -187,7 +186,6 @@ impl Plugin {
                 uses_codecs,
                 describes_itself: exports("millrace:plugin/describe-connector@"),
                 needs: [Need::None; 2],
-                can_close_windows: false,
                 imports,
                 linked,
             };
@@ -220,7 +218,6 @@ impl Plugin {
             uses_codecs,
             describes_itself: exports("millrace:plugin/describe@"),
             needs: needs::of(&ty, engine),
-            can_close_windows: needs::can_close_windows(&ty, engine),
             imports,
             linked: Linked::OfRecords { kind, pre, lifecycle, interface },
         };

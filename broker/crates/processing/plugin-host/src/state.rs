@@ -58,8 +58,6 @@ pub(crate) struct State {
     pub(crate) is_packed: bool,
     /// Whether the guest accepts calls without records.
     pub(crate) can_wake: bool,
-    /// Whether the guest gets a stream time that is behind its record. Others have no use for that, and get the time of the record.
-    pub(crate) can_close_windows: bool,
     /// The windows that the guest has declared.
     pub(crate) windows: Option<Windows>,
     /// Whether the guest has declared timers.
@@ -200,7 +198,6 @@ impl State {
             reads: [true; 3],
             is_packed: false,
             can_wake: false,
-            can_close_windows: false,
             windows: None,
             has_timers: false,
             shows_exceptions: host.options.shows_exceptions,

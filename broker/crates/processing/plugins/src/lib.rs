@@ -527,6 +527,8 @@ impl PluginsInner {
 
     /// Compiles a plugin, then starts and configures an instance of it.
     async fn start(&self, topic: Arc<str>, attachment: &Attachment) -> Result<Attached, AttachmentError> {
+        let replaced = self.replaced_aggregate(attachment);
+        let attachment = replaced.as_ref().unwrap_or(attachment);
         let attached = self.start_component(Arc::clone(&topic), attachment).await?;
         if attached.lacks_description() {
             return Ok(attached.with_description(self.migrated_description(topic, attachment).await?));

@@ -1,8 +1,8 @@
 //! Describes the stored first-party components that cannot describe themselves, although they depend on a description.
-//! No other module of this crate knows a component of an earlier release.
+//! It also replaces two aggregates. No other module of this crate knows a component of an earlier release.
 //!
 //! The version in this binary understands the configs of the earlier ones, so it answers for them. The stored component
-//! still handles the records, so its results and its state do not change. Both lists of this module are closed.
+//! still handles the records, so its results and its state do not change. All lists of this module are closed.
 
 use super::{AttachmentError, AttachmentFault, ConnectorDescription, Plugins, PluginsInner, describe_connector};
 use millrace_config::component::numbers;
@@ -44,12 +44,34 @@ const READING_JSON: [&str; 1] = ["object-sink"];
 /// The first version of the built-in connectors whose configs are translated.
 const FIRST_TRANSLATED: [u64; 3] = [1, 0, 4];
 
+/// The aggregates whose first versions are wrong about records that are ahead of the stream time, or close windows only
+/// when they get a record. Their present versions read the same configs and states.
+const WITHOUT_EVENT_TIME: [&str; 2] = ["count-by-window", "rate-limit"];
+
+/// Their first version with `wit/event-time.wit`.
+const FIRST_WITH_EVENT_TIME: [u64; 3] = [1, 0, 4];
+
 /// Returns true if a plugin gets the description of its present version.
 pub(super) fn has_migrated_description(plugin: &PluginReference) -> bool {
     DESCRIBED_IN_LOG.contains(&plugin.to_string().as_str())
 }
 
 impl PluginsInner {
+    /// Returns an aggregate with the component in this binary, if that runs in place of the stored one.
+    ///
+    /// The metadata keeps the stored version, because nodes of the last release must have the same attachments.
+    pub(super) fn replaced_aggregate(&self, stored: &Attachment) -> Option<Attachment> {
+        let PluginReference { name, version, .. } = &stored.plugin;
+        let has_state = stored.follow.as_ref()?.state_bytes.is_some();
+        let is_early = numbers(version)?[..] < FIRST_WITH_EVENT_TIME[..];
+        if !has_state || !is_early || !WITHOUT_EVENT_TIME.contains(&name.as_str()) {
+            return None;
+        }
+        let mut present = stored.clone();
+        present.plugin.hash = self.options.builtins.iter().find(|builtin| builtin.name == name)?.hash;
+        Some(present)
+    }
+
     /// Returns the description of a plugin that has written one to its log.
     ///
     /// # Errors

@@ -26,7 +26,7 @@ impl Task {
         self.stores_of_main(work).state.is_some_and(|state| state.is_due(0))
     }
 
-    /// Reads the next records for the chain, and sets the stream time for them. The chunk is empty if they have to wait for their time.
+    /// Reads the next records for the chain, and sets the stream time for them.
     pub(super) async fn read_in_time(
         &self,
         partition: &PartitionHandle,
@@ -34,19 +34,13 @@ impl Task {
         work: &mut Work<'_>,
     ) -> Result<Chunk, FollowError> {
         let offset = range.start;
-        let stable = partition.last_stable_offset();
-        let mut chunk = self.read(partition, range).await?;
+        let chunk = self.read(partition, range).await?;
         if self.chain.reads_table() {
             self.check_tombstones(partition, (offset, &chunk), work.claim).await;
         }
         let Some(state) = self.stores_of_main(work).state.filter(|_| work.timekeeper.is_mixed()) else {
             return Ok(chunk);
         };
-        if !self.chain.main.stage.can_wake().await.map_err(stopped)?
-            && let Some(last) = work.timekeeper.hold_back(&chunk, stable, &state)?
-        {
-            chunk = if last > offset { self.read(partition, offset..last).await? } else { Chunk::empty(offset) };
-        }
         // A partition has no time before its first record. So a plugin that was reset does not take the old time of one that is reset next.
         if let Some(first) = chunk.offsets.first() {
             state.advance_time(work.timekeeper.stream_time(*first));

@@ -60,7 +60,6 @@ pub(crate) fn define<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_
         }
         host.has_timers = true;
         host.can_wake = true;
-        host.can_close_windows = true;
         Ok(())
     })?;
     define_function(instance, "set", |host, (key, time, value): (Vec<u8>, i64, Vec<u8>)| {

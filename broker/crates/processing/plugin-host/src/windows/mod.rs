@@ -68,7 +68,6 @@ fn declare(host: &mut State, config: &str) -> Result<(), String> {
     }
     host.windows = Some(Windows::parse(config)?);
     host.can_wake = true;
-    host.can_close_windows = true;
     Ok(())
 }
 

@@ -95,3 +95,22 @@ fn a_first_party_component_is_refused_if_the_present_version_refuses_its_config(
     let StageOutcome::Unavailable { message } = outcome else { panic!("{outcome:?}") };
     assert!(message.contains("the present version of the plugin does not start"), "{message}");
 }
+
+#[test]
+fn an_aggregate_without_event_time_runs_with_the_present_component() {
+    // The stored component is that of `dedupe`, which refuses this config.
+    let started = |version: &str| {
+        let mut stored = attachment("dedupe", r#"{"window":{"tumbling":"1m"}}"#, FaultPolicy::Halt);
+        "count-by-window".clone_into(&mut stored.plugin.name);
+        version.clone_into(&mut stored.plugin.version);
+        stored.stage = Stage::Follow;
+        stored.outputs = vec!["out".to_owned()];
+        let follow = millrace_metadata::Follow::named("count".to_owned());
+        stored.follow = Some(millrace_metadata::Follow { state_bytes: Some(1 << 20), ..follow });
+        room().tokio.block_on(room().plugins.0.start("orders".into(), &stored))
+    };
+    assert!(started("1.0.3").unwrap().can_wake());
+    for version in ["1.0.4", "0.0.0+ab"] {
+        assert!(started(version).is_err(), "{version}");
+    }
+}
