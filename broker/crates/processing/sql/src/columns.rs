@@ -100,8 +100,6 @@ pub(crate) struct Columns {
     pub unions: Vec<UnionColumn>,
     /// The numbers of the unions that have a unique key, with that key.
     pub union_keys: Vec<(usize, Vec<Id>)>,
-    /// The opposite of [`crate::Settings::plans_as_before`], for the joins that are built from these columns.
-    pub finds_keys_in_or: bool,
 }
 
 impl Columns {

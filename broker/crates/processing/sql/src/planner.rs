@@ -50,11 +50,9 @@ pub(crate) struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     pub fn new(request: Request<'a>) -> Self {
-        let mut columns = Columns::default();
-        columns.finds_keys_in_or = !request.settings.plans_as_before;
         Self {
             request,
-            columns,
+            columns: Columns::default(),
             definitions: Vec::new(),
             outer: Vec::new(),
             scans: 0,

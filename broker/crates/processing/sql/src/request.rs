@@ -63,9 +63,6 @@ pub struct Settings {
     pub repartitions: bool,
     /// Whether rows of one key that are read together may become one update.
     pub has_mini_batches: bool,
-    /// Whether the plan has the simpler form that a stored query can have: a join finds no key within `OR`, and each
-    /// use of a subquery is computed.
-    pub plans_as_before: bool,
     /// Whether a tagged column may be in the key, the headers or the timestamp of a result.
     pub allows_tags_in_key: bool,
     /// Whether the broker encodes the values of the results under a schema. They then have the JSON of typed records.

@@ -68,8 +68,7 @@ impl Planner<'_> {
         let keys_may_repeat = parts.key.is_some() && (upserts || !is_updating);
         let wanted_keys = self.wanted_keys(&node);
         // Only a query that reads a topic several times can repeat an operator.
-        let shares =
-            self.topics.values().into_set().len() < self.topics.len() && !self.request.settings.plans_as_before;
+        let shares = self.topics.values().into_set().len() < self.topics.len();
         if shares {
             self.offer_fields_to_all_scans();
             replace_joins_with_extremes(&mut node, &self.columns);

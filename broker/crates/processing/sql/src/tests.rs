@@ -56,7 +56,6 @@ fn planned(options: &str, text: &str) -> Result<Plan, SqlError> {
         skips_faults: has("skips"),
         repartitions: has("repartitions"),
         has_mini_batches: has("batches"),
-        plans_as_before: has("earlier"),
         allows_tags_in_key: has("allows"),
         has_typed_results: has("typed"),
         now: has("stored").then_some(0),

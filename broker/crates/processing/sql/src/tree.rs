@@ -457,10 +457,8 @@ impl Join {
             self.right.filter(condition, columns);
         } else {
             // An equality that all branches of an OR have can be a key.
-            if columns.finds_keys_in_or {
-                for equality in common_equalities(&condition) {
-                    self.add_condition(equality, columns);
-                }
+            for equality in common_equalities(&condition) {
+                self.add_condition(equality, columns);
             }
             self.conditions.push(condition);
         }

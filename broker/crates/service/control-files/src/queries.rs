@@ -20,7 +20,6 @@ use millrace_metadata::{FileSubject, Image, VIEW_KEYS, topic_of_file};
 use millrace_plugin_host::Interfaces;
 use millrace_sql::NamedTopic;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// The interface that a plugin of the kind function exports.
 const FUNCTION: &str = "millrace:plugin/evaluate";
@@ -302,8 +301,7 @@ impl QueryPlanner<'_> {
             configs.entry(format.to_owned()).or_insert_with(|| "registry".to_owned());
         }
         let other_topics = if sources.len() < named.len() { self.visible_topics(own) } else { Vec::new() };
-        let present = self.schemas.image.topic(own).and_then(|it| Some(Arc::clone(&it.build.as_ref()?.query)));
-        Ok(Surroundings { typed: self.target(own, &configs, file).await?, sources, other_topics, present })
+        Ok(Surroundings { typed: self.target(own, &configs, file).await?, sources, other_topics })
     }
 
     /// Returns false if a topic has one partition after the files are applied, and gets no others behind a query's back.

@@ -2,7 +2,6 @@
 
 use crate::columns::Columns;
 use crate::tree::Op;
-use sql_expr::plan::Operator;
 use sql_expr::{Expr, Operation, Value};
 
 /// Returns an operator whose casts have names.
@@ -12,26 +11,6 @@ pub(super) fn with_names(op: &Op, columns: &Columns) -> Op {
         name_casts(expr, columns);
     }
     op
-}
-
-/// Removes the names again. They can be aliases, which say nothing about a state.
-pub(super) fn remove_names(operator: &mut Operator) {
-    match operator {
-        Operator::Filter(expr) | Operator::Unnest { array: expr, .. } => reset_casts(expr),
-        Operator::Project(exprs) => exprs.iter_mut().for_each(reset_casts),
-        _ => {}
-    }
-}
-
-/// Resets the details of each cast that a stored plan can lack, so that its state id stays the same.
-fn reset_casts(expr: &mut Expr) {
-    let Expr::Call(operation, operands) = expr else { return };
-    if let Operation::Cast(cast) = operation {
-        cast.field = None;
-        cast.is_beside_date = false;
-        cast.beside_times = None;
-    }
-    operands.iter_mut().for_each(reset_casts);
 }
 
 fn name_casts(expr: &mut Expr, columns: &Columns) {

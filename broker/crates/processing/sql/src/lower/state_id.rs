@@ -4,7 +4,8 @@ use crate::{Program, Task, TaskInput, TaskOutput};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use sql_expr::json::{Field, Shape};
-use sql_expr::plan::{Encoding, Input, Output, RecordPart, Stateful, StepConfig};
+use sql_expr::plan::{Encoding, Input, Operator, Output, RecordPart, Stateful, StepConfig};
+use sql_expr::{Expr, Operation};
 
 /// The version of the entries that `sql-steps` keeps in states. A query that is applied with another one is rebuilt.
 const STATE_FORMAT: u8 = 1;
@@ -49,7 +50,7 @@ fn state_relevant_config(config: StepConfig, is_last: bool) -> serde_json::Value
         has_events: _,
         has_compacted_events: _,
     } = config;
-    before.iter_mut().chain(&mut after).for_each(super::cast_names::remove_names);
+    before.iter_mut().chain(&mut after).for_each(remove_context_of_casts);
     // A state depends on the type of a field, but not on how the topic encodes it.
     if let Input::Record(parts) = &mut input {
         for part in parts {
@@ -69,4 +70,23 @@ fn state_relevant_config(config: StepConfig, is_last: bool) -> serde_json::Value
     }
     // As a value, its objects would have an order that depends on the features of serde_json.
     json!(serde_json::to_string(&(input, before, stateful, (!is_last).then_some((after, output)))).ok())
+}
+
+/// Removes what a cast knows about its surroundings. The name of its operand can be an alias, and the values with which
+/// it is compared are in the id anyway.
+fn remove_context_of_casts(operator: &mut Operator) {
+    let mut pending: Vec<&mut Expr> = match operator {
+        Operator::Filter(expr) | Operator::Unnest { array: expr, .. } => vec![expr],
+        Operator::Project(exprs) => exprs.iter_mut().collect(),
+        _ => Vec::new(),
+    };
+    while let Some(expr) = pending.pop() {
+        let Expr::Call(operation, operands) = expr else { continue };
+        if let Operation::Cast(cast) = operation {
+            cast.field = None;
+            cast.is_beside_date = false;
+            cast.beside_times = None;
+        }
+        pending.extend(operands.iter_mut());
+    }
 }

@@ -1,6 +1,6 @@
 //! Adds planned queries to the desired state of a topic, in the form that the metadata stores.
 
-use crate::plan::{Planned, sql_config};
+use crate::plan::{Planned, sql_config, unchanged};
 use millrace_api::Upload;
 use millrace_config::Problem;
 use millrace_config::builtin::Builtin;
@@ -56,13 +56,17 @@ pub fn add_queries(
         time: query_time(&planned.plan, written, &state_id),
         state_id,
     };
-    desired.query = Some(DesiredQuery { query, plugins: planned.plugins, report });
+    let wanted = DesiredQuery { query, plugins: planned.plugins, report };
+    // A query that has stopped starts over in any case.
+    let running = image.topic(name).filter(|topic| !topic.has_stopped_query()).and_then(|topic| topic.query());
+    let kept = running.and_then(|running| unchanged::with_stored_steps(running, &wanted));
+    desired.query = Some(kept.unwrap_or(wanted));
     Ok(())
 }
 
 /// Adds the components and the configs of functions to the id of a state that has their results. Another version could not
 /// retract the rows of the earlier one.
-pub(super) fn state_id(plan: &Plan, steps: &[QueryStep]) -> String {
+fn state_id(plan: &Plan, steps: &[QueryStep]) -> String {
     let planned = plan.tasks.iter().flat_map(|task| task.steps.iter().map(move |step| (task, step)));
     let functions = planned.zip(steps).filter(|((task, step), _)| {
         matches!(step.program, Program::Function(_)) && (plan.is_updating || task.output != TaskOutput::Results)

@@ -7,6 +7,7 @@
 //!
 //! Invariants:
 //! - The same file and the same schemas give the same configs, so a second apply changes nothing.
+//! - An unchanged file does not rebuild a query whose sources have the same columns (unchanged).
 //! - A column means the same in the records of all versions, or a query that reads it is refused. A record of a version
 //!   that the plan has not seen reaches the query only if it has the planned columns (reads).
 //! - A result that is stored under a schema has the tags of the columns that it was computed from.
@@ -27,6 +28,7 @@ mod steps;
 mod stored;
 mod tags;
 mod topic;
+mod unchanged;
 
 pub use attached::{expand, expand_attached};
 pub(crate) use avro::record_name;

@@ -75,10 +75,6 @@ impl<'a> Planner<'a> {
         }
     }
 
-    pub fn text(&self) -> &str {
-        &self.query.text.value
-    }
-
     /// Gives the columns of a topic those that `[columns]` declares for it.
     pub fn declare(&mut self, topic: &str, columns: &mut TopicColumns) -> Result<(), Problem> {
         if let Some(text) = self.file.columns.get(topic) {

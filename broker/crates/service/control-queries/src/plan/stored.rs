@@ -129,6 +129,19 @@ impl StoredTypes {
         }
     }
 
+    /// Returns true if steps that were planned with these types read the same sources and write the same columns as a
+    /// new plan.
+    pub(super) fn agrees_with(&self, new: &Self) -> bool {
+        let stored_results = self.columns.as_deref().unwrap_or_default();
+        let results = new.columns.as_deref().unwrap_or_default();
+        let writes_same = stored_results.len() == results.len() && has_all(stored_results, results);
+        // The new plan may do without a column that the stored one reads.
+        let is_read = |(topic, columns): (&String, &Vec<StoredColumn>)| {
+            self.reads.get(topic).is_some_and(|stored| has_all(stored, columns))
+        };
+        writes_same && new.reads.iter().all(is_read) && self.tables == new.tables
+    }
+
     /// Returns how the present columns of a source differ from those for which the query was planned.
     pub fn conflicts(&self, topic: &str, mut present: TopicColumns) -> Vec<String> {
         if let Some(was_table) = self.tables.get(topic).filter(|it| **it != present.source.is_table) {
@@ -172,6 +185,16 @@ impl StoredTypes {
         }
         found
     }
+}
+
+/// Returns true if each present column is among the stored ones, with its type and its tags.
+fn has_all(stored: &[StoredColumn], present: &[StoredColumn]) -> bool {
+    present.iter().all(|new| {
+        let name = &new.field.name;
+        let Some(old) = stored.iter().find(|old| old.field.name == *name) else { return false };
+        let fits = old.field == new.field || compare_field(name, &old.field, std::slice::from_ref(&new.field)).is_ok();
+        fits && old.field.shape.sql_type() == new.field.shape.sql_type() && old.tags == new.tags
+    })
 }
 
 pub(super) fn columns_read(plan: &Plan, topic: &str, source: &TopicColumns) -> Vec<StoredColumn> {

@@ -11,10 +11,9 @@ use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas};
 use millrace_files::query::TopicQuery;
 use millrace_files::topic::PluginUse;
 use millrace_files::{Located, TopicFile};
-use millrace_metadata::{Query, QueryTask, VIEW_KEYS};
+use millrace_metadata::VIEW_KEYS;
 use millrace_sql::{Place, Plan, ResultKey, TaskInput};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 const POLICY: &str = "cleanup.policy";
 const RETENTION: &str = "retention.ms";
@@ -28,8 +27,6 @@ pub struct Surroundings {
     pub other_topics: Vec<String>,
     /// What the topic stores if it is typed.
     pub typed: Target,
-    /// The query that the topic has now.
-    pub present: Option<Arc<Query>>,
 }
 
 /// Plans the query of a topic file without a broker. A topic that is not among `sources` has plain JSON, and so do the results.
@@ -50,7 +47,6 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
     let formats = TopicSchemas::of(name, &file.configs());
     let mut planner = planner(file, query, around.sources)?;
     planner.other_topics = around.other_topics;
-    let trusted = around.present.map(|present| keep_earlier_plan(&mut planner, &present)).unwrap_or_default();
     let mut planned = planner.plan(&Place::Topic)?;
     let has_typed_source = planner.sources.values().any(|source| source.is_typed);
     let is_typed = match formats.value.is_declared {
@@ -61,12 +57,6 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
         planner.settings.has_typed_results = true;
         planned = planner.plan(&Place::Topic)?;
     }
-    planned.warnings.extend(trusted.iter().map(|source| {
-        format!(
-            "the query keeps its state, which is right only while each key of {source} is in one partition; to have \
-             that checked, set repartition = true in [query], which rebuilds it"
-        )
-    }));
     let target = if is_typed { around.typed } else { Target::Json };
     let place = planned.place.clone();
     planned.write_to(&target, (name, name)).map_err(|reason| place.problem(reason))?;
@@ -89,45 +79,6 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
         file.config.insert(key.to_owned(), Located { value: value.to_owned(), place: place.clone() });
     }
     Ok(planned)
-}
-
-/// Plans in the simpler form that a stored query can have, if that keeps the state of the present query. Returns the
-/// same as [`keep_trusting`].
-fn keep_earlier_plan(planner: &mut Planner<'_>, present: &Query) -> Vec<String> {
-    let steps = Vec::from_iter(present.tasks.iter().flat_map(|task| task.steps.iter().cloned()));
-    let partitioned = Vec::from_iter(planner.sources.values().map(|it| it.source.has_partitions));
-    // The last attempt is the first again, for a query that is rebuilt either way.
-    let mut trusted = Vec::new();
-    for plans_as_before in [false, true, false] {
-        planner.settings.plans_as_before = plans_as_before;
-        planner.sources.values_mut().zip(&partitioned).for_each(|(it, before)| it.source.has_partitions = *before);
-        trusted = keep_trusting(planner, present);
-        if planner.plan(&Place::Topic).is_ok_and(|it| super::desired::state_id(&it.plan, &steps) == present.state_id) {
-            break;
-        }
-    }
-    trusted
-}
-
-/// Lets a stored query go on with its state in the partitions of its sources, because a rebuild can repeat results or
-/// lack old records. Returns these sources. A query that is rebuilt anyway has none.
-fn keep_trusting(planner: &mut Planner<'_>, present: &Query) -> Vec<String> {
-    let in_place = present.tasks.iter().filter(|task| task.steps.iter().any(|step| step.state.is_some()));
-    let has_partitions = |name: &&str| planner.sources.get(*name).is_some_and(|it| it.source.has_partitions);
-    let trusted = BTreeSet::from_iter(in_place.filter_map(QueryTask::source).filter(has_partitions).map(str::to_owned));
-    if trusted.is_empty() || planner.settings.repartitions {
-        return Vec::new();
-    }
-    let set = |planner: &mut Planner<'_>, has_partitions| {
-        let sources = planner.sources.iter_mut().filter(|(name, _)| trusted.contains(*name));
-        sources.for_each(|(_, it)| it.source.has_partitions = has_partitions);
-    };
-    set(planner, false);
-    // The id of a state with the results of functions has these, too.
-    let is_kept = planner.text() == present.text
-        || planner.plan(&Place::Topic).is_ok_and(|it| it.plan.state_id == present.state_id);
-    set(planner, !is_kept);
-    if is_kept { Vec::from_iter(trusted) } else { Vec::new() }
 }
 
 fn query_of(file: &TopicFile) -> Result<&TopicQuery, Problem> {
@@ -215,40 +166,4 @@ fn storage(file: &TopicFile, planned: &mut Planned) -> Result<Option<(&'static s
         ));
     }
     Ok(None)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use millrace_metadata::StartAt;
-
-    #[test]
-    fn a_running_join_gains_no_key_that_would_cost_its_state() {
-        let text = "SELECT a.x FROM a, b WHERE a.k = b.k AND a.x > 1 OR a.k = b.k AND b.x > 1";
-        let file = TopicFile::parse("out.toml", &format!("[topic]\nname = 'out'\nquery = '{text}'")).unwrap();
-        let sources = || ["a", "b"].map(|name| (name.to_owned(), TopicColumns::default())).into();
-        let new_planner = || planner(&file, query_of(&file).unwrap(), sources()).unwrap();
-        let state_id = |planner: &Planner<'_>| planner.plan(&Place::Topic).unwrap().plan.state_id;
-        let after = |present: &str| {
-            let present = Query {
-                text: text.to_owned(),
-                definition: String::new(),
-                state_id: present.to_owned(),
-                is_updating: false,
-                from: StartAt::Beginning,
-                partitions: None,
-                owner: None,
-                tasks: Vec::new(),
-                time: None,
-            };
-            let mut planner = new_planner();
-            keep_earlier_plan(&mut planner, &present);
-            state_id(&planner)
-        };
-        let mut earlier = new_planner();
-        earlier.settings.plans_as_before = true;
-        let (earlier, new) = (state_id(&earlier), state_id(&new_planner()));
-        assert_ne!(earlier, new);
-        assert_eq!([after(&earlier), after(&new), after("another")], [earlier, new.clone(), new]);
-    }
 }
