@@ -15,8 +15,8 @@
 //! with a bucket were built elsewhere, so these paths were first replaced in them by neutral ones of the same length. For the archives
 //! with a bucket, the hashes of the components were replaced as well, because a restore checks them.
 
-use crate::aggregates::{apply, expect_values, read};
-use crate::commands::done;
+use crate::aggregates::{apply, expect_values, files, read};
+use crate::commands::{done, run};
 use millrace_metadata::MetadataVersion;
 use millrace_model::{Clock as _, SystemClock};
 use millrace_protocol::messages::UpdateFeaturesRequest;
@@ -149,6 +149,19 @@ pub fn raise_the_metadata_version(address: &str) {
     assert_eq!(response.unwrap().error_code, 0);
 }
 
+/// Checks that the file of `calls` is refused with the way to write it now, and that its export changes nothing.
+fn keep_the_topic_of_a_repartition(broker: &Broker) {
+    let (code, _, error) = run(broker, &["plan", files(&[("calls", LIMIT)]).path().to_str().unwrap()], "");
+    assert!(code != 0 && error.contains("remove the key"), "{error}");
+
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().to_str().unwrap();
+    done(broker, &["export", path], "");
+    assert_eq!(done(broker, &["plan", path], ""), "no differences\n");
+    let file = call(broker, "GET", "/v1/topics/calls/file", None).to_string();
+    assert!(file.contains("partitions = 2") && !file.contains("repartition"), "{file}");
+}
+
 #[test]
 fn a_node_continues_with_the_data_directory_of_the_second_release() {
     let count = |count| format!(r#"{{"start":0,"end":3153600000000,"count":{count}}}"#);
@@ -171,7 +184,9 @@ fn a_node_continues_with_the_data_directory_of_the_second_release() {
     let offsets = done(&broker, &["connector", "offsets", "lines"], "");
     assert!(offsets.contains(r#""position":8"#), "{offsets}");
 
-    // The old component knows nothing of records that are ahead of the stream time. These are within its limit.
+    keep_the_topic_of_a_repartition(&broker);
+
+    // The stored component knows nothing of records that are ahead of the stream time. These are within its limit.
     let producer: Closing<ThreadedProducer<DefaultProducerContext>> =
         config(&broker.bootstrap()).create().map(Closing::new).unwrap();
     done(&broker, &["plugin", "pause", "calls"], "");
@@ -190,6 +205,9 @@ fn a_node_continues_with_the_data_directory_of_the_second_release() {
     apply(&broker, &[("clicks", COUNT), ("orders", &router("us"))]);
     done(&broker, &["produce", "clicks", "c", "--key", "k"], "");
     expect_values(&broker, "counts", &format!("{} {} {}", count(1), count(2), count(3)));
+    apply(&broker, &[("calls", &LIMIT.replace("repartition = 2\n", ""))]);
+    let topics = call(&broker, "GET", "/v1/topics", None).to_string();
+    assert!(topics.contains("__repartition.calls.set-key") && !topics.contains("to_rate-limit"), "{topics}");
     done(&broker, &["dead-letters", "redrive", "orders-dead-letters"], "");
     expect_values(&broker, "routed", r#"{"r":"eu"} {"r":"us"}"#);
     expect_values(&broker, "orders", r#"{"r":"us"} {"r":"eu"}"#);
@@ -232,7 +250,7 @@ fn a_node_continues_with_the_queues_of_metadata_version_13_and_they_keep_their_j
         assert_eq!(Vec::from_iter(jobs.iter().map(|job| (job.offset, job.count))), [(released, 2), (new, 1)]);
         worker.settle(&jobs[..1], ACCEPT).unwrap();
         worker.settle(&jobs[1..], REJECT).unwrap();
-        let letters = || crate::commands::run(&broker, &["consume", "dlq.queue.workers", "--values"], "").1;
+        let letters = || run(&broker, &["consume", "dlq.queue.workers", "--values"], "").1;
         until(letters, |values| values.ends_with(&format!("{new}\n")));
         if new == 3 {
             done(&broker, &["produce", "jobs"], "4\n");
