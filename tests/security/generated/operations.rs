@@ -110,6 +110,13 @@ impl World<'_> {
         self.ask(user, &format!("POST /v1/topics/{topic}/trial"), &json!({"bundle": files(&[&file.text(&topic)])}));
     }
 
+    /// Returns an input, or the internal topic after one of its steps.
+    fn pick_step(&mut self, user: &str, operation: &str) -> String {
+        let input = self.pick_for(user, operation, &INPUTS);
+        let earlier = self.pick(&STEPS[..2]);
+        if self.chance(50) { input } else { format!("__repartition.{input}.to_after-{earlier}") }
+    }
+
     fn roll_back(&mut self, user: &'static str) {
         let input = self.pick_for(user, "alter-configs", &INPUTS);
         if self.ask(user, &format!("POST /v1/topics/{input}/rollback"), &json!({})) {
@@ -120,9 +127,7 @@ impl World<'_> {
     }
 
     fn control_plugin(&mut self, user: &'static str) {
-        let input = self.pick_for(user, "alter", &INPUTS);
-        let earlier = self.pick(&STEPS[..2]);
-        let topic = if self.chance(50) { input } else { format!("__repartition.{input}.to_after-{earlier}") };
+        let topic = self.pick_step(user, "alter");
         let step = self.pick(&STEPS[..2]);
         let action = self.pick(&[json!("pause"), json!("resume"), json!("resume"), json!({"reset": "beginning"})]);
         self.ask(user, &format!("POST /v1/topics/{topic}/plugins/{step}"), &action);
@@ -240,7 +245,7 @@ impl World<'_> {
     /// Stores a record whose headers say that it is the letter of some plugin, connector or queue.
     fn forge_letter(&mut self, user: &'static str) {
         let (letters, named) = (self.pick_for(user, "write", &LETTERS), self.pick(&NAMED));
-        let (topic, (_, step), sink) = (self.name(named), self.pick_step(user, "all"), self.pick(&SINKS));
+        let (topic, step, sink) = (self.name(named), self.pick_step(user, "all"), self.pick(&SINKS));
         let (other, name, prefix) = (format!("{:032}", 7), self.pick(&STEPS[..2]), &self.prefix.clone());
         let (plugin, connect, queue) = ("millrace", "__connect.errors", "__dlq.errors");
         let at = |kind: &str, topic: &str, offset: i8| {
