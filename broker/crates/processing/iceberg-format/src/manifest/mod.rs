@@ -6,7 +6,6 @@ pub mod entries;
 pub mod list;
 mod tuple;
 
-use crate::data::deletes::FILE_PATH;
 use crate::{FieldId, Partition, SnapshotId};
 
 /// What a file holds.
@@ -80,16 +79,6 @@ impl DataFile {
     /// Returns true if it is a Parquet file that is not encrypted.
     pub fn is_plain_parquet(&self) -> bool {
         self.format.eq_ignore_ascii_case("parquet") && self.key_metadata.is_none()
-    }
-
-    /// Returns true if these position deletes can name rows of a data file, by their partition and their bounds.
-    /// They apply only if their sequence number is also at least that of the data file.
-    pub fn may_delete_from(&self, data: &Self) -> bool {
-        let ([lower, upper], path) = (self.metrics.bounds(FILE_PATH), data.path.as_bytes());
-        (self.content, self.spec_id, &self.partition) == (Content::PositionDeletes, data.spec_id, &data.partition)
-            && self.referenced_data_file.as_ref().is_none_or(|it| *it == data.path)
-            && lower.is_none_or(|it| it <= path)
-            && upper.is_none_or(|it| it >= path)
     }
 }
 

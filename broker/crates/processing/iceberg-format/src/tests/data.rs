@@ -171,7 +171,7 @@ fn a_row_that_does_not_fit_fails_the_file() {
 
 #[test]
 fn position_deletes_are_sorted_and_have_whole_paths_as_bounds() {
-    let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| format!("s3://{}{name}", "folder/".repeat(20)));
+    let [a, b, c] = ["a", "b", "c"].map(|name| format!("s3://{}{name}", "folder/".repeat(20)));
     let mut writer = PositionDeleteWriter::new().unwrap();
     writer.write(&b, [3, 9]).unwrap();
     assert!(writer.write(&b, [9]).is_err() && writer.write(&a, [10]).is_err());
@@ -180,8 +180,9 @@ fn position_deletes_are_sorted_and_have_whole_paths_as_bounds() {
     let rows = read(&bytes, &position_delete_schema()).unwrap();
     let deletes = Vec::from_iter(rows.roots().iter().map(|row| position_delete(&rows, *row).unwrap()));
     assert_eq!(deletes, [(&*b, 3), (&*b, 9), (&*c, 0)]);
-    let applies = [a, b, c, d].map(|path| file.may_delete_from(&DataFile { path, ..DataFile::default() }));
-    assert_eq!(applies, [false, true, true, false]);
+    assert_eq!(file.metrics.bounds(crate::data::deletes::FILE_PATH), [Some(b.as_bytes()), Some(c.as_bytes())]);
+    assert_eq!(file.content, crate::Content::PositionDeletes);
+    assert_eq!(file.referenced_data_file, None);
 }
 
 #[test]

@@ -11,6 +11,18 @@ use std::sync::Arc;
 
 pub const HINT: &str = "n/t/metadata/version-hint.text";
 
+/// Returns true if position deletes can name rows of a data file, by their partition and their bounds. They apply only
+/// if their sequence number is also at least that of the data file.
+fn may_delete_from(deletes: &DataFile, data: &DataFile) -> bool {
+    let [lower, upper] = deletes.metrics.bounds(position_delete_schema().fields[0].id);
+    deletes.content == Content::PositionDeletes
+        && deletes.spec_id == data.spec_id
+        && deletes.partition == data.partition
+        && deletes.referenced_data_file.as_ref().is_none_or(|path| *path == data.path)
+        && lower.is_none_or(|lower| lower <= data.path.as_bytes())
+        && upper.is_none_or(|upper| upper >= data.path.as_bytes())
+}
+
 pub fn key(uri: &str) -> &str {
     uri.split_once("://lake/").map_or(uri, |it| it.1)
 }
@@ -103,8 +115,9 @@ impl Engine {
             Vec::from_iter(deletes.into_iter().map(|it| (it, self.read(&it.file, &position_delete_schema()))));
         let mut all = Rows::default();
         for ManifestEntry { file, sequence_number, .. } in data {
-            let applying =
-                deletes.iter().filter(|it| it.0.sequence_number >= *sequence_number && it.0.file.may_delete_from(file));
+            let applying = deletes
+                .iter()
+                .filter(|it| it.0.sequence_number >= *sequence_number && may_delete_from(&it.0.file, file));
             let deleted =
                 applying.flat_map(|(_, rows)| rows.roots().iter().map(|row| position_delete(rows, *row).unwrap()));
             let deleted = BTreeSet::from_iter(deleted.filter(|it| it.0 == file.path).map(|it| it.1));
