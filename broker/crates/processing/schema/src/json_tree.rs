@@ -5,6 +5,7 @@
 
 use crate::source_text::read_whole;
 use crate::{SchemaError, limits};
+use itertools::Itertools as _;
 use json_scan::{Kind, Scanner};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -238,24 +239,17 @@ fn read_members(scanner: &mut Scanner<'_>, number: fn(&str) -> Tree, depth: usiz
 
 impl fmt::Display for Tree {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let comma = |at| if at == 0 { "" } else { "," };
         match self {
             Self::Null => f.write_str("null"),
             Self::Bool(flag) => write!(f, "{flag}"),
             Self::Number(text) => f.write_str(text),
             Self::Double(number) => write_double(*number, f),
             Self::String(text) => write_string(text, f),
-            Self::Array(elements) => {
-                f.write_char('[')?;
-                for (at, element) in elements.iter().enumerate() {
-                    write!(f, "{}{element}", comma(at))?;
-                }
-                f.write_char(']')
-            }
+            Self::Array(elements) => write!(f, "[{}]", elements.iter().format(",")),
             Self::Object(object) => {
                 f.write_char('{')?;
                 for (at, (name, value)) in object.members.iter().enumerate() {
-                    f.write_str(comma(at))?;
+                    f.write_str(if at == 0 { "" } else { "," })?;
                     write_string(name, f)?;
                     write!(f, ":{value}")?;
                 }
