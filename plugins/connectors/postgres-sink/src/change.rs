@@ -295,23 +295,13 @@ impl<'a> Builder<'_, 'a> {
             if self.table.columns.get(column).is_some_and(|it| it.is_generated) && !self.table.key.contains(&column) {
                 continue;
             }
-            let Some(value) = self.available(name, *value) else {
+            let Some(value) = self.parsed.available(name, *value, !self.table.key.is_empty()) else {
                 is_partial = true;
                 continue;
             };
             self.append_cell(column, value, schema.and_then(|schema| schema.field(name, hint)))?;
         }
         Ok(is_partial)
-    }
-
-    /// Replaces the placeholder for an unchanged value by the value before, if the event has that. A snapshot has no placeholders.
-    fn available(&self, name: &str, value: Json<'a>) -> Option<Json<'a>> {
-        if self.parsed.is_read || self.parsed.is_literal || !value.is_unavailable() {
-            return Some(value);
-        }
-        // Where a key finds the row, Debezium may have made up the other values of `before`.
-        let is_whole = self.table.key.is_empty() || !self.parsed.has_key();
-        Some(field(&self.parsed.before, name)).filter(|old| is_whole && !old.is_unavailable() && !old.is_null())
     }
 
     fn append_cell(&mut self, index: usize, value: Json<'a>, schema: Option<&Schema>) -> Result<(), String> {

@@ -242,6 +242,17 @@ impl<'a> Parsed<'a> {
         })
     }
 
+    /// Replaces the placeholder for an unchanged value by the value before, if the event has that. A snapshot has no placeholders.
+    #[inline]
+    pub fn available(&self, name: &str, value: Json<'a>, table_has_key: bool) -> Option<Json<'a>> {
+        if self.is_read || self.is_literal || !value.is_unavailable() {
+            return Some(value);
+        }
+        // Where a key finds the row, Debezium may have made up the other values of `before`.
+        let is_whole = !table_has_key || !self.has_key();
+        Some(field(&self.before, name)).filter(|old| is_whole && !old.is_unavailable() && !old.is_null())
+    }
+
     /// Returns false if the key is missing, null, or an envelope of null.
     pub fn has_key(&self) -> bool {
         let is_null = || matches!(self.key(), Ok(Key::Absent));

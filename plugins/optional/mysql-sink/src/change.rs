@@ -4,7 +4,7 @@ use crate::Reason;
 use crate::config::Config;
 use crate::table::Table;
 use crate::value::{NULL, Reading};
-use table_records::json::{Fields, Json, field};
+use table_records::json::{Fields, Json};
 use table_records::record::{Key, Operation, Parsed};
 use table_records::schema::Schema;
 use table_records::settings::{InsertMode, KeyMode};
@@ -212,7 +212,7 @@ impl<'a> Builder<'_, 'a> {
                 Some(column) if is_wanted(column) => column,
                 _ => continue,
             };
-            match self.available(name, *value) {
+            match self.parsed.available(name, *value, !self.table.key.is_empty()) {
                 Some(value) => {
                     row.cells.extend(self.cell(column, value, schema.and_then(|it| it.field(name, hint)))?)
                 }
@@ -220,16 +220,6 @@ impl<'a> Builder<'_, 'a> {
             }
         }
         Ok(row)
-    }
-
-    /// Replaces the placeholder for an unchanged value by the value before, if the event has that. A snapshot has no placeholders.
-    fn available(&self, name: &str, value: Json<'a>) -> Option<Json<'a>> {
-        if self.parsed.is_read || self.parsed.is_literal || !value.is_unavailable() {
-            return Some(value);
-        }
-        // Where a key finds the row, Debezium may have made up the other values of `before`.
-        let is_whole = self.table.key.is_empty() || !self.parsed.has_key();
-        Some(field(&self.parsed.before, name)).filter(|old| is_whole && !old.is_unavailable() && !old.is_null())
     }
 
     /// Returns `None` for a generated column.
