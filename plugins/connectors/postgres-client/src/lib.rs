@@ -25,7 +25,5 @@ pub const UNAVAILABLE_VALUE: &str = "__debezium_unavailable_value";
 /// The setting by which a connector tells the broker that it exchanges schemas with it.
 pub const RECORD_SCHEMAS: millrace::connector::Field =
     millrace::connector::Field::texts("record.schemas", "The parts of records that have a schema. The broker sets it.");
-/// The header with the schema of the key of a record, and of the following ones of its topic.
-pub const KEY_SCHEMA: &str = "__connect.key.schema";
-/// The same for values.
+/// The header with the schema of the value of a record, and of the following ones of its topic.
 pub const VALUE_SCHEMA: &str = "__connect.value.schema";
