@@ -31,7 +31,7 @@ async fn open() -> Port {
         let change_lock = ChangeLock::default();
         let files = files(options, guard.clone(), change_lock.clone());
         let mut routes = files.routes();
-        routes.extend(Arc::new(PluginService::new(options, None, guard.clone(), files, change_lock)).routes());
+        routes.extend(Arc::new(PluginService::new(options, None, guard.clone(), files, None, change_lock)).routes());
         routes.extend(Arc::new(TopicService::new(options, None, guard.clone(), None)).routes());
         routes.extend(Arc::new(ClusterService::new(options, None, guard, None)).routes());
         routes

@@ -17,9 +17,9 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub use preview::PreviewService;
-
 use millrace_config::builtin::Builtin;
+use millrace_connect::Connectors;
+use millrace_control::stats::ClusterStats;
 use millrace_control::{ChangeLock, ClusterMetadata, ControlOptions, Guard, NodeHandles, PluginStore};
 use millrace_control_plan::FilePlanner;
 use millrace_files::follow::StateLimits;
@@ -27,7 +27,7 @@ use millrace_follow::Indexes;
 use millrace_topic_io::TopicIo;
 use std::sync::Arc;
 
-/// Stores plugins, and describes and operates those that are attached to topics.
+/// Stores plugins, describes and operates those that are attached to topics, and previews commands.
 #[derive(Debug)]
 pub struct PluginService {
     guard: Arc<Guard>,
@@ -38,6 +38,8 @@ pub struct PluginService {
     plugins: Option<millrace_plugins::Plugins>,
     io: Option<Arc<TopicIo>>,
     indexes: Option<Arc<Indexes>>,
+    connectors: Option<Connectors>,
+    stats: Option<Arc<ClusterStats>>,
     change_lock: ChangeLock,
     builtins: &'static [Builtin],
 }
@@ -49,6 +51,7 @@ impl PluginService {
         node: Option<&NodeHandles>,
         guard: Arc<Guard>,
         files: Arc<dyn FilePlanner>,
+        stats: Option<Arc<ClusterStats>>,
         change_lock: ChangeLock,
     ) -> Self {
         Self {
@@ -61,6 +64,8 @@ impl PluginService {
             plugins: node.map(|node| node.plugins.clone()),
             io: node.map(|node| Arc::clone(&node.io)),
             indexes: node.map(|node| Arc::clone(&node.indexes)),
+            connectors: node.map(|node| node.connectors.clone()),
+            stats,
             change_lock,
         }
     }

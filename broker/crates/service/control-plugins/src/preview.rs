@@ -4,51 +4,18 @@ use crate::PluginService;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ErrorKind, Impact, PlanAnswer, PreviewRequest};
 use millrace_cluster::ProposeError;
-use millrace_connect::Connectors;
 use millrace_control::requests::refusal;
-use millrace_control::stats::ClusterStats;
-use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, required};
+use millrace_control::{ControlError, required};
 use millrace_control_plan::impact::{self, Counter, Deletions};
 use millrace_control_plan::{Hazards, Origin, Plan, promotion};
 use millrace_metadata::{Command, ConnectorChange, FollowAction, Topic};
-use millrace_topic_io::TopicIo;
-use std::sync::Arc;
 
-/// Counts the records that a command would repeat or skip.
-#[derive(Debug)]
-pub struct PreviewService {
-    guard: Arc<Guard>,
-    metadata: Arc<dyn ClusterMetadata>,
-    plugins: Arc<PluginService>,
-    io: Option<Arc<TopicIo>>,
-    connectors: Option<Connectors>,
-    stats: Option<Arc<ClusterStats>>,
-}
-
-impl PreviewService {
-    /// Returns the service of a node.
-    pub fn new(
-        options: &ControlOptions,
-        node: Option<&NodeHandles>,
-        guard: Arc<Guard>,
-        plugins: Arc<PluginService>,
-        stats: Option<Arc<ClusterStats>>,
-    ) -> Self {
-        Self {
-            guard,
-            metadata: Arc::clone(&options.metadata),
-            plugins,
-            io: node.map(|node| Arc::clone(&node.io)),
-            connectors: node.map(|node| node.connectors.clone()),
-            stats,
-        }
-    }
-
+impl PluginService {
     /// Returns what a command would do.
     ///
     /// # Errors
     /// Fails if the command would fail.
-    pub async fn run(&self, caller: &Caller, request: PreviewRequest) -> Result<PlanAnswer, ControlError> {
+    pub async fn preview(&self, caller: &Caller, request: PreviewRequest) -> Result<PlanAnswer, ControlError> {
         self.authorize_preview(caller, &request)?;
         let image = self.metadata.image();
         let topic = |name: &str| image.topic(name).ok_or_else(|| ControlError::UnknownTopic(name.to_owned()));
@@ -59,8 +26,8 @@ impl PreviewService {
         let mut plan = match request {
             PreviewRequest::Reset { topic: of, name, to } => {
                 let of: &Topic = topic(&of)?;
-                let chains = self.plugins.chains_of_reset(caller, &image, (of, name.as_str()), to)?;
-                let of_query = self.plugins.query_command(caller, (of, name.as_str()), FollowAction::Reset(to))?;
+                let chains = self.chains_of_reset(caller, &image, (of, name.as_str()), to)?;
+                let of_query = self.query_command(caller, (of, name.as_str()), FollowAction::Reset(to))?;
                 match chains.is_empty() {
                     _ if let Some(command) = of_query => only(command),
                     true => only(Command::ControlFollower { topic: of.id, name, action: FollowAction::Reset(to) }),
@@ -68,8 +35,8 @@ impl PreviewService {
                 }
             }
             PreviewRequest::Rollback(name) => {
-                let rollback = self.plugins.authorize_rollback(caller, &name, &image)?;
-                self.plugins.plan_rollback(caller, (name.as_str(), &rollback), &image).await?
+                let rollback = self.authorize_rollback(caller, &name, &image)?;
+                self.plan_rollback(caller, (name.as_str(), &rollback), &image).await?
             }
             PreviewRequest::DeleteConnector(name) => {
                 only(Command::Connector { name: connector(name)?.name.clone(), change: ConnectorChange::Delete })
@@ -115,8 +82,7 @@ impl PreviewService {
         if let Some(deletions) = &deletions {
             impacts.extend(deletions.of_commands(&plan.commands).await);
         }
-        let hazards =
-            Hazards { image: &image, store: &*self.plugins.store, builtins: self.plugins.builtins, deletions };
+        let hazards = Hazards { image: &image, store: &*self.store, builtins: self.builtins, deletions };
         // A rollback compares this with its own plan, which has no hazards.
         let of_rollback = is_rollback.then(|| plan.version(&image));
         plan.hazards = hazards.of(&plan.commands, Origin::Command).await;

@@ -1,6 +1,6 @@
 //! Tests of the routes over a socket, with the metadata in memory.
 
-use crate::{PluginService, PreviewService};
+use crate::PluginService;
 use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_api::{ApplyRequest, ErrorAnswer, ErrorKind};
@@ -39,11 +39,7 @@ impl FilePlanner for NoPlanner {
 
 async fn open() -> Port {
     Port::open(None, |options, guard| {
-        let plugins =
-            Arc::new(PluginService::new(options, None, guard.clone(), Arc::new(NoPlanner), Default::default()));
-        let mut routes = plugins.routes();
-        routes.extend(Arc::new(PreviewService::new(options, None, guard, plugins, None)).routes());
-        routes
+        Arc::new(PluginService::new(options, None, guard, Arc::new(NoPlanner), None, Default::default())).routes()
     })
     .await
 }

@@ -7,7 +7,7 @@ use millrace_control_backup::{BucketService, RestoreService};
 use millrace_control_cluster::ClusterService;
 use millrace_control_connectors::{CatalogService, ConnectorService};
 use millrace_control_files::FileService;
-use millrace_control_plugins::{PluginService, PreviewService};
+use millrace_control_plugins::PluginService;
 use millrace_control_queries::SqlService;
 use millrace_control_queries::plan::SchemaChecks;
 use millrace_control_records::{RecordService, TrialService};
@@ -61,7 +61,14 @@ impl Control {
             stats.clone(),
             change_lock.clone(),
         ));
-        let plugins = Arc::new(PluginService::new(options, node, guard.clone(), files.clone(), change_lock.clone()));
+        let plugins = Arc::new(PluginService::new(
+            options,
+            node,
+            guard.clone(),
+            files.clone(),
+            stats.clone(),
+            change_lock.clone(),
+        ));
         let readers = Arc::new(ReaderService::new(options, node, guard.clone(), stats.clone()));
         let records = Arc::new(RecordService::new(options, node, guard.clone(), stats.clone()));
         let redrive = Arc::new(RedriveService::new(options, node, guard.clone()));
@@ -78,7 +85,6 @@ impl Control {
             Arc::new(ClusterService::new(options, node, guard.clone(), stats.clone())).routes(),
             Arc::new(ConnectorService::new(options, node, guard.clone(), stats.clone())).routes(),
             Arc::new(GroupService::new(options, node, guard.clone(), stats.clone())).routes(),
-            Arc::new(PreviewService::new(options, node, guard.clone(), plugins.clone(), stats.clone())).routes(),
             Arc::new(RestoreService::new(options, node, guard.clone(), change_lock)).routes(),
             Arc::new(SchemaService::new(options, node, guard.clone())).routes(),
             Arc::new(SqlService::new(options, node, guard.clone(), schemas.clone(), records.clone())).routes(),

@@ -1,4 +1,4 @@
-//! The routes for the plugins that are attached to topics.
+//! The routes for the plugins that are attached to topics, and the route of previews.
 
 use crate::PluginService;
 use futures::FutureExt;
@@ -6,7 +6,7 @@ use futures::future::join;
 use millrace_access::Operation::{Alter, AlterConfigs, Read};
 use millrace_api::{
     AttachmentFilter, AttachmentsAnswer, ExpectQuery, FollowerAction, FollowerAnswer, LogsAnswer, LogsQuery, Page,
-    PageQuery, PlanAnswer, RefusalsAnswer, Scope, ShadowRequest, StateAnswer, StateQuery, UsageAnswer,
+    PageQuery, PlanAnswer, PreviewRequest, RefusalsAnswer, Scope, ShadowRequest, StateAnswer, StateQuery, UsageAnswer,
 };
 use millrace_http::Rule::{Each, Topic};
 use millrace_http::{
@@ -71,6 +71,9 @@ pub(super) fn routes(service: &Arc<PluginService>) -> Vec<Route> {
         )
         .takes(Content::json::<ShadowRequest>())
         .returns(Content::json::<ShadowReport>()),
+        Route::post("/v1/preview", to_service(Each, service, preview), "Counts what a command would repeat or skip")
+            .takes(Content::json::<PreviewRequest>())
+            .returns(Content::json::<PlanAnswer>()),
     ]
 }
 
@@ -121,4 +124,9 @@ async fn roll_back(service: Arc<PluginService>, call: Call) -> Answer {
 async fn shadow(service: Arc<PluginService>, call: Call) -> Answer {
     let request = call.json().await?;
     Ok(json(&within_limit(service.shadow(&call.caller, call.name(), &request).boxed()).await?))
+}
+
+async fn preview(service: Arc<PluginService>, call: Call) -> Answer {
+    let request = call.json().await?;
+    Ok(with_warnings(json(&service.preview(&call.caller, request).await?)))
 }

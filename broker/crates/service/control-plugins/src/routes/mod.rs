@@ -2,7 +2,6 @@
 
 mod attached;
 mod components;
-mod preview;
 
 use crate::PluginService;
 use millrace_http::Route;
