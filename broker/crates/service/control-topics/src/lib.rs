@@ -14,6 +14,5 @@ mod topics;
 mod transactions;
 
 pub use groups::GroupService;
-pub use readers::ReaderService;
 pub use topics::TopicService;
 pub use transactions::TransactionService;

@@ -13,7 +13,7 @@ use millrace_control_queries::plan::SchemaChecks;
 use millrace_control_records::{RecordService, TrialService};
 use millrace_control_redrive::RedriveService;
 use millrace_control_schemas::SchemaService;
-use millrace_control_topics::{GroupService, ReaderService, TopicService, TransactionService};
+use millrace_control_topics::{GroupService, TopicService, TransactionService};
 use millrace_http::Route;
 use std::sync::Arc;
 
@@ -28,8 +28,8 @@ pub struct Control {
     pub files: Arc<FileService>,
     /// Stores plugins, and describes and operates those that are attached to topics.
     pub plugins: Arc<PluginService>,
-    /// Lists the readers of a topic, and reports the problems of readers.
-    pub readers: Arc<ReaderService>,
+    /// Operates groups, and reports the problems of readers.
+    pub groups: Arc<GroupService>,
     /// Reads, searches and appends records, and reports the dead letters that wait.
     pub records: Arc<RecordService>,
     /// Sends dead letters back.
@@ -69,7 +69,7 @@ impl Control {
             stats.clone(),
             change_lock.clone(),
         ));
-        let readers = Arc::new(ReaderService::new(options, node, guard.clone(), stats.clone()));
+        let groups = Arc::new(GroupService::new(options, node, guard.clone(), stats.clone()));
         let records = Arc::new(RecordService::new(options, node, guard.clone(), stats.clone()));
         let redrive = Arc::new(RedriveService::new(options, node, guard.clone()));
 
@@ -77,14 +77,13 @@ impl Control {
             access.routes(),
             files.routes(),
             plugins.routes(),
-            readers.routes(),
+            groups.routes(),
             records.routes(),
             redrive.routes(),
             Arc::new(BucketService::new(options, guard.clone(), stats.clone())).routes(),
             Arc::new(CatalogService::new(options, node, guard.clone())).routes(),
             Arc::new(ClusterService::new(options, node, guard.clone(), stats.clone())).routes(),
             Arc::new(ConnectorService::new(options, node, guard.clone(), stats.clone())).routes(),
-            Arc::new(GroupService::new(options, node, guard.clone(), stats.clone())).routes(),
             Arc::new(RestoreService::new(options, node, guard.clone(), change_lock)).routes(),
             Arc::new(SchemaService::new(options, node, guard.clone())).routes(),
             Arc::new(SqlService::new(options, node, guard.clone(), schemas.clone(), records.clone())).routes(),
@@ -98,7 +97,7 @@ impl Control {
             metadata: Arc::clone(&options.metadata),
             files,
             plugins,
-            readers,
+            groups,
             records,
             redrive,
             schemas,

@@ -42,14 +42,14 @@ fn is_passing(error: &ClientError) -> bool {
 /// A group with its members.
 type FoundGroup = (GroupState, Vec<GroupMember>);
 
-/// Lists, describes and deletes groups, and changes their offsets.
+/// Lists, describes and deletes groups, changes their offsets, and watches those that this node coordinates.
 #[derive(Debug)]
 pub struct GroupService {
-    guard: Arc<Guard>,
-    metadata: Arc<dyn ClusterMetadata>,
-    io: Option<Arc<TopicIo>>,
+    pub(crate) guard: Arc<Guard>,
+    pub(crate) metadata: Arc<dyn ClusterMetadata>,
+    pub(crate) io: Option<Arc<TopicIo>>,
     queues: Option<Queues>,
-    stats: Option<Arc<ClusterStats>>,
+    pub(crate) stats: Option<Arc<ClusterStats>>,
 }
 
 impl GroupService {

@@ -1,45 +1,24 @@
 //! The readers of topics: consumer groups, queues, plugins at the follow stage and sinks.
 //!
 //! All of them keep their offsets in a group, and `control/stats/accounts.rs` takes the same account of each. The routes for groups show it, and
-//! the [watch](ReaderService::watch) turns it into problems and metrics.
+//! the [watch](GroupService::watch) turns it into problems and metrics.
 
 mod losses;
 mod progress;
 mod watch;
 
+use crate::GroupService;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{PageQuery, TopicReader};
 use millrace_control::requests::existing;
-use millrace_control::stats::ClusterStats;
-use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PartialPage, required};
-use millrace_topic_io::TopicIo;
-use std::sync::Arc;
+use millrace_control::{ControlError, PartialPage, required};
 
-/// Lists the readers of a topic, and watches those whose groups this node coordinates.
-#[derive(Debug)]
-pub struct ReaderService {
-    guard: Arc<Guard>,
-    metadata: Arc<dyn ClusterMetadata>,
-    io: Option<Arc<TopicIo>>,
-    stats: Option<Arc<ClusterStats>>,
-}
-
-impl ReaderService {
-    /// Returns the service of a node.
-    pub fn new(
-        options: &ControlOptions,
-        node: Option<&NodeHandles>,
-        guard: Arc<Guard>,
-        stats: Option<Arc<ClusterStats>>,
-    ) -> Self {
-        Self { guard, metadata: Arc::clone(&options.metadata), io: node.map(|node| Arc::clone(&node.io)), stats }
-    }
-
+impl GroupService {
     /// Returns a part of the readers of a topic and of its views, as far as the caller may describe their groups and the views.
     ///
     /// # Errors
     /// Fails if the topic does not exist.
-    pub async fn of_topic(
+    pub async fn readers_of(
         &self,
         caller: &Caller,
         name: &str,

@@ -1,9 +1,9 @@
 //! Turns the accounts of readers into problems and metrics. A node watches the groups that it coordinates, and the transactions in the partitions
 //! that it leads.
 
-use super::ReaderService;
 use super::losses::LossWatch;
 use super::progress::{ReaderProgress, ReaderTrouble};
+use crate::GroupService;
 use futures::future::BoxFuture;
 use itertools::Itertools as _;
 use millrace_api::reports::GroupReport;
@@ -43,7 +43,7 @@ struct WatchedReader {
 /// By group and topic.
 type WatchedReaders = BTreeMap<(String, String), WatchedReader>;
 
-impl ReaderService {
+impl GroupService {
     /// Lists the problems of readers and of long transactions, and keeps the samples for the metrics up to date, until it is dropped.
     pub fn watch(self: Arc<Self>, samples: Arc<Mutex<Vec<ReaderSample>>>) -> BoxFuture<'static, ()> {
         Box::pin(async move {

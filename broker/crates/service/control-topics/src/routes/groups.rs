@@ -1,12 +1,12 @@
-//! The routes for groups of all kinds.
+//! The routes for groups of all kinds, and for the readers of a topic.
 
 use crate::GroupService;
 use millrace_access::Operation::{Delete, Describe, Read};
 use millrace_api::{
     DeleteGroupQuery, GroupDetail, GroupPosition, GroupSummary, JobPosition, PageQuery, REVISION_HEADER, SeekAnswer,
-    SeekRequest,
+    SeekRequest, TopicReader,
 };
-use millrace_http::Rule::{Each, Group};
+use millrace_http::Rule::{Each, Group, Topic};
 use millrace_http::{Answer, Call, Content, IntoResponse, Route, StatusCode, json, paged, partial, to_service};
 use std::sync::Arc;
 
@@ -47,6 +47,14 @@ impl GroupService {
             )
             .takes(Content::json::<JobPosition>())
             .returns(Content::json::<JobPosition>()),
+            Route::get(
+                "/v1/topics/{name}/readers",
+                to_service(Topic(Describe), self, readers),
+                "Lists the readers of a topic",
+            )
+            .query::<PageQuery>()
+            .partial()
+            .returns(Content::json::<Vec<TopicReader>>()),
         ]
     }
 }
@@ -80,4 +88,9 @@ async fn cancel(service: Arc<GroupService>, call: Call) -> Answer {
     let job: JobPosition = call.json().await?;
     service.cancel(&call.caller, call.name(), &job).await?;
     Ok(json(&job))
+}
+
+async fn readers(service: Arc<GroupService>, call: Call) -> Answer {
+    let page = call.page_query()?;
+    Ok(partial(&service.readers_of(&call.caller, call.name(), &page).await?))
 }

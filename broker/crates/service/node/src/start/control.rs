@@ -82,6 +82,6 @@ pub(super) fn watch_for_problems(control: &Control, cluster: &ClusterHandle, scr
     tasks.push(keep_running("schemas of plugins", handles, |(schemas, cluster)| schemas.watch_schemas(cluster)));
     let handles = (Arc::clone(&control.records), cluster.clone());
     tasks.push(keep_running("dead letters", handles, |(records, cluster)| records.watch_dead_letters(cluster)));
-    let handles = (Arc::clone(&control.readers), Arc::clone(&scraper.readers));
+    let handles = (Arc::clone(&control.groups), Arc::clone(&scraper.readers));
     tasks.push(keep_running("lag of readers", handles, |(readers, samples)| readers.watch(samples)));
 }
