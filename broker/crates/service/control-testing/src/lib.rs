@@ -281,7 +281,7 @@ impl Port {
         let admission = context.admission.clone();
         let (_, started) = tokio::sync::watch::channel(Some(StartedNode::new(context)));
         let port = HttpPort::new(admission, StartProgress::default(), started);
-        tokio::spawn(serve(Arc::new(listener), port, Box::pin(std::future::pending())));
+        tokio::spawn(serve(None, Arc::new(listener), port, Box::pin(std::future::pending())));
         Self { base, metadata, store, options: control_options, token }
     }
 

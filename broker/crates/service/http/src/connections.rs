@@ -191,13 +191,8 @@ impl HttpPort {
     }
 }
 
-/// Serves until `stop` is done. Requests that are being handled are then finished.
-pub fn serve(listener: Arc<TcpListener>, port: Arc<HttpPort>, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-    serve_with(None, listener, port, stop)
-}
-
-/// Like [`serve`], with TLS if there is an endpoint.
-pub fn serve_with(
+/// Serves, with TLS if there is an endpoint, until `stop` is done. Requests that are being handled are then finished.
+pub fn serve(
     tls: Option<Arc<Endpoint>>,
     listener: Arc<TcpListener>,
     port: Arc<HttpPort>,
@@ -398,7 +393,7 @@ mod tests {
             let admission = guard::Admission { token: token.map(Arc::from), ..Default::default() };
             let (_starting, started) = watch::channel(None);
             let port = HttpPort::new(admission, progress.clone(), started);
-            let serving = tokio::spawn(serve(Arc::clone(&listener), port, Box::pin(std::future::pending())));
+            let serving = tokio::spawn(serve(None, Arc::clone(&listener), port, Box::pin(std::future::pending())));
             let get = async |path: &str| {
                 let mut stream = TcpStream::connect(address).await.unwrap();
                 let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
@@ -482,7 +477,7 @@ mod tests {
         let port = HttpPort::new(guard::Admission::default(), StartProgress::default(), started);
         let listener = Arc::new(TcpListener::bind("127.0.0.1:0").await.unwrap());
         let address = listener.local_addr().unwrap();
-        let serving = tokio::spawn(serve(listener, port, Box::pin(std::future::pending())));
+        let serving = tokio::spawn(serve(None, listener, port, Box::pin(std::future::pending())));
         let mut reader = TcpStream::connect(address).await.unwrap();
         reader.write_all(b"GET /large HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").await.unwrap();
         let mut answer = vec![0];

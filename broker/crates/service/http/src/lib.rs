@@ -48,7 +48,7 @@ pub use call::{
     with_warnings,
 };
 pub use connect::LogLevels;
-pub use connections::{HttpPort, Lasting, StartedNode, serve, serve_with};
+pub use connections::{HttpPort, Lasting, StartedNode, serve};
 pub use console::ConsoleFiles;
 pub use credentials::Credentials;
 pub use error::{ApiError, failure, status};

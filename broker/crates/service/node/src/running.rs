@@ -129,7 +129,7 @@ impl Running {
                 let handles = (Arc::new(listener), Arc::clone(&port), stopped.clone());
                 let tls = https.as_ref().map(|certificates| Arc::clone(&certificates.endpoint));
                 keep_running("HTTP port", handles, move |(listener, port, stopped)| {
-                    once(millrace_http::serve_with(tls.clone(), listener, port, Box::pin(until_true(stopped))))
+                    once(millrace_http::serve(tls.clone(), listener, port, Box::pin(until_true(stopped))))
                 })
             });
             // Connectors recognize the registry of this cluster by the port that is really open.
