@@ -11,7 +11,6 @@
 
 use super::Seams;
 use arc_swap::ArcSwap;
-use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_model::{Clock, ProblemSubject, Timestamp};
 use millrace_problems::Code;
@@ -174,33 +173,31 @@ pub fn guard(seams: Seams, cluster: &ClusterHandle) -> (Seams, Option<Arc<Guarde
 }
 
 /// Compares the clocks, and lists that of this node if it is wrong. Runs until it is dropped.
-pub fn watch(clock: Arc<GuardedClock>, cluster: ClusterHandle) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let slot = cluster.problems().slot(Code::ClockSkewed, ProblemSubject::node(cluster.node_id()));
-        let mut was_skewed = false;
-        loop {
-            let skew = clock.compare_in(&cluster);
-            match skew.map(Skew::describe) {
-                Some((cause, next_step)) => {
-                    if !was_skewed {
-                        tracing::error!(
-                            cause,
-                            next_step,
-                            "the clock may be wrong; retention deletes nothing early because of it"
-                        );
-                    }
-                    slot.report(cause, next_step);
+pub async fn watch(clock: Arc<GuardedClock>, cluster: ClusterHandle) {
+    let slot = cluster.problems().slot(Code::ClockSkewed, ProblemSubject::node(cluster.node_id()));
+    let mut was_skewed = false;
+    loop {
+        let skew = clock.compare_in(&cluster);
+        match skew.map(Skew::describe) {
+            Some((cause, next_step)) => {
+                if !was_skewed {
+                    tracing::error!(
+                        cause,
+                        next_step,
+                        "the clock may be wrong; retention deletes nothing early because of it"
+                    );
                 }
-                None if was_skewed => {
-                    tracing::info!("the clock is trusted again");
-                    slot.clear();
-                }
-                None => {}
+                slot.report(cause, next_step);
             }
-            was_skewed = skew.is_some();
-            tokio::time::sleep(INTERVAL).await;
+            None if was_skewed => {
+                tracing::info!("the clock is trusted again");
+                slot.clear();
+            }
+            None => {}
         }
-    })
+        was_skewed = skew.is_some();
+        tokio::time::sleep(INTERVAL).await;
+    }
 }
 
 /// Returns true if the cluster has other nodes than this one.

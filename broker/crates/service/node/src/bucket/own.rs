@@ -66,32 +66,30 @@ pub struct OpenBucket {
 
 impl OpenBucket {
     /// Opens the bucket of a node that has one, and checks that its cluster can use it.
-    pub fn of_node<'a>(
-        options: &'a NodeOptions,
-        seams: &'a Seams,
-        cluster: &'a ClusterHandle,
-        metrics: &'a Metrics,
-    ) -> BoxFuture<'a, Result<Option<Self>, StartError>> {
-        Box::pin(async move {
-            let Some(table) = &options.bucket else { return Ok(None) };
-            let requests = Arc::new(Requests::new(metrics));
-            let (bucket, seal) = open(table, seams, Arc::<Requests>::clone(&requests))?;
-            seams.progress.set("checking its bucket");
-            let checked = timeout(START_TIME, check_owner(&bucket, &seal, &cluster.image(), &*seams.random)).await;
-            let fault = match checked {
-                Ok(Ok(())) => None,
-                Ok(Err(error)) if is_mistake(&error) => return Err(StartError::Bucket(Box::new(error))),
-                Ok(Err(error)) => Some(error.to_string()),
-                Err(_) => Some(format!("the store has not answered within {START_TIME:?}")),
-            };
-            if let Some(reason) = &fault {
-                tracing::warn!(url = bucket.url(), %reason, "the node starts although it cannot use its bucket yet");
-            }
-            let (disk, offload, dir) =
-                (Arc::clone(&seams.disk), Arc::clone(&seams.offload), options.data_dir.join(CACHE_DIR));
-            let history = BucketHistory::new(bucket.clone(), cluster.clone(), disk, offload, dir, table.cache_bytes);
-            Ok(Some(Self { options: table.clone(), bucket, seal, history, requests, is_checked: fault.is_none() }))
-        })
+    pub async fn of_node(
+        options: &NodeOptions,
+        seams: &Seams,
+        cluster: &ClusterHandle,
+        metrics: &Metrics,
+    ) -> Result<Option<Self>, StartError> {
+        let Some(table) = &options.bucket else { return Ok(None) };
+        let requests = Arc::new(Requests::new(metrics));
+        let (bucket, seal) = open(table, seams, Arc::<Requests>::clone(&requests))?;
+        seams.progress.set("checking its bucket");
+        let checked = timeout(START_TIME, check_owner(&bucket, &seal, &cluster.image(), &*seams.random)).await;
+        let fault = match checked {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) if is_mistake(&error) => return Err(StartError::Bucket(Box::new(error))),
+            Ok(Err(error)) => Some(error.to_string()),
+            Err(_) => Some(format!("the store has not answered within {START_TIME:?}")),
+        };
+        if let Some(reason) = &fault {
+            tracing::warn!(url = bucket.url(), %reason, "the node starts although it cannot use its bucket yet");
+        }
+        let (disk, offload, dir) =
+            (Arc::clone(&seams.disk), Arc::clone(&seams.offload), options.data_dir.join(CACHE_DIR));
+        let history = BucketHistory::new(bucket.clone(), cluster.clone(), disk, offload, dir, table.cache_bytes);
+        Ok(Some(Self { options: table.clone(), bucket, seal, history, requests, is_checked: fault.is_none() }))
     }
 
     /// Returns what lets the partitions read their records in the bucket.

@@ -1,7 +1,6 @@
 //! The data directories at the start and at the shutdown. Only the first one can make these fail.
 
 use crate::base::Seams;
-use futures::future::BoxFuture;
 use millrace_cluster::{ClusterHandle, ProposeError};
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_files::NodeOptions;
@@ -39,22 +38,17 @@ pub fn recreate_removed(dirs: &DataDirs, image: &Image, node: NodeId) -> Result<
 /// Finds the logs of the node's replicas. Returns those that are not where they were.
 ///
 /// The same disk may be missing on all nodes. The controller puts their reports in an order, so the last node sees that it cannot count on the others.
-pub fn locate<'a>(
-    dirs: &'a DataDirs,
-    cluster: &'a ClusterHandle,
-) -> BoxFuture<'a, Result<BTreeSet<TopicPartition>, ProposeError>> {
-    Box::pin(async move {
-        let (image, node) = (cluster.image(), cluster.node_id());
-        let has_others = |at| image.partition(at).is_some_and(|(_, partition)| !is_only(partition, node));
-        report_lost_records(cluster, |_, at| dirs.is_gone(at) && has_others(at)).await?;
-        let image = cluster.image();
-        let mut replicas = Vec::new();
-        for topic in image.topics() {
-            let here = topic.numbered().filter(|(_, partition)| partition.replicas.contains(&node));
-            replicas.extend(here.map(|(index, it)| (topic.name.as_str(), topic.at(index), is_only(it, node))));
-        }
-        Ok(dirs.locate(&replicas))
-    })
+pub async fn locate(dirs: &DataDirs, cluster: &ClusterHandle) -> Result<BTreeSet<TopicPartition>, ProposeError> {
+    let (image, node) = (cluster.image(), cluster.node_id());
+    let has_others = |at| image.partition(at).is_some_and(|(_, partition)| !is_only(partition, node));
+    report_lost_records(cluster, |_, at| dirs.is_gone(at) && has_others(at)).await?;
+    let image = cluster.image();
+    let mut replicas = Vec::new();
+    for topic in image.topics() {
+        let here = topic.numbered().filter(|(_, partition)| partition.replicas.contains(&node));
+        replicas.extend(here.map(|(index, it)| (topic.name.as_str(), topic.at(index), is_only(it, node))));
+    }
+    Ok(dirs.locate(&replicas))
 }
 
 /// Removes the logs of replicas that were moved away while the node was down. They would fill the disk, and if one were used again, it could have
@@ -111,16 +105,14 @@ pub fn mark_recovered(dirs: &DataDirs, partitions: &Partitions) -> Result<(), St
 }
 
 /// Closes all logs, and marks the shutdown as clean in all directories but the first.
-pub fn close<'a>(dirs: &'a DataDirs, partitions: &'a Partitions) -> BoxFuture<'a, Result<(), StorageError>> {
-    Box::pin(async move {
-        // Only a log that was open counts as closed cleanly.
-        partitions.deferred_opened().await;
-        partitions.cancel_moves().await;
-        for (index, dir) in Vec::from_iter(dirs.iter().skip(1)) {
-            if let Err(error) = partitions.close(index).await.and_then(|()| dir.mark_clean()) {
-                tracing::error!(directory = %dir.path().display(), %error, "the next start checks the logs of a data directory");
-            }
+pub async fn close(dirs: &DataDirs, partitions: &Partitions) -> Result<(), StorageError> {
+    // Only a log that was open counts as closed cleanly.
+    partitions.deferred_opened().await;
+    partitions.cancel_moves().await;
+    for (index, dir) in Vec::from_iter(dirs.iter().skip(1)) {
+        if let Err(error) = partitions.close(index).await.and_then(|()| dir.mark_clean()) {
+            tracing::error!(directory = %dir.path().display(), %error, "the next start checks the logs of a data directory");
         }
-        partitions.close(DirIndex::FIRST).await
-    })
+    }
+    partitions.close(DirIndex::FIRST).await
 }

@@ -2,7 +2,6 @@
 
 use crate::base::{CLUSTER_DIR, PLUGINS_DIR};
 use crate::dirs::space::{self, TopicSizes};
-use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_files::NodeOptions;
 use millrace_metadata::{CONSUMER_OFFSETS, Command, SHARE_GROUP_STATE, TRANSACTION_STATE};
@@ -70,49 +69,46 @@ pub(super) fn subject(node: NodeId, directory: &Path) -> ProblemSubject {
 
 /// Restores the reserves, and lists the directories that are full or have failed, the owners that must wait for space,
 /// and the repairs of files. Runs until it is dropped.
-pub fn watch(cluster: ClusterHandle, partitions: Partitions) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let node = cluster.node_id();
-        let problems = cluster.problems();
-        let mut listed = BTreeMap::<(Code, ProblemSubject), Slot>::new();
-        loop {
-            let mut before = std::mem::take(&mut listed);
-            let directories = partitions.directories().await;
-            for directory in &directories {
-                let own = problem(directory, &partitions);
-                let own =
-                    own.map(|(code, cause, next_step)| ((code, subject(node, &directory.path)), cause, next_step));
-                let waiting = waiting_owners(&cluster, directory, &partitions).into_iter();
-                let waiting = waiting
-                    .map(|(owner, cause)| ((Code::DiskLow, ProblemSubject::other(owner)), cause, space::NEXT_STEP));
-                for (key, cause, next_step) in own.into_iter().chain(waiting) {
-                    let slot = before.remove(&key).or_else(|| listed.remove(&key)).unwrap_or_else(|| {
-                        let directory = directory.path.display();
-                        tracing::error!(%directory, cause, next_step, "a data directory needs attention");
-                        problems.slot(key.0, key.1.clone())
-                    });
-                    slot.report(cause, next_step);
-                    listed.insert(key, slot);
-                }
+pub async fn watch(cluster: ClusterHandle, partitions: Partitions) {
+    let node = cluster.node_id();
+    let problems = cluster.problems();
+    let mut listed = BTreeMap::<(Code, ProblemSubject), Slot>::new();
+    loop {
+        let mut before = std::mem::take(&mut listed);
+        let directories = partitions.directories().await;
+        for directory in &directories {
+            let own = problem(directory, &partitions);
+            let own = own.map(|(code, cause, next_step)| ((code, subject(node, &directory.path)), cause, next_step));
+            let waiting = waiting_owners(&cluster, directory, &partitions).into_iter();
+            let waiting =
+                waiting.map(|(owner, cause)| ((Code::DiskLow, ProblemSubject::other(owner)), cause, space::NEXT_STEP));
+            for (key, cause, next_step) in own.into_iter().chain(waiting) {
+                let slot = before.remove(&key).or_else(|| listed.remove(&key)).unwrap_or_else(|| {
+                    let directory = directory.path.display();
+                    tracing::error!(%directory, cause, next_step, "a data directory needs attention");
+                    problems.slot(key.0, key.1.clone())
+                });
+                slot.report(cause, next_step);
+                listed.insert(key, slot);
             }
-            let is_full = directories.iter().any(|it| it.condition == Condition::Full);
-            let waiting = listed.keys().filter(|(code, _)| *code == Code::DiskLow).map(|(_, owner)| owner.to_string());
-            let room = directories.iter().filter_map(|it| it.space).map(space::room).min();
-            problems.disks().set_here(node, is_full, waiting.into_set(), room.unwrap_or(u64::MAX));
-            for (code, subject) in before.into_keys() {
-                tracing::info!(
-                    problem = code.name(),
-                    subject = subject.to_string(),
-                    "a problem of a data directory has ended"
-                );
-            }
-            for Repair { path, description } in partitions.take_repaired_files() {
-                let cause = format!("the file {} {description}", path.file_name().unwrap_or_default().display());
-                problems.report_repair(Repaired::DerivedFile, subject(node, path.parent().unwrap_or(&path)), cause);
-            }
-            drop(tokio::time::timeout(INTERVAL, problems.disks().await_writes()).await);
         }
-    })
+        let is_full = directories.iter().any(|it| it.condition == Condition::Full);
+        let waiting = listed.keys().filter(|(code, _)| *code == Code::DiskLow).map(|(_, owner)| owner.to_string());
+        let room = directories.iter().filter_map(|it| it.space).map(space::room).min();
+        problems.disks().set_here(node, is_full, waiting.into_set(), room.unwrap_or(u64::MAX));
+        for (code, subject) in before.into_keys() {
+            tracing::info!(
+                problem = code.name(),
+                subject = subject.to_string(),
+                "a problem of a data directory has ended"
+            );
+        }
+        for Repair { path, description } in partitions.take_repaired_files() {
+            let cause = format!("the file {} {description}", path.file_name().unwrap_or_default().display());
+            problems.report_repair(Repaired::DerivedFile, subject(node, path.parent().unwrap_or(&path)), cause);
+        }
+        drop(tokio::time::timeout(INTERVAL, problems.disks().await_writes()).await);
+    }
 }
 
 fn topic_sizes(directory: &Directory, partitions: &Partitions) -> TopicSizes {

@@ -3,7 +3,6 @@
 use super::ends::PartitionEnds;
 use super::problems::Monitor;
 use futures::StreamExt;
-use futures::future::BoxFuture;
 use millrace_api::{UnansweredBroker, UsageAnswer};
 use millrace_cluster::ClusterHandle;
 use millrace_coordinator::group::{OffsetFetch, SharePartitions};
@@ -50,38 +49,35 @@ pub struct Scraper {
 
 impl Scraper {
     /// Returns the text of `/metrics`.
-    pub fn scrape(self) -> BoxFuture<'static, String> {
-        Box::pin(async move {
-            let (committed, queues) = tokio::join!(self.committed(), self.queues());
-            let (clients, dropped_of_clients) = self.telemetry.series();
-            let directories = self.partitions.directories().await;
-            let offline_directories = directories.iter().filter(|it| !it.is_writable()).count() as u64;
-            let volumes =
-                directories.iter().filter_map(|it| Some((it.path.display().to_string(), it.space?))).collect();
-            let partitions = self.partitions.all().iter().map(sample).collect();
-            let node = self.cluster.node_id();
-            let is_controller = self.cluster.live_controller() == Some(node);
-            let replication = replication(&self.cluster.image(), node, is_controller);
-            let listed = self.monitor.of_node();
-            let of_kind = |code: &Code| {
-                let subjects = listed.iter().filter(|it| it.code == code.name()).map(|it| it.subject.clone());
-                (code.name(), subjects.collect())
-            };
-            let problems = Code::ALL.iter().map(of_kind).collect();
-            let readers = lock(&self.readers).clone();
-            self.metrics.encode_with(Snapshot {
-                replication,
-                partitions,
-                committed,
-                queues,
-                readers,
-                clients,
-                dropped_of_clients,
-                volumes,
-                offline_directories,
-                schemas: schemas(&self.cluster.image()),
-                problems,
-            })
+    pub async fn scrape(self) -> String {
+        let (committed, queues) = tokio::join!(self.committed(), self.queues());
+        let (clients, dropped_of_clients) = self.telemetry.series();
+        let directories = self.partitions.directories().await;
+        let offline_directories = directories.iter().filter(|it| !it.is_writable()).count() as u64;
+        let volumes = directories.iter().filter_map(|it| Some((it.path.display().to_string(), it.space?))).collect();
+        let partitions = self.partitions.all().iter().map(sample).collect();
+        let node = self.cluster.node_id();
+        let is_controller = self.cluster.live_controller() == Some(node);
+        let replication = replication(&self.cluster.image(), node, is_controller);
+        let listed = self.monitor.of_node();
+        let of_kind = |code: &Code| {
+            let subjects = listed.iter().filter(|it| it.code == code.name()).map(|it| it.subject.clone());
+            (code.name(), subjects.collect())
+        };
+        let problems = Code::ALL.iter().map(of_kind).collect();
+        let readers = lock(&self.readers).clone();
+        self.metrics.encode_with(Snapshot {
+            replication,
+            partitions,
+            committed,
+            queues,
+            readers,
+            clients,
+            dropped_of_clients,
+            volumes,
+            offline_directories,
+            schemas: schemas(&self.cluster.image()),
+            problems,
         })
     }
 
@@ -129,17 +125,15 @@ impl Scraper {
     }
 
     /// Returns what each attachment has done on all brokers.
-    pub fn plugin_usage(self) -> BoxFuture<'static, UsageAnswer> {
-        Box::pin(async move {
-            let (mut all, mut unanswered) = (self.metrics.plugin_usage(), Vec::new());
-            for (node, usage) in self.cluster.plugin_usage().await {
-                match usage {
-                    Ok(usage) => all.extend(usage),
-                    Err(error) => unanswered.push(UnansweredBroker { id: node.get(), reason: error.to_string() }),
-                }
+    pub async fn plugin_usage(self) -> UsageAnswer {
+        let (mut all, mut unanswered) = (self.metrics.plugin_usage(), Vec::new());
+        for (node, usage) in self.cluster.plugin_usage().await {
+            match usage {
+                Ok(usage) => all.extend(usage),
+                Err(error) => unanswered.push(UnansweredBroker { id: node.get(), reason: error.to_string() }),
             }
-            UsageAnswer::total(&self.cluster.image(), all, unanswered)
-        })
+        }
+        UsageAnswer::total(&self.cluster.image(), all, unanswered)
     }
 }
 

@@ -12,7 +12,6 @@ pub use unenforced::watch_unenforced_acls;
 pub use writes::watch_writes;
 
 use crate::bucket::RunningBucket;
-use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::InternalFactors;
 use millrace_model::{Clock, NodeId, ProblemSubject, lock};
@@ -60,22 +59,18 @@ impl Monitor {
     }
 
     /// Checks for problems until it is dropped.
-    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            loop {
-                tokio::time::sleep(INTERVAL).await;
-                self.read_image();
-                self.check_bucket();
-                self.cluster.problems().check_probes();
-            }
-        })
+    pub async fn run(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            self.read_image();
+            self.check_bucket();
+            self.cluster.problems().check_probes();
+        }
     }
 
     /// Stores the losses that this node notices, until it is dropped.
-    pub fn store_losses(self: Arc<Self>) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            losses::store_all(&self.cluster, &*self.clock).await;
-        })
+    pub async fn store_losses(self: Arc<Self>) {
+        losses::store_all(&self.cluster, &*self.clock).await;
     }
 
     /// Returns the problems that this node knows.
@@ -99,29 +94,27 @@ impl Monitor {
     }
 
     /// Returns the problems of all nodes. A node that does not answer is one of them.
-    pub fn of_cluster(self: Arc<Self>) -> BoxFuture<'static, Vec<Problem>> {
-        Box::pin(async move {
-            let answers = self.cluster.problems_elsewhere().await;
-            let (own, now) = (self.with_effects(), self.clock.now().get());
-            let others = answers.into_iter().map(|(node, answer)| match answer {
-                Ok(problems) => (Some(node), problems),
-                Err(reason) => {
-                    let subject = ProblemSubject::node(node);
-                    let of_node = own.iter().filter(|problem| problem.about.as_ref() == Some(&subject));
-                    let since = of_node.map(|problem| problem.since).min().unwrap_or(now);
-                    let cause =
-                        format!("the node does not answer, so its own problems are missing from this list: {reason}");
-                    let next_step = "start the node; if it is running, check the network connection to the address in \
-                        the [cluster] table of its node file";
-                    let problem = Problem::new(Code::NodeUnreachable, subject, since, cause, next_step.to_owned());
-                    (Some(self.cluster.node_id()), vec![problem])
-                }
-            });
-            let others: Vec<_> = others.collect();
-            let mut all = merge([(None, own)].into_iter().chain(others));
-            bucket::remove_effects(&mut all);
-            all
-        })
+    pub async fn of_cluster(self: Arc<Self>) -> Vec<Problem> {
+        let answers = self.cluster.problems_elsewhere().await;
+        let (own, now) = (self.with_effects(), self.clock.now().get());
+        let others = answers.into_iter().map(|(node, answer)| match answer {
+            Ok(problems) => (Some(node), problems),
+            Err(reason) => {
+                let subject = ProblemSubject::node(node);
+                let of_node = own.iter().filter(|problem| problem.about.as_ref() == Some(&subject));
+                let since = of_node.map(|problem| problem.since).min().unwrap_or(now);
+                let cause =
+                    format!("the node does not answer, so its own problems are missing from this list: {reason}");
+                let next_step = "start the node; if it is running, check the network connection to the address in \
+                    the [cluster] table of its node file";
+                let problem = Problem::new(Code::NodeUnreachable, subject, since, cause, next_step.to_owned());
+                (Some(self.cluster.node_id()), vec![problem])
+            }
+        });
+        let others: Vec<_> = others.collect();
+        let mut all = merge([(None, own)].into_iter().chain(others));
+        bucket::remove_effects(&mut all);
+        all
     }
 
     fn read_image(&self) {
