@@ -199,11 +199,7 @@ impl Client {
     /// # Errors
     /// Fails like [`Client::get`].
     pub fn change(&self, path: &str, body: &impl Serialize) -> Result<PlanAnswer, CliError> {
-        self.send_change(path, to_json(body)?)
-    }
-
-    fn send_change(&self, path: &str, body: Vec<u8>) -> Result<PlanAnswer, CliError> {
-        parse(&self.send("POST", path, "application/json", body)?)
+        self.post(path, body)
     }
 
     /// Returns the topics with their plugins.
