@@ -22,6 +22,7 @@
 //! (`model/rewrite.rs`). In a log that has had plugins, a batch counts as a retry if one of the producer's last five
 //! batches has the same last sequence and at least as many offsets.
 
+mod abridged;
 pub mod batch;
 pub mod builder;
 pub mod codec;
@@ -44,6 +45,7 @@ mod seams;
 pub mod validate;
 pub mod wire;
 
+pub use abridged::abridged;
 pub use batch::{Batch, BatchError, BatchHeader};
 pub use builder::BatchBuilder;
 pub use codec::Compression;

@@ -4,10 +4,10 @@ use clap::Args;
 use millrace_api::{ApplyRequest, ErrorKind, Export, ExportNote};
 use millrace_cli_base::client::{Client, Connection};
 use millrace_cli_base::error::CliError;
-use millrace_cli_base::output::{Output, counted, joined, printable};
+use millrace_cli_base::output::{Output, counted, printable};
 use millrace_cli_base::private;
 use millrace_files::directory::{is_toml, visible};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, abridged};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs;
@@ -103,6 +103,5 @@ fn write(path: &Path, bytes: &[u8], replaces: bool) -> std::io::Result<()> {
 }
 
 fn named(paths: &[PathBuf]) -> String {
-    let more = if paths.len() > MAX_NAMED { format!(" and {} more", paths.len() - MAX_NAMED) } else { String::new() };
-    joined(paths.iter().take(MAX_NAMED).map(|path| path.display()), ", ") + &more
+    abridged(paths.iter().map(|path| path.display()), MAX_NAMED, ", ")
 }

@@ -171,8 +171,7 @@ impl Columns {
         ids.sort();
         let mut names: Vec<_> = ids.iter().map(|id| self[*id].name.replace(char::is_control, " ")).collect();
         names.dedup();
-        let more = names.split_off(names.len().min(MAX_NAMES)).len();
-        if more == 0 { names.join(", ") } else { format!("{} and {more} more", names.join(", ")) }
+        millrace_model::abridged(names, MAX_NAMES, ", ")
     }
 
     /// Returns true if rows that agree in `known` also agree in `asked`.

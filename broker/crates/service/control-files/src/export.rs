@@ -2,7 +2,6 @@
 
 use super::FileService;
 use super::iceberg::stated_settings;
-use itertools::Itertools as _;
 use millrace_access::{Authorizer, Caller, Operation, Resource, rights};
 use millrace_api::{ErrorKind, Export, ExportNote, SchemaText, Upload};
 use millrace_config::builtin::{Builtin, first_party, is_contained};
@@ -18,7 +17,7 @@ use millrace_files::topic::{SourceFile, check_plugin_version};
 use millrace_metadata::schemas::SubjectConfig;
 use millrace_metadata::security::{Acl, Subject};
 use millrace_metadata::{Image, PluginReference, Topic};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, abridged};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -123,10 +122,7 @@ impl<'a> Exporter<'a> {
 
     /// Adds a note about these things, unless there are none.
     fn note(&mut self, text: &str, names: &[impl AsRef<str>]) {
-        let mut first = names.iter().take(MAX_NAMED).map(|it| format!("{:.250}", it.as_ref())).join(", ");
-        if names.len() > MAX_NAMED {
-            first += &format!(" and {} more", names.len() - MAX_NAMED);
-        }
+        let first = abridged(names.iter().map(|name| format!("{:.250}", name.as_ref())), MAX_NAMED, ", ");
         if !names.is_empty() {
             self.export.notes.push(ExportNote { file: None, text: format!("{text}: {first}") });
         }

@@ -5,7 +5,7 @@
 
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::Partition;
-use millrace_model::{NodeId, ProblemSubject};
+use millrace_model::{NodeId, ProblemSubject, abridged};
 use millrace_problems::Code;
 use millrace_storage::StorageError;
 use millrace_storage::data_dir::DataDirs;
@@ -49,7 +49,8 @@ pub(super) fn hold_lost_partitions(
     }
     dirs.set_gone(&held)?;
     if !held_names.is_empty() {
-        let cause = format!("the lost disk had the only complete replica of {}, now offline", listed(&held_names));
+        let named = abridged(&held_names, MAX_NAMED, ", ");
+        let cause = format!("the lost disk had the only complete replica of {named}, now offline");
         let next_step = "stop the node, mount the former disk, and start the node; or accept the loss as \
             operating/recovery.md describes";
         cluster.report_loss_at_start(Code::RecordsLost, ProblemSubject::node(node), cause, next_step);
@@ -58,7 +59,7 @@ pub(super) fn hold_lost_partitions(
         let cause = format!(
             "the lost disk had the only complete replica of partitions that continue with their records in the \
              bucket; later records may be lost: {}",
-            listed(&archived_names),
+            abridged(&archived_names, MAX_NAMED, ", "),
         );
         let next_step = "produce those records again, and give the topics more replicas";
         cluster.report_loss_at_start(
@@ -76,11 +77,4 @@ fn was_only_complete(partition: &Partition, node: NodeId) -> bool {
     let compared = partition.last_known_elr.keys().filter(|id| !partition.outsiders.contains(id));
     let mut complete = partition.isr.iter().chain(&partition.elr).chain(compared).peekable();
     complete.peek().is_some() && complete.all(|id| *id == node)
-}
-
-fn listed(names: &[String]) -> String {
-    match names.split_at_checked(MAX_NAMED) {
-        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
-        _ => names.join(", "),
-    }
 }

@@ -8,7 +8,7 @@ use millrace_bucket::{BucketError, StalePartition, StoreError};
 use millrace_cluster::ClusterHandle;
 use millrace_config::units::show_age;
 use millrace_metadata::{BucketAccess, ClusterBucket, Image};
-use millrace_model::{NodeId, ProblemSubject, millis};
+use millrace_model::{NodeId, ProblemSubject, abridged, millis};
 use millrace_problems::{Code, Problem};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -72,13 +72,6 @@ pub(super) fn find(cluster: &ClusterHandle, running: Option<&RunningBucket>) -> 
     all
 }
 
-/// Returns the first texts, and the number of the others.
-fn some_of(texts: &[String], separator: &str) -> String {
-    let (named, others) = texts.split_at(texts.len().min(MOST_NAMED));
-    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    format!("{}{more}", named.join(separator))
-}
-
 /// Returns one entry for each topic with damaged parts, and one for the other objects.
 fn damaged_objects(image: &Image, damaged: &[Damage]) -> Vec<Finding> {
     let mut causes = BTreeMap::<(Code, ProblemSubject), Vec<String>>::new();
@@ -97,7 +90,10 @@ fn damaged_objects(image: &Image, damaged: &[Damage]) -> Vec<Finding> {
     let finding = |((code, subject), causes): ((Code, ProblemSubject), Vec<String>)| Finding {
         code,
         subject,
-        cause: format!("the newest restore point cannot be restored completely: {}", some_of(&causes, "; ")),
+        cause: format!(
+            "the newest restore point cannot be restored completely: {}",
+            abridged(&causes, MOST_NAMED, "; ")
+        ),
         next_step:
             "the cluster uploads the records again if a replica has them; if this entry stays, restore the object from \
                     an earlier version or from a copy of the bucket, or delete the records up to these offsets"
@@ -115,7 +111,7 @@ fn stale_partitions(stale: &[StalePartition]) -> Option<Finding> {
         subject: ProblemSubject::other("partitions"),
         cause: format!(
             "the restore points repeat an older state of {}, so a restore can tear transactions that touch them{whole}",
-            some_of(&named, ", ")
+            abridged(&named, MOST_NAMED, ", ")
         ),
         next_step:
             "bring these partitions back; `millrace bucket revive` does that from the bucket if all their replicas are \
@@ -149,7 +145,8 @@ pub(super) fn remove_effects(problems: &mut Vec<Problem>) {
 }
 
 fn without_service(topics: &[String]) -> String {
-    format!(". Partitions of {} serve no clients, because their leaders need records from it", some_of(topics, ", "))
+    let topics = abridged(topics, MOST_NAMED, ", ");
+    format!(". Partitions of {topics} serve no clients, because their leaders need records from it")
 }
 
 fn findings(node: NodeId, known: Option<&ClusterBucket>, observed: Option<Observed>) -> Vec<Finding> {

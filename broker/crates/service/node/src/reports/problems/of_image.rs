@@ -6,7 +6,7 @@ use millrace_metadata::{
     Connector, ConnectorKind, DependentPart, Image, InternalFactors, NO_LEADER, Partition, RunState, Stop, TargetState,
     Topic, TraceKind, topic_of_file,
 };
-use millrace_model::{NodeId, ProblemSubject};
+use millrace_model::{NodeId, ProblemSubject, abridged};
 use millrace_problems::Code;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -50,12 +50,7 @@ fn bounded(mut findings: impl Iterator<Item = Finding>) -> Vec<Finding> {
 
 /// Returns the first items, separated by commas.
 fn named<T: Display>(items: impl IntoIterator<Item = T>) -> String {
-    let mut items = items.into_iter();
-    let first: Vec<_> = items.by_ref().take(MOST_NAMED).map(|item| item.to_string()).collect();
-    match items.count() {
-        0 => first.join(", "),
-        more => format!("{} and {more} more", first.join(", ")),
-    }
+    abridged(items, MOST_NAMED, ", ")
 }
 
 fn fenced(node: NodeId) -> Finding {
