@@ -9,10 +9,9 @@
 
 use super::log::{LogFailure, ShardLog};
 use super::machine::{CoordinatorError, Machine, Now};
-use bytes::Bytes;
-use millrace_model::codec::{self, CodecError, Compression};
 use millrace_model::control::Marker;
 use millrace_model::record::Records;
+use millrace_model::rewrite::plain_records;
 use millrace_model::{Batch, BatchError, Offset, ProducerId};
 use millrace_storage::ReadError;
 use std::collections::BTreeSet;
@@ -128,7 +127,7 @@ fn note_transaction(batch: &Batch, unmarked: &mut BTreeSet<ProducerId>) {
 
 fn replay_batch<M: Machine>(batch: &Batch, machine: &mut M, now: Now) -> usize {
     let header = batch.header();
-    let section = match unpack(batch) {
+    let section = match plain_records(batch, LARGEST_SECTION) {
         Ok(section) => section,
         Err(error) => {
             tracing::error!(offset = %header.base_offset, %error, "a batch of the coordinator's log that cannot be read is skipped");
@@ -161,23 +160,12 @@ fn replay_batch<M: Machine>(batch: &Batch, machine: &mut M, now: Now) -> usize {
     count
 }
 
-fn unpack(batch: &Batch) -> Result<Bytes, CodecError> {
-    let section = batch.records_section();
-    let codec = Compression::of(batch.header().attributes)?;
-    if codec == Compression::None {
-        return Ok(section);
-    }
-    let mut unpacked = Vec::new();
-    codec::decompress(codec, &section, LARGEST_SECTION, &mut unpacked)?;
-    Ok(unpacked.into())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_model::Timestamp;
     use millrace_model::builder::BatchBuilder;
     use millrace_model::record::encode::HeaderSource;
+    use millrace_model::{Compression, Timestamp};
 
     fn gzip(value: usize) -> Batch {
         let mut builder = BatchBuilder::new().compression(Compression::Gzip, None);
@@ -187,9 +175,9 @@ mod tests {
 
     #[test]
     fn a_small_batch_that_decompresses_to_much_is_skipped() {
-        assert!(unpack(&gzip(1 << 20)).is_ok());
+        assert!(plain_records(&gzip(1 << 20), LARGEST_SECTION).is_ok());
         let large = gzip(100 << 20);
         assert!(large.bytes().len() < 1 << 20, "clients can produce it");
-        assert!(unpack(&large).is_err());
+        assert!(plain_records(&large, LARGEST_SECTION).is_err());
     }
 }
