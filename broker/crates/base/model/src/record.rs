@@ -270,20 +270,6 @@ impl<'a> Headers<'a> {
     /// No headers.
     pub const EMPTY: Self = Self { raw: &[0], count: 0 };
 
-    /// Parses encoded headers: the count, then the headers. No bytes may follow them.
-    ///
-    /// # Errors
-    /// The errors of a record's headers, with the record index 0.
-    pub fn parse(raw: &'a [u8]) -> Result<Self, RecordError> {
-        Self::read(raw).ok_or_else(|| {
-            let mut from = Cursor { left: raw, index: 0 };
-            match from.headers() {
-                Ok(()) => RecordError::Slack { index: 0, bytes: from.left.len() },
-                Err(error) => error,
-            }
-        })
-    }
-
     fn read(raw: &'a [u8]) -> Option<Self> {
         let mut left = raw;
         let count = u32::try_from(varint(&mut left)?).ok()?;

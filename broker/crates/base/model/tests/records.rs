@@ -1,7 +1,7 @@
 //! Tests of record views with encoded records and with random bytes.
 
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
-use millrace_model::record::{Headers, RecordError, Records};
+use millrace_model::record::{RecordError, Records};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -66,7 +66,6 @@ proptest! {
             let headers: Vec<_> =
                 view.headers().iter().map(|h| (h.key.to_vec(), h.value.map(<[u8]>::to_vec))).collect();
             prop_assert_eq!(&headers, &record.headers);
-            prop_assert_eq!(Headers::parse(view.headers().raw()), Ok(view.headers()));
             if let Some(key) = view.key() {
                 let at = key.as_ptr().addr() - section.as_ptr().addr();
                 prop_assert_eq!(&section[at..at + key.len()], key);
@@ -134,7 +133,6 @@ proptest! {
     #[test]
     fn reading_random_bytes_never_panics(section in vec(any::<u8>(), 0..200), count: i32) {
         let _ = Records::new(&section, count).check();
-        let _ = Headers::parse(&section);
     }
 }
 

@@ -11,7 +11,7 @@ use millrace_model::builder::Section;
 use millrace_model::codec::{compress, decompress};
 use millrace_model::legacy::{Converter, ENTRY_PREFIX, LegacyMessage, entry_len};
 use millrace_model::record::encode::{self, RecordParts};
-use millrace_model::record::{Headers, RecordView, Records};
+use millrace_model::record::{RecordView, Records};
 use millrace_model::validate::{self, Rules};
 use millrace_model::{Batch, BatchHeader, Compression, Timestamp, rewrite};
 
@@ -112,7 +112,6 @@ fn same_records(header: &BatchHeader, plain: &[u8], section: Section) {
 /// Fuzzes uncompressed records. The first four bytes are the records count.
 pub fn records(data: &[u8]) {
     let Some((count, section)) = data.split_first_chunk() else { return };
-    let _ = Headers::parse(section);
     // Nearly all random counts are too large for the bytes, so a small one is tried too.
     for count in [i32::from_be_bytes(*count), i32::from(count[3])] {
         let mut read = 0;
