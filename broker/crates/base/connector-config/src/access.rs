@@ -2,9 +2,10 @@
 
 use super::classes::plugin_of;
 use super::foreign::{ConnectorTraits, Translation};
-use super::{CLASS, items, typed};
+use super::{CLASS, typed};
 use millrace_config::bucket::{Credentials, WORKLOAD_VARIABLES};
 use millrace_config::client::problem;
+use millrace_config::kafka_keys::list_items;
 use millrace_metadata::{ICEBERG, Settings};
 use millrace_model::BoxError;
 use millrace_plugin_types::{Address, AttachmentOptions, FieldProblem, Grants, InvalidAddress};
@@ -174,7 +175,7 @@ impl ConnectorPolicy {
             check: impl Fn(&str) -> Result<T, E>,
         ) -> Vec<T> {
             let field = format!("grants.{key}");
-            let checked: Result<_, E> = items(stored.get(&field).map_or("", String::as_str)).map(check).collect();
+            let checked: Result<_, E> = list_items(stored.get(&field).map_or("", String::as_str)).map(check).collect();
             checked.map_err(|error| problems.push(problem(&field, error))).unwrap_or_default()
         }
         let problems = &mut resolved.problems;

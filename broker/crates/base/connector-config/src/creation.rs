@@ -1,8 +1,8 @@
 //! The settings `topic.creation.*`, with which a source creates its topics (KIP-158).
 
-use super::{Reader, items, whole_names};
+use super::{Reader, whole_names};
 use itertools::Itertools as _;
-use millrace_config::kafka_keys;
+use millrace_config::kafka_keys::{self, list_items};
 use millrace_metadata::Settings;
 use regex::Regex;
 
@@ -41,7 +41,7 @@ impl CreationGroup {
 
 /// Returns true if the key is a setting of a group that the config lists.
 pub fn is_of_creation_group(settings: &Settings, key: &str) -> bool {
-    let mut groups = items(settings.get(GROUPS).map_or("", String::as_str));
+    let mut groups = list_items(settings.get(GROUPS).map_or("", String::as_str));
     groups.any(|group| key.starts_with(&format!("topic.creation.{group}.")))
 }
 
@@ -61,7 +61,7 @@ impl Reader<'_> {
 
     /// A group has the default settings, except those that it names.
     pub(super) fn creation_groups(&mut self, default: &TopicCreation) -> Vec<CreationGroup> {
-        let names = Vec::from_iter(items(self.text(GROUPS).unwrap_or_default()).filter(|name| *name != "default"));
+        let names = Vec::from_iter(list_items(self.text(GROUPS).unwrap_or_default()).filter(|name| *name != "default"));
         if names.len() > MAX_GROUPS {
             self.complain(GROUPS, format!("a connector can have {MAX_GROUPS}"));
             return Vec::new();
@@ -69,7 +69,7 @@ impl Reader<'_> {
         let group = |name| {
             let prefix = format!("topic.creation.{name}.");
             let [included, excluded] = ["include", "exclude"]
-                .map(|key| self.parsed(&format!("{prefix}{key}"), |text| whole_names(&items(text).join("|"))));
+                .map(|key| self.parsed(&format!("{prefix}{key}"), |text| whole_names(&list_items(text).join("|"))));
             let own = self.creation(&prefix);
             let creation = TopicCreation {
                 is_set: true,

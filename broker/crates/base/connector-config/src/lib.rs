@@ -44,7 +44,8 @@ pub use withheld::{masked, restore_secrets};
 use creation::{CreationGroup, TOPIC_CREATION};
 use foreign::{OLD_PREFIX, OTHER_TOPIC};
 use itertools::Itertools as _;
-use millrace_config::{topic_name, units};
+use millrace_config::kafka_keys::list_items;
+use millrace_config::{client, topic_name, units};
 use millrace_metadata::{ConnectorKind, Settings, check_topic_name};
 use millrace_model::{Compression, NodeId};
 use millrace_plugin_types::{ConnectorLimits, FieldProblem, Limits};
@@ -126,11 +127,6 @@ pub struct ConnectorSettings {
 pub const DEFAULT_LIMITS: ConnectorLimits =
     ConnectorLimits { memory: 64 << 20, time: Duration::from_secs(10), wait: Duration::from_secs(300) };
 
-/// Returns the items of a list that is separated by commas.
-fn items(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').map(str::trim).filter(|item| !item.is_empty())
-}
-
 /// Compiles a pattern that must match whole names.
 fn whole_names(text: &str) -> Result<Regex, String> {
     let whole = Regex::new(text).and_then(|_| RegexBuilder::new(&format!("^(?:{text})$")).size_limit(1 << 20).build());
@@ -155,7 +151,7 @@ impl<'a> Reader<'a> {
 
     /// Returns a setting. An empty one counts as missing.
     fn text(&self, key: &str) -> Option<&'a str> {
-        self.settings.get(key).map(|text| text.trim()).filter(|text| !text.is_empty())
+        client::get(self.settings, key)
     }
 
     fn parsed<T, E: ToString>(&mut self, key: &str, parse: impl FnOnce(&str) -> Result<T, E>) -> Option<T> {
@@ -213,7 +209,7 @@ impl<'a> Reader<'a> {
             return Topics::Matching(pattern);
         }
         let name = |name: &str| check_topic_name(name).map(|()| name.to_owned());
-        Topics::Named(self.parsed("topics", |text| items(text).map(name).collect()).unwrap_or_default())
+        Topics::Named(self.parsed("topics", |text| list_items(text).map(name).collect()).unwrap_or_default())
     }
 
     fn limits(&mut self) -> ConnectorLimits {

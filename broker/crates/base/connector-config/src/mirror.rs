@@ -3,7 +3,8 @@
 use super::fields::{Definition, field, for_plugin};
 use super::mirror_schemas::{self, CopiedSchemas};
 use super::mirror_security::{self, misplaced_protocol};
-use super::{ConnectorSettings, Converter, DEAD_LETTERS, Reader, items, whole_names};
+use super::{ConnectorSettings, Converter, DEAD_LETTERS, Reader, whole_names};
+use millrace_config::kafka_keys::list_items;
 use millrace_metadata::{Settings, check_topic_name};
 use millrace_plugin_types::FieldType::{Boolean, Integer, Text, Texts};
 use millrace_plugin_types::{Address, Field, FieldProblem};
@@ -120,7 +121,7 @@ pub struct MirrorSettings {
 
 impl Reader<'_> {
     fn patterns(&mut self, key: &str) -> Patterns {
-        Patterns(self.parsed(key, |text| items(text).map(whole_names).collect()).unwrap_or_default())
+        Patterns(self.parsed(key, |text| list_items(text).map(whole_names).collect()).unwrap_or_default())
     }
 
     pub(super) fn seconds(&mut self, key: &str) -> Duration {
@@ -195,7 +196,7 @@ impl MirrorSettings {
             let reason = format!("set either {SOURCE} or {TARGET}; the other side is this cluster");
             reader.complain(TARGET, reason);
         }
-        let addresses = |text: &str| items(text).map(str::parse).collect::<Result<Vec<Address>, _>>();
+        let addresses = |text: &str| list_items(text).map(str::parse).collect::<Result<Vec<Address>, _>>();
         let bootstrap = reader.parsed(if is_inbound { SOURCE } else { TARGET }, addresses).unwrap_or_default();
         let granted = addresses(reader.text("grants.network").unwrap_or_default()).unwrap_or_default();
         if let Some(address) = bootstrap.iter().find(|address| !granted.contains(address)) {

@@ -1,10 +1,11 @@
 //! The settings with which a mirror connects to its other cluster: those of a Kafka client, after `source.cluster.` or
 //! `target.cluster.`.
 
+use super::Resolved;
 use super::fields::field;
-use super::{Resolved, items};
 use millrace_config::HostPort;
 use millrace_config::client::{ClientSecurity, Login, SECRET_KEYS, TokenSource, is_security_key};
+use millrace_config::kafka_keys::list_items;
 use millrace_metadata::Settings;
 use millrace_plugin_types::{Address, Field, FieldProblem, FieldType};
 use millrace_secrets::{has_references, without};
@@ -96,7 +97,7 @@ pub fn mirror_security(
 }
 
 fn granted<'a>(stored: &'a Settings, key: &str) -> impl Iterator<Item = &'a str> {
-    items(stored.get(key).map_or("", String::as_str))
+    list_items(stored.get(key).map_or("", String::as_str))
 }
 
 /// Fails for a file that is in no granted directory.

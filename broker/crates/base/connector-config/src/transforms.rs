@@ -2,7 +2,8 @@
 
 use super::classes::{is_database_source, is_java_transform, is_native, simple_name};
 use super::router::Router;
-use super::{CLASS, Converter, Reader, items, whole_names};
+use super::{CLASS, Converter, Reader, whole_names};
+use millrace_config::kafka_keys::list_items;
 use millrace_metadata::{ConnectorKind, Settings};
 use millrace_plugin_types::FieldProblem;
 use regex::Regex;
@@ -112,7 +113,7 @@ pub(super) fn is_run_by_broker(settings: &Settings, key: &str) -> bool {
 
 /// Returns a problem for each transform or predicate that has settings but is not in force.
 pub fn unlisted_transforms(settings: &Settings) -> Vec<FieldProblem> {
-    let listed = |list: &str| Vec::from_iter(items(settings.get(list).map_or("", String::as_str)));
+    let listed = |list: &str| Vec::from_iter(list_items(settings.get(list).map_or("", String::as_str)));
     let transforms = listed("transforms");
     let used = transforms.iter().filter_map(|name| settings.get(&format!("transforms.{name}.predicate")));
     let predicates = [listed("predicates"), used.map(|name| name.trim()).collect()].concat();
@@ -136,13 +137,13 @@ pub fn unlisted_transforms(settings: &Settings) -> Vec<FieldProblem> {
 impl<'a> Reader<'a> {
     /// Returns the classes of the transforms.
     pub(super) fn transform_classes(&self) -> Vec<&'a str> {
-        let names = items(self.text("transforms").unwrap_or_default());
+        let names = list_items(self.text("transforms").unwrap_or_default());
         names.map(|name| self.text(&format!("transforms.{name}.type")).unwrap_or_default()).collect()
     }
 
     /// Reads the transforms. `later` are the converters through which their results pass.
     pub(super) fn transforms(&mut self, kind: ConnectorKind, later: [Converter; 2]) -> Vec<Transform> {
-        let names: Vec<_> = items(self.text("transforms").unwrap_or_default()).collect();
+        let names: Vec<_> = list_items(self.text("transforms").unwrap_or_default()).collect();
         if names.len() > MAX_TRANSFORMS {
             self.complain("transforms", format!("a connector can have {MAX_TRANSFORMS}"));
             return Vec::new();
@@ -226,7 +227,7 @@ impl<'a> Reader<'a> {
         let added = self.settings.iter().filter(|(key, _)| key.ends_with(".add.fields"));
         self.traits.reads_envelopes
             && self.transforms_read_schemas()
-            && !added.flat_map(|(_, list)| items(list)).any(is_inserted)
+            && !added.flat_map(|(_, list)| list_items(list)).any(is_inserted)
     }
 
     /// Reads a class that `connect-transforms` runs. The README of that plugin describes the keys that are added.
