@@ -12,8 +12,8 @@ use thiserror::Error;
 /// The credentials of one user.
 pub type Credentials = BTreeMap<ScramMechanism, ScramCredential>;
 
-/// The iterations that Kafka accepts.
-const ITERATIONS: RangeInclusive<u32> = 4096..=16_384;
+/// The iterations that Kafka accepts for a credential.
+pub const ITERATIONS: RangeInclusive<u32> = 4096..=16_384;
 const SALT_BYTES: RangeInclusive<usize> = 1..=1024;
 
 /// The reason why texts are not the credentials of a user.

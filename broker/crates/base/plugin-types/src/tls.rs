@@ -34,7 +34,7 @@ pub enum Verification {
     Full,
 }
 
-/// Whether a server asks for the certificate of a client.
+/// Whether a server asks for the certificate of a client (`ssl.client.auth`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAuth {
     /// It does not.

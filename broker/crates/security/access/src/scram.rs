@@ -12,11 +12,10 @@ use millrace_metadata::security::{Hidden, ScramCredential, ScramMechanism};
 use millrace_model::Random;
 use ring::{digest, hmac, pbkdf2};
 use std::num::NonZeroU32;
-use std::ops::RangeInclusive;
 use subtle::ConstantTimeEq;
 
-/// The iterations that Kafka accepts for a credential.
-pub const ITERATIONS: RangeInclusive<u32> = 4096..=16_384;
+pub use millrace_config::credential::ITERATIONS;
+
 /// The iterations that `kafka-configs` chooses.
 pub const DEFAULT_ITERATIONS: u32 = 4096;
 

@@ -50,6 +50,7 @@ pub use group::{
 pub use holds::{RetentionHold, held_bytes, retention_holds};
 pub use internal::within_limits;
 pub use keys::{BrokerKeys, Source};
+pub use millrace_plugin_types::tls::ClientAuth;
 pub use oauth::{KeySource, OAuthSettings};
 pub use options::{GroupOptions, QuorumOptions, ReplicationOptions, TxnOptions};
 pub use provider::{ProviderAccess, Proxy};
@@ -65,7 +66,7 @@ pub use subscription::{SubscriptionSettings, subscription_keys};
 pub use syncing::is_synced_topic;
 pub use tables::{DELETE_SCOPE, TableRules, copies_of, has_typed_keys, may_change_table_rules, table_rules};
 pub use tiering::{TIERED_STORAGE, validate_tiering};
-pub use tls::{COMMON_NAME, ClientAuth, Store, TlsSettings};
+pub use tls::{COMMON_NAME, Store, TlsSettings};
 pub use topic::is_local_key;
 pub use value::{Value, list_items, parse};
 

@@ -5,6 +5,7 @@
 
 use super::keys::Values;
 use super::{BrokerKeys, KeyError, conflict, invalid};
+use millrace_plugin_types::tls::ClientAuth;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Read};
@@ -26,18 +27,6 @@ const REVOKED: &str = "ssl.crl.location";
 pub(super) const OF_PROVIDER: &str = "sasl.oauthbearer.truststore.location";
 /// The largest store in bytes. The certificates of a whole operating system have a tenth of it.
 const LARGEST_STORE: u64 = 4 << 20;
-
-/// Whether a port asks its clients for a certificate (`ssl.client.auth`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ClientAuth {
-    /// It does not.
-    #[default]
-    None,
-    /// It does, and a client without one is anonymous.
-    Requested,
-    /// It does, and refuses a client without one.
-    Required,
-}
 
 /// A file or a text with certificates or keys.
 #[derive(Clone, PartialEq, Eq)]
