@@ -7,25 +7,18 @@
 //! Strings have the quotes and escapes of Java's `StreamTokenizer`. Errors give a position but no text, which could be a password.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::iter::Peekable;
 use std::str::FromStr;
 use thiserror::Error;
 
-/// A login module with its options.
-#[derive(Clone, Default, PartialEq, Eq)]
+/// A login module with its options. `Debug` shows only their names, because some values are passwords.
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
+#[debug("Jaas({module:?}, {:?})", options.keys())]
 pub struct Jaas {
     /// The name of its class.
     pub module: String,
     /// Its options, such as `username` and `password`.
     pub options: BTreeMap<String, String>,
-}
-
-/// Shows only the names of the options, because some values are passwords.
-impl fmt::Debug for Jaas {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Jaas").field(&self.module).field(&self.options.keys()).finish()
-    }
 }
 
 /// A malformed JAAS line.

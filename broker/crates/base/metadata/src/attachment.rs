@@ -385,26 +385,19 @@ impl Image {
 }
 
 /// The record at which an attachment begins if it has no committed offset yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, derive_more::Display)]
 #[serde(rename_all = "kebab-case")]
 pub enum StartAt {
     /// The first record of each partition.
+    #[display("beginning")]
     Beginning,
     /// The first record after the attachment was added.
+    #[display("now")]
     Now,
     /// The first record of each partition with at least this offset.
+    #[display("offset {_0}")]
     Offset(i64),
     /// The first record of each partition with at least this timestamp.
+    #[display("timestamp {_0}")]
     Time(i64),
-}
-
-impl fmt::Display for StartAt {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Beginning => f.write_str("beginning"),
-            Self::Now => f.write_str("now"),
-            Self::Offset(offset) => write!(f, "offset {offset}"),
-            Self::Time(time) => write!(f, "timestamp {time}"),
-        }
-    }
 }

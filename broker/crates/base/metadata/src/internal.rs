@@ -12,7 +12,6 @@ use crate::{ApplyError, ConnectorKind, ContentHash, Image, Settings, TargetState
 use ConfigLimit::{AtLeast, Exactly};
 use millrace_model::{IntoOrdered as _, TopicId};
 use std::collections::BTreeMap;
-use std::fmt;
 use thiserror::Error;
 
 /// What the brokers keep in a topic of their own.
@@ -41,11 +40,12 @@ pub enum InternalTopic {
 }
 
 /// The values of a config with which an internal topic works.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum ConfigLimit {
     /// Only this one.
     Exactly(&'static str),
     /// This number, larger ones, and the negative ones that stand for no limit.
+    #[display("at least {_0}")]
     AtLeast(i64),
 }
 
@@ -116,15 +116,6 @@ impl ConfigLimit {
         match self {
             Exactly(only) => only.to_owned(),
             AtLeast(least) => least.to_string(),
-        }
-    }
-}
-
-impl fmt::Display for ConfigLimit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Exactly(only) => f.write_str(only),
-            AtLeast(least) => write!(f, "at least {least}"),
         }
     }
 }

@@ -8,12 +8,11 @@
 use crate::migration::FIRST_LEVEL;
 use crate::{ApplyError, Image, Response};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use thiserror::Error;
 
 /// A version of the metadata that this release knows. Others cannot be decoded, so a node never applies what follows
 /// them in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display)]
 #[serde(try_from = "i16", into = "i16")]
 pub struct MetadataVersion(i16);
 
@@ -63,12 +62,6 @@ impl TryFrom<i16> for MetadataVersion {
     fn try_from(level: i16) -> Result<Self, UnknownVersion> {
         let known = FIRST_LEVEL..=Self::NEWEST.level();
         if known.contains(&level) { Ok(Self(level)) } else { Err(UnknownVersion { level }) }
-    }
-}
-
-impl fmt::Display for MetadataVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.level().fmt(f)
     }
 }
 

@@ -4,7 +4,6 @@ use super::keys::Values;
 use super::{BrokerKeys, KeyError, ProviderAccess, conflict_of, list_items};
 use crate::client::HttpUrl;
 use crate::jaas::Jaas;
-use std::fmt;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,9 +16,10 @@ const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
 const FILE_REFRESH: Duration = Duration::from_secs(1);
 
 /// The place of a JSON Web Key Set (RFC 7517).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum KeySource {
     /// A file on this node.
+    #[display("{}", _0.display())]
     File(PathBuf),
     /// A URL.
     Url(HttpUrl),
@@ -52,15 +52,6 @@ impl KeySource {
             return Err(conflict_of(URL, &format!("{reason}; use https, or set {ALLOW_HTTP} = true")));
         }
         Ok(Self::Url(url))
-    }
-}
-
-impl fmt::Display for KeySource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File(path) => path.display().fmt(f),
-            Self::Url(url) => url.fmt(f),
-        }
     }
 }
 

@@ -6,7 +6,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use millrace_model::TopicPartition;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::queues::{Progress, StateBatch};
-use std::fmt;
 use std::sync::Arc;
 use thiserror::Error;
 
@@ -26,19 +25,15 @@ pub mod delivery {
 pub const FROM_BEGINNING: i64 = -2;
 
 /// A share-partition: a partition as one share group reads it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+///
+/// It is displayed in Kafka's form of the key, whose hash determines the coordinator.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{group}:{}:{}", URL_SAFE_NO_PAD.encode(at.topic.get()), at.partition)]
 pub struct StateKey {
     /// The group.
     pub group: Arc<str>,
     /// The partition of a topic or of a view.
     pub at: TopicPartition,
-}
-
-/// Kafka's form of the key, whose hash determines the coordinator.
-impl fmt::Display for StateKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}:{}", self.group, URL_SAFE_NO_PAD.encode(self.at.topic.get()), self.at.partition)
-    }
 }
 
 /// The state of a share-partition, or a change of it.
