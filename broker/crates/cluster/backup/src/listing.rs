@@ -39,19 +39,7 @@ pub(crate) struct Listing {
 
 /// Finds the points whose numbers are above `after`. Fails only during an outage of the store.
 pub(crate) async fn list_points(bucket: &Bucket, after: u64) -> Result<Listing, BucketError> {
-    let mut found: Vec<(u64, String)> = Vec::new();
-    let mut last_key = keys::point(after, u64::MAX);
-    loop {
-        let page = bucket.list(keys::POINTS, Some(last_key.as_str())).await?;
-        let Some(last) = page.last() else { break };
-        last_key.clone_from(&last.key);
-        for object in page {
-            if let Some(Key::OfPoint(number)) = Key::parse(&object.key) {
-                found.push((number, object.key));
-            }
-        }
-    }
-    let found = sample(found);
+    let found = sample(list_numbered(bucket, keys::POINTS, Some(keys::point(after, u64::MAX))).await?);
     let mut listing = Listing::default();
     for some in found.chunks(POINTS_AT_ONCE) {
         let mut reads = Vec::new();
@@ -76,6 +64,25 @@ pub(crate) async fn list_points(bucket: &Bucket, after: u64) -> Result<Listing, 
     }
     keep_one_history(&mut listing.points);
     Ok(listing)
+}
+
+/// Returns the keys in a folder that follow `after`, each with the number of its restore point.
+pub(crate) async fn list_numbered(
+    bucket: &Bucket,
+    folder: &str,
+    mut after: Option<String>,
+) -> Result<Vec<(u64, String)>, BucketError> {
+    let mut found = Vec::new();
+    loop {
+        let page = bucket.list(folder, after.as_deref()).await?;
+        let Some(last) = page.last() else { return Ok(found) };
+        after = Some(last.key.clone());
+        for object in page {
+            if let Some(Key::OfPoint(number)) = Key::parse(&object.key) {
+                found.push((number, object.key));
+            }
+        }
+    }
 }
 
 /// Keeps the last items, and evenly spaced ones from the first on.

@@ -5,10 +5,10 @@
 //! unmounted. The attempt that has missed the head can have written an image and a point, which therefore prove nothing.
 
 use super::Points;
-use crate::listing::{ListedPoint, list_points};
+use crate::listing::{ListedPoint, list_numbered, list_points};
 use crate::owner::{has_used, load_head};
 use crate::restore::open_image;
-use millrace_bucket::keys::{self, Key};
+use millrace_bucket::keys;
 use millrace_bucket::{BucketError, Head, PointRef, Version, section};
 use millrace_metadata::Image;
 use millrace_model::{ProblemSubject, lock};
@@ -138,17 +138,6 @@ impl Points {
 
     /// Returns the key in a folder that was written for the latest point, with the number of that point.
     async fn newest_in(&self, folder: &str) -> Result<Option<(u64, String)>, BucketError> {
-        let mut newest = None;
-        let mut after: Option<String> = None;
-        loop {
-            let page = self.context.bucket.list(folder, after.as_deref()).await?;
-            let Some(last) = page.last() else { return Ok(newest) };
-            after = Some(last.key.clone());
-            for object in page {
-                if let Some(Key::OfPoint(number)) = Key::parse(&object.key) {
-                    newest = newest.max(Some((number, object.key)));
-                }
-            }
-        }
+        Ok(list_numbered(&self.context.bucket, folder, None).await?.into_iter().max())
     }
 }

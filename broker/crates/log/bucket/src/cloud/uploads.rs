@@ -17,6 +17,7 @@ use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HeaderValue, SERVER};
 use md5::{Digest, Md5};
 use millrace_config::bucket::{CloudOptions, Provider};
+use millrace_model::BoxError;
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::azure::{AzureAuthorizer, AzureCredential};
 use object_store::client::{HttpRequest, HttpRequestBody};
@@ -24,8 +25,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The bytes that are hashed before the other requests of the thread get a turn. MD5 takes half a millisecond for them.
 const STRIDE: usize = 256 << 10;
-
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The signature that covers the headers of a request.
 pub(super) enum Signature {
