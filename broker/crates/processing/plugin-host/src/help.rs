@@ -25,8 +25,7 @@ impl Runtime {
         if pre.component().get_export_index(None, HELP).is_none() {
             return Ok(None);
         }
-        let mut state = State::named(&self.0, Arc::default(), Arc::default(), HELP_MEMORY, &self.0.budget.share());
-        state.time = self.0.options.start_time;
+        let state = State::named(&self.0, Arc::default(), Arc::default(), HELP_MEMORY, &self.0.budget.share());
         state.shared_log.mute();
         let (mut store, instance) = instantiate(&self.0, pre, state)?;
         let help = function::<State, (), (Help,)>(&instance, &mut store, HELP, "help")?;

@@ -8,10 +8,11 @@ use crate::logs::WaitingLines;
 use crate::options::RuntimeOptions;
 use crate::ticker::{RunningGuard, Ticker};
 use millrace_model::{Clock, Random, lock};
-use std::fmt;
 use std::sync::{Arc, Mutex};
 use wasmtime::Engine;
 
+#[derive(derive_more::Debug)]
+#[debug("Host({budget:?})")]
 pub(crate) struct Host {
     pub engine: Engine,
     pub layout: Layout,
@@ -24,13 +25,6 @@ pub(crate) struct Host {
     pub ticker: Option<Ticker>,
     /// `None` until a connector is loaded.
     pub connectors: Mutex<Option<Arc<ConnectorHost>>>,
-}
-
-impl fmt::Debug for Host {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let interrupt = self.options.interruption;
-        f.debug_struct("Host").field("budget", &self.budget).field("interrupt", &interrupt).finish_non_exhaustive()
-    }
 }
 
 impl Host {

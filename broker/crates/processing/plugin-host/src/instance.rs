@@ -21,7 +21,6 @@ use crate::state::{Mode, State};
 use crate::ticker;
 use crate::windows::zones_for_guest;
 use millrace_plugin_types::{AttachmentOptions, Fault};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use wasmtime::component::{ComponentType, Func, InstancePre, Lower, TypedFunc};
@@ -72,6 +71,8 @@ enum AnyStore {
     Granted(Store<ConnectorState>),
 }
 
+#[derive(derive_more::Debug)]
+#[debug("Instance({kind:?}, {} bytes)", self.memory())]
 pub(crate) struct Instance {
     store: AnyStore,
     kind: Kind,
@@ -86,12 +87,6 @@ pub(crate) struct Instance {
     /// The client for which it was started.
     pub(crate) caller: Option<Arc<CallerIdentity>>,
     interrupt: Interruption,
-}
-
-impl fmt::Debug for Instance {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Instance").field("kind", &self.kind).field("memory", &self.memory()).finish_non_exhaustive()
-    }
 }
 
 impl Instance {

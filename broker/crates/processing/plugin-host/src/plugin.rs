@@ -71,7 +71,8 @@ impl Direction {
 }
 
 /// A compiled plugin with the files of its component. Clones share both.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Plugin({}, {:?})", self.hash(), self.kind())]
 pub struct Plugin(pub(crate) Arc<Compiled>, pub(crate) Arc<BundledFiles>);
 
 pub(crate) struct Compiled {
@@ -96,12 +97,6 @@ pub(crate) enum Linked {
         interface: String,
     },
     Connector(InstancePre<ConnectorState>),
-}
-
-impl fmt::Debug for Plugin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Plugin").field("hash", &self.0.hash).field("kind", &self.kind()).finish_non_exhaustive()
-    }
 }
 
 impl Plugin {

@@ -122,6 +122,8 @@ struct Queue {
     is_control: bool,
 }
 
+#[derive(derive_more::Debug)]
+#[debug("lane {id}: {} waiting, {running} running, {demoted} demoted, {used} ns", waiting.len())]
 struct LaneQueue {
     id: u64,
     tenant: Tenant,
@@ -138,13 +140,6 @@ struct LaneQueue {
 impl LaneQueue {
     fn has_jobs(&self) -> bool {
         self.running + self.demoted + self.waiting.len() > 0
-    }
-}
-
-impl fmt::Debug for LaneQueue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { id, waiting, running, demoted, used, .. } = self;
-        write!(f, "lane {id}: {} waiting, {running} running, {demoted} demoted, {used} ns", waiting.len())
     }
 }
 

@@ -37,6 +37,8 @@ const RESTART_DELAY_NS: u64 = 1_000_000_000;
 type PipelineStart = Shared<BoxFuture<'static, Result<Arc<Pipeline>, AttachmentError>>>;
 
 /// The produce stage of a topic, the fetch stage of a view, or one attachment at the follow stage. All partitions of the topic share it.
+#[derive(derive_more::Debug)]
+#[debug("TopicStage({topic}, {stage})")]
 pub struct TopicStage {
     plugins: Arc<PluginsInner>,
     topic: Arc<str>,
@@ -81,13 +83,6 @@ struct BatchJob {
     stores: Stores,
     metrics: Arc<PipelineMetrics>,
     absent_fields: Weak<AbsentFields>,
-}
-
-impl fmt::Debug for TopicStage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let plugins: Vec<_> = self.attachments.iter().map(|attachment| attachment.plugin.to_string()).collect();
-        f.debug_struct("TopicStage").field("topic", &self.topic).field("plugins", &plugins).finish_non_exhaustive()
-    }
 }
 
 impl TopicStage {

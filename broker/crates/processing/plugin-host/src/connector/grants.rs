@@ -55,19 +55,13 @@ pub fn connect_granted<'a>(grants: &'a Grants, address: &'a Address) -> BoxFutur
     })
 }
 
-/// A request for an address that a grant does not have.
-#[derive(Debug)]
+/// A request for an address that a grant does not have. Its text names the grant as the config of a connector does.
+#[derive(Debug, derive_more::Display)]
+#[display("grants.{key} does not have {address}")]
 pub(super) struct DeniedRequest {
     /// `network` or `listen`.
     pub(super) key: &'static str,
     pub(super) address: String,
-}
-
-/// Names the grant as the config of a connector does.
-impl fmt::Display for DeniedRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "grants.{} does not have {}", self.key, self.address)
-    }
 }
 
 /// Decides about the network requests of one instance.
