@@ -55,7 +55,7 @@ impl FileService {
             ));
         }
         let mut exporter = Exporter::new(&image, self.guard.authorizer(), caller, self.builtins);
-        exporter.add_topic(topic, |plugin| check_plugin_version(&plugin.version).is_ok());
+        exporter.add_topic(topic, |plugin| check_plugin_version(plugin.plain_version()).is_ok());
         Ok(exporter.export)
     }
 
