@@ -149,6 +149,13 @@ pub fn exact_bytes(bytes: u64) -> String {
     unit.map_or_else(|| bytes.to_string(), |(unit, size)| format!("{}{unit}", bytes / size))
 }
 
+/// Formats milliseconds in the largest unit of which they are a multiple.
+pub fn exact_period(ms: u64) -> String {
+    let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
+    let (unit, size) = units.into_iter().find(|(_, size)| ms > 0 && ms.is_multiple_of(*size)).unwrap_or(("ms", 1));
+    format!("{}{unit}", ms / size)
+}
+
 /// Formats the time since an event in its largest suitable unit.
 pub fn show_age(ms: i64) -> String {
     match ms.max(0) / 1000 {

@@ -8,7 +8,7 @@ use super::FileService;
 use itertools::Itertools as _;
 use millrace_access::{Caller, Operation, Resource, Right};
 use millrace_api::ApplyRequest;
-use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
+use millrace_config::kafka_keys::{RecordFormat, TopicSchemas, list_items};
 use millrace_config::{Problem, Problems};
 use millrace_connect::iceberg_grants;
 use millrace_connector_config::{CLASS, masked};
@@ -154,7 +154,7 @@ pub(super) fn stated_settings(spec: &ConnectorSpec, topic: &Topic, image: &Image
 }
 
 fn items(list: &str) -> BTreeSet<&str> {
-    list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
+    list_items(list).collect()
 }
 
 fn is_directory(warehouse: &str) -> bool {

@@ -17,7 +17,7 @@ mod writer;
 pub use access::access_file;
 pub use connector::{add_iceberg_table, connector_file};
 pub use schema::{numbered_versions, schema_file};
-pub use topic::{duration, topic_file};
+pub use topic::topic_file;
 
 use millrace_metadata::{ContentHash, PluginReference};
 

@@ -4,7 +4,7 @@ use super::{ExportedFile, IsRegistered, Owners, query};
 use millrace_config::kafka_keys::{
     BrokerKeys, DEAD_LETTER_TOPIC, DECLARED_TOPICS, QueueSettings, QueueStart, UNLIMITED_HOLD, WORKER_TOPICS,
 };
-use millrace_config::units::{date_text, exact_bytes, timestamp_text};
+use millrace_config::units::{date_text, exact_bytes, exact_period, timestamp_text};
 use millrace_files::query::{Definition, PluginTable, default_limits, plugin_tables};
 use millrace_files::queue;
 use millrace_files::topic::{MEMORY, TIME, TIME_WITH_STATE};
@@ -136,8 +136,8 @@ fn write_follow(file: &mut ExportedFile, follow: &Follow) {
     file.set("state", follow.state_bytes.map(exact_bytes));
     file.set("standby", follow.standby.then_some(true));
     file.set("late", follow.time.keeps_late.then_some("dead-letter"));
-    file.set("idle-timeout", follow.time.idle_timeout_ms.map(duration));
-    file.set("upstream-idle", follow.time.upstream_idle_ms.map(duration));
+    file.set("idle-timeout", follow.time.idle_timeout_ms.map(exact_period));
+    file.set("upstream-idle", follow.time.upstream_idle_ms.map(exact_period));
     file.set("retract", follow.retracts.then_some(true));
     file.set("rate", follow.rate);
 }
@@ -146,7 +146,7 @@ fn table(table: &LookupTable) -> Map<String, Value> {
     let keys = [
         ("topic", Some(table.topic.clone())),
         ("memory", Some(exact_bytes(table.memory_bytes))),
-        ("history", table.history_ms.map(duration)),
+        ("history", table.history_ms.map(exact_period)),
     ];
     keys.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?.into()))).collect()
 }
@@ -173,7 +173,7 @@ pub(super) fn write_component_settings(file: &mut ExportedFile, attachment: &Att
 fn limits(Attachment { limits, .. }: &Attachment, (memory, time): (u64, Duration)) -> Map<String, Value> {
     let all = [
         ("memory", (limits.memory_bytes != memory).then(|| exact_bytes(limits.memory_bytes).into())),
-        ("time", (u128::from(limits.time_ms) != time.as_millis()).then(|| duration(limits.time_ms.into()).into())),
+        ("time", (u128::from(limits.time_ms) != time.as_millis()).then(|| exact_period(limits.time_ms.into()).into())),
         ("failures", limits.failures.map(Value::from)),
     ];
     all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
@@ -187,7 +187,7 @@ fn write_queue(file: &mut ExportedFile, group: &str, configs: &BTreeMap<String, 
             ("from", text) => file.set(key, start(config, text)),
             (_, None) | ("expire-after", Some("0")) => {}
             ("lock" | "backoff" | "max-backoff" | "expire-after", Some(text)) => {
-                file.set(key, text.parse().ok().map(duration))
+                file.set(key, text.parse().ok().map(exact_period))
             }
             ("hold-retention", Some("0")) | ("dead-letter-topic", Some("")) => file.set(key, false),
             // A file cannot have a smaller size.
@@ -214,14 +214,7 @@ fn start(config: &str, text: Option<&str>) -> String {
     let configs = BTreeMap::from([(config.to_owned(), text.unwrap_or("earliest").to_owned())]);
     match QueueSettings::resolve(&configs, &BrokerKeys::default()).map(|it| it.start) {
         Ok(QueueStart::Earliest) => "beginning".to_owned(),
-        Ok(QueueStart::Before(age)) => duration((age.as_secs_f64() * 1000.0).round() as u64),
+        Ok(QueueStart::Before(age)) => exact_period((age.as_secs_f64() * 1000.0).round() as u64),
         Ok(QueueStart::Latest) | Err(_) => "end".to_owned(),
     }
-}
-
-/// Writes milliseconds in the largest unit of which they are a multiple.
-pub fn duration(ms: u64) -> String {
-    let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
-    let (unit, size) = units.into_iter().find(|(_, size)| ms > 0 && ms.is_multiple_of(*size)).unwrap_or(("ms", 1));
-    format!("{}{unit}", ms / size)
 }

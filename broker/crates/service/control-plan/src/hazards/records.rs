@@ -5,7 +5,7 @@ use crate::impact::{Deletions, LIMIT};
 use millrace_api::reports::ReportRequest;
 use millrace_api::{Hazard, HazardKind};
 use millrace_config::kafka_keys::TopicSettings;
-use millrace_config::units::exact_bytes;
+use millrace_config::units::{exact_bytes, exact_period};
 use millrace_control::stats::count;
 use millrace_metadata::{HOLD_RETENTION, Image, Topic};
 use tokio::time::Instant;
@@ -100,8 +100,8 @@ async fn of_configs(deletions: &Deletions<'_>, topic: &Topic, after: &Image, unt
 fn changes(old: &TopicSettings, new: &TopicSettings) -> Vec<String> {
     let mut changes = Vec::new();
     if let Some(age) = new.deleted_after_ms().filter(|age| old.deleted_after_ms().is_none_or(|old| *age < old)) {
-        let before = old.deleted_after_ms().map_or_else(|| "for ever".to_owned(), exact_period);
-        changes.push(format!("keeps records for {} instead of {before}", exact_period(age)));
+        let before = old.deleted_after_ms().map_or_else(|| "for ever".to_owned(), |ms| exact_period(ms.unsigned_abs()));
+        changes.push(format!("keeps records for {} instead of {before}", exact_period(age.unsigned_abs())));
     }
     if size_limit(new) < size_limit(old) {
         let size = |bytes: u64| match exact_bytes(bytes) {
@@ -122,13 +122,6 @@ fn changes(old: &TopicSettings, new: &TopicSettings) -> Vec<String> {
         changes.push("deletes its history in the bucket".to_owned());
     }
     changes
-}
-
-/// Writes milliseconds in the largest unit of which they are a multiple.
-fn exact_period(ms: i64) -> String {
-    let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
-    let (unit, size) = units.into_iter().find(|(_, size)| ms > 0 && ms % size == 0).unwrap_or(("ms", 1));
-    format!("{}{unit}", ms / size)
 }
 
 /// Returns the hazard for the unfinished jobs that only the hold of their queue keeps from the retention, now or later.

@@ -2,6 +2,7 @@
 //! connectors give them, such as `column.exclude.list`.
 
 use millrace_api::{Hazard, HazardKind};
+use millrace_config::kafka_keys::list_items;
 use millrace_metadata::Settings;
 
 /// What the items of a list stand for.
@@ -23,20 +24,16 @@ fn list_of(key: &str) -> Option<(List, &str)> {
     Some((list, scope.trim_end_matches('s')))
 }
 
-fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|item| !item.is_empty())
-}
-
 /// Returns a hazard for each list of hidden items that loses one, and for each list of shown items that is removed.
 pub(super) fn widened(subject: &str, old: &Settings, new: &Settings) -> Vec<Hazard> {
     let mut hazards = Vec::new();
     for (key, value) in old {
         let Some(list) = list_of(key) else { continue };
         let successors = new.iter().filter(|(other, _)| list_of(other).as_ref() == Some(&list));
-        let remaining = Vec::from_iter(successors.flat_map(|(_, value)| items(value)));
+        let remaining = Vec::from_iter(successors.flat_map(|(_, value)| list_items(value)));
         let is_wider = match list.0 {
-            List::Hidden => items(value).any(|item| !remaining.contains(&item)),
-            List::Shown => items(value).next().is_some() && remaining.is_empty(),
+            List::Hidden => list_items(value).any(|item| !remaining.contains(&item)),
+            List::Shown => list_items(value).next().is_some() && remaining.is_empty(),
         };
         if is_wider {
             let text = format!("the readers of the results of {subject} get what its setting {key} has hidden");

@@ -4,7 +4,7 @@ use super::attached::traits_of_step;
 use super::planner::function_of;
 use super::reads::SourceReads;
 use millrace_api::{QueryStep, StepOutline, TaskOutline, step_titles};
-use millrace_export::duration;
+use millrace_config::units::exact_period;
 use millrace_files::follow::{FollowOptions, TABLE_MEMORY};
 use millrace_files::query::{AGGREGATE, Definition, PLUGIN};
 use millrace_files::topic::{Component, PluginUse};
@@ -135,7 +135,7 @@ pub fn describe_steps(plan: &Plan) -> Vec<QueryStep> {
         StateBound::Window(window) => format!("{content}; bounded by {window}"),
         StateBound::Expiry(expiry) => format!(
             "{content}; bounded by an expiry of {}",
-            duration(u64::try_from(expiry.as_millis()).unwrap_or(u64::MAX))
+            exact_period(u64::try_from(expiry.as_millis()).unwrap_or(u64::MAX))
         ),
         StateBound::Empty => "empty".to_owned(),
         StateBound::Size => format!("{content}; bounded only by the limit on its size"),
