@@ -39,7 +39,6 @@ use super::environment::Environment;
 use super::follow::StateLimits;
 use super::kafka_file::{self, KafkaFile, hint};
 use super::log_format::LogFormat;
-use super::node_options::DEFAULT_PLUGIN_MEMORY;
 use super::paths::Paths;
 use super::secrets::with_secrets;
 use super::security::SecurityTable;
@@ -55,6 +54,9 @@ use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_plugin_types::LEAST_HOST_MEMORY;
 use std::collections::BTreeMap;
 use std::path::Path;
+
+/// The default memory limit of all plugin instances together, in bytes.
+const DEFAULT_PLUGIN_MEMORY: u64 = 256 << 20;
 
 /// The default address for Kafka clients.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:9092";
@@ -167,7 +169,7 @@ struct Raw {
 
 impl Raw {
     fn read(root: &Section<'_, '_>, base: &Path, environment: &Environment) -> Self {
-        let plugins = root.table("plugins").map_or(PluginsTable::DEFAULT, plugins_section);
+        let plugins = root.read_table("plugins", plugins_section);
         let (keys, mut key_problems) =
             root.table("config").map(|section| kafka_section(&section, base)).unwrap_or_default();
         let mut registries = crate::registries::read(root, base);
@@ -316,7 +318,7 @@ fn place(given: Option<&Located<String>>, whole: &FileLocation, key: &str) -> Fi
     }
 }
 
-fn plugins_section(section: Section<'_, '_>) -> PluginsTable {
+fn plugins_section(section: &Section<'_, '_>) -> PluginsTable {
     let memory = section.parsed("memory", |text| match units::bytes(text).map_err(|error| error.to_string())? {
         bytes if bytes >= LEAST_HOST_MEMORY => Ok(bytes),
         _ => Err(format!("{text} is less than 16MiB, the default limit of one plugin")),
@@ -329,7 +331,6 @@ fn plugins_section(section: Section<'_, '_>) -> PluginsTable {
         budget: size("state-budget").unwrap_or(StateLimits::DEFAULT.budget),
     };
     let [clock, random] = ["clock", "random"].map(|key| section.flag(key).is_none_or(|flag| flag.value));
-    section.finish();
     PluginsTable { memory, state, threads, host_grants: HostGrants { clock, random } }
 }
 

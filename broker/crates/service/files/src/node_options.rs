@@ -17,9 +17,6 @@ use millrace_model::{IntoOrdered as _, NodeId};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// The default memory limit of all plugin instances together, in bytes.
-pub(crate) const DEFAULT_PLUGIN_MEMORY: u64 = 256 << 20;
-
 /// The validated options of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeOptions {
@@ -113,13 +110,4 @@ pub struct PluginsTable {
     pub threads: Option<usize>,
     /// Whether plugins may be granted the clock and random numbers.
     pub host_grants: HostGrants,
-}
-
-impl PluginsTable {
-    pub(crate) const DEFAULT: Self = Self {
-        memory: DEFAULT_PLUGIN_MEMORY,
-        state: StateLimits::DEFAULT,
-        threads: None,
-        host_grants: HostGrants::ALL,
-    };
 }
