@@ -21,9 +21,9 @@ struct Attached<'a> {
 }
 
 impl<'a> Attached<'a> {
-    fn of(topic: &'a Topic, attachments: &'a [Attachment]) -> impl Iterator<Item = Self> {
+    fn of(topic: &'a Topic, attachments: impl IntoIterator<Item = &'a Attachment>) -> impl Iterator<Item = Self> {
         attachments
-            .iter()
+            .into_iter()
             .filter_map(move |attachment| Some(Self { topic, attachment, follow: attachment.follow.as_ref()? }))
     }
 
@@ -48,9 +48,7 @@ impl<'a> Attached<'a> {
         let name = &self.follow.name;
         let is_present = topic.followers().any(|(it, _)| std::ptr::eq(it, self.attachment));
         let steps = if is_present { topic.chain_of(name) } else { chain_of(&topic.previous_attachments, name) };
-        steps
-            .into_iter()
-            .filter_map(move |attachment| Some(Self { topic, attachment, follow: attachment.follow.as_ref()? }))
+        Self::of(topic, steps)
     }
 
     /// Returns true if a step of its chain is in another image, so that the chain has the same offsets there.
