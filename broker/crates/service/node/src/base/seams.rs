@@ -146,7 +146,7 @@ mod tests {
         if std::env::var_os(AT_LIMIT).is_some() {
             return run_at_process_limit();
         }
-        let name = "seams::tests::blocking_work_runs_although_the_system_refuses_new_threads";
+        let name = "base::seams::tests::blocking_work_runs_although_the_system_refuses_new_threads";
         let mut command = Command::new("/proc/self/exe");
         command.args(["--exact", name, "--nocapture"]).env(AT_LIMIT, "1").current_dir("/");
         if getuid().is_root() {
