@@ -3,6 +3,7 @@
 //! The fastest layout reserves terabytes. A limit such as `ulimit -v`, or a processor with a small address space, may forbid that. Compiled code
 //! depends on the layout, so both engines of a process and its compilers use the same one.
 
+use crate::threads::STACK;
 use wasmtime::{Config, OptLevel};
 
 /// The address space with which a compact memory begins. Most instances of plugins in Rust and C need no more.
@@ -36,6 +37,7 @@ impl Layout {
         config
             .cranelift_opt_level(OptLevel::Speed)
             .max_wasm_stack(512 << 10)
+            .async_stack_size(STACK)
             .generate_address_map(false)
             .native_unwind_info(false)
             .wasm_memory64(false);

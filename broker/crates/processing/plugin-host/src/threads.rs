@@ -154,8 +154,9 @@ const MAX_OF_USER: usize = MAX_DEMOTED / 4;
 const MAX_CONTROL_OF_USER: usize = 4;
 /// The number of slots of the control plane.
 const CONTROL_SLOTS: usize = 2;
-/// The size of a thread's stack, of which a guest may use 512 KiB.
-const STACK: usize = 2 << 20;
+/// The size of the stack of a thread or a fiber, of which a guest may use 512 KiB. The codecs run on top of the guest, and
+/// in an unoptimized build they need about 1.5 MiB for the deepest value.
+pub(crate) const STACK: usize = 4 << 20;
 /// The least time that is counted for a job, so that many tiny jobs are not free.
 const LEAST_NS: u64 = 1_000;
 /// The most time by which a lane can be ahead of `Queue::now`, so that a lane does not wait forever for its past jobs.

@@ -92,7 +92,7 @@ fn the_estimate_of_memory_counts_what_a_short_text_expands_to() {
     assert!(parse(&json!({"avro": schema.to_string()})).memory() > 100 * 10_000);
 }
 
-/// A guest can use 512 KiB of the 2 MiB of its thread before it calls the host.
+/// A guest can use 512 KiB of the 4 MiB of its thread before it calls the host.
 #[test]
 fn the_deepest_values_fit_the_stack_that_a_guest_leaves() {
     let check = || {
@@ -106,5 +106,5 @@ fn the_deepest_values_fit_the_stack_that_a_guest_leaves() {
             assert!(transcoder.encode(nested(120).as_bytes()).is_err());
         }
     };
-    std::thread::Builder::new().stack_size(1400 << 10).spawn(check).unwrap().join().unwrap();
+    std::thread::Builder::new().stack_size(3 << 20).spawn(check).unwrap().join().unwrap();
 }
