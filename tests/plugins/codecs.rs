@@ -97,7 +97,7 @@ fn parsed_schemas_count_towards_the_memory_of_their_instance() {
     };
     assert!(attach_with(1).is_ok());
     let error = attach_with(100).unwrap_err().to_string();
-    assert!(error.contains(&Fault::Memory(SMALL).to_string()), "{error}");
+    assert!(error.contains("more memory to start than its limit of 4 MiB"), "{error}");
 }
 
 #[test]
