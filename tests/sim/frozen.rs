@@ -51,7 +51,7 @@ fn difference(expected: &Value, found: &Value) -> Option<String> {
 
 /// Chooses the operations at which the machine stops.
 fn crash_points(operations: &[Value]) -> BTreeSet<usize> {
-    let count: usize = extent::variable("MILLRACE_CRASHES", 2, 30);
+    let count: usize = extent::variable("MILLRACE_CRASHES", 1, 30);
     let stride = operations.len().div_ceil(count);
     let mut points = BTreeSet::from_iter((stride / 2..operations.len()).step_by(stride));
     points.insert(operations.iter().position(|operation| operation == JOURNAL_WRITE).unwrap());

@@ -20,6 +20,7 @@ use millrace_cluster::{StartProgress, encode_image};
 use millrace_config::HostPort;
 use millrace_config::bucket::BucketOptions;
 use millrace_files::{NodeOptions, Overrides};
+use millrace_metadata::schemas::Schemas;
 use millrace_metadata::{Image, MetadataVersion, PLUGIN_LOGS, REPARTITION_PREFIX, SHARE_GROUP_STATE};
 use millrace_model::{Batch, Clock};
 use millrace_node::{Listeners, Node, RestoreFailure, RestoreMode, RestoreOptions, Seams};
@@ -293,6 +294,12 @@ impl Site {
         remove_members(&mut metadata, &OF_STARTS);
         if self.origin == Origin::Bucket {
             remove_members(&mut metadata, &OF_RESTORES);
+            // Each take-over of the bucket skips further ids of schemas, also one that is interrupted.
+            let take_overs = image.bucket().unwrap().incarnation.cast_signed() - 1;
+            for context in metadata["schemas"]["contexts"].as_object_mut().unwrap().values_mut() {
+                let last_id = context["last-id"].as_i64().unwrap();
+                context["last-id"] = (last_id - take_overs * i64::from(Schemas::SKIPPED_IDS)).into();
+            }
         }
         let topics = metadata["topics"].as_array_mut().unwrap();
         // The first line that a plugin logs creates this topic, with a random id.
