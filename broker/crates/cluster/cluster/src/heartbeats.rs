@@ -162,7 +162,9 @@ impl Quorum {
                 }
                 None => {
                     // A firewall may block only new connections. An old one must not keep a controller in office that nobody else can reach.
-                    let unreached = self.links.answered(connection.node()).map(|at| at.max(opened).elapsed());
+                    // That also holds if this process has never got a probe through. A node that joins sends none yet.
+                    let reached = self.links.answered(connection.node()).map_or(opened, |at| at.max(opened));
+                    let unreached = self.links.probed(connection.node()).map(|_| reached.elapsed());
                     let has_moved = purpose == Purpose::Follow && self.elected().as_ref() != Some(target);
                     if has_moved || unreached >= Some(self.pace.recent() * 3) {
                         return PAUSE;
