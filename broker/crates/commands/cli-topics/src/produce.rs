@@ -9,7 +9,7 @@ use millrace_cli_base::client::KafkaConnection;
 use millrace_cli_base::error::{CliError, INVALID_INPUT};
 use millrace_cli_base::kafka::Kafka;
 use millrace_cli_base::output::{Output, counted, counted_are};
-use millrace_client::ClientError;
+use millrace_client::{ClientError, ErrorResponse};
 use millrace_config::{FileLocation, Problem, units};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
@@ -371,7 +371,7 @@ pub fn batch<'a>(
 }
 
 /// Returns the error for a refused batch, with a problem for each invalid record and its line.
-fn refused(error: ClientError, records: &[&NewRecord], sent: usize, json: bool) -> CliError {
+fn refused(mut error: ClientError, records: &[&NewRecord], sent: usize, json: bool) -> CliError {
     let is_unknown = |code| matches!(code, ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend);
     let faulty = match error.response() {
         Some(response) if !response.code().is_some_and(is_unknown) => &response.records,
@@ -398,13 +398,26 @@ fn refused(error: ClientError, records: &[&NewRecord], sent: usize, json: bool) 
     if error.response().is_some_and(|it| it.code() == Some(ErrorCode::InvalidTopicException) && it.message.is_none()) {
         next.push_str("; clients cannot write to internal topics, so choose another topic");
     }
-    let shows_problems = !faulty.is_empty() && !json;
-    let mut error = CliError::from(error);
-    // Kafka ends its message with a raw list of the reasons that the problems show. Its protocol has no shorter one.
-    if shows_problems && let Some(at) = error.error.find(RAW_REASONS) {
-        error.error.truncate(at);
+    if !json && let ClientError::Refused { response, .. } = &mut error {
+        remove_listed_reasons(response);
     }
+    let error = CliError::from(error);
     CliError { problems, next: error.next.or(Some(next)), ..error }
+}
+
+/// Takes the reasons that a response lists for its records out of its message. Brokers repeat them there, because most
+/// clients show only the message, and Kafka's protocol has no shorter one.
+fn remove_listed_reasons(response: &mut ErrorResponse) {
+    let Some(message) = &mut response.message else { return };
+    let Some((index, reason)) = response.records.first() else { return };
+    if let Some(at) = message.find(RAW_REASONS) {
+        message.truncate(at);
+    }
+    // Plugins and the validation of schemas quote only their first reason.
+    let Some(reason) = reason else { return };
+    for quote in [format!("; record {index}: {reason}"), format!(" ({reason})")] {
+        *message = message.replacen(&quote, "", 1);
+    }
 }
 
 fn stored(count: usize) -> String {
@@ -423,11 +436,11 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_raw_list_of_reasons_is_left_out_and_json_keeps_the_message_of_the_broker() {
+    fn the_reason_of_an_invalid_record_is_printed_once_and_json_keeps_the_message_of_the_broker() {
         let head = "One or more records have been rejected due to 1 record errors in total";
         let message = format!("{head}{RAW_REASONS} at most: [RecordError(batchIndex=0, message='no key')]");
         let error = |message: &str, json| {
-            let response = millrace_client::ErrorResponse {
+            let response = ErrorResponse {
                 error_code: ErrorCode::InvalidRecord.code(),
                 message: Some(message.to_owned()),
                 records: vec![(0, Some("no key".to_owned()))],
@@ -436,7 +449,14 @@ mod tests {
         };
         assert_eq!(error(&message, false).error, format!("INVALID_RECORD: {head}"));
         let of_plugin = error("check refuses 1 of 1 records; record 0: no key", false);
-        assert_eq!(of_plugin.error, "INVALID_RECORD: check refuses 1 of 1 records; record 0: no key");
+        assert_eq!(of_plugin.error, "INVALID_RECORD: check refuses 1 of 1 records");
+        assert_eq!(of_plugin.problems, [FileLocation::file("record").problem("no key")]);
+        let of_letters =
+            error("check refuses record 0 (no key), and the dead letters are not stored: too large", false);
+        assert_eq!(
+            of_letters.error,
+            "INVALID_RECORD: check refuses record 0, and the dead letters are not stored: too large"
+        );
         assert_eq!(error(&message, false).problems, [FileLocation::file("record").problem("no key")]);
         assert_eq!(error(&message, true).error, format!("INVALID_RECORD: {message}"));
     }
