@@ -50,7 +50,7 @@ pub enum ConnectError {
 }
 
 impl From<Failure> for ConnectError {
-    fn from(Failure { reason, retriable }: Failure) -> Self {
+    fn from(Failure { reason, retriable, .. }: Failure) -> Self {
         if retriable { Self::Unavailable(reason) } else { Self::Request(reason) }
     }
 }
@@ -76,8 +76,9 @@ impl From<TopicError> for ConnectError {
 pub enum TaskError {
     #[error(transparent)]
     Topic(TopicError),
-    #[error("{0}")]
-    Halted(String),
+    /// A transform cannot run.
+    #[error(transparent)]
+    Halted(Failure),
     /// A schema is missing or refused, or its registry does not answer.
     #[error(transparent)]
     Schema(Failure),
@@ -111,6 +112,9 @@ impl<E: Into<TopicError>> From<E> for TaskError {
 
 impl From<TaskError> for Failure {
     fn from(error: TaskError) -> Self {
-        if let TaskError::Schema(failure) = error { failure } else { Self::retriable(error) }
+        match error {
+            TaskError::Schema(failure) | TaskError::Halted(failure) => failure,
+            error => Self::retriable(error),
+        }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// How requests to the brokers are repeated before the task is opened again and reports the error. Errors are usual while
 /// a leader or a coordinator changes.
-const fn retry<E>() -> Retry<E> {
+pub(crate) const fn retry<E>() -> Retry<E> {
     let first_pause = Duration::from_millis(5);
     let longest_pause = Duration::from_millis(250);
     Retry { first_pause, longest_pause, ..Retry::within(Duration::from_secs(30)) }

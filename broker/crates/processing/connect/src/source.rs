@@ -294,11 +294,11 @@ impl SourceTask<'_> {
         loop {
             match self.transaction(&round).await {
                 Err(StoreError::Aborted(error)) => {
-                    let failure = match &error {
-                        TaskError::Topic(error) => failed_write(&self.worker.io, error),
-                        error => Failure::retriable(error),
+                    let failure = match error {
+                        TaskError::Topic(error) => failed_write(&self.worker.io, &error),
+                        error => Failure::from(error),
                     };
-                    if self.has_full_disk() {
+                    if failure.is_of_full_disk {
                         self.await_space(failure).await?;
                         retries = crate::retry::retries();
                     } else {
@@ -316,15 +316,11 @@ impl SourceTask<'_> {
             }
             self.producer = loop {
                 match self.worker.claim().await {
-                    Err(failure) if failure.retriable && self.has_full_disk() => self.await_space(failure).await?,
+                    Err(failure) if failure.is_of_full_disk => self.await_space(failure).await?,
                     claimed => break claimed?,
                 }
             };
         }
-    }
-
-    fn has_full_disk(&self) -> bool {
-        self.worker.io.cluster.problems().disks().has_full()
     }
 
     /// Reports a full disk, and pauses. Fails if the run must end.

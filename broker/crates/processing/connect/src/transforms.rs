@@ -15,6 +15,7 @@ use millrace_model::PartitionId;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::{NewRecord, Records};
 use millrace_partition::StageContext;
+use millrace_plugin_host::connector::Failure;
 use millrace_plugins::{Plugins, Stores, TopicStage, connector_subject};
 use millrace_schema::Part;
 use millrace_topic_io::TopicIo;
@@ -292,8 +293,9 @@ impl Transforms {
             offsets: millrace_partition::RecordOffsets::None,
             caller: None,
         };
-        let processed =
-            stage.follow(batch, context, Stores::default()).await.map_err(|halt| TaskError::Halted(halt.reason))?;
+        let processed = stage.follow(batch, context, Stores::default()).await.map_err(|halt| {
+            TaskError::Halted(Failure { is_of_full_disk: halt.is_of_full_disk, ..Failure::retriable(halt.reason) })
+        })?;
         let source =
             |at: i32| usize::try_from(at).ok().and_then(|at| rows.sources.get(at)).copied().unwrap_or_default();
         let dead_letters = processed.dead_letters.into_iter();

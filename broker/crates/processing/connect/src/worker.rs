@@ -4,7 +4,7 @@ use crate::connectors::{Connectors, resolve};
 use crate::lake::Lake;
 use crate::ledger::Ledger;
 use crate::owner::Owner;
-use crate::retry::retried;
+use crate::retry::retry;
 use crate::typed::SchemaAccess;
 use millrace_access::Denied;
 use millrace_client::Producer;
@@ -37,13 +37,13 @@ const RIGHTS_INTERVAL: Duration = Duration::from_secs(30);
 /// Returns the producer for a task of a connector, which fences the one before it.
 pub(crate) async fn producer(io: &TopicIo, name: &str, task: &str) -> Result<Producer, Failure> {
     let id = format!("millrace-connect/{name}/{task}");
-    let producer = retried(|| Producer::transactional(&io.client, &id)).await;
-    producer.map_err(|failure| Failure::retriable(io.cluster.disks().explain(&failure)))
+    let producer = retry().run(|| Producer::transactional(&io.client, &id)).await;
+    producer.map_err(|error| failed_write(io, &TopicError::Client(error)))
 }
 
 /// Returns the failure for a write that the brokers have not accepted, with the full disks that can have caused it.
 pub(crate) fn failed_write(io: &TopicIo, error: &TopicError) -> Failure {
-    Failure::retriable(io.explain(error))
+    error.failure_of_write(io.cluster.disks())
 }
 
 /// The name of the producer that changes the offsets of a stopped connector, in place of the number of a task.
@@ -110,10 +110,9 @@ pub(crate) fn task_subject(connector: &Connector, id: RunId) -> ProblemSubject {
 
 /// Returns true if a task that has been failing since a time tries again. A full disk says nothing about the connector,
 /// which must go on when there is space again.
-pub(crate) fn may_retry(io: &TopicIo, settings: &ConnectorSettings, since: Instant, reason: &str) -> bool {
-    settings.retry_timeout.is_none_or(|timeout| since.elapsed() < timeout)
-        || io.cluster.problems().disks().has_full()
-        || quotes_full_disk(reason)
+pub(crate) fn may_retry(timeout: Option<Duration>, since: Instant, failure: &Failure) -> bool {
+    let has_time = timeout.is_none_or(|timeout| since.elapsed() < timeout);
+    failure.retriable && (has_time || failure.is_of_full_disk || quotes_full_disk(&failure.reason))
 }
 
 pub(crate) fn is_replaced(connector: &Connector, id: RunId) -> bool {
@@ -288,7 +287,7 @@ impl Worker {
     }
 
     /// Reports a failure. Returns true after a pause if there is to be another attempt.
-    pub async fn recovers(&mut self, Failure { reason, retriable }: Failure, settings: &ConnectorSettings) -> bool {
+    pub async fn recovers(&mut self, failure: Failure, settings: &ConnectorSettings) -> bool {
         if self.must_stop() {
             return false;
         }
@@ -298,8 +297,9 @@ impl Worker {
         let recent = self.paused.filter(|(ended, _)| since.saturating_duration_since(*ended) < STABLE);
         let pause =
             recent.map_or(FIRST_PAUSE, |(_, last)| (2 * last).min(settings.longest_pause.max(LEAST_LONGEST_PAUSE)));
-        let reason = self.io.cluster.problems().disks().name_node(reason);
-        let again = retriable && may_retry(&self.io, settings, since, &reason);
+        let again = may_retry(settings.retry_timeout, since, &failure);
+        let disks = self.io.cluster.problems().disks();
+        let reason = if failure.is_of_full_disk { failure.reason } else { disks.name_node(failure.reason) };
         let state = if again { RunState::Restarting } else { RunState::Failed };
         let trace = Trace::error(reason);
         if self.is_news(state, Some(&trace)) {
@@ -325,5 +325,22 @@ impl Worker {
             Some(it) => Err(Failure::retriable(without(&resolved.secrets, &format!("{}: {}", it.field, it.reason)))),
             None => Ok((resolved, common)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_failures_of_a_full_disk_are_retried_beyond_the_timeout() {
+        let is_retried_late = |failure: &Failure| may_retry(Some(Duration::ZERO), Instant::now(), failure);
+        assert!(is_retried_late(&Failure::of_full_disk("the request timed out")));
+        assert!(is_retried_late(&Failure::retriable("out.txt: No space left on device (os error 51)")));
+
+        let of_target = Failure::retriable("the server has refused the connection");
+        assert!(!is_retried_late(&of_target));
+        assert!(may_retry(None, Instant::now(), &of_target));
+        assert!(!may_retry(None, Instant::now(), &Failure::fatal("the table does not exist")));
     }
 }

@@ -79,7 +79,7 @@ pub enum FollowError {
 
 impl FollowError {
     /// Returns the error for a plugin that has stopped in records with these offsets.
-    pub(crate) fn halted(Halt { reason, record }: Halt, offsets: &[Offset]) -> Self {
+    pub(crate) fn halted(Halt { reason, record, .. }: Halt, offsets: &[Offset]) -> Self {
         Self::Halted { reason, record: record.and_then(|index| offset_at(offsets, index)) }
     }
 

@@ -70,6 +70,11 @@ pub enum ComponentError {
 }
 
 impl ComponentError {
+    /// Returns true if the disk of this node has no space for the component.
+    pub(super) const fn is_of_full_disk(&self) -> bool {
+        matches!(self, Self::DiskFull(_))
+    }
+
     /// Returns true if the component is not a plugin that this cluster supports. No node can load it.
     pub const fn is_of_component(&self) -> bool {
         match self {

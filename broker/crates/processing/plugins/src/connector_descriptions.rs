@@ -73,7 +73,7 @@ impl Plugins {
     /// Fails if the plugin cannot be loaded, or if the call fails.
     pub fn java_classes<'a>(&'a self, plugin: &'a PluginReference) -> BoxFuture<'a, Result<Vec<String>, Failure>> {
         Box::pin(async move {
-            let compiled = self.0.components.plugin(plugin.hash).await.map_err(Failure::retriable)?;
+            let compiled = self.0.components.plugin(plugin.hash).await?;
             if compiled.direction().is_none() || !compiled.describes_itself() {
                 return Ok(Vec::new());
             }
@@ -94,7 +94,7 @@ impl Plugins {
             if plugin.is_native() {
                 return Ok(ConnectorDescription::default());
             }
-            let compiled = self.0.components.plugin(plugin.hash).await.map_err(Failure::retriable)?;
+            let compiled = self.0.components.plugin(plugin.hash).await?;
             if compiled.direction().is_none() {
                 return Ok(ConnectorDescription::default());
             }

@@ -4,6 +4,7 @@ use super::ComponentError;
 use millrace_cluster::{PluginError, PluginErrorKind};
 use millrace_metadata::PluginReference;
 use millrace_plugin_host::AttachError;
+use millrace_plugin_host::connector::Failure;
 use millrace_plugin_types::Fault;
 use thiserror::Error;
 
@@ -70,6 +71,12 @@ impl From<ComponentError> for PluginError {
     }
 }
 
+impl From<ComponentError> for Failure {
+    fn from(error: ComponentError) -> Self {
+        if error.is_of_full_disk() { Self::of_full_disk(error) } else { Self::retriable(error) }
+    }
+}
+
 impl From<AttachmentError> for PluginError {
     fn from(error: AttachmentError) -> Self {
         let reason = error.to_string();
@@ -84,6 +91,11 @@ impl AttachmentError {
     /// Creates the error of an attachment of this plugin.
     pub(super) fn new(plugin: &PluginReference, cause: impl Into<AttachmentFault>) -> Self {
         Self { plugin: plugin.to_string(), cause: cause.into() }
+    }
+
+    /// Returns true if the disk of this node has no space for the plugin.
+    pub(super) const fn is_of_full_disk(&self) -> bool {
+        matches!(&self.cause, AttachmentFault::Component(error) if error.is_of_full_disk())
     }
 
     /// Returns the part of the attachment that must be changed.

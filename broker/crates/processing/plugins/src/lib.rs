@@ -340,7 +340,7 @@ impl Plugins {
         options: ConnectorOptions,
     ) -> BoxFuture<'_, Result<ConnectorInstance, Failure>> {
         Box::pin(async move {
-            let plugin = self.0.components.plugin(hash).await.map_err(Failure::retriable)?;
+            let plugin = self.0.components.plugin(hash).await?;
             self.0.runtime.connect(&plugin, options).await
         })
     }

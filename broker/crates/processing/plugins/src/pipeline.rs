@@ -172,7 +172,7 @@ impl AttachmentState {
             Effect::DeadLettered => Ok(refused),
             Effect::Dropped | Effect::StoredUnchanged => Ok(Vec::new()),
             Effect::BatchRefused | Effect::Halted => {
-                Err(Halt { record: Some(first.index), reason: first.reason.clone() })
+                Err(Halt { record: Some(first.index), reason: first.reason.clone(), is_of_full_disk: false })
             }
         }
     }

@@ -73,6 +73,8 @@ pub struct Halt {
     pub record: Option<i32>,
     /// The reason.
     pub reason: String,
+    /// Whether the plugin does not start because the disk of this node is full.
+    pub is_of_full_disk: bool,
 }
 
 /// What a guest thread needs to run one batch. All attempts with that batch share it.
@@ -187,10 +189,12 @@ impl TopicStage {
     ) -> BoxFuture<'_, Result<Processed, Halt>> {
         Box::pin(async move {
             self.metrics.batches.inc();
-            let pipeline = self.started().await.map_err(halt)?;
+            let not_started =
+                |error: AttachmentError| Halt { is_of_full_disk: error.is_of_full_disk(), ..halt(&error) };
+            let pipeline = self.started().await.map_err(not_started)?;
             self.submit(pipeline, batch, context, stores).await.map_err(|outcome| match outcome {
                 StageOutcome::Rejected { records, message } => {
-                    Halt { record: records.first().map(|record| record.index), reason: message }
+                    Halt { record: records.first().map(|record| record.index), ..halt(message) }
                 }
                 StageOutcome::Unavailable { message } | StageOutcome::Outgrown { message } => halt(message),
                 StageOutcome::TooLarge(error) => halt(error),
@@ -510,7 +514,7 @@ fn accepted(kept: Option<Batch>, dropped: &[i32]) -> StageOutcome {
 }
 
 fn halt(reason: impl fmt::Display) -> Halt {
-    Halt { record: None, reason: reason.to_string() }
+    Halt { record: None, reason: reason.to_string(), is_of_full_disk: false }
 }
 
 fn detached() -> StageOutcome {

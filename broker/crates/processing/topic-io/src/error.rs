@@ -8,6 +8,7 @@ use millrace_model::codec::CodecError;
 use millrace_model::record::RecordError;
 use millrace_model::{BatchError, Offset, PartitionId};
 use millrace_plugin_host::connector::Failure;
+use millrace_problems::Disks;
 use millrace_storage::{ReadError, StorageError};
 use thiserror::Error;
 
@@ -74,10 +75,88 @@ impl TopicError {
             _ => false,
         }
     }
+
+    /// Returns the text of the error of a write, with the full disks that can have caused it.
+    pub(crate) fn explain(&self, disks: &Disks) -> String {
+        // A leader that gives a reason names its disk if that is full.
+        let has_reason = match self {
+            Self::NotAccepted(_) => true,
+            Self::Client(ClientError::Refused { request: "Produce", response }) => response.message.is_some(),
+            _ => false,
+        };
+        if has_reason { self.to_string() } else { disks.explain(self) }
+    }
+
+    /// Returns the failure of a connector whose write has this error.
+    pub fn failure_of_write(&self, disks: &Disks) -> Failure {
+        if self.can_follow_from_full_disk() && disks.has_full() {
+            Failure::of_full_disk(self.explain(disks))
+        } else {
+            Failure::retriable(self)
+        }
+    }
+
+    /// A full disk also causes timeouts, and the loss of leaders, replicas and coordinators.
+    fn can_follow_from_full_disk(&self) -> bool {
+        match self {
+            Self::Client(error) => !error.is_of_access(),
+            Self::Propose(error) | Self::NotCreated { source: error, .. } => !matches!(error, ProposeError::Refused(_)),
+            Self::Storage(_) | Self::NotOpen { .. } | Self::NoLeader | Self::NotAccepted(_) => true,
+            _ => false,
+        }
+    }
 }
 
 impl From<TopicError> for Failure {
     fn from(error: TopicError) -> Self {
         Self::retriable(error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_client::ErrorResponse;
+    use millrace_model::NodeId;
+    use millrace_protocol::ErrorCode;
+
+    const FULL: &str = "the disk of node 1 is full";
+
+    fn disks(is_full: bool) -> Disks {
+        let disks = Disks::default();
+        disks.set_here(NodeId::new(1), is_full, Default::default(), 0);
+        disks
+    }
+
+    fn refused(code: ErrorCode, message: Option<&str>) -> TopicError {
+        let message = message.map(str::to_owned);
+        let response = ErrorResponse { error_code: code.code(), message, records: Vec::new() };
+        ClientError::Refused { request: "Produce", response }.into()
+    }
+
+    #[test]
+    fn a_write_that_a_full_disk_can_have_failed_is_of_that_disk_and_names_it_once() {
+        for error in [
+            TopicError::NoLeader,
+            TopicError::NotAccepted(FULL.to_owned()),
+            refused(ErrorCode::KafkaStorageError, Some(FULL)),
+            refused(ErrorCode::RequestTimedOut, None),
+        ] {
+            let failure = error.failure_of_write(&disks(true));
+            assert!(failure.is_of_full_disk && failure.retriable, "{failure:?}");
+            assert_eq!(failure.reason.matches(FULL).count(), 1, "{failure}");
+            assert_eq!(error.failure_of_write(&disks(false)), Failure::retriable(&error));
+        }
+    }
+
+    #[test]
+    fn other_errors_are_not_of_a_disk_that_is_full_at_the_same_time() {
+        for error in [
+            TopicError::Missing("orders".to_owned()),
+            TopicError::Deleted,
+            refused(ErrorCode::TopicAuthorizationFailed, None),
+        ] {
+            assert_eq!(error.failure_of_write(&disks(true)), Failure::retriable(&error));
+        }
     }
 }

@@ -169,12 +169,7 @@ pub fn not_accepted(error: ClientError) -> TopicError {
 impl TopicIo {
     /// Returns the text of the error of a write, with the full disks that can have caused it.
     pub fn explain(&self, error: &TopicError) -> String {
-        let disks = self.cluster.disks();
-        match error {
-            // The leader has given its reason, which names its disk if that is full.
-            TopicError::NotAccepted(_) => error.to_string(),
-            _ => disks.explain(error),
-        }
+        error.explain(self.cluster.disks())
     }
 
     /// Returns the topic with this name as it is in an image.

@@ -103,6 +103,7 @@ pub(super) async fn alter_offsets(
         let failure = |error: TableError| Failure {
             reason: format!("the offsets cannot be committed to the table {name}: {}", open.shown(&error)),
             retriable: error.is_retriable(),
+            is_of_full_disk: false,
         };
         let environment = node.lake.environment(None);
         let catalog = Arc::clone(&open.catalog);

@@ -344,7 +344,8 @@ impl OpenTable {
             return Ok(());
         };
         let reason = self.ways_on.reason(&error, self.committed.as_ref());
-        if !error.is_retriable() || !crate::worker::may_retry(io, common, since, &reason) {
+        if !error.is_retriable() || !crate::worker::may_retry(common.retry_timeout, since, &Failure::retriable(&reason))
+        {
             return Err(Failure::fatal(reason));
         }
         let failure = self.ways_on.retriable(&reason);

@@ -4,7 +4,7 @@ use super::file_watch::FileWatch;
 use super::host::{ConnectorHost, Execution};
 use super::polled::{Polled, check_indexes};
 use super::store::ConnectorState;
-use super::types::advice;
+use super::types::{GuestFailure, advice};
 use super::{Description, Failure, Position, SourceOffset, TaskSetup, Translation, Unconfirmed};
 use crate::answer::cut;
 use crate::bindings::connector_types as wit;
@@ -120,7 +120,7 @@ impl Guest {
     fn explained(&self, failure: Failure) -> Failure {
         let denied = self.store.data().gate.take_denied().map(|denied| format!(" ({denied})")).unwrap_or_default();
         let retriable = self.store.data().gate.take_unsure() || failure.retriable;
-        Failure { reason: self.shown(&failure.reason) + &self.shown(&denied), retriable }
+        Failure { reason: self.shown(&failure.reason) + &self.shown(&denied), retriable, ..failure }
     }
 }
 
@@ -195,11 +195,16 @@ impl ConnectorInstance {
     async fn ask<P, T>(&mut self, interface: &'static str, name: &'static str, arguments: P) -> Result<T, Failure>
     where
         P: ComponentNamedList + Lower + Send + Sync + 'static,
-        (Result<T, Failure>,): ComponentNamedList + Lift,
+        (Result<T, GuestFailure>,): ComponentNamedList + Lift,
         T: Send + Sync + 'static,
     {
-        self.run(move |guest| Box::pin(async move { guest.call(interface, name, arguments).await.map(|(it,)| it) }))
-            .await
+        self.run(move |guest| {
+            Box::pin(async move {
+                let (answer,): (Result<T, GuestFailure>,) = guest.call(interface, name, arguments).await?;
+                Ok(answer.map_err(Failure::from))
+            })
+        })
+        .await
     }
 
     /// Returns the definitions of the settings.
@@ -285,13 +290,13 @@ impl ConnectorInstance {
     pub fn split(&mut self, config: Settings, most: u32) -> BoxFuture<'_, Result<Vec<Settings>, Failure>> {
         Box::pin(self.run(move |guest| {
             Box::pin(async move {
-                let (tasks,): (Result<Vec<Settings>, Failure>,) =
+                let (tasks,): (Result<Vec<Settings>, GuestFailure>,) =
                     guest.call(CONNECTOR, "split", (config, most)).await?;
                 let has_secret =
                     |(_, text): &(String, String)| guest.store.data().base.without_secrets(text.clone()) != *text;
                 match tasks.iter().flatten().flatten().any(has_secret) {
                     true => Ok(Err(Failure::fatal("the settings of a task contain a secret, and would be shown"))),
-                    false => Ok(tasks),
+                    false => Ok(tasks.map_err(Failure::from)),
                 }
             })
         }))
@@ -308,11 +313,11 @@ impl ConnectorInstance {
             let wait = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
             let call = self.run(move |guest| {
                 Box::pin(async move {
-                    let mut polled = match guest.call::<_, (Result<Polled, Failure>,)>(SOURCE, "poll", (wait,)).await?.0
-                    {
-                        Ok(polled) => polled,
-                        Err(failure) => return Ok(Err(failure)),
-                    };
+                    let mut polled =
+                        match guest.call::<_, (Result<Polled, GuestFailure>,)>(SOURCE, "poll", (wait,)).await?.0 {
+                            Ok(polled) => polled,
+                            Err(failure) => return Ok(Err(Failure::from(failure))),
+                        };
                     polled.check().map_err(Fault::Answer)?;
                     polled.rejected.iter_mut().for_each(|it| it.reason = guest.shown(&it.reason));
                     let is_idle = polled.is_empty() && polled.offsets.is_empty() && polled.idle_ms > 0;
@@ -372,13 +377,13 @@ impl ConnectorInstance {
         Box::pin(self.run(move |guest| {
             Box::pin(async move {
                 let batch = BatchArgument { data: &records.data, index: records.words.as_flattened() };
-                let (mut answer,): (Result<Vec<Unconfirmed>, Failure>,) =
+                let (mut answer,): (Result<Vec<Unconfirmed>, GuestFailure>,) =
                     guest.call(SINK, "put", (&*topic, partition, &offsets[..], batch)).await?;
                 if let Ok(unconfirmed) = &mut answer {
                     check_indexes(unconfirmed.iter().map(|it| it.index), records.len()).map_err(Fault::Answer)?;
                     unconfirmed.iter_mut().for_each(|it| it.reason = guest.shown(&it.reason));
                 }
-                Ok(answer)
+                Ok(answer.map_err(Failure::from))
             })
         }))
     }

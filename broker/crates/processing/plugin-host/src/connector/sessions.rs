@@ -5,7 +5,7 @@
 //! - Each config and session is counted in the memory of the instance for as long as it exists. A config exists while a session uses it.
 
 use super::store::ConnectorState;
-use super::types::{Failure, advice};
+use super::types::{GuestFailure, advice};
 use crate::bindings::tls as wit;
 use millrace_plugin_types::tls::{Certificates, SettingNames, Stores, Verification};
 use std::io::{self, Read as _, Write as _};
@@ -65,7 +65,7 @@ enum SessionState {
     #[component(name = "closed")]
     Closed,
     #[component(name = "failed")]
-    Failed(Failure),
+    Failed(GuestFailure),
 }
 
 #[derive(ComponentType, Lower)]
@@ -107,7 +107,7 @@ impl Session {
         Ok(Received { data, reply: self.take_output(0)?, state: self.state.clone() })
     }
 
-    fn explain(&self, error: &rustls::Error) -> Failure {
+    fn explain(&self, error: &rustls::Error) -> GuestFailure {
         let Config { certificates, trusted_setting: trusted, certificate_setting: certificate, .. } = &*self.config;
         certificates.explain(error, !self.connection.is_handshaking(), SettingNames { trusted, certificate }).into()
     }
@@ -134,25 +134,27 @@ impl Session {
 
 impl ConnectorState {
     /// Adds a config or a session, if the limits of the instance have room for it.
-    fn add_tls<T: Send + 'static>(&mut self, resource: T, memory: u64) -> Result<Resource<T>, Failure> {
-        self.base.memory.take(memory).map_err(|fault| Failure::retriable(advice(fault)))?;
+    fn add_tls<T: Send + 'static>(&mut self, resource: T, memory: u64) -> Result<Resource<T>, GuestFailure> {
+        self.base.memory.take(memory).map_err(|fault| GuestFailure::retriable(advice(fault)))?;
         self.tls.table.push(resource).map_err(|_| {
             self.base.memory.give(memory);
-            Failure::retriable(format!("the connector has {RESOURCES} TLS configs and sessions, which is the most"))
+            GuestFailure::retriable(format!(
+                "the connector has {RESOURCES} TLS configs and sessions, which is the most"
+            ))
         })
     }
 
     fn add_config(
         &mut self,
         stores: &Stores,
-        make: impl FnOnce(&dyn Certificates) -> Result<Side, Failure>,
-    ) -> Result<ConfigHandle, Failure> {
-        let certificates = self.tls.certificates.clone().ok_or_else(|| Failure::fatal("TLS needs a broker"))?;
+        make: impl FnOnce(&dyn Certificates) -> Result<Side, GuestFailure>,
+    ) -> Result<ConfigHandle, GuestFailure> {
+        let certificates = self.tls.certificates.clone().ok_or_else(|| GuestFailure::fatal("TLS needs a broker"))?;
         let mut memory = RESOURCE_BYTES;
         for store in [&stores.trusted, &stores.certificate, &stores.key, &stores.password] {
             let size = store.content.as_ref().map_or(0, Vec::len);
             if size > MOST_BYTES || store.setting.len() > LONGEST_NAME {
-                return Err(Failure::fatal(format!("{:.LONGEST_NAME$}: it has more than 1 MiB", store.setting)));
+                return Err(GuestFailure::fatal(format!("{:.LONGEST_NAME$}: it has more than 1 MiB", store.setting)));
             }
             memory += COPIES_OF_STORES * size as u64;
         }
@@ -167,12 +169,18 @@ impl ConnectorState {
     }
 
     /// Begins the session of a client with `host`, or else that of a server.
-    fn add_session(&mut self, config: &ConfigHandle, host: Option<String>) -> Result<Result<SessionHandle, Failure>> {
+    fn add_session(
+        &mut self,
+        config: &ConfigHandle,
+        host: Option<String>,
+    ) -> Result<Result<SessionHandle, GuestFailure>> {
         let config = Arc::clone(self.tls.table.get(config)?);
         let mut connection: Connection = match (&config.side, host) {
             (Side::Client(client), Some(host)) => match ServerName::try_from(host.as_str()) {
                 Ok(name) => ClientConnection::new(Arc::clone(client), name.to_owned())?.into(),
-                Err(_) => return Ok(Err(Failure::fatal(format!("\"{host:.LONGEST_NAME$}\" is no host name for TLS")))),
+                Err(_) => {
+                    return Ok(Err(GuestFailure::fatal(format!("\"{host:.LONGEST_NAME$}\" is no host name for TLS"))));
+                }
             },
             (Side::Server(server), None) => ServerConnection::new(Arc::clone(server))?.into(),
             _ => bail!("it begins a TLS session with the config of the other side"),
@@ -188,9 +196,11 @@ fn client(
     stores: &Stores,
     verification: Verification,
     protocols: Vec<String>,
-) -> Result<Side, Failure> {
+) -> Result<Side, GuestFailure> {
     if protocols.len() > MAX_PROTOCOLS || protocols.iter().any(|name| !(1..=LONGEST_NAME).contains(&name.len())) {
-        return Err(Failure::fatal(format!("ALPN takes at most {MAX_PROTOCOLS} names of 1 to {LONGEST_NAME} bytes")));
+        return Err(GuestFailure::fatal(format!(
+            "ALPN takes at most {MAX_PROTOCOLS} names of 1 to {LONGEST_NAME} bytes"
+        )));
     }
     let mut config = certificates.client(stores, verification)?;
     config.alpn_protocols = protocols.into_iter().map(String::into_bytes).collect();

@@ -6,29 +6,59 @@ use thiserror::Error;
 use wasmtime::component::{ComponentType, Lift, Lower};
 
 /// The reason why a task of a connector cannot continue.
-#[derive(Clone, Debug, PartialEq, Eq, Error, ComponentType, Lift, Lower)]
-#[component(record)]
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{reason}")]
 pub struct Failure {
     /// The reason, for the operator.
     pub reason: String,
     /// Whether another attempt may succeed without an operator.
     pub retriable: bool,
+    /// Whether a full disk of the cluster has caused it. The reason then names that disk.
+    pub is_of_full_disk: bool,
 }
 
 impl Failure {
     /// Returns a failure that may go away.
     pub fn retriable(reason: impl ToString) -> Self {
-        Self { reason: reason.to_string(), retriable: true }
+        Self { reason: reason.to_string(), retriable: true, is_of_full_disk: false }
+    }
+
+    /// Returns a failure that goes away when a disk of the cluster has space again.
+    pub fn of_full_disk(reason: impl ToString) -> Self {
+        Self { is_of_full_disk: true, ..Self::retriable(reason) }
     }
 
     /// Returns a failure that needs an operator.
     pub fn fatal(reason: impl ToString) -> Self {
+        Self { reason: reason.to_string(), retriable: false, is_of_full_disk: false }
+    }
+}
+
+/// The record `failure` of the plugin interface, which a guest returns or gets.
+#[derive(Clone, Debug, ComponentType, Lift, Lower)]
+#[component(record)]
+pub(super) struct GuestFailure {
+    reason: String,
+    retriable: bool,
+}
+
+impl GuestFailure {
+    pub(super) fn retriable(reason: impl ToString) -> Self {
+        Self { reason: reason.to_string(), retriable: true }
+    }
+
+    pub(super) fn fatal(reason: impl ToString) -> Self {
         Self { reason: reason.to_string(), retriable: false }
     }
 }
 
-impl From<tls::TlsFailure> for Failure {
+impl From<GuestFailure> for Failure {
+    fn from(GuestFailure { reason, retriable }: GuestFailure) -> Self {
+        Self { reason, retriable, is_of_full_disk: false }
+    }
+}
+
+impl From<tls::TlsFailure> for GuestFailure {
     fn from(tls::TlsFailure { reason, retriable }: tls::TlsFailure) -> Self {
         Self { reason, retriable }
     }
