@@ -168,11 +168,11 @@ fn queries_posts_and_plugins_name_a_full_disk_and_go_on_afterwards() {
     run(&cluster, 1, &["plugin", "resume", "copy"]);
     let halt = || crate::problems::list(http, "").into_iter().find(|it| it["code"] == "plugin-halted");
     let halt = until(halt, Option::is_some).unwrap();
-    assert!(halt["cause"].as_str().unwrap().contains(FULL), "{halt}");
+    assert_eq!(halt["cause"].as_str().unwrap().matches(FULL).count(), 1, "{halt}");
     assert!(halt["next_step"].as_str().unwrap().contains("add disk space"), "{halt}");
     let (status, answer) =
         rest::send(http, "POST", "/v1/topics/small/records", "application/octet-stream", "refused").unwrap();
-    assert!(status == 503 && answer.contains(FULL), "{status} {answer}");
+    assert!(status == 503 && answer.matches(FULL).count() == 1, "{status} {answer}");
     let masked = "[topic]\nname = 'small'\n[[plugin]]\nuse = 'mask-fields'\nstage = 'produce'\nconfig.fields = ['a']";
     let files = serde_json::json!({"files": [{"file": "small.toml", "text": masked}]});
     let (_, answer) = rest::call(http, "POST", "/v1/apply", Some(&files)).unwrap();

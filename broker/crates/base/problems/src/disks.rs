@@ -142,7 +142,7 @@ impl Disks {
     }
 
     /// Adds the full disks of the cluster to the error of a write. They also cause timeouts, and the loss of leaders,
-    /// replicas and coordinators, whose errors cannot say so.
+    /// replicas and coordinators, whose errors cannot say so. The caller leaves out the kinds of errors that can.
     pub fn explain(&self, error: &dyn Display) -> String {
         let error = error.to_string();
         let nodes: Vec<_> = lock(&self.known).current().flat_map(|it| &it.full).take(3).copied().map(full).collect();

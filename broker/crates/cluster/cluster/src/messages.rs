@@ -132,6 +132,8 @@ pub struct PluginError {
 pub enum PluginErrorKind {
     /// The component is not a plugin that the node supports.
     NotAPlugin,
+    /// The disk of the node has no space for the plugin. The reason names that disk.
+    DiskFull,
     /// The node could not load or start the plugin. It may succeed later.
     #[default]
     #[serde(other)]

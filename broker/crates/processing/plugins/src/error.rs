@@ -66,7 +66,13 @@ pub enum AttachmentPart {
 
 impl From<ComponentError> for PluginError {
     fn from(error: ComponentError) -> Self {
-        let kind = if error.is_of_component() { PluginErrorKind::NotAPlugin } else { PluginErrorKind::Failed };
+        let kind = if error.is_of_component() {
+            PluginErrorKind::NotAPlugin
+        } else if error.is_of_full_disk() {
+            PluginErrorKind::DiskFull
+        } else {
+            PluginErrorKind::Failed
+        };
         Self { kind, reason: error.to_string() }
     }
 }
@@ -107,6 +113,24 @@ impl AttachmentError {
             ) => AttachmentPart::Limits,
             AttachmentFault::Outputs(_) => AttachmentPart::Outputs,
             _ => AttachmentPart::Plugin,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plugin_without_space_keeps_that_cause_for_other_nodes_and_for_connectors() {
+        let full = ComponentError::DiskFull("the disk of node 1 is full".to_owned());
+        for (cause, kind) in [(full, PluginErrorKind::DiskFull), (ComponentError::Interrupted, PluginErrorKind::Failed)]
+        {
+            let is_of_full_disk = kind == PluginErrorKind::DiskFull;
+            assert_eq!(Failure::from(cause.clone()).is_of_full_disk, is_of_full_disk);
+            let error = AttachmentError { plugin: "mask@1.0.0".to_owned(), cause: cause.into() };
+            assert_eq!(error.is_of_full_disk(), is_of_full_disk);
+            assert_eq!(PluginError::from(error).kind, kind);
         }
     }
 }

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ApplyRequest, Hazard, PlanAnswer, StartInfo};
-use millrace_cluster::ProposeError;
+use millrace_cluster::{PluginErrorKind, ProposeError};
 use millrace_config::kafka_keys::validate_tiering;
 use millrace_config::{FileLocation, Problems};
 use millrace_control::ControlError;
@@ -297,7 +297,7 @@ impl FileService {
         let places = affected_topics(applied, &image);
         let mut failed = in_force(&*self.metadata, &*self.store, places.keys().copied().collect()).await;
         if let Some(io) = &self.io {
-            for (_, error) in &mut failed {
+            for (_, error) in failed.iter_mut().filter(|(_, error)| error.kind != PluginErrorKind::DiskFull) {
                 error.reason = io.cluster.explain_failed_write(std::mem::take(&mut error.reason)).await;
             }
         }

@@ -139,7 +139,7 @@ impl ControlError {
             Self::Component(_) | Self::Encoding(_) => ErrorKind::Internal,
             Self::NotShared(error) | Self::DoesNotStart { error, .. } => match error.kind {
                 PluginErrorKind::NotAPlugin => ErrorKind::InvalidComponent,
-                PluginErrorKind::Failed => ErrorKind::Unavailable,
+                PluginErrorKind::DiskFull | PluginErrorKind::Failed => ErrorKind::Unavailable,
             },
             Self::Cluster(error) => match error {
                 ProposeError::Refused(ApplyError::PluginName { .. }) => ErrorKind::InvalidPluginName,
