@@ -250,7 +250,7 @@ impl Image {
         self.resume_plugins(id)?;
         let topic = self.existing_topic(id)?;
         topic.check_mirror_attachments(attachments)?;
-        let mut attachments = migrated(attachments);
+        let mut attachments = migrated(attachments, self.version);
         // A task can have added an output since the change was planned.
         attachments.iter_mut().for_each(|attachment| attachment.inherit_routed_outputs(&topic.attachments));
         // The same plugins in the same order keep their generation, so that pipelines are not replaced.

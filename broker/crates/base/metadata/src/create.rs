@@ -87,7 +87,7 @@ impl Image {
         if !matches!(wanted.placement, Placement::Spread { .. }) {
             self.pin_from(&mut topic, 0);
         }
-        topic.set_attachments(&migrated(&wanted.attachments), self.index);
+        topic.set_attachments(&migrated(&wanted.attachments, self.version), self.index);
         Ok(topic)
     }
 

@@ -169,7 +169,7 @@ impl<'de> Deserialize<'de> for Image {
                     topic.id.get()
                 )));
             }
-            migrate_topic(Arc::make_mut(&mut topic));
+            migrate_topic(Arc::make_mut(&mut topic), image.version);
             image.put_topic(topic);
         }
         Ok(image)

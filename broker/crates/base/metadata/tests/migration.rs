@@ -102,6 +102,51 @@ fn another_plugin_has_only_the_traits_of_its_config() {
     assert_eq!(*own.traits(), Traits { tags: vec!["PII".to_owned()], ..Traits::default() });
 }
 
+/// Returns a cluster at a metadata version, in which a command has created the topic `in` with this attachment.
+fn with_attachment(version: i16, attachment: &Value) -> Image {
+    let topic = json!({"id": TOPIC, "name": "in", "placement": {"assigned": {"0": [1]}}, "attachments": [attachment]});
+    let commands = json!([
+        {"upgrade": version},
+        {"register-broker": {"id": 1, "host": "b1", "port": 9092, "incarnation": TOPIC}},
+        {"register-plugin": attachment["plugin"]},
+        {"create-topics": {"topics": [topic]}},
+    ]);
+    let (image, response) = Image::default().apply(1, &Command::All(serde_json::from_value(commands).unwrap()));
+    response.unwrap();
+    image
+}
+
+/// Returns whether the attachment of the topic `in` has declared traits, and checks that a snapshot says the same.
+fn has_traits(image: &Image) -> bool {
+    let is_declared = |image: &Image| !image.topic("in").unwrap().attachments[0].declared.is_none();
+    let snapshot: Image = serde_json::from_str(&serde_json::to_string(image).unwrap()).unwrap();
+    assert_eq!(is_declared(&snapshot), is_declared(image));
+    is_declared(image)
+}
+
+#[test]
+fn at_version_14_only_the_stored_built_in_components_get_traits_by_their_names() {
+    for (name, version, expected) in [
+        ("sample", "0.0.0+ab", false),
+        ("join-tables", "1.0.0", false),
+        ("sample", "1.0.7", false),
+        ("sample", "1.0.5", true),
+        ("join-tables", "1.0.5+builtin", true),
+    ] {
+        assert_eq!(has_traits(&with_attachment(14, &stored(name, version, "{}"))), expected, "{name}@{version}");
+    }
+}
+
+#[test]
+fn a_users_plugin_with_a_built_in_name_keeps_the_traits_that_it_had_before_version_14() {
+    let own = stored("sample", "0.0.0+ab", "{}");
+    let commands = json!([{"upgrade": 14}, {"set-attachments": {"topic": TOPIC, "attachments": [own]}}]);
+    let (image, response) =
+        with_attachment(13, &own).apply(2, &Command::All(serde_json::from_value(commands).unwrap()));
+    response.unwrap();
+    assert!(has_traits(&image));
+}
+
 #[test]
 fn nothing_waits_for_the_windows_of_the_first_versions_of_count_by_window() {
     let stamps = |version| migrated(&stored("count-by-window", version, "{}")).has(Property::StampsWindows);

@@ -49,6 +49,9 @@ const RESERVED: [&str; 36] = [
     "validate-schema",
 ];
 
+/// The first version of the built-in plugins that no release before metadata version 14 has.
+const FIRST_OF_V14: [u64; 3] = [1, 0, 7];
+
 fn plain(version: &str) -> &str {
     version.strip_suffix(MARK).unwrap_or(version)
 }
@@ -57,6 +60,13 @@ impl PluginReference {
     /// Returns true if its name and its version alone show that it is built in.
     pub fn is_marked_built_in(&self) -> bool {
         is_marked(&self.name, &self.version)
+    }
+
+    /// Returns true if it is a built-in plugin of an earlier release. The version of a user's file has a hash, so it
+    /// is not all numbers.
+    pub(super) fn is_early_built_in(&self) -> bool {
+        let numbers: Result<Vec<u64>, _> = self.plain_version().split('.').map(str::parse).collect();
+        self.is_marked_built_in() && numbers.is_ok_and(|numbers| numbers[..] < FIRST_OF_V14[..])
     }
 
     /// Returns its version as a file names it.

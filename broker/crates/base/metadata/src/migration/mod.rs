@@ -5,7 +5,8 @@
 //! - `replay` has the rules by which old entries of the Raft log are applied.
 //! - `traces` tells the kind of a connector's trace that is only a text.
 //! - An attachment passes [`Attachment::migrate`] whenever it enters an image: from a command, or from a snapshot,
-//!   which is also how a restore reads a bucket. The next snapshot stores the result.
+//!   which is also how a restore reads a bucket. The next snapshot stores the result. From metadata version 14 on,
+//!   the image has only migrated attachments, so a new one is left alone unless it runs a stored first-party component.
 //!
 //! Invariants:
 //! - The migration of an attachment is a pure function, and a second run changes nothing. So a node that is killed
@@ -23,37 +24,41 @@ mod traits;
 pub(crate) use replay::{FIRST_LEVEL, Rule};
 pub use traces::kind_of_trace;
 
-use crate::{Attachment, Query, Topic};
+use crate::{Attachment, MetadataVersion, Query, Topic};
 use std::sync::Arc;
 
 impl Attachment {
-    fn migrate(&mut self) {
-        traits::declare(self);
+    /// Brings it to the present form. `version` is that of the image which it enters.
+    pub fn migrate(&mut self, version: MetadataVersion) {
+        // A file can still name the stored version of a built-in plugin, and give it another config.
+        if version < MetadataVersion::V14 || self.plugin.is_early_built_in() {
+            traits::declare(self);
+        }
     }
 }
 
 /// Returns the attachments of a command in the present form.
-pub(crate) fn migrated(attachments: &[Attachment]) -> Vec<Attachment> {
+pub(crate) fn migrated(attachments: &[Attachment], version: MetadataVersion) -> Vec<Attachment> {
     let mut attachments = attachments.to_vec();
-    attachments.iter_mut().for_each(Attachment::migrate);
+    attachments.iter_mut().for_each(|attachment| attachment.migrate(version));
     attachments
 }
 
 /// Brings the steps of a query to the present form.
-pub(crate) fn migrate_query(query: &mut Arc<Query>) {
+pub(crate) fn migrate_query(query: &mut Arc<Query>, version: MetadataVersion) {
     for task in &mut Arc::make_mut(query).tasks {
         for step in &mut task.steps {
-            step.attachment.migrate();
+            step.attachment.migrate(version);
         }
     }
 }
 
 /// Brings a topic of a snapshot to the present form, with the attachments to which a rollback returns.
-pub(crate) fn migrate_topic(topic: &mut Topic) {
+pub(crate) fn migrate_topic(topic: &mut Topic, version: MetadataVersion) {
     for attachments in [&mut topic.attachments, &mut topic.previous_attachments, &mut topic.feeds] {
-        attachments.iter_mut().for_each(Attachment::migrate);
+        attachments.iter_mut().for_each(|attachment| attachment.migrate(version));
     }
     if let Some(build) = &mut topic.build {
-        migrate_query(&mut build.query);
+        migrate_query(&mut build.query, version);
     }
 }

@@ -94,7 +94,7 @@ impl Image {
         self.check_query(topic, query).map_err(ApplyError::request)?;
         query.attachments().try_for_each(|step| self.check_registered(&step.plugin))?;
         let mut query = Arc::clone(query);
-        migrate_query(&mut query);
+        migrate_query(&mut query, self.version);
         let from = query.from;
         match topic.build.as_ref().filter(|build| query.continues(&build.query) && !topic.has_stopped_query()) {
             Some(build) => Ok(QueryBuild { query, ..build.clone() }),
