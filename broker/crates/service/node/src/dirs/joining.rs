@@ -168,6 +168,7 @@ async fn join_and_adopt(
         directory: if accepts_loss { seams.random.uuid() } else { incarnation },
         keys: &options.keys,
         random: &*seams.random,
+        builtins: seams.builtins,
     };
     adoption.run().await?;
     if accepts_loss {

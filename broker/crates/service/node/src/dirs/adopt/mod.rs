@@ -32,6 +32,7 @@ pub use security::kafka_credentials;
 use crate::base::{CLUSTER_DIR, StartError};
 use kafka::{KAFKA_METADATA, KAFKA_METADATA_DIR, KafkaMetadata};
 use millrace_cluster::{ClusterHandle, ProposeError};
+use millrace_config::builtin::Builtin;
 use millrace_config::kafka_keys::{BrokerKeys, lost_security};
 use millrace_files::NodeOptions;
 use millrace_metadata::{Command, Image, MAX_PARTITIONS_PER_COMMAND, NewTopic, Placement, Response};
@@ -87,6 +88,7 @@ pub(super) struct Adoption<'a> {
     pub(super) directory: Uuid,
     pub(super) keys: &'a BrokerKeys,
     pub(super) random: &'a dyn Random,
+    pub(super) builtins: &'a [Builtin],
 }
 
 impl Adoption<'_> {
@@ -200,12 +202,14 @@ impl Adoption<'_> {
 
     async fn create(&self, mut topics: Vec<NewTopic>) -> Result<(), StartError> {
         for attachment in topics.iter_mut().flat_map(|topic| &mut topic.attachments) {
-            let plugin = &mut attachment.plugin;
-            match self.cluster.image().plugin(&plugin.name, &plugin.version) {
+            let image = self.cluster.image();
+            let entry = plugins::registration(&attachment.plugin, self.builtins, &image);
+            attachment.plugin = entry.reference();
+            match image.plugin(&entry.name, &entry.version) {
                 // The version was deleted and pushed again with another component. It does not matter which of them does not start.
-                Some(known) => plugin.hash = known.hash,
+                Some(known) => attachment.plugin.hash = known.hash,
                 None => {
-                    self.cluster.propose(Command::RegisterPlugin(plugins::registration(plugin))).await?;
+                    self.cluster.propose(Command::RegisterPlugin(entry)).await?;
                 }
             }
         }

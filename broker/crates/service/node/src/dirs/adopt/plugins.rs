@@ -3,7 +3,8 @@
 //! The logs say which plugins processed the newest records, but not with which configs. The plugins are attached again with the config `null`, which
 //! they refuse. So the topic accepts no record that they would have masked or rejected, until its topic file is applied again.
 
-use millrace_metadata::{Attachment, FaultPolicy, Limits, Plugin, PluginReference, Stage};
+use millrace_config::builtin::Builtin;
+use millrace_metadata::{Attachment, FaultPolicy, Image, Limits, Plugin, PluginReference, Stage};
 
 /// The limits do not matter, because the plugins do not start.
 const LIMITS: Limits = Limits { memory_bytes: 16 << 20, time_ms: 20, failures: None };
@@ -23,8 +24,12 @@ fn attachment(plugin: PluginReference) -> Attachment {
     Attachment::new(plugin, Stage::Produce, "null".to_owned(), LIMITS, FaultPolicy::Reject)
 }
 
-/// Returns the registration that an attachment needs. The size of the component is not known.
-pub(super) fn registration(plugin: &PluginReference) -> Plugin {
-    let PluginReference { name, version, hash } = plugin.clone();
-    Plugin::new(&name, &version, hash, 0)
+/// Returns the registration that an attachment needs. The size of a user's component is not known.
+pub(super) fn registration(plugin: &PluginReference, builtins: &[Builtin], image: &Image) -> Plugin {
+    let PluginReference { name, version, hash } = plugin;
+    // A log does not say which plugins are built in. As a user's, such a plugin would take the name from later versions.
+    match builtins.iter().find(|builtin| builtin.name == name && builtin.version == version) {
+        Some(builtin) => builtin.entry(image),
+        None => Plugin::new(name, version, *hash, 0),
+    }
 }

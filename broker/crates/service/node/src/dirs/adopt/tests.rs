@@ -197,7 +197,7 @@ fn start(disk: &SimDisk, commands: Vec<Command>) -> Result<Started, StartError> 
         sandbox: None,
         store: None,
         warehouse: None,
-        builtins: &[],
+        builtins: millrace_builtins::builtins(),
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     runtime.block_on(async {
@@ -415,6 +415,26 @@ fn topics_keep_their_plugins_without_configs_where_the_clusters_facts_are_lost()
         // No plugin runs with the config `null`.
         let expected = ["forever", "orders"].contains(&&*topic.name).then(|| format!("{plugin} null"));
         assert_eq!(attached.collect::<Vec<_>>(), Vec::from_iter(expected), "{}", topic.name);
+    }
+}
+
+#[test]
+fn a_built_in_plugin_in_a_log_is_adopted_as_built_in_and_a_users_plugin_with_its_name_is_not() {
+    let parse = millrace_builtins::builtins().iter().find(|builtin| builtin.name == "parse").unwrap();
+    let disk = kafka(0, &TOPICS[..3], &metadata());
+    start(&disk, Vec::new()).unwrap();
+    let cases = [("orders", parse.version, true), ("forever", "1.0.0", false)];
+    for (topic, version, _) in cases {
+        let file = Path::new(DATA).join(format!("{topic}-0/plugin-generations"));
+        write(&disk, file, format!("0\n1\n7 0 parse@{version}:{}\n", "ab".repeat(32)).as_bytes());
+    }
+    disk.remove_dir_all(&Path::new(DATA).join("cluster")).unwrap();
+    let (image, _) = start(&disk, Vec::new()).unwrap();
+    for (topic, version, is_built_in) in cases {
+        let plugin = &image.topic(topic).unwrap().attachments[0].plugin;
+        let entry = image.plugin("parse", &plugin.version).unwrap();
+        assert_eq!((entry.plain_version(), entry.is_built_in()), (version, is_built_in));
+        assert_eq!(entry.hash == parse.hash, is_built_in);
     }
 }
 
