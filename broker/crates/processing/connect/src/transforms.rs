@@ -9,7 +9,9 @@ use crate::typed::Converters;
 use millrace_connector_config::{
     Action, ConnectorSettings, Converter, Predicate, RoutedTopics, Router, Step, Transform,
 };
-use millrace_metadata::{Attachment, ConnectorKind, ConnectorSpec, FaultPolicy, Limits, PluginReference, Stage};
+use millrace_metadata::{
+    Attachment, ConnectorKind, ConnectorSpec, FaultPolicy, Limits, MetadataVersion, PluginReference, Stage,
+};
 use millrace_metrics::RecordBalance;
 use millrace_model::PartitionId;
 use millrace_model::builder::BatchBuilder;
@@ -27,7 +29,11 @@ const LIMITS: Limits = Limits { memory_bytes: 64 << 20, time_ms: 1000, failures:
 
 /// Returns the attachment that runs a transform or a predicate.
 pub fn attachment(plugin: &PluginReference, step: &Step) -> Attachment {
-    Attachment::new(plugin.clone(), Stage::Follow, step.config.clone(), LIMITS, FaultPolicy::DeadLetter)
+    let mut attachment =
+        Attachment::new(plugin.clone(), Stage::Follow, step.config.clone(), LIMITS, FaultPolicy::DeadLetter);
+    // It enters no image, and a stored component may be unable to describe itself.
+    attachment.migrate(MetadataVersion::NEWEST);
+    attachment
 }
 
 /// The plugin of a transform, a predicate or a converter.

@@ -26,6 +26,7 @@ use millrace_model::codec::{CodecError, Compression};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
 use millrace_model::{Batch, LogLimiter, lock, record, rewrite};
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
+use millrace_plugin_host::description::Property;
 use millrace_plugin_host::inline::{self, Attempt, InlinePolicy, RunMode};
 use millrace_plugin_host::{
     Applied, Attachment as Attached, CallerIdentity, CancelToken, RecordOrigins, Records, Route, Stores,
@@ -46,6 +47,8 @@ pub(super) struct Pipeline {
     pub(super) plugins: Arc<PluginsInner>,
     stage: Stage,
     retracts: bool,
+    /// Whether its first plugin reads JSON. Later ones may get what an earlier one has decoded.
+    reads_json: bool,
     pub(super) routing: Option<Routing>,
     pub(super) attachments: Vec<(Attached, Arc<AttachmentState>)>,
     /// `None` unless a plugin has asked for the types of fields.
@@ -377,6 +380,15 @@ fn count_of(records: &Records) -> i32 {
     i32::try_from(records.len()).unwrap_or(i32::MAX)
 }
 
+/// Returns true if a plugin reads values as JSON. No plan declares the traits of a connector's transform, so only its
+/// description tells.
+fn reads_json(attachment: &Attachment, attached: &Attached) -> bool {
+    match attached.description().filter(|_| attachment.declared.is_none()) {
+        Some(description) => description.properties.contains(&Property::ReadsJson),
+        None => attachment.has(millrace_metadata::Property::ReadsJson),
+    }
+}
+
 impl Pipeline {
     /// Compiles, starts and configures the plugins of attachments, each of which has its state.
     pub(super) async fn start(
@@ -406,6 +418,8 @@ impl Pipeline {
         started: Vec<(Attached, Arc<AttachmentState>)>,
     ) -> Self {
         let retracts = attachments.iter().flat_map(|attachment| &attachment.follow).any(|follow| follow.retracts);
+        let first = attachments.first().zip(started.first());
+        let reads_json = first.is_some_and(|(attachment, (attached, _))| reads_json(attachment, attached));
         let describer = Describer::of(started.iter().map(|(attached, _)| attached));
         let later_describer = Describer::for_later_steps(started.iter().map(|(attached, _)| attached));
         let hiding = Hiding::of(stage, attachments.iter().zip(started.iter().map(|(attached, _)| attached))).into();
@@ -413,6 +427,7 @@ impl Pipeline {
             plugins,
             stage,
             retracts,
+            reads_json,
             routing: attachments.last().and_then(Routing::of),
             attachments: started,
             describer,
@@ -635,6 +650,7 @@ impl BatchRun<'_> {
     /// Validates the records if the topic asks for that, and replaces them by the results of the plugins.
     fn process(&self, types: &mut BatchTypes, records: &mut Records) -> Result<PassResult, StageOutcome> {
         if self.is_undeclared
+            && self.pipeline.reads_json
             && let Some(problems) = &types.problems
         {
             problems.observe(records.record(0));

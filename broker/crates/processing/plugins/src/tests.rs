@@ -204,6 +204,22 @@ fn stored(outcome: StageOutcome) -> (Batch, Vec<(i32, Option<String>)>) {
     (batch, records)
 }
 
+#[test]
+fn the_transform_of_a_connector_that_reads_json_reports_a_value_in_the_format_of_a_registry() {
+    let is_reported = |name: &str, config: &str| {
+        let subject = connector_subject(name);
+        let transform = Attachment { stage: Stage::Follow, ..attachment(name, config, FaultPolicy::DeadLetter) };
+        let _entered = room().tokio.enter();
+        let stage = room().plugins.lone_stage(&subject, &transform, &[]);
+        let framed = batch(Compression::None, &[Some("\0\0\0\0\x07a")]);
+        futures::executor::block_on(stage.follow(framed, context(), Stores::default())).unwrap();
+        let problems = room().plugins.0.options.problems.list(Timestamp::new(0));
+        problems.iter().any(|problem| problem.code == "format-not-set" && problem.topic() == Some(subject.as_str()))
+    };
+    assert!(is_reported("mask-fields", MASK));
+    assert!(!is_reported("add-headers", r#"{"texts":{"a":"b"}}"#));
+}
+
 const MASK: &str = r#"{"fields":["email"]}"#;
 
 #[test]

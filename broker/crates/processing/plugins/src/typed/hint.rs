@@ -1,7 +1,7 @@
 //! Tells operators when plugins that read JSON get typed records as bytes, because the topic does not say what they are, and when a schema lacks
 //! the tags that a plugin selects.
 
-use millrace_metadata::{Attachment, Property};
+use millrace_metadata::Attachment;
 use millrace_model::ProblemSubject;
 use millrace_model::record::{RecordView, Records};
 use millrace_problems::{Code, Problems, Slot};
@@ -30,24 +30,24 @@ pub(crate) fn with_hint(record: &[u8], reason: &str) -> Option<String> {
 /// The problems of a pipeline with its schemas. They end with it.
 #[derive(Debug)]
 pub(crate) struct TypingProblems {
-    /// The first plugin, if it is known to read JSON. Later ones may get what an earlier one has decoded.
-    reads_json: Option<(String, Slot)>,
+    /// The name of the first plugin, and its problem with the format.
+    format: Option<(String, Slot)>,
     untagged: Option<Slot>,
 }
 
 impl TypingProblems {
     pub fn new(problems: &Problems, topic: &str, attachments: &[Attachment], uses_tags: bool) -> Self {
-        let plugin = attachments.first().filter(|it| it.has(Property::ReadsJson)).map(|it| it.plugin.name.clone());
+        let plugin = attachments.first().map(|first| first.plugin.name.clone());
         let slot = |plugin: &str| problems.slot(Code::FormatNotSet, ProblemSubject::plugin(topic, plugin));
         Self {
-            reads_json: plugin.map(|plugin| (plugin.clone(), slot(&plugin))),
+            format: plugin.map(|plugin| (plugin.clone(), slot(&plugin))),
             untagged: uses_tags.then(|| problems.slot(Code::FieldNotFound, ProblemSubject::topic(topic))),
         }
     }
 
-    /// Looks at the first record of a batch whose topic does not say what its values are.
+    /// Looks at the first record of a batch whose topic does not say what its values are. The first plugin must read JSON.
     pub fn observe(&self, records: &[u8]) {
-        if let Some((plugin, slot)) = &self.reads_json
+        if let Some((plugin, slot)) = &self.format
             && let Some(looks) = looks(records)
         {
             let next = format!(
@@ -75,6 +75,6 @@ impl TypingProblems {
 
     /// Removes the problem of the format, because the topic has said what its values are.
     pub fn clear(&self) {
-        self.reads_json.iter().for_each(|(_, slot)| slot.clear());
+        self.format.iter().for_each(|(_, slot)| slot.clear());
     }
 }
