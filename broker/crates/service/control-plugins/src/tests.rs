@@ -2,14 +2,18 @@
 
 use crate::PluginService;
 use futures::future::BoxFuture;
-use millrace_access::Caller;
-use millrace_api::{ApplyRequest, ErrorAnswer, ErrorKind};
+use millrace_access::{Authorizer, Caller, Identity, NoAudit, Operation, Proof, Resource};
+use millrace_api::{ApplyRequest, ErrorAnswer, ErrorKind, ExpectQuery};
 use millrace_builtins::builtins;
 use millrace_cluster::{PluginError, PluginErrorKind};
-use millrace_control::{ClusterMetadata, ControlError};
+use millrace_config::kafka_keys::{AuthorizerSettings, Enforcement};
+use millrace_control::{ClusterMetadata, ControlError, Guard};
 use millrace_control_plan::{Desired, FilePlanner};
 use millrace_control_testing::Port;
-use millrace_metadata::{Command, Image, Plugin};
+use millrace_metadata::security::{Acl, Pattern, Permission, Rule, SecurityChange};
+use millrace_metadata::{Command, ContentHash, FollowAction, Image, Plugin, StartAt};
+use serde_json::{Value, json};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -92,4 +96,73 @@ async fn uploads_that_wait_for_their_last_bytes_do_not_add_up() {
     assert!(ended.is_ok(), "the third upload is refused");
     drop(open);
     port.push("mask", "1.2.0").await;
+}
+
+/// An internal topic as the notation `repartition = N` has stored it.
+const BETWEEN: &str = "__repartition.orders.first";
+
+/// Gives a topic one step at the follow stage.
+async fn attach(port: &Port, topic: &str, output: &str, follow: Value) {
+    let plugin = Plugin::new("own", "1.0.0", ContentHash::of(b""), 0);
+    let step = json!({
+        "plugin": plugin.reference(),
+        "stage": "follow",
+        "config": "{}",
+        "limits": {"memory_bytes": 1 << 24, "time_ms": 20},
+        "on_fault": "halt",
+        "outputs": [output],
+        "follow": follow,
+    });
+    let topic = port.metadata.image().topic(topic).unwrap().id;
+    let attach = Command::SetAttachments { topic, attachments: vec![serde_json::from_value(step).unwrap()] };
+    port.metadata.propose(Command::All(vec![Command::RegisterPlugin(plugin), attach])).await.unwrap();
+}
+
+async fn allow_bob(port: &Port, operation: Operation, topic: &str) {
+    let rule =
+        Rule { principal: "User:bob".to_owned(), host: "*".to_owned(), operation, permission: Permission::Allow };
+    let acl = Acl { resource: Resource::topic(topic).kind, pattern: Pattern::Literal, name: topic.to_owned(), rule };
+    port.metadata.propose(Command::Security(SecurityChange::CreateAcls(vec![acl]))).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_reset_before_the_start_behind_a_stored_internal_topic_needs_the_table_of_an_earlier_step() {
+    let mut port = open().await;
+    for topic in ["customers", "orders", BETWEEN, "finance"] {
+        port.create_topic(topic).await;
+    }
+    let table = json!({"topic": "customers", "memory_bytes": 1 << 20});
+    attach(&port, "orders", BETWEEN, json!({"name": "first", "from": "beginning", "table": table})).await;
+    attach(&port, BETWEEN, "finance", json!({"name": "second", "from": "now", "state_bytes": 1 << 20})).await;
+    // The second change also replaces the plugins that a rollback would restore.
+    for rate in [1, 2] {
+        attach(&port, "orders", BETWEEN, json!({"name": "first", "from": "beginning", "rate": rate})).await;
+    }
+    allow_bob(&port, Operation::All, "orders").await;
+    allow_bob(&port, Operation::All, BETWEEN).await;
+    allow_bob(&port, Operation::Describe, "customers").await;
+
+    let settings =
+        AuthorizerSettings { enforcement: Enforcement::On, super_users: Default::default(), allow_without_acls: false };
+    port.options.authorizer = Arc::new(Authorizer::new(settings, Arc::new(NoAudit)));
+    let guard = Arc::new(Guard::new(&port.options, None));
+    let service = PluginService::new(&port.options, None, guard, Arc::new(NoPlanner), None, Default::default());
+    let bob = Caller::from(Identity {
+        principal: "User:bob".to_owned(),
+        groups: Vec::new(),
+        host: Ipv4Addr::LOCALHOST.into(),
+        proof: Proof::Certificate,
+    });
+    let unconditional = ExpectQuery { expect: None };
+    let reset = |to| service.control_follower(&bob, BETWEEN, "second", FollowAction::Reset(to), &unconditional);
+
+    let refused = reset(StartAt::Beginning).await.unwrap_err().to_string();
+    assert!(refused.starts_with("User:bob lacks READ on the topic \"customers\""), "{refused}");
+    // A rollback could also give the step an earlier start.
+    let refused = service.roll_back(&bob, BETWEEN, None).await.unwrap_err().to_string();
+    assert!(refused.contains("they belong to the file of orders"), "{refused}");
+    reset(StartAt::Now).await.unwrap();
+
+    allow_bob(&port, Operation::Read, "customers").await;
+    reset(StartAt::Beginning).await.unwrap();
 }
