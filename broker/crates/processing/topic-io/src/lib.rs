@@ -1,7 +1,7 @@
 //! Lets a node use the topics of its own cluster, as a client would.
 //!
 //! [`TopicIo`] reads committed records in [`chunk`]s, produces the batches of an [`output`], and creates topics. An
-//! [`Account`] counts what is written on behalf of an owner.
+//! [`Account`] counts what is written on behalf of an owner, and a [`Pace`] limits how often a reader commits.
 //!
 //! This crate does not know what the records mean, and it knows no plugin and no connector.
 
@@ -11,11 +11,13 @@ mod create;
 mod error;
 pub mod hidden;
 pub mod output;
+mod pace;
 mod reader;
 
 pub use account::{Account, NamedLocks, OverQuota};
 pub use create::topic_config;
 pub use error::TopicError;
+pub use pace::Pace;
 
 use millrace_access::Authorizer;
 use millrace_access::quotas::Quotas;
