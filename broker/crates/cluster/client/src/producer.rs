@@ -13,7 +13,9 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use millrace_protocol::messages::{EndTxnRequest, InitProducerIdRequest, TransactionalId, TxnOffsetCommitRequest};
+use millrace_protocol::messages::{
+    DescribeTransactionsRequest, EndTxnRequest, InitProducerIdRequest, TransactionalId, TxnOffsetCommitRequest,
+};
 use millrace_protocol::node::ABORTED_START_TAG;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,6 +95,23 @@ impl Producer {
         Box::pin(async move {
             let coordinator = client.coordinator(CoordinatorKind::Transaction, id).await?;
             client.retry(&WHILE_CONCURRENT, || Self::init(client, coordinator, Some(id), Acks::ALL)).await
+        })
+    }
+
+    /// Fences the producer with a transactional id. Unlike [`Self::transactional`], it also succeeds if the markers of an
+    /// abort cannot reach all partitions. The caller must know that this producer never aborts by itself.
+    pub fn fence<'a>(client: &'a Client, id: &'a str) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let Err(error) = Self::transactional(client, id).await else { return Ok(()) };
+            if error.code() != Some(ErrorCode::ConcurrentTransactions) {
+                return Err(error);
+            }
+            let request =
+                DescribeTransactionsRequest::default().with_transactional_ids(vec![TransactionalId(text(id))]);
+            let coordinator = client.coordinator(CoordinatorKind::Transaction, id).await?;
+            let described = client.ask(coordinator, &request).await?.transaction_states;
+            let is_aborting = described.first().is_some_and(|state| &*state.transaction_state == "PrepareAbort");
+            if is_aborting { Ok(()) } else { Err(error) }
         })
     }
 
@@ -208,38 +227,37 @@ impl Producer {
         Ok(outcomes.into_values().collect())
     }
 
-    /// Adds offsets of a group to the transaction.
-    pub fn add_offsets<'a>(
-        &'a self,
-        group: &'a str,
-        offsets: &'a [GroupOffset],
-    ) -> BoxFuture<'a, Result<(), ClientError>> {
+    /// Adds offsets of a group to the transaction. The future does not borrow the producer, which can send meanwhile.
+    pub fn add_offsets(&self, group: &str, offsets: &[GroupOffset]) -> BoxFuture<'static, Result<(), ClientError>> {
+        let partition = |it: &GroupOffset| {
+            TxnOffsetCommitRequestPartition::default()
+                .with_partition_index(it.partition)
+                .with_committed_offset(it.offset)
+                .with_committed_leader_epoch(it.leader_epoch.get())
+                .with_committed_metadata(Some(text(&it.metadata)))
+        };
+        let topics = offsets.chunk_by(|a, b| a.topic == b.topic).filter_map(|same| {
+            let topic = TxnOffsetCommitRequestTopic::default().with_name(topic_name(&same.first()?.topic));
+            Some(topic.with_partitions(same.iter().map(partition).collect()))
+        });
+        let request = TxnOffsetCommitRequest::default()
+            .with_transactional_id(TransactionalId(text(self.transactional_id())))
+            .with_group_id(group_id(group))
+            .with_producer_id(self.id.get().into())
+            .with_producer_epoch(self.epoch.get())
+            .with_topics(topics.collect());
+        let completeness = self.check_complete();
+        let client = self.client.clone();
+        let retry = Retry { ..self.retry };
         Box::pin(async move {
-            self.check_complete()?;
-            let partition = |it: &GroupOffset| {
-                TxnOffsetCommitRequestPartition::default()
-                    .with_partition_index(it.partition)
-                    .with_committed_offset(it.offset)
-                    .with_committed_leader_epoch(it.leader_epoch.get())
-                    .with_committed_metadata(Some(text(&it.metadata)))
-            };
-            let topics = offsets.chunk_by(|a, b| a.topic == b.topic).filter_map(|same| {
-                let topic = TxnOffsetCommitRequestTopic::default().with_name(topic_name(&same.first()?.topic));
-                Some(topic.with_partitions(same.iter().map(partition).collect()))
-            });
-            let request = TxnOffsetCommitRequest::default()
-                .with_transactional_id(TransactionalId(text(self.transactional_id())))
-                .with_group_id(group_id(group))
-                .with_producer_id(self.id.get().into())
-                .with_producer_epoch(self.epoch.get())
-                .with_topics(topics.collect());
+            completeness?;
             let attempt = || async {
-                let coordinator = self.client.coordinator(CoordinatorKind::Group, group).await?;
-                let answer = self.client.ask(coordinator, &request).await?;
+                let coordinator = client.coordinator(CoordinatorKind::Group, &request.group_id).await?;
+                let answer = client.ask(coordinator, &request).await?;
                 let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
                 partitions.try_for_each(|partition| check("TxnOffsetCommit", partition.error_code))
             };
-            self.client.retry(&self.retry, attempt).await
+            client.retry(&retry, attempt).await
         })
     }
 
@@ -266,7 +284,13 @@ impl Producer {
         })
     }
 
+    /// Commits the transaction, which must have records or offsets.
+    pub fn commit(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(self.end())
+    }
+
     async fn end(&mut self) -> Result<(), ClientError> {
+        self.check_complete()?;
         let request = EndTxnRequest::default()
             .with_transactional_id(TransactionalId(text(self.transactional_id())))
             .with_producer_id(self.id.get().into())

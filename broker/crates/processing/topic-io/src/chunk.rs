@@ -1,6 +1,6 @@
 //! Reads the committed records of a partition.
 
-use crate::{TopicError, TopicIo};
+use crate::{SMALL_JOB, TopicError, TopicIo};
 use futures::future::BoxFuture;
 use millrace_client::AbortedProducers;
 use millrace_model::builder::BatchBuilder;
@@ -69,12 +69,23 @@ pub fn read<'a>(
         let read = partition.read(ReadRequest { lists_aborted: true, ..request });
         let Batches { slice, aborted, .. } = read.batches().await?;
         let aborted = AbortedProducers::new(aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect());
-        let decode = move || {
-            let batches: Result<_, BatchError> = Batch::all(slice.to_bytes()?).collect();
-            merge(batches?, aborted, range, most)
+        // The read has brought the slice into the page cache.
+        let bytes = slice.len() as usize;
+        let load = move || -> Result<Vec<Batch>, TopicError> {
+            Ok(Batch::all(slice.to_bytes()?).collect::<Result<_, BatchError>>()?)
         };
-        io.compute(decode).await?
+        if bytes > SMALL_JOB {
+            return io.compute(move || merge(load()?, aborted, range, most)).await?;
+        }
+        let batches = load()?;
+        io.compute_for(plain_bytes(&batches), move || merge(batches, aborted, range, most)).await?
     })
+}
+
+/// Returns the size of batches. One that is compressed can have any size.
+fn plain_bytes(batches: &[Batch]) -> usize {
+    let is_plain = |batch: &Batch| matches!(Compression::of(batch.header().attributes), Ok(Compression::None));
+    if batches.iter().all(is_plain) { batches.iter().map(|batch| batch.bytes().len()).sum() } else { usize::MAX }
 }
 
 /// Returns at most `most` committed records with offsets in `range`, from consecutive batches of a log.

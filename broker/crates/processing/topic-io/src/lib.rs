@@ -29,6 +29,9 @@ use millrace_model::{Clock, Random};
 use millrace_partition::Partitions;
 use std::sync::Arc;
 
+/// The bytes of records that take no longer to copy than a small request takes.
+const SMALL_JOB: usize = 16 << 10;
+
 /// Reads, writes and creates the topics of this node's cluster.
 #[derive(Debug)]
 pub struct TopicIo {
@@ -56,6 +59,16 @@ impl TopicIo {
     /// Runs a job that reads the disk or decompresses records on another thread.
     pub async fn compute<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, TopicError> {
         self.partitions.heavy().call(job).await.ok_or(TopicError::Stopped)
+    }
+
+    /// Like [`Self::compute`], for a job whose time is in proportion to `bytes`. A small one runs at once, because the way
+    /// to another thread and back would cost more. It must not wait for the disk.
+    pub async fn compute_for<T: Send + 'static>(
+        &self,
+        bytes: usize,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, TopicError> {
+        if bytes <= SMALL_JOB { Ok(job()) } else { self.compute(job).await }
     }
 
     /// Returns the broker's configs with the dynamic ones of an image.

@@ -8,7 +8,7 @@ use crate::{TopicError, TopicIo};
 use futures::future::BoxFuture;
 use millrace_client::{ClientError, ErrorResponse, GroupOffset, PartitionRef, Producer, RefusedBatch};
 use millrace_config::kafka_keys::TopicSettings;
-use millrace_metadata::Image;
+use millrace_metadata::{Image, Topic};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
 use millrace_model::record::{NewRecord, Records};
@@ -86,6 +86,25 @@ pub fn distribute(
         }
     }
     batches.close()
+}
+
+/// Copies the records of each list into as few batches as possible. The batches of a list are for one partition.
+fn join(lists: &[Vec<OutputBatch>], outputs: &BTreeMap<TopicId, Output>) -> Result<Vec<OutputBatch>, TopicError> {
+    let mut joined = Vec::new();
+    for list in lists {
+        let Some(last) = list.last() else { continue };
+        let output = outputs.get(&last.at.topic).ok_or(TopicError::NoOutput)?;
+        let same_partition = (last.at.partition, RoutePartition::Same);
+        let mut batches = Batches::new(Compression::of(last.batch.header().attributes)?);
+        for OutputBatch { batch, .. } in list {
+            let header = batch.header();
+            for record in Records::new(&rewrite::plain_records(batch, DECOMPRESSED_LIMIT)?, header.records_count) {
+                batches.append(output, same_partition, NewRecord::of(header, &record?), 0)?;
+            }
+        }
+        joined.append(&mut batches.close()?);
+    }
+    Ok(joined)
 }
 
 /// Collects records in batches for the partitions of outputs.
@@ -174,12 +193,38 @@ impl TopicIo {
 
     /// Returns the topic with this name as it is in an image.
     pub fn output(&self, image: &Image, name: &str) -> Result<Output, TopicError> {
-        let topic = image.topic(name).ok_or_else(|| TopicError::Missing(name.to_owned()))?;
+        self.output_of(image, image.topic(name).ok_or_else(|| TopicError::Missing(name.to_owned()))?)
+    }
+
+    fn output_of(&self, image: &Image, topic: &Topic) -> Result<Output, TopicError> {
         let settings = TopicSettings::of(topic, &self.broker_keys(image))?;
         Ok(Output {
             topic: topic.id,
             partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
             most_bytes: usize::try_from(settings.max_message_bytes).unwrap_or(usize::MAX),
+        })
+    }
+
+    /// Joins the batches for each partition, as far as its topic allows. The records stay in order, but lose their sources.
+    pub fn join_batches(&self, batches: Vec<OutputBatch>) -> BoxFuture<'_, Result<Vec<OutputBatch>, TopicError>> {
+        Box::pin(async move {
+            let mut by_partition = BTreeMap::<TopicPartition, Vec<OutputBatch>>::new();
+            for batch in batches {
+                by_partition.entry(batch.at).or_default().push(batch);
+            }
+            let (several, single): (Vec<_>, Vec<_>) = by_partition.into_values().partition(|same| same.len() > 1);
+            let image = self.cluster.image();
+            let mut outputs = BTreeMap::new();
+            let mut bytes = 0;
+            for OutputBatch { at, batch, .. } in several.iter().flatten() {
+                bytes += batch.bytes().len();
+                if let Entry::Vacant(entry) = outputs.entry(at.topic) {
+                    entry.insert(self.output_of(&image, image.topic_by_id(at.topic).ok_or(TopicError::NoLeader)?)?);
+                }
+            }
+            let mut joined = self.compute_for(bytes, move || join(&several, &outputs)).await??;
+            joined.extend(single.into_iter().flatten());
+            Ok(joined)
         })
     }
 
@@ -323,6 +368,23 @@ mod tests {
         expected.sort_unstable();
         let expected: Vec<_> = expected.into_iter().map(|(topic, at, values)| (topic, at, values.to_owned())).collect();
         assert_eq!(values(&batches), expected);
+    }
+
+    #[test]
+    fn joined_batches_keep_their_order_and_the_limit_of_their_topic() {
+        let output = output(1, 3);
+        let outputs = BTreeMap::from([(output.topic, output.clone())]);
+        let letters = ('a'..='z').map(|letter| letter.to_string().repeat(10)).collect::<Vec<_>>();
+        let mut single = Vec::new();
+        for value in &letters {
+            let records = batch(&[(None, value.as_str())]);
+            let to = std::slice::from_ref(&output);
+            single.extend(distribute(&records, &[], PartitionId::new(2), Compression::None, to).unwrap());
+        }
+        let joined = join(&[single], &outputs).unwrap();
+        assert!(joined.len() < letters.len() / 2, "{} batches", joined.len());
+        assert!(joined.iter().all(|batch| batch.batch.bytes().len() <= 200 && batch.at.partition.get() == 2));
+        assert_eq!(values(&joined).into_iter().map(|(_, _, values)| values).collect::<String>(), letters.concat());
     }
 
     #[test]
