@@ -2,9 +2,10 @@
 
 use crate::FollowError;
 use crate::moved_keys::MovedKeys;
+use crate::rounds::Rounds;
 use crate::table_writers::TableWriters;
 use crate::timekeeper::SharedTime;
-use millrace_metadata::{Attachment, FaultPolicy, Follow, Grants, StartAt, StepInput, is_merged};
+use millrace_metadata::{Attachment, FaultPolicy, Follow, Grants, Stage, StartAt, StepInput, Topic, is_merged};
 use millrace_metrics::PluginMetrics;
 use millrace_model::{LogLimiter, lock};
 use millrace_partition::BatchStage as _;
@@ -66,6 +67,8 @@ pub(crate) struct Outputs {
     pub results: Vec<Output>,
     /// For each step, the one for refused records.
     pub dead_letters: Vec<Option<Output>>,
+    /// Whether one of them has plugins at the produce stage.
+    pub have_plugins: bool,
 }
 
 /// Attachments that pass their records on, followed by one with outputs.
@@ -78,6 +81,7 @@ pub(crate) struct Chain {
     pub main_at: usize,
     pub last: Arc<Step>,
     pub turns: Semaphore,
+    pub rounds: Rounds,
     pub reported: LogLimiter,
     pub time: SharedTime,
     pub moved_keys: MovedKeys,
@@ -101,6 +105,7 @@ impl Chain {
             last,
             steps,
             turns: Semaphore::new(AT_ONCE),
+            rounds: Rounds::default(),
             reported: LogLimiter::default(),
             time: SharedTime::default(),
             moved_keys: MovedKeys::default(),
@@ -173,7 +178,10 @@ impl Chain {
         if known.0 != image.index() {
             let find = |name: &String| io.output(&image, name);
             let dead_letters = self.options().map(|follow| follow.dead_letter_topic.as_ref().map(find).transpose());
+            let mut targets = self.steps.iter().flat_map(|step| step.attachment.targets());
+            let has_plugins = |topic: &Topic| topic.attachments.iter().any(|plugin| plugin.stage == Stage::Produce);
             let outputs = Outputs {
+                have_plugins: targets.any(|name| image.topic(name).is_some_and(|topic| has_plugins(topic))),
                 results: self.last.attachment.outputs.iter().map(find).collect::<Result<_, _>>()?,
                 dead_letters: dead_letters.collect::<Result<_, _>>()?,
             };

@@ -9,8 +9,9 @@
 //! Every transaction of the task writes a checkpoint with its offset and the size of the state. So a task notices if
 //! the changelog was deleted or has lost records, and stops instead of continuing with a wrong state.
 
+use crate::writer::Writer;
 use crate::{FollowError, StateFiles};
-use millrace_client::{OffsetSpec, Producer};
+use millrace_client::OffsetSpec;
 use millrace_metadata::{Image, Topic};
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{NewRecord, RecordView};
@@ -210,13 +211,13 @@ impl Changelog {
     }
 
     /// Adds the changes of the state to the open transaction. They are those of all records before `offset`.
-    pub async fn write(&self, io: &TopicIo, producer: &mut Producer, offset: Offset) -> Result<(), FollowError> {
-        while !self.write_part(io, producer, offset).await? {}
+    pub async fn write(&self, io: &TopicIo, writer: &mut Writer, offset: Offset) -> Result<(), FollowError> {
+        while !self.write_part(io, writer, offset).await? {}
         Ok(())
     }
 
     /// Does the same for a few megabytes of them. Returns true if those were the last ones.
-    pub async fn write_part(&self, io: &TopicIo, producer: &mut Producer, offset: Offset) -> Result<bool, FollowError> {
+    pub async fn write_part(&self, io: &TopicIo, writer: &mut Writer, offset: Offset) -> Result<bool, FollowError> {
         let state = self.state.clone();
         let files = Arc::clone(&self.files);
         let topic = self.topic.id;
@@ -229,7 +230,7 @@ impl Changelog {
             encode(changes, checkpoint, now, topic, partition).map(|batches| (batches, checkpoint.is_some()))
         };
         let (batches, is_last) = io.compute(take).await??;
-        if let Some(refused) = io.produce(producer, batches).await?.first() {
+        if let Some(refused) = writer.produce(io, batches).await?.first() {
             return Err(FollowError::StateRefused(refused.reason.clone()));
         }
         Ok(is_last)

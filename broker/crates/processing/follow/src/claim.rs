@@ -8,17 +8,21 @@
 
 use crate::merge::Cursor;
 use crate::progress::Progress;
+use crate::shared::shared_id;
+use crate::writer::Writer;
 use crate::{FollowError, VersionHistory};
 use futures::future::BoxFuture;
 use millrace_client::{GroupOffset, PendingOffsets, Producer};
 use millrace_metadata::Command;
-use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, PartitionId, Timestamp};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
 use millrace_topic_io::TopicIo;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The word of the offset metadata that names the group of the main step, if that is another one.
 const MAIN: &str = "main=";
+/// The word that names the node whose [shared producer](crate::shared) may commit for the task.
+const SHARED: &str = "shared=";
 /// What precedes [`Claim::ahead_of_cleaner`] in the metadata of an offset.
 const AHEAD: &str = "ahead-of-cleaner=";
 
@@ -51,12 +55,12 @@ pub(crate) struct OffsetKeys {
 /// The committed offset and the producer of a task that has fenced the earlier ones.
 #[derive(Debug)]
 pub(crate) struct Claim {
-    pub producer: Producer,
+    pub writer: Writer,
     /// The offset as the task has found it, if there was one, with the leader epoch under which it was committed.
     pub found: Option<(Offset, LeaderEpoch)>,
     /// Whether the main step has had that offset, so that its state belongs to it.
     pub has_state: bool,
-    /// Whether all steps have had it, as steps of this chain.
+    /// Whether all steps have had it, as steps of this chain, and it names no shared producer.
     pub is_settled: bool,
     /// For each step, the versions that are committed with each offset.
     pub histories: Vec<VersionHistory>,
@@ -73,6 +77,12 @@ fn main_of(saved: &GroupOffset) -> Option<&str> {
     saved.metadata.split(' ').find_map(|word| word.strip_prefix(MAIN))
 }
 
+/// Returns the shared transactional id that an offset of this group names.
+fn shared_id_of(group: &str, saved: &GroupOffset) -> Option<String> {
+    let node = saved.metadata.split(' ').find_map(|word| word.strip_prefix(SHARED)?.parse().ok())?;
+    Some(shared_id(main_of(saved).unwrap_or(group), NodeId::new(node)))
+}
+
 impl OffsetKeys {
     /// Fences the earlier tasks, and reads the committed offset.
     ///
@@ -83,8 +93,12 @@ impl OffsetKeys {
     /// Fails if the task of a later leader has committed.
     pub async fn claim(&self, io: &TopicIo) -> Result<Claim, FollowError> {
         // Without this first look, each attempt of a former leader would abort a transaction of its successor.
-        let first = self.committed(io, PendingOffsets::Ignore).await?;
+        let mut shared_ids = BTreeSet::new();
+        let first = self.committed(io, PendingOffsets::Ignore, &mut shared_ids).await?;
         let replaced = self.predecessor.as_ref().filter(|_| first.iter().all(Option::is_none));
+        if let Some(key) = replaced {
+            key.committed(io, PendingOffsets::Ignore, &mut shared_ids).await?;
+        }
         let mut groups = self.steps.iter().chain(replaced).map(|key| key.group.clone()).into_set();
         groups.extend(first.iter().flatten().filter_map(main_of).map(str::to_owned));
         let mut producers = BTreeMap::new();
@@ -93,14 +107,19 @@ impl OffsetKeys {
                 let id = format!("{group}/{}", self.main.partition);
                 producers.insert(group, Producer::transactional(&io.client, &id).await?);
             }
-            let saved = self.committed(io, PendingOffsets::Fail).await?;
+            // In the other order, the earlier task could join the next generation of a shared producer.
+            for id in &shared_ids {
+                Producer::fence(&io.client, id).await?;
+            }
+            let fenced = shared_ids.len();
+            let saved = self.committed(io, PendingOffsets::Fail, &mut shared_ids).await?;
             let inherited = match replaced {
-                Some(key) => key.committed(io, PendingOffsets::Fail).await?,
+                Some(key) => key.committed(io, PendingOffsets::Fail, &mut shared_ids).await?,
                 None => None,
             };
             let named = saved.iter().chain([&inherited]).flatten().filter_map(main_of);
             groups.extend(named.filter(|group| !producers.contains_key(*group)).map(str::to_owned));
-            if groups.is_empty() {
+            if groups.is_empty() && shared_ids.len() == fenced {
                 break (saved, inherited);
             }
         };
@@ -119,14 +138,15 @@ impl OffsetKeys {
         let offset = chosen.map(|it| it.offset);
         let history =
             |saved: &Option<GroupOffset>| VersionHistory::parse(saved.as_ref().map_or("", |it| &it.metadata)).1;
+        let producer = producers.remove(&self.main.group);
+        let producer = producer.ok_or(FollowError::Internal("the main step has no producer"))?;
         Ok(Claim {
-            producer: producers
-                .remove(&self.main.group)
-                .ok_or(FollowError::Internal("the main step has no producer"))?,
+            writer: Writer::new(producer, self.main.group.clone()),
             found: chosen.map(|saved| (Offset::new(saved.offset), saved.leader_epoch)),
             has_state: of_main.is_some(),
             is_settled: saved.iter().all(|it| it.as_ref().map(|it| it.offset) == offset)
-                && of_main.is_some_and(|it| main_of(it).is_none()),
+                && of_main.is_some_and(|it| main_of(it).is_none())
+                && shared_ids.is_empty(),
             histories: saved.iter().map(history).collect(),
             progress: Progress::parse(metadata),
             cursor: Cursor::parse(metadata),
@@ -138,43 +158,55 @@ impl OffsetKeys {
     }
 
     /// Commits the open transaction with a new offset.
-    pub async fn commit(&self, claim: &mut Claim, offset: Offset) -> Result<(), FollowError> {
-        let Claim { producer, histories, progress, cursor, ahead_of_cleaner, .. } = claim;
+    pub async fn commit(&self, io: &TopicIo, claim: &mut Claim, offset: Offset) -> Result<(), FollowError> {
+        let Claim { writer, histories, progress, cursor, ahead_of_cleaner, .. } = claim;
         let ahead = ahead_of_cleaner.map(|time| format!(" {AHEAD}{}", time.get())).unwrap_or_default();
-        let mut of_main = Vec::new();
+        let shared = if writer.uses_shared_id() { format!(" {SHARED}{}", io.cluster.node_id()) } else { String::new() };
+        let mut offsets = Vec::new();
         for (key, history) in self.steps.iter().zip(&*histories) {
             let mut saved = GroupOffset {
                 topic: Arc::clone(&key.topic),
                 partition: key.partition,
                 offset: offset.get(),
                 leader_epoch: key.epoch,
-                metadata: format!("{}{history}{progress}{ahead}{cursor}", key.since),
+                metadata: format!("{}{history}{progress}{ahead}{cursor}{shared}", key.since),
             };
-            if key.group == self.main.group {
-                of_main.push(saved);
-            } else {
+            if key.group != self.main.group {
                 saved.metadata = format!("{} {MAIN}{}", saved.metadata, self.main.group);
-                producer.add_offsets(&key.group, &[saved]).await?;
             }
+            offsets.push((key.group.clone(), saved));
         }
-        Ok(producer.commit_with(&self.main.group, &of_main).await?)
+        writer.commit(io, offsets).await
     }
 
-    async fn committed(&self, io: &TopicIo, pending: PendingOffsets) -> Result<Vec<Option<GroupOffset>>, FollowError> {
+    async fn committed(
+        &self,
+        io: &TopicIo,
+        pending: PendingOffsets,
+        shared_ids: &mut BTreeSet<String>,
+    ) -> Result<Vec<Option<GroupOffset>>, FollowError> {
         let mut saved = Vec::new();
         for key in &self.steps {
-            saved.push(key.committed(io, pending).await?);
+            saved.push(key.committed(io, pending, shared_ids).await?);
         }
         Ok(saved)
     }
 }
 
 impl OffsetKey {
-    async fn committed(&self, io: &TopicIo, pending: PendingOffsets) -> Result<Option<GroupOffset>, FollowError> {
+    /// Returns the offset of this attachment. Adds the shared id that the group's offset names, also if an earlier
+    /// attachment with this name has committed that.
+    async fn committed(
+        &self,
+        io: &TopicIo,
+        pending: PendingOffsets,
+        shared_ids: &mut BTreeSet<String>,
+    ) -> Result<Option<GroupOffset>, FollowError> {
         let wanted = [(Arc::clone(&self.topic), self.partition)];
         let Some(saved) = io.client.group_offsets(&self.group, Some(&wanted), pending).await?.pop() else {
             return Ok(None);
         };
+        shared_ids.extend(shared_id_of(&self.group, &saved));
         let (since, _) = VersionHistory::parse(&saved.metadata);
         if since > Some(self.since) && io.cluster.live_controller().is_none() {
             return Err(FollowError::ResetWithoutController);
@@ -208,6 +240,6 @@ pub fn commit_as_leader<'a>(
     Box::pin(async move {
         let key = OffsetKey { group: "task".to_owned(), topic: topic.into(), partition: 0, since: 1, epoch };
         let keys = OffsetKeys { main: key.clone(), steps: vec![key], predecessor: None };
-        keys.commit(&mut keys.claim(io).await?, Offset::ZERO).await
+        keys.commit(io, &mut keys.claim(io).await?, Offset::ZERO).await
     })
 }

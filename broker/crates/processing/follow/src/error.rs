@@ -31,6 +31,10 @@ pub enum FollowError {
     DeadLetterRefused { reason: String, record: Option<Offset> },
     #[error("the record at offset {0} of the internal topic does not say where it comes from")]
     NoStamp(Offset),
+    #[error("an output has refused a record that was held for a round")]
+    HeldRecordRefused,
+    #[error("the coordinator has not confirmed the commit of a transaction")]
+    OutcomeUnknown,
     #[error("there is no dead-letter topic")]
     NoDeadLetterTopic,
     #[error("the partition is not open")]

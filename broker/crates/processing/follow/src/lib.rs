@@ -30,6 +30,9 @@
 //! - The offset is committed together with the last versions of the plugin and their first offsets
 //!   (`follow/history.rs`).
 //!
+//! Under a steady load, the tasks of a chain work in rounds, and commit each round in one transaction (`follow/rounds.rs`).
+//! The invariants hold for that transaction, too (`follow/shared.rs`).
+//!
 //! A task reads up to the last stable offset, and merges small batches before the plugin gets them (`follow/task.rs`).
 //! `apply` returns when each task has committed its first offset, so a plugin that begins "now" gets every later
 //! record. Pause and reset are changes of the metadata that replace the tasks (`metadata/control.rs`). A paused task
@@ -94,6 +97,8 @@ mod progress;
 mod query;
 mod readers;
 mod retraction;
+mod rounds;
+mod shared;
 mod stamp;
 mod state_file;
 mod table_writers;
@@ -104,6 +109,7 @@ mod timekeeper;
 mod tombstones;
 mod upstream;
 mod watermark;
+mod writer;
 
 pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};
 pub use claim::commit_as_leader;
@@ -132,7 +138,7 @@ use query::Clearing;
 use readers::{Clearance, LateReaders};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 use task::Task;
 use tokio::task::JoinSet;
@@ -357,6 +363,7 @@ impl FollowStage {
             control,
             committed: AtomicI64::new(0),
             scanned: AtomicI64::new(0),
+            has_refusals: AtomicBool::new(false),
             copy: former.map_or_else(empty, |former| Arc::clone(&former.task.copy)),
         });
         let mut running = JoinSet::new();

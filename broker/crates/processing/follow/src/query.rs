@@ -13,6 +13,7 @@
 
 use crate::FollowError;
 use crate::backoff::{Attempt, Backoff};
+use crate::shared::shared_id;
 use crate::task::Task;
 use millrace_client::{CoordinatorKind, Producer};
 use millrace_metadata::{Command, Image, QueryBuild, QueryChange, Topic};
@@ -101,6 +102,12 @@ impl OldRows {
         for (group, partitions) in &self.build.former_writers {
             for partition in 0..*partitions {
                 Producer::transactional(&self.io.client, &format!("{group}/{partition}")).await?;
+            }
+            // The offsets that name the shared ids may have been deleted already.
+            let image = self.io.cluster.image();
+            let nodes: Vec<_> = image.brokers().map(|broker| broker.registration.id).collect();
+            for node in nodes {
+                Producer::fence(&self.io.client, &shared_id(group, node)).await?;
             }
         }
         let mut cleared = Vec::new();
@@ -242,6 +249,7 @@ pub(crate) async fn retire(io: Arc<TopicIo>, group: String, partition: Partition
         }
         let deleted = async {
             Producer::transactional(&io.client, &format!("{group}/{partition}")).await?;
+            Producer::fence(&io.client, &shared_id(&group, io.cluster.node_id())).await?;
             io.client.delete_group(io.client.coordinator(CoordinatorKind::Group, &group).await?, &group).await
         };
         match deleted.await {

@@ -32,16 +32,16 @@ use redriven::InboxWatch;
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 use steps::{Passage, Work};
+use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// A transaction contains the records that were committed when it began, but gets no more of them after this time.
 const LONGEST_TRANSACTION: Duration = Duration::from_millis(250);
-/// Transactions begin five times their duration after each other, within these bounds. So a node with little to do has a short latency, and a busy
-/// one has few transactions. The shorter one of the last two counts, so that a single delay is not multiplied.
-const TRANSACTION_INTERVAL: (Duration, Duration) = (Duration::from_millis(4), Duration::from_millis(20));
+/// The least time from one transaction of a task that is behind to its next, so that one without progress does not spin.
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(4);
 /// How often a standby reads the changelog.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -73,6 +73,8 @@ pub(crate) struct Task {
     pub committed: AtomicI64,
     /// The offset up to which it has read. In a merged topic, records before that can still wait for their turns.
     pub scanned: AtomicI64,
+    /// Whether an output has refused a record that it had held for a round.
+    pub has_refusals: AtomicBool,
     /// What this task and the standby before it have read of the changelog. It is empty while the plugin uses the state.
     pub copy: Arc<tokio::sync::Mutex<StateCopy>>,
 }
@@ -91,6 +93,11 @@ impl Task {
             let Err(error) = self.follow(&started, &mut stop, &mut attempt, &mut timekeeper, &mut portion).await;
             // The next attempt aborts the transaction, and takes fewer records or waits until its results are paid for.
             if self.account.end() {
+                continue;
+            }
+            // The fault policy needs the record's source, which only a task that holds no batches still has.
+            if matches!(error, FollowError::HeldRecordRefused) {
+                self.has_refusals.store(true, Ordering::Relaxed);
                 continue;
             }
             attempt.has_advanced &= !std::mem::take(&mut timekeeper.has_failed);
@@ -171,7 +178,7 @@ impl Task {
         let partition = self.io.partitions.get(self.at).ok_or(FollowError::NotOpen)?;
         self.check_epoch(&partition)?;
         let mut claim = self.keys.claim(&self.io).await?;
-        claim.producer.set_meter(Arc::<Account>::clone(&self.account));
+        claim.writer.producer.set_meter(Arc::<Account>::clone(&self.account));
         for metrics in self.chain.metrics() {
             metrics.settle(self.at.partition, claim.found);
         }
@@ -193,7 +200,7 @@ impl Task {
             if self.chain.main.follow.query.is_some() {
                 changelog.state.request_wake();
             }
-            claim.producer.set_retry(Producer::DURING_FAILOVER);
+            claim.writer.producer.set_retry(Producer::DURING_FAILOVER);
             self.await_rights().await;
             timekeeper.ordering = self.chain.main.stage.ordering().await.map_err(windows::stopped)?;
         }
@@ -201,12 +208,13 @@ impl Task {
             timekeeper.begin_merge(self.restore_merge(&partition, offset, &mut claim.cursor).await?);
         }
         timekeeper.begin_time_log(self, offset, claim.progress).await?;
-        let mut took = Duration::ZERO;
+        let mut is_behind = true;
         let mut inbox = InboxWatch::default();
         let mut awaited: Vec<_> = self.chain.steps.iter().map(|_| Awaited::default()).collect();
         loop {
             let has_caught_up = partition.last_stable_offset() <= offset;
             attempt.has_advanced |= has_caught_up;
+            is_behind &= !has_caught_up;
             let state = changelog.as_ref().map(|changelog| &changelog.state);
             tokio::select! {
                 biased;
@@ -231,6 +239,8 @@ impl Task {
             if has_caught_up && self.chain.reads_table() {
                 claim.ahead_of_cleaner = Some(self.io.clock.now());
             }
+            let round = if is_behind { None } else { self.chain.rounds.join(self, timekeeper.is_fed()).await };
+            let round = round.filter(|_| self.may_hold_batches());
             self.account.await_turn().await;
             self.await_rights().await;
             let unread = offset.max(claim.cursor.scanned);
@@ -253,7 +263,8 @@ impl Task {
             let from = unread.max(partition.log_start());
             let rate = self.chain.rate();
             let most = rate.div_ceil(10).min(portion.offsets());
-            let end = end.min(partition.last_stable_offset()).min(from.plus(most.into()));
+            let available = end.min(partition.last_stable_offset());
+            let end = available.min(from.plus(most.into()));
             self.check_epoch(&partition)?;
             // While the task waited for its turn, an earlier step may have begun to pass on records that its owner may not read.
             if self.chain.objection().is_some() {
@@ -268,20 +279,32 @@ impl Task {
             let extent = Extent { start: offset, end, time, stopped_at, skips_first };
             let cursor = claim.cursor.clone();
             self.account.begin();
-            let next = self.transaction(&partition, &mut claim, changelog.as_ref(), extent, timekeeper).await;
+            claim.writer.set_round(round);
+            let next = self.transaction(&partition, &mut claim, changelog.as_ref(), extent, timekeeper, turn).await;
+            claim.writer.set_round(None);
             portion.after(began.elapsed(), self.io.cluster.round_trip(), next.is_ok());
             let next = next?;
             self.account.end();
             attempt.has_advanced |= next > offset || claim.cursor != cursor;
             offset = next;
             self.note_committed(offset, &claim);
-            drop(turn);
-            let read = offset.max(claim.cursor.scanned).min(end).since(from);
+            let reached = offset.max(claim.cursor.scanned);
+            let has_due_calls = changelog.as_ref().is_some_and(|changelog| changelog.state.is_due(0));
+            is_behind = reached < available || has_due_calls || timekeeper.has_released_records();
+            let read = reached.min(end).since(from);
             let due = Duration::from_secs(read.max(0).unsigned_abs()) / rate;
-            let shorter = std::mem::replace(&mut took, began.elapsed()).min(took);
-            let interval = (5 * shorter).clamp(TRANSACTION_INTERVAL.0, TRANSACTION_INTERVAL.1);
-            sleep_until(began + due.max(interval)).await;
+            let next_begins = began + if is_behind { due.max(BACKLOG_INTERVAL) } else { due };
+            if next_begins > Instant::now() {
+                sleep_until(next_begins).await;
+            }
         }
+    }
+
+    /// Returns true if its batches may wait for the end of a round. A quota needs them in the task's own transaction, and
+    /// the plugins of an output could refuse them or delay the other tasks.
+    fn may_hold_batches(&self) -> bool {
+        let are_plain = self.chain.outputs(&self.io).is_ok_and(|outputs| !outputs.have_plugins);
+        are_plain && self.account.target().is_none() && !self.has_refusals.load(Ordering::Relaxed)
     }
 
     fn note_committed(&self, offset: Offset, claim: &Claim) {
@@ -338,6 +361,7 @@ impl Task {
         changelog: Option<&Changelog>,
         extent: Extent,
         timekeeper: &mut Timekeeper,
+        turn: SemaphorePermit<'_>,
     ) -> Result<Offset, FollowError> {
         let mut work = self.work(claim, changelog, timekeeper).await?;
         let has_closed = self.close_windows(extent.start, &mut work).await?;
@@ -345,11 +369,15 @@ impl Task {
             (self.process_merged(partition, changelog, extent, &mut work).await?, None)
         } else {
             if let Some(changelog) = changelog.filter(|_| has_closed) {
-                changelog.write(&self.io, &mut work.claim.producer, extent.start).await?;
+                changelog.write(&self.io, &mut work.claim.writer, extent.start).await?;
             }
             self.process(partition, changelog, extent, &mut work).await?
         };
         let Work { claim, timekeeper, balances, has_fired_timers, .. } = work;
+        // The round waits for the other tasks, which need turns, too.
+        if claim.writer.is_in_round() {
+            drop(turn);
+        }
         let progress = timekeeper.progress(offset, changelog.map(|it| &it.state));
         let has_changed = offset > extent.start || has_closed || has_fired_timers || self.is_merged();
         if has_changed || halted.is_none() && progress != claim.progress {
@@ -372,7 +400,7 @@ impl Task {
         if skips_first {
             self.leave_out(start, work);
             if let Some(changelog) = changelog {
-                changelog.write(&self.io, &mut work.claim.producer, start.next()).await?;
+                changelog.write(&self.io, &mut work.claim.writer, start.next()).await?;
             }
             return Ok((start.next(), None));
         }
@@ -389,7 +417,7 @@ impl Task {
             work.codec = codec;
             if next == offset {
                 let Some((error, after)) = unreadable else { break };
-                if let Some(halted) = self.skip(&mut work.claim.producer, offset, &error).await? {
+                if let Some(halted) = self.skip(&mut work.claim.writer, offset, &error).await? {
                     return Ok((offset, Some(halted)));
                 }
                 // The number of its records is not known, so its offsets count.
@@ -413,11 +441,11 @@ impl Task {
                 self.chain.moved_keys.note(self, &passage.records, handled)?;
                 self.pass_on((0, passage, processed), work).await?;
                 self.chain.measure(handled, called.elapsed());
-                work.timekeeper.end_records(self, &mut work.claim.producer, (partition.log_start(), next)).await?;
+                work.timekeeper.end_records(self, &mut work.claim.writer, (partition.log_start(), next)).await?;
             }
             if let Some(changelog) = changelog {
                 self.close_windows(next, work).await?;
-                changelog.write(&self.io, &mut work.claim.producer, next).await?;
+                changelog.write(&self.io, &mut work.claim.writer, next).await?;
             }
             if next == offset {
                 // The record waits for timers. Those that have fired are committed, because the rest can take any time.
@@ -465,7 +493,7 @@ impl Task {
         for (metrics, balance) in self.chain.metrics().zip(balances) {
             metrics.committing(partition, committed, *balance);
         }
-        self.keys.commit(claim, offset).await?;
+        self.keys.commit(&self.io, claim, offset).await?;
         self.chain.metrics().for_each(|metrics| metrics.settle(partition, Some(committed)));
         Ok(())
     }

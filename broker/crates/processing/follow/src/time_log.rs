@@ -10,8 +10,9 @@
 
 use crate::lineage::SourceRole;
 use crate::task::Task;
+use crate::writer::Writer;
 use crate::{FollowError, changelog};
-use millrace_client::{OffsetSpec, Producer};
+use millrace_client::OffsetSpec;
 use millrace_metadata::Topic;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{NewRecord, RecordView};
@@ -152,7 +153,7 @@ impl TimeLog {
         &mut self,
         task: &Task,
         name: &str,
-        producer: &mut Producer,
+        writer: &mut Writer,
         (entries, log_start): (Vec<Entry>, Offset),
     ) -> Result<(), FollowError> {
         let io = &task.io;
@@ -168,7 +169,7 @@ impl TimeLog {
             let record = NewRecord { timestamp: io.clock.now(), key, value, headers: HeaderSource::None };
             batches.append(&output, (task.at.partition, RoutePartition::Same), record, 0)?;
         }
-        match io.produce(producer, batches.close()?).await?.pop() {
+        match writer.produce(io, batches.close()?).await?.pop() {
             Some(refused) => Err(FollowError::TimeRefused { log: name.to_owned(), reason: refused.reason }),
             None => Ok(()),
         }

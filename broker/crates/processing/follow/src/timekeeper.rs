@@ -183,10 +183,7 @@ impl Timekeeper {
                 && self.progress(offset, state) != committed;
             let is_due = state.is_some_and(|state| state.is_due(self.wake_until(offset)));
             let has_records = match &self.merge {
-                Some(merge) => {
-                    let is_released = merge.next_time().is_some_and(|it| it < self.released_before());
-                    is_released || merge.has_deferred() || stable > merge.cursor().scanned
-                }
+                Some(merge) => self.has_released_records() || stable > merge.cursor().scanned,
                 None => stable > offset && postponed.is_none(),
             };
             if has_records || is_news || is_due || has_advanced {
@@ -317,6 +314,17 @@ impl Timekeeper {
     fn postponed(&self, state: Option<&KeyedStore>) -> Option<Instant> {
         let for_survey = self.lineage.is_mixed && state.is_some() && self.survey.is_none() || self.awaits_requests();
         for_survey.then_some(self.first_survey_by).filter(|deadline| *deadline > Instant::now())
+    }
+
+    /// Returns true if other plugins write to the topic.
+    pub fn is_fed(&self) -> bool {
+        !self.lineage.feeders.is_empty()
+    }
+
+    /// Returns true if scanned records of a merged topic need not wait any longer.
+    pub fn has_released_records(&self) -> bool {
+        let Some(merge) = &self.merge else { return false };
+        merge.has_deferred() || merge.next_time().is_some_and(|time| time < self.released_before())
     }
 
     /// Returns true if the stream time comes from the upstream partitions.

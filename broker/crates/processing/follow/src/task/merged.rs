@@ -111,7 +111,7 @@ impl Task {
         };
         // An entry that has come and gone within the transaction is never written.
         if let Some(changelog) = changelog {
-            changelog.write(&self.io, &mut work.claim.producer, offset).await?;
+            changelog.write(&self.io, &mut work.claim.writer, offset).await?;
         }
         Ok(offset)
     }

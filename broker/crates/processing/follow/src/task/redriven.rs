@@ -137,12 +137,12 @@ impl Task {
         }
         let Work { claim, timekeeper, balances, .. } = work;
         if let Some(changelog) = changelog {
-            changelog.write(&self.io, &mut claim.producer, offset).await?;
+            changelog.write(&self.io, &mut claim.writer, offset).await?;
         }
         let read = GroupOffset::new(name, self.at.partition, next, inbox.id.get().to_string());
-        claim.producer.add_offsets(&key.group, &[read]).await?;
+        claim.writer.producer.add_offsets(&key.group, &[read]).await?;
         claim.progress.stamp = claim.progress.stamp.max(timekeeper.current().stamp);
-        self.keys.commit(claim, offset).await?;
+        self.keys.commit(&self.io, claim, offset).await?;
         self.chain.metrics().zip(balances).for_each(|(metrics, balance)| metrics.count(balance));
         Ok(())
     }

@@ -5,8 +5,8 @@ use super::steps::{Passage, Work};
 use crate::chain::Step;
 use crate::error::offset_at;
 use crate::stamp::{Stamp, Stamper};
+use crate::writer::Writer;
 use crate::{FollowError, retraction};
-use millrace_client::Producer;
 use millrace_dead_letter_format::AttachmentMark;
 use millrace_dead_letter_format::headers::{COLUMNS_HEADER, LAYOUT_HEADER, QUERY_HEADER};
 use millrace_dead_letters::follow::{Origin, collect, reference};
@@ -41,7 +41,7 @@ impl Task {
         dead_letters.append(&mut processed.late_dead_letters);
         if !step.attachment.passes_on() {
             let batches = self.distribute(passage, processed, work).await?;
-            refused.extend(self.io.produce(&mut work.claim.producer, batches).await?);
+            refused.extend(work.claim.writer.produce(&self.io, batches).await?);
         }
         let sources = BTreeSet::from_iter(refused.iter().map(|record| record.index)).len() as u64;
         balance.refuse(sources, refused.len() as u64, step.has_dead_letters());
@@ -56,7 +56,7 @@ impl Task {
         dead_letters.dedup_by_key(|refusal| refusal.index);
         let now = self.io.clock.now();
         let rejections = dead_letters.clone();
-        let producer = &mut work.claim.producer;
+        let writer = &mut work.claim.writer;
         let sources = self.source_records(step, &passage.origins, &rejections);
         let from = Origin { sources, ..self.origin(at, Arc::clone(offsets), passage.are_results)? };
         // After a redrive, an aggregate must still know the input of a record.
@@ -65,13 +65,13 @@ impl Task {
             false => passage.records.clone(),
         };
         let letters = move || collect(now, &records, &rejections, &from);
-        for RecordRejection { index, reason } in self.send_dead_letters(at, producer, work.codec, letters).await? {
+        for RecordRejection { index, reason } in self.send_dead_letters(at, writer, work.codec, letters).await? {
             let dead_letter = usize::try_from(index).ok().and_then(|it| dead_letters.get(it));
             let record = dead_letter.and_then(|it| offset_at(offsets, it.index));
             let error = FollowError::DeadLetterRefused { reason, record };
             // The topic does not have the result of an earlier step.
             let Some(dead_letter) = dead_letter.filter(|_| !passage.are_results) else { return Err(error) };
-            self.send_reference(at, producer, &dead_letter.reason, error).await?;
+            self.send_reference(at, writer, &dead_letter.reason, error).await?;
         }
         Ok(())
     }
@@ -87,6 +87,11 @@ impl Task {
         let codec = work.codec;
         let to = self.chain.outputs(&self.io)?;
         let kept = batch.unwrap_or_else(|| passage.records.clone());
+        // Routes and broadcasts multiply the records, and most codecs take long to start.
+        let is_broadcast = self.chain.last.follow.feed.is_some_and(|feed| feed.broadcast);
+        let is_one_copy = !is_broadcast && routes.len() <= kept.header().records_count.unsigned_abs() as usize;
+        let is_cheap = is_one_copy && matches!(codec, Compression::None | Compression::Lz4);
+        let bytes = if is_cheap { kept.bytes().len().max(passage.records.bytes().len()) } else { usize::MAX };
         if !self.chain.writes_merged_topic() {
             // A second tombstone for a redriven record would delete the values that came after it.
             let retracted = (self.chain.last.follow.retracts && !work.is_redrive).then(|| passage.records.clone());
@@ -94,7 +99,7 @@ impl Task {
                 None => output::distribute(&kept, &routes, partition, codec, &to.results),
                 Some(read) => retraction::distribute((read, deferred), &kept, &routes, partition, codec, &to.results),
             };
-            return Ok(self.io.compute(distribute).await??);
+            return Ok(self.io.compute_for(bytes, distribute).await??);
         }
         let mark = self.chain.main.attachment.query_mark();
         let state = work.stores.get(self.chain.main_at).and_then(|stores| stores.state.as_ref());
@@ -103,7 +108,7 @@ impl Task {
             topic: mark.map_or_else(|| topic_of_file(&self.keys.main.topic), |mark| &mark.step).into(),
             clock: work.timekeeper.query_clock(now, state),
             partition,
-            is_broadcast: self.chain.last.follow.feed.is_some_and(|feed| feed.broadcast),
+            is_broadcast,
             is_mixed: work.timekeeper.is_mixed(),
             ordering: work.timekeeper.ordering,
             progress: work.timekeeper.current(),
@@ -114,7 +119,7 @@ impl Task {
             let output = to.results.first().ok_or(TopicError::NoOutput)?;
             stamper.distribute((&kept, now), cause_of, codec, output).map(|batches| (batches, stamper.progress))
         };
-        let (batches, progress) = self.io.compute(distribute).await??;
+        let (batches, progress) = self.io.compute_for(bytes, distribute).await??;
         work.timekeeper.note_stamps(progress);
         Ok(batches)
     }
@@ -123,14 +128,14 @@ impl Task {
     /// chain must stop before it.
     pub(super) async fn skip(
         &self,
-        producer: &mut Producer,
+        writer: &mut Writer,
         at: Offset,
         error: &TopicError,
     ) -> Result<Option<FollowError>, FollowError> {
         let reason = format!("the batch at offset {at} cannot be read: {error}");
         let error = FollowError::Halted { reason: reason.clone(), record: Some(at) };
         match self.step(0)?.stage.unreadable(&reason, &self.context(RecordOffsets::From(at))) {
-            Ok(true) => self.send_reference(0, producer, &reason, error).await?,
+            Ok(true) => self.send_reference(0, writer, &reason, error).await?,
             Ok(false) => {}
             Err(halt) => return Ok(Some(FollowError::halted(halt, &[]))),
         }
@@ -142,7 +147,7 @@ impl Task {
     async fn send_reference(
         &self,
         step: usize,
-        producer: &mut Producer,
+        writer: &mut Writer,
         reason: &str,
         error: FollowError,
     ) -> Result<(), FollowError> {
@@ -151,7 +156,7 @@ impl Task {
             image.topic_by_id(self.at.topic).is_some_and(|it| it.followers().all(|(_, it)| !it.deletes_processed));
         let Some(offset) = error.record().filter(|_| is_kept) else { return Err(error) };
         let dead_letter = reference(self.io.clock.now(), reason, &self.origin(step, [offset].into(), false)?);
-        let refused = self.send_dead_letters(step, producer, Compression::None, move || dead_letter).await?;
+        let refused = self.send_dead_letters(step, writer, Compression::None, move || dead_letter).await?;
         if refused.is_empty() { Ok(()) } else { Err(error) }
     }
 
@@ -159,7 +164,7 @@ impl Task {
     async fn send_dead_letters(
         &self,
         step: usize,
-        producer: &mut Producer,
+        writer: &mut Writer,
         codec: Compression,
         dead_letters: impl FnOnce() -> Result<Batch, TopicError> + Send + 'static,
     ) -> Result<Vec<RecordRejection>, FollowError> {
@@ -167,7 +172,7 @@ impl Task {
         let output = self.chain.outputs(&self.io)?.dead_letters.get(step).cloned();
         let output = output.flatten().ok_or(FollowError::NoDeadLetterTopic)?;
         let distribute = move || output::distribute(&dead_letters()?, &[], partition, codec, &[output]);
-        Ok(self.io.produce(producer, self.io.compute(distribute).await??).await?)
+        writer.produce(&self.io, self.io.compute(distribute).await??).await
     }
 
     fn origin(&self, at: usize, offsets: Arc<[Offset]>, is_result: bool) -> Result<Origin, FollowError> {

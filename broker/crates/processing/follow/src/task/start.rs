@@ -71,12 +71,12 @@ impl Task {
             );
             let changelog = self.restore(Some(found), attempt).await?;
             if let Some(changelog) = &changelog {
-                changelog.write(&self.io, &mut claim.producer, offset).await?;
+                changelog.write(&self.io, &mut claim.writer, offset).await?;
             }
-            return self.keys.commit(claim, offset).await.map(|()| (offset, changelog));
+            return self.keys.commit(&self.io, claim, offset).await.map(|()| (offset, changelog));
         }
         if epoch != self.keys.main.epoch || !claim.is_settled {
-            self.keys.commit(claim, offset).await?;
+            self.keys.commit(&self.io, claim, offset).await?;
         }
         self.committed.store(offset.get(), Ordering::Relaxed);
         // A change of the topic file does not wait until the state is restored.
@@ -117,10 +117,10 @@ impl Task {
         if let Some(changelog) = changelog {
             // Deleting a large state takes too long for one transaction. As long as there is no offset, the next task
             // would continue it.
-            while !changelog.write_part(&self.io, &mut claim.producer, start).await? {
-                claim.producer.commit_records().await?;
+            while !changelog.write_part(&self.io, &mut claim.writer, start).await? {
+                claim.writer.producer.commit_records().await?;
             }
         }
-        self.keys.commit(claim, start).await
+        self.keys.commit(&self.io, claim, start).await
     }
 }

@@ -8,7 +8,7 @@ use crate::FollowError;
 use crate::progress::{Progress, timestamps};
 use crate::task::Task;
 use crate::time_log::{Entry, Replay, TimeLog};
-use millrace_client::Producer;
+use crate::writer::Writer;
 use millrace_model::{Batch, Offset};
 use millrace_plugins::Processed;
 
@@ -141,7 +141,7 @@ impl Timekeeper {
     pub async fn end_records(
         &mut self,
         task: &Task,
-        producer: &mut Producer,
+        writer: &mut Writer,
         (log_start, end): (Offset, Offset),
     ) -> Result<(), FollowError> {
         let Some((watch, source)) = self.logging.watch.take().zip(self.lineage.source.as_ref()) else { return Ok(()) };
@@ -152,7 +152,7 @@ impl Timekeeper {
         self.progress.logged = least.map_or(self.progress.logged, |entry| entry.time);
         let entries = Vec::from_iter(least.into_iter().chain(entry(watch.upstream, Some(end))));
         if !entries.is_empty() {
-            Box::pin(self.logging.log.append(task, &source.log, producer, (entries, log_start))).await?;
+            Box::pin(self.logging.log.append(task, &source.log, writer, (entries, log_start))).await?;
         }
         Ok(())
     }

@@ -1,0 +1,153 @@
+//! The transactions of one task.
+//!
+//! A task with a backlog sends its batches as it makes them. In a [round](crate::rounds), it *holds* them until the
+//! commit, so that they can go into the transaction of all tasks.
+
+use crate::FollowError;
+use crate::rounds::Participant;
+use crate::shared::{self, Outcome, shared_id};
+use millrace_client::{GroupOffset, PendingOffsets, Producer};
+use millrace_partition::RecordRejection;
+use millrace_topic_io::TopicIo;
+use millrace_topic_io::output::OutputBatch;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The most bytes that a task holds. With more, a transaction of its own costs little for each record.
+const MAX_HELD_BYTES: usize = 256 << 10;
+
+/// Writes and commits for one task. After an error, the task must [claim](crate::claim) its offset again.
+#[derive(Debug)]
+pub(crate) struct Writer {
+    /// The task's own producer.
+    pub producer: Producer,
+    /// The group of the task's main step.
+    group: String,
+    /// It is there while batches are held.
+    round: Option<Participant>,
+    held: Vec<OutputBatch>,
+    held_bytes: usize,
+    /// Whether the task's own producer has an open transaction.
+    has_sent: bool,
+    /// The last generation of the shared producer that the task has joined.
+    joined: Option<u64>,
+    /// The last offset of the main step that it has committed.
+    committed: Option<GroupOffset>,
+}
+
+impl Writer {
+    pub const fn new(producer: Producer, group: String) -> Self {
+        Self {
+            producer,
+            group,
+            round: None,
+            held: Vec::new(),
+            held_bytes: 0,
+            has_sent: false,
+            joined: None,
+            committed: None,
+        }
+    }
+
+    /// Holds the next batches for a round, or leaves the round.
+    pub fn set_round(&mut self, round: Option<Participant>) {
+        self.round = round.filter(|_| !self.has_sent);
+    }
+
+    pub const fn is_in_round(&self) -> bool {
+        self.round.is_some()
+    }
+
+    /// Returns true if the next offset must name the shared id. That never changes back, because the markers of a shared
+    /// transaction may still be on their way.
+    pub fn uses_shared_id(&self) -> bool {
+        self.joined.is_some() || self.offered_generation().is_some()
+    }
+
+    fn offered_generation(&self) -> Option<u64> {
+        self.round.as_ref()?.generation
+    }
+
+    /// Adds batches to the transaction. Returns the records that their partitions refuse for good. If it holds a batch
+    /// that is refused later, that call fails with [`FollowError::HeldRecordRefused`].
+    pub async fn produce(
+        &mut self,
+        io: &TopicIo,
+        mut batches: Vec<OutputBatch>,
+    ) -> Result<Vec<RecordRejection>, FollowError> {
+        let bytes: usize = batches.iter().map(|output| output.batch.bytes().len()).sum();
+        if batches.is_empty() || self.is_in_round() && self.held_bytes + bytes <= MAX_HELD_BYTES {
+            self.held_bytes += bytes;
+            self.held.append(&mut batches);
+            return Ok(Vec::new());
+        }
+        self.round = None;
+        self.send_held(io, &BTreeMap::new()).await?;
+        Ok(io.produce(&mut self.producer, batches).await?)
+    }
+
+    fn take_held(&mut self) -> Vec<OutputBatch> {
+        self.held_bytes = 0;
+        std::mem::take(&mut self.held)
+    }
+
+    /// Adds the held batches and these offsets to the task's own transaction.
+    async fn send_held(
+        &mut self,
+        io: &TopicIo,
+        offsets: &BTreeMap<String, Vec<GroupOffset>>,
+    ) -> Result<(), FollowError> {
+        self.has_sent = true;
+        let held = self.take_held();
+        let is_accepted = shared::write(io, &mut self.producer, held, offsets).await?;
+        if is_accepted { Ok(()) } else { Err(FollowError::HeldRecordRefused) }
+    }
+
+    /// Commits the transaction with an offset for each group.
+    pub async fn commit(&mut self, io: &TopicIo, offsets: Vec<(String, GroupOffset)>) -> Result<(), FollowError> {
+        let of_main = offsets.iter().find(|(group, _)| *group == self.group);
+        let (_, main) = of_main.cloned().ok_or(FollowError::Internal("the main step has no offset"))?;
+        let generation = self.offered_generation();
+        let round = self.round.take().filter(|_| generation.is_some() && generation == self.joined);
+        let outcome = match round {
+            Some(round) => round.contribute(self.held.clone(), offsets.clone()).await,
+            None => Outcome::NotCommitted,
+        };
+        let is_committed = match outcome {
+            Outcome::Committed => true,
+            Outcome::NotCommitted => false,
+            Outcome::Unknown => self.was_committed(io, &main).await?,
+        };
+        if is_committed {
+            self.take_held();
+        } else {
+            let mut by_group = BTreeMap::new();
+            for (group, offset) in offsets {
+                by_group.insert(group, vec![offset]);
+            }
+            self.send_held(io, &by_group).await?;
+            self.producer.commit().await?;
+            self.has_sent = false;
+            self.joined = generation.or(self.joined);
+        }
+        self.committed = Some(main);
+        Ok(())
+    }
+
+    /// Finds out whether a shared transaction with this offset was committed. An error would do, too, but then all tasks
+    /// of the round would restore their states because of one.
+    async fn was_committed(&self, io: &TopicIo, offset: &GroupOffset) -> Result<bool, FollowError> {
+        let is_same = |other: &GroupOffset| other.offset == offset.offset && other.metadata == offset.metadata;
+        if self.committed.as_ref().is_some_and(is_same) {
+            return Err(FollowError::OutcomeUnknown);
+        }
+        let id = shared_id(&self.group, io.cluster.node_id());
+        let wanted = [(Arc::clone(&offset.topic), offset.partition)];
+        let read = || async {
+            Producer::fence(&io.client, &id).await?;
+            io.client.group_offsets(&self.group, Some(&wanted), PendingOffsets::Fail).await
+        };
+        // If a successor has replaced the offset, the task's own producer is fenced, and commits nothing twice.
+        Ok(Producer::DURING_FAILOVER.run(read).await?.first().is_some_and(is_same))
+    }
+}
