@@ -118,7 +118,7 @@ typedef void millrace_visit_window(const millrace_window *window);
 // timestamp, unless it sets another. If the time has advanced without a record, the record has no key, no value and no headers.
 const char *millrace_use_windows(const char *config, millrace_merge *merge, millrace_visit_window *close);
 // Adds a value to the open windows of a key at this time, and calls `changed`, which may be NULL, with each of them. A null key is the empty
-// one. It rejects the record if the time is negative, if the key has more than 500 KiB, or if the record is late and `late` is "reject".
+// one. It rejects the record if the time is negative, if the key has more than 8,000 KiB, or if the record is late and `late` is "reject".
 void millrace_add_to_windows(millrace_bytes key, int64_t time, millrace_bytes value, millrace_visit_window *changed);
 
 // For aggregates: timers by record time. They are stored in the state, with keys that begin with "timer/" and "timers/".

@@ -42,7 +42,7 @@ export class Windows<T = any> {
   constructor(table: WindowTable, functions: WindowFunctions<T>);
   /**
    * Adds a value to the open windows of a key at this time, and returns them. Null is the empty key. Throws a `Reject` if the time is negative,
-   * if the key has more than 500 KiB, or if the record is late and the config has `late = "reject"`.
+   * if the key has more than 8,000 KiB, or if the record is late and the config has `late = "reject"`.
    */
   add(key: Content, time: number, value: T): Window<T>[];
 }

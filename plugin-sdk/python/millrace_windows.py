@@ -57,7 +57,7 @@ class Windows(Generic[T]):
     def add(self, key: bytes | None, time: int, value: T) -> list[Window[T]]:
         """Adds a value to the open windows of a key at this time, and returns them. None is the empty key.
 
-        Raises `Reject` if the time is negative, if the key has more than 500 KiB, or if the record is late and the
+        Raises `Reject` if the time is negative, if the key has more than 8,000 KiB, or if the record is late and the
         config has `late = "reject"`.
         """
         # The bindings would trap on other arguments.

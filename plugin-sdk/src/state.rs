@@ -113,7 +113,7 @@ impl State {
         host::get(key.as_ref())
     }
 
-    /// Sets the value of a key. Together they may have 512 KiB.
+    /// Sets the value of a key. Together they may have 8 MiB.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         host::put(key.as_ref(), value.as_ref(), None);
     }

@@ -140,7 +140,7 @@ impl Windows {
     /// With sliding windows, this takes time in proportion to the number of the key's timestamps in a window.
     ///
     /// # Errors
-    /// Fails if the time is negative, if the key has more than 500 KiB, if the record is late and `late` is `"reject"`, or if the state has values of another type.
+    /// Fails if the time is negative, if the key has more than 8,000 KiB, if the record is late and `late` is `"reject"`, or if the state has values of another type.
     pub fn add<T: Clone + Serialize + DeserializeOwned>(
         &self,
         state: &mut State,

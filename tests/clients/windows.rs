@@ -224,10 +224,10 @@ fn compare_errors(pair: &Pair) {
         let [expected, found] = pair.attach(&config).map(|counter| counter.err().expect("an error").to_string());
         assert_eq!(found, expected);
     }
-    let inputs = [Input { key: Some(vec![0; (500 << 10) + 1]), time: 1, is_refused: false }];
+    let inputs = [Input { key: Some(vec![0; (8000 << 10) + 1]), time: 1, is_refused: false }];
     let [expected, found] =
         pair.attach(&json!({"window": {"tumbling": "1s"}})).map(|it| it.unwrap().call(&inputs, true));
-    assert!(found == expected && found[0].contains("the key has 512001 bytes"), "{found:?}");
+    assert!(found == expected && found[0].contains("the key has 8192001 bytes"), "{found:?}");
 }
 
 /// Closes more windows at once than one call may, within the memory of a new project.

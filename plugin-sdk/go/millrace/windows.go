@@ -51,7 +51,7 @@ func (w *Windows[T]) Configure(table json.RawMessage) error {
 }
 
 // Add adds a value to the open windows of a key at this time, and returns them. It fails if the time is negative, if the key has more than
-// 500 KiB, or if the record is late and the config has late = "reject".
+// 8,000 KiB, or if the record is late and the config has late = "reject".
 func (w *Windows[T]) Add(key []byte, time int64, value T) (changed []Window[T], err error) {
 	added, err := encodeValue(value)
 	if err != nil {

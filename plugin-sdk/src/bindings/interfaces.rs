@@ -116,7 +116,7 @@ pub mod millrace {
             }
             #[allow(unused_unsafe, clippy::all)]
             /// Sets the value of a key. The entry is deleted when the stream time reaches `expires`. Traps if key and value together
-            /// have more than 512 KiB. If the state would exceed its limit, the call ends and the plugin stops.
+            /// have more than 8 MiB. If the state would exceed its limit, the call ends and the plugin stops.
             #[allow(async_fn_in_trait)]
             pub fn put(
                 key: &[u8],

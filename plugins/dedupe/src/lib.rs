@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 use toolkit::{Json, Path};
 
-/// The most bytes of an entry of the state.
+/// The most bytes of an id in the state, together with its times.
 const LONGEST_ID: usize = 512 << 10;
 
 #[derive(Deserialize)]

@@ -122,7 +122,7 @@ fn the_fields_can_be_renamed_and_bad_records_are_rejected() {
     for (bad, reason) in [
         (event(0, "{", 1), "the value cannot be joined: invalid JSON"),
         (event(0, "1", -1), "the timestamp -1"),
-        (event(0, &"1".repeat(600_000), 1), "a join keeps at most 512000"),
+        (event(0, &"1".repeat(9_000_000), 1), "a join keeps at most 8192000"),
     ] {
         assert!(add(&bad, &config).unwrap_err().contains(reason), "{reason}");
     }

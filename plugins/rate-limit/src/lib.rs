@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-/// The most bytes of an entry of the state.
+/// The most bytes of an id together with its counts.
 const LARGEST_ENTRY: usize = 512 << 10;
 /// The most bytes of a count with the end of its period.
 const LONGEST_COUNT: usize = 41;

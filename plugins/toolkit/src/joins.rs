@@ -4,8 +4,8 @@ use crate::types::{HEADER, Types, within};
 use crate::{Json, push_plain_name, types_of};
 use millrace::{NewRecord, Record, State};
 
-/// The most bytes of the key and the value of a record. An entry of the state may have 512 KiB, including times and lengths.
-const LARGEST: usize = 500 << 10;
+/// The most bytes of the key and the value of a record. An entry of the state may have 8 MiB, including times and lengths.
+const LARGEST: usize = 8000 << 10;
 /// The most stored records that one step turns into results, and their bytes. The memory and the time of a call are limited.
 const STEP: (usize, usize) = (1000, 1 << 20);
 

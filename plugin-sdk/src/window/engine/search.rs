@@ -6,8 +6,8 @@ use super::keys::{self, Bounds, LARGEST};
 use super::rejection::Rejection;
 use super::table::{Grouping, Late, Shape};
 
-/// Maximum number of bytes of a key. An entry of the state may have 512 KiB, including times and the value.
-const LONGEST_KEY: usize = 500 << 10;
+/// Maximum number of bytes of a key. An entry of the state may have 8 MiB, including times and the value.
+const LONGEST_KEY: usize = 8000 << 10;
 
 /// The name and the value of an entry of the state.
 pub type Entry = (Vec<u8>, Vec<u8>);

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use sql_expr::Value;
 
 /// The most bytes of the rows that one entry holds.
-const LARGEST_LIST: usize = 480 << 10;
+const LARGEST_LIST: usize = 8000 << 10;
 
 /// Fails if the rows of one key have too many bytes for an entry.
 pub(super) fn check_size(bytes: usize, rows: usize) -> Outcome {

@@ -159,7 +159,11 @@ impl InternalTopic {
                 ("retention.ms", AtLeast(24 * HOUR_MS)),
                 ("retention.bytes", AtLeast(16 << 20)),
             ],
-            Self::Changelog | Self::QueryTable => &[COMPACTED, TOMBSTONES, USUAL_BATCHES, USUAL_SEGMENTS],
+            // An entry of a state has up to 8 MiB, and may not be compressible.
+            Self::Changelog => {
+                &[COMPACTED, TOMBSTONES, ("max.message.bytes", AtLeast(9 << 20)), ("segment.bytes", AtLeast(9 << 20))]
+            }
+            Self::QueryTable => &[COMPACTED, TOMBSTONES, USUAL_BATCHES, USUAL_SEGMENTS],
             // It has the `max.message.bytes` of its topic file.
             Self::Repartition => &[NOT_COMPACTED, ANY_AGE, ANY_SIZE, ("segment.bytes", AtLeast(50 << 20))],
             Self::Inbox => &[

@@ -38,7 +38,7 @@ const CONFIG: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
     ("segment.bytes", "16777216"),
     ("delete.retention.ms", "3600000"),
-    ("max.message.bytes", "1048588"),
+    ("max.message.bytes", "9437184"),
 ];
 /// The configs that a new changelog takes from the topic of its plugin.
 const INHERITED: [&str; 3] = ["min.insync.replicas", "flush.messages", "flush.ms"];

@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 /// size of their state, so this must not change.
 pub(crate) const OVERHEAD: u64 = 160;
 /// Maximum number of bytes of a key and its value. A record of the changelog must hold them.
-const LARGEST_ENTRY: usize = 512 << 10;
+const LARGEST_ENTRY: usize = 8 << 20;
 /// A scan ends after the entry with which it has this many bytes.
 const SCAN: u64 = 256 << 10;
 /// Maximum number of bytes of the entries that one call writes and replaces. They are in memory.
@@ -482,12 +482,12 @@ mod tests {
 
     #[test]
     fn what_a_guest_asks_for_is_bounded() {
-        let (store, large) = (KeyedStore::new(2 << 20), vec![0; LARGEST_ENTRY - 1]);
+        let (store, large) = (KeyedStore::new(32 << 20), vec![0; LARGEST_ENTRY - 1]);
         let mut entries = store.lock();
         assert!(entries.put(b"ab", &large, None).is_err());
         entries.put(b"a", &large, None).unwrap();
         let overwritten = (0..1000).take_while(|_| entries.put(b"b", &large, None).is_ok()).count();
-        assert!((120..130).contains(&overwritten), "{overwritten}");
+        assert!((7..=8).contains(&overwritten), "{overwritten}");
         assert_eq!(entries.scan(b"", None, u32::MAX).unwrap().len(), 1);
         assert!(entries.scan(b"b", Some(b"a"), 1).unwrap().is_empty());
     }
