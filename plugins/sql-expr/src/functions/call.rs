@@ -143,7 +143,7 @@ pub(super) fn append(out: &mut String, text: &str) -> Result<(), Error> {
 
 /// Fails if an array or a JSON value of so many elements is too large.
 pub(super) fn check_elements(count: usize) -> Result<(), Error> {
-    const MAX_ELEMENTS: usize = 250_000;
+    const MAX_ELEMENTS: usize = 1 << 20;
     if count > MAX_ELEMENTS {
         return Err(Error::new(format!("the result of a function has more than {MAX_ELEMENTS} elements")));
     }

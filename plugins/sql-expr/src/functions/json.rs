@@ -6,6 +6,9 @@ use super::{Function, fallible, infallible};
 use crate::{Error, Json, Value};
 use json_scan::MAX_DEPTH;
 
+/// Maximum number of values that are looked up in an array without sorting it.
+const FEW: usize = 8;
+
 pub(super) const FUNCTIONS: &[Function] = &[
     infallible("->", &[Jsonb, Text], Jsonb, |call| as_json(call.json(0).get(call.text(1)))).doc(
         "A field of an object, or an element of an array, which counts from 0.",
@@ -28,14 +31,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     infallible("<@", &[Jsonb, Jsonb], Boolean, |call| contains(call.json(1), call.json(0))),
     infallible("?", &[Jsonb, Text], Boolean, |call| boolean(has(call.json(0), call.text(1))))
         .doc("Whether an object has a field, or an array a string.", r#"'{"a": null}'::jsonb ? 'a'"#),
-    infallible("?|", &[Jsonb, TextArray], Boolean, |call| {
-        boolean(names(call.array(1)).any(|name| has(call.json(0), name)))
-    })
-    .doc("Whether it has any of them.", r#"'{"a": 1}'::jsonb ?| ARRAY['a', 'b']"#),
-    infallible("?&", &[Jsonb, TextArray], Boolean, |call| {
-        boolean(names(call.array(1)).all(|name| has(call.json(0), name)))
-    })
-    .doc("Whether it has all of them.", r#"'{"a": 1}'::jsonb ?& ARRAY['a', 'b']"#),
+    infallible("?|", &[Jsonb, TextArray], Boolean, |call| boolean(names(call.array(1)).any(has_name(call.json(0)))))
+        .doc("Whether it has any of them.", r#"'{"a": 1}'::jsonb ?| ARRAY['a', 'b']"#),
+    infallible("?&", &[Jsonb, TextArray], Boolean, |call| boolean(names(call.array(1)).all(has_name(call.json(0)))))
+        .doc("Whether it has all of them.", r#"'{"a": 1}'::jsonb ?& ARRAY['a', 'b']"#),
     fallible("||", &[Jsonb, Jsonb], Jsonb, concatenate)
         .doc("Merges two objects, or joins arrays.", r#"'{"a": 1}'::jsonb || '{"b": 2}'"#),
     fallible("-", &[Jsonb, Text], Jsonb, |call| remove_names(call.json(0), &call.rest()))
@@ -152,6 +151,22 @@ fn has(json: &Json, name: &str) -> bool {
     json.get(name).is_some() || elements(json).iter().any(|element| is_string(element, name))
 }
 
+/// Like [`has`], for many names.
+fn has_name(json: &Json) -> impl Fn(&str) -> bool {
+    let strings = elements(json).iter().filter_map(|element| match element {
+        Json::String(text) => Some(&**text),
+        _ => None,
+    });
+    let is_string = is_among(strings.collect());
+    move |name| json.get(name).is_some() || is_string(name)
+}
+
+/// Sorts first, so that two long lists do not take quadratic time.
+fn is_among(mut texts: Vec<&str>) -> impl Fn(&str) -> bool {
+    texts.sort_unstable();
+    move |wanted| texts.binary_search_by(|text| (*text).cmp(wanted)).is_ok()
+}
+
 fn contains(whole: &Json, part: &Json) -> Outcome {
     // Only at the top does an array contain a scalar.
     boolean(if is_scalar(part) { elements(whole).iter().any(|it| covers(it, part)) } else { covers(whole, part) })
@@ -162,9 +177,20 @@ fn covers(whole: &Json, part: &Json) -> bool {
         (Json::Object(_), Json::Object(fields)) => {
             fields.iter().all(|(name, part)| whole.get(name).is_some_and(|it| covers(it, part)))
         }
+        (Json::Array(whole), Json::Array(parts)) if parts.len() > FEW => covers_many(whole, parts),
         (Json::Array(whole), Json::Array(parts)) => parts.iter().all(|part| whole.iter().any(|it| covers(it, part))),
         _ => whole.compare(part).is_eq(),
     }
+}
+
+/// Finds each part that is an element by a binary search. Only an array or an object can be covered by one that differs.
+fn covers_many(whole: &[Json], parts: &[Json]) -> bool {
+    let mut sorted = Vec::from_iter(whole);
+    sorted.sort_unstable_by(|one, other| one.compare(other));
+    parts.iter().all(|part| {
+        let is_element = sorted.binary_search_by(|element| element.compare(part)).is_ok();
+        is_element || (!is_scalar(part) && whole.iter().any(|element| covers(element, part)))
+    })
 }
 
 fn concatenate(call: &Call) -> Outcome {
@@ -179,12 +205,12 @@ fn no_container() -> Error {
 }
 
 fn remove_names(json: &Json, removed: &[Value]) -> Outcome {
+    let is_removed = is_among(names(removed).collect());
     Ok(Value::Json(match json {
-        Json::Object(fields) => {
-            Json::Object(fields.iter().filter(|(name, _)| !names(removed).any(|it| it == &**name)).cloned().collect())
-        }
+        Json::Object(fields) => Json::Object(fields.iter().filter(|(name, _)| !is_removed(name)).cloned().collect()),
         Json::Array(elements) => {
-            Json::Array(elements.iter().filter(|it| !names(removed).any(|name| is_string(it, name))).cloned().collect())
+            let is_kept = |element: &&Json| !matches!(element, Json::String(text) if is_removed(text));
+            Json::Array(elements.iter().filter(is_kept).cloned().collect())
         }
         _ => return Err(no_container()),
     }))

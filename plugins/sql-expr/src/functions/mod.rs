@@ -27,7 +27,7 @@ use crate::{Error, Value};
 use call::{Call, Compiled};
 
 /// The maximum size of a text or of bytes that a function builds.
-pub const MAX_RESULT_BYTES: usize = 4 << 20;
+pub const MAX_RESULT_BYTES: usize = 16 << 20;
 
 /// The functions by subject, as the manual lists them.
 pub static SECTIONS: [(&str, &[Function]); 7] = [

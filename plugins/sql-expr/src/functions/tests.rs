@@ -80,10 +80,31 @@ fn a_result_that_is_too_large_is_an_error() {
         ("replace(text, text, text)", vec![long(), Value::text("a"), long()]),
         ("regexp_replace(text, text, text, text)", vec![long(), Value::text(""), long(), Value::text("g")]),
         ("format(text, value, ...)", vec![Value::text("%999999999s"), most()]),
-        ("string_to_array(text, text)", vec![long(), Value::Null]),
-        ("jsonb_build_array(value, ...)", vec![shared; 1000]),
+        ("string_to_array(text, text)", vec![Value::text(&"a".repeat(1_100_000)), Value::Null]),
+        ("jsonb_build_array(value, ...)", vec![shared; 1100]),
     ] {
         assert!(call(id, &arguments).unwrap_err().to_string().starts_with("the result of a function"), "{id}");
+    }
+}
+
+#[test]
+fn a_pattern_matches_a_text_of_megabytes() {
+    let text = Value::text(&"ab".repeat(600_000));
+    for pattern in ["^.*$", "^a{0,100}.*$"] {
+        let matches = call("regexp_count(text, text)", &[text.clone(), Value::text(pattern)]);
+        assert_eq!(matches, Ok(Value::Integer(1)), "{pattern}");
+    }
+}
+
+#[test]
+fn a_long_array_contains_its_elements_in_any_order() {
+    let contains = |part: &str| {
+        let arrays = [r#"[9,8,7,6,5,4,3,2,1.0,"a",null,[1,2],{"b":1,"c":2}]"#, part];
+        call("@>(jsonb, jsonb)", &arrays.map(|text| Value::Json(Json::parse(text.as_bytes()).unwrap())))
+    };
+    assert_eq!(contains(r#"[1,2,3,4,5,6,7,8,9,null,"a",[2],{"c":2}]"#), Ok(Value::Boolean(true)));
+    for missing in ["10", r#""1""#, "[3]", r#"{"c":1}"#] {
+        assert_eq!(contains(&format!("[1,2,3,4,5,6,7,8,9,{missing}]")), Ok(Value::Boolean(false)), "{missing}");
     }
 }
 

@@ -241,7 +241,16 @@ fn overlay(call: &Call) -> Outcome {
 
 fn is_trimmed(call: &Call) -> impl Fn(char) -> bool {
     let characters = call.text_or(1, " ");
-    move |character| characters.contains(character)
+    // Both texts can come from a record, and searching a long one for each character would take quadratic time.
+    let sorted = (characters.len() > 64).then(|| {
+        let mut sorted = Vec::from_iter(characters.chars());
+        sorted.sort_unstable();
+        sorted
+    });
+    move |character| match &sorted {
+        Some(sorted) => sorted.binary_search(&character).is_ok(),
+        None => characters.contains(character),
+    }
 }
 
 fn btrim(call: &Call) -> Outcome {

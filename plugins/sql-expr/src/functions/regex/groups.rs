@@ -3,7 +3,7 @@
 //! From left to right, each part takes the longest text that leaves a match for the rest, or the shortest if it is lazy. A
 //! repeated group has the text of its last repetition.
 
-use super::{Instruction, MAX_STEPS, Preference, Search, too_costly};
+use super::{Instruction, Preference, Search, too_costly};
 use crate::Error;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -113,14 +113,14 @@ impl Search<'_> {
     /// Returns the positions within a text at which some code can end, if it begins at the start of that.
     fn ends(&mut self, code: &[Instruction], text: Range<usize>) -> Result<BTreeSet<usize>, Error> {
         /// A step costs about so many of a search, because of the sets.
-        const COST: u32 = 8;
+        const COST: usize = 8;
         let (mut ends, mut taken, mut open) =
             (BTreeSet::new(), BTreeSet::new(), BTreeSet::from([(text.start, 0_usize)]));
         let mut current = text.start;
         // The paths advance together, so only the forks of one position must be remembered.
         while let Some((position, next)) = open.pop_first().filter(|(position, _)| *position <= text.end) {
             self.steps += COST;
-            if self.steps > MAX_STEPS {
+            if self.steps > self.max_steps {
                 return Err(too_costly());
             } else if std::mem::replace(&mut current, position) != position {
                 taken.clear();

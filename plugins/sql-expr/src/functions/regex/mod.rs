@@ -17,15 +17,28 @@ use groups::Division;
 use std::ops::Range;
 
 /// The maximum of the forks of a pattern times the bytes of a text. Each takes one bit.
-const MAX_STATES: usize = 1 << 26;
-/// The maximum number of entries in the stack of a search.
-const MAX_STACK: usize = 1 << 20;
+const MAX_STATES: Limit = Limit { base: 1 << 26, per_byte: 256 };
+/// The maximum number of entries in the stack of a search. A repeated group leaves three for each character.
+const MAX_STACK: Limit = Limit { base: 1 << 20, per_byte: 4 };
 /// The maximum number of instructions for all matches in one text.
-const MAX_STEPS: u32 = 50_000_000;
+const MAX_STEPS: Limit = Limit { base: 50_000_000, per_byte: 200 };
 /// The bound of a group that has not matched.
 const UNSET: usize = usize::MAX;
 /// The characters that end a line in Java.
 const JAVA_LINE_BREAKS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
+
+/// A limit of a search, which grows with its text.
+struct Limit {
+    base: usize,
+    per_byte: usize,
+}
+
+impl Limit {
+    /// The result is low enough that a counter which passes it does not overflow.
+    fn of(&self, text: &str) -> usize {
+        self.per_byte.saturating_mul(text.len()).saturating_add(self.base).min(usize::MAX / 2)
+    }
+}
 
 /// Distances are relative to the instruction, so the compiler can move and repeat code.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -122,7 +135,8 @@ impl Regex {
 
     /// Begins a search at a byte of the text. It finds nothing if that is past the end.
     pub fn search<'a>(&'a self, text: &'a str, start: usize) -> Result<Search<'a>, Error> {
-        let states = self.forks.checked_mul(text.len() + 1).filter(|it| *it <= MAX_STATES).ok_or_else(too_costly)?;
+        let states = self.forks.checked_mul(text.len() + 1);
+        let states = states.filter(|states| *states <= MAX_STATES.of(text)).ok_or_else(too_costly)?;
         Ok(Search {
             regex: self,
             text,
@@ -134,6 +148,8 @@ impl Regex {
             bounds: vec![UNSET; 2 * self.groups + 2],
             best: Vec::with_capacity(2 * self.groups + 2),
             steps: 0,
+            max_steps: MAX_STEPS.of(text),
+            max_stack: MAX_STACK.of(text),
         })
     }
 }
@@ -162,7 +178,9 @@ pub(super) struct Search<'a> {
     bounds: Vec<usize>,
     /// The bounds of the best match, or empty.
     best: Vec<usize>,
-    steps: u32,
+    steps: usize,
+    max_steps: usize,
+    max_stack: usize,
 }
 
 impl Search<'_> {
@@ -217,7 +235,7 @@ impl Search<'_> {
         };
         while let Some(instruction) = regex.code.get(next) {
             self.steps += 1;
-            if self.steps > MAX_STEPS || self.stack.len() >= MAX_STACK {
+            if self.steps > self.max_steps || self.stack.len() >= self.max_stack {
                 return Err(too_costly());
             }
             let mut distance = 1;
@@ -225,7 +243,7 @@ impl Search<'_> {
                 Instruction::Byte(byte) if text.as_bytes().get(position) == Some(&byte) => {
                     let pairs = regex.code[next..].iter().zip(&text.as_bytes()[position..]);
                     let run = pairs.take_while(|pair| matches!(pair, (Instruction::Byte(a), b) if a == *b)).count();
-                    (position, distance, self.steps) = (position + run, run as isize, self.steps + run as u32 - 1);
+                    (position, distance, self.steps) = (position + run, run as isize, self.steps + run - 1);
                 }
                 Instruction::Class(index) => match regex.classes[index].length_at(text, position) {
                     Some(length) => position += length,
