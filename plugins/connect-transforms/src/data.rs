@@ -4,6 +4,8 @@
 
 use crate::Format;
 use std::borrow::Cow;
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use toolkit::types::{self, AMBIGUOUS, Field, Type};
 use toolkit::{Json, Kind, Scanner, ValueError, add_fields, push_plain_name, push_string, separate};
 
@@ -57,6 +59,16 @@ fn elements(array: &[u8]) -> Result<Vec<Json<'_>>, ValueError> {
         elements.push(scanner.value()?);
     }
     Ok(elements)
+}
+
+fn first_positions<'a>(names: &'a [Option<Cow<'_, str>>]) -> BTreeMap<&'a str, usize> {
+    let mut positions = BTreeMap::new();
+    for (at, name) in names.iter().enumerate() {
+        if let Some(name) = name.as_deref() {
+            positions.entry(name).or_insert(at);
+        }
+    }
+    positions
 }
 
 /// Returns a text as a JSON string.
@@ -197,9 +209,11 @@ impl Data {
             _ => Vec::new(),
         };
         let names = Vec::from_iter(described.iter().map(|it| it.field("field").map(Json::content)));
+        // The fields mostly have the order of their schema, and then need no search.
+        let positions = LazyCell::new(|| first_positions(&names));
         let field = |(at, (name, json)): (usize, (String, Json))| {
             let is_its = |at: &usize| names.get(*at).is_some_and(|it| it.as_deref() == Some(&name));
-            let found = Some(at).filter(is_its).or_else(|| (0..names.len()).find(is_its));
+            let found = Some(at).filter(is_its).or_else(|| positions.get(name.as_str()).copied());
             let schema = found.and_then(|at| described.get(at)).map_or(&b"null"[..], |it| it.text);
             let [types, stored] = [&self.types, &self.stored].map(|all| types::below(all, std::slice::from_ref(&name)));
             (name, Self { json: json.text.into(), schema: self.schema.as_ref().map(|_| schema.into()), types, stored })

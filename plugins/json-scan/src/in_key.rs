@@ -12,6 +12,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8};
 const LONG: usize = 8;
 /// The number of records in a row in which a shorter value must be the whole key.
 const ENOUGH: u8 = 10;
+/// Maximum number of bytes of a key that is searched. Each value at a path costs a search, and an array can have very many.
+const MAX_SEARCHED: usize = 1024;
 const CAUSE: &str = " is hidden in the value, but the key of the record has it in clear text";
 const NEXT_STEP: &str = "hash it first with hash-fields: `key-fields` for a field of a JSON key, or `record-key = true` for the whole key. \
     Records then get other keys and partitions. To keep the key as it is, set `allow-in-key = true`";
@@ -49,6 +51,7 @@ impl KeyWatch {
             return;
         }
         let evidence = match key {
+            _ if key.len() > MAX_SEARCHED => u8::from(key == &*value.content_bytes()) * ENOUGH,
             [b'{', ..] => u8::from(is_member(value.text, &field.name, key)) * ENOUGH,
             // An escape has at most six bytes.
             _ if value.text.len() > 6 * key.len() + 2 => 0,
@@ -141,6 +144,13 @@ mod tests {
         ] {
             assert_eq!(warnings(&[record; 30]), 0, "{record:?}");
         }
+    }
+
+    #[test]
+    fn a_long_key_is_only_compared_as_a_whole() {
+        let key = "a".repeat(MAX_SEARCHED + 1);
+        assert_eq!(warnings(&[(r#""aaaaaaaaaa""#, &key)]), 0);
+        assert_eq!(warnings(&[(&format!(r#""{key}""#), &key)]), 1);
     }
 
     #[test]
