@@ -206,9 +206,9 @@ mod tests {
     }
 
     #[test]
-    fn a_value_with_too_many_hashes_is_rejected() {
+    fn every_element_of_a_long_array_is_hashed() {
         let value = format!(r#"{{"a":[{}0]}}"#, "0,".repeat(20_000));
         let result = Tested(hash).run(r#"{ fields = ["a"], algorithm = "sha256" }"#, &value);
-        assert!(result.starts_with("rejected: the value would grow"), "{result:.100}");
+        assert_eq!(result.split(',').count(), 20_001, "{result:.100}");
     }
 }

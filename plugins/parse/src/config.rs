@@ -22,7 +22,7 @@ pub struct Config {
     /// True if a result may replace a field that the value already has.
     pub overwrites: bool,
     pub missing: Action,
-    /// The bytes by which a value may grow beyond twice its size.
+    /// The bytes by which a value may grow beyond eight times its size.
     pub max_growth: usize,
     pub retyping: Retyping,
     pub fallbacks: Fallbacks,

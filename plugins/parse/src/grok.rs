@@ -1,4 +1,4 @@
-//! Matches a text against grok patterns. Both engines take time in proportion to the text, whatever the pattern is.
+//! Matches a text against grok patterns. All engines take time in proportion to the text, whatever the pattern is.
 
 mod capture;
 mod expand;
@@ -6,6 +6,8 @@ mod expand;
 use crate::error::ParseError;
 use capture::Field;
 use expand::Definitions;
+use regex_automata::Input;
+use regex_automata::hybrid::dfa::DFA;
 use regex_automata::nfa::thompson::backtrack::BoundedBacktracker;
 use regex_automata::nfa::thompson::pikevm::PikeVM;
 use regex_automata::nfa::thompson::{BuildError, NFA};
@@ -29,6 +31,8 @@ struct Pattern {
     /// The faster engine, which takes only short texts.
     backtracker: BoundedBacktracker,
     pike_vm: PikeVM,
+    /// Finds no groups, but rules out a long text much faster than the Pike VM, so a pattern that does not match costs little.
+    dfa: DFA,
     result: Field,
 }
 
@@ -75,7 +79,13 @@ impl Pattern {
             .configure(BoundedBacktracker::config().visited_capacity(VISITED_BYTES))
             .build_from_nfa(nfa.clone())
             .map_err(describe)?;
-        Ok(Self { backtracker, pike_vm: PikeVM::new_from_nfa(nfa).map_err(describe)?, result })
+        let dfa_config = DFA::config()
+            .unicode_word_boundary(true)
+            .skip_cache_capacity_check(true)
+            .minimum_cache_clear_count(Some(0));
+        let dfa =
+            DFA::builder().configure(dfa_config).build_from_nfa(nfa.clone()).map_err(|error| error.to_string())?;
+        Ok(Self { backtracker, pike_vm: PikeVM::new_from_nfa(nfa).map_err(describe)?, dfa, result })
     }
 
     fn search(&self, text: &str) -> Option<Captures> {
@@ -83,10 +93,17 @@ impl Pattern {
         let mut groups = self.backtracker.create_captures();
         let is_too_long =
             self.backtracker.try_captures(&mut self.backtracker.create_cache(), text, &mut groups).is_err();
-        if is_too_long {
+        if is_too_long && self.may_match(text) {
             self.pike_vm.captures(&mut self.pike_vm.create_cache(), text, &mut groups);
         }
         groups.is_match().then_some(groups)
+    }
+
+    /// Returns false only if the text has no match. The DFA gives up when its cache is full, and beyond ASCII if the
+    /// pattern has a word boundary.
+    fn may_match(&self, text: &str) -> bool {
+        let found = self.dfa.try_search_fwd(&mut self.dfa.create_cache(), &Input::new(text).earliest(true));
+        !matches!(found, Ok(None))
     }
 }
 

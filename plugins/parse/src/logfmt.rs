@@ -30,7 +30,7 @@ pub fn parse(line: &str) -> Result<Vec<u8>, ParseError> {
         if !after_value.is_empty() && !after_value.starts_with(BLANKS) {
             return Err(error(after_value, "expected a space"));
         }
-        object.add(key, value, false)?;
+        object.add(key, value, false);
         rest = after_value.trim_start_matches(BLANKS);
     }
     // Otherwise every sentence would pass as a row of keys without values.

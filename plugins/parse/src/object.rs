@@ -1,11 +1,7 @@
 //! Builds JSON objects for the formats in which a name can occur several times.
 
-use crate::error::ParseError;
 use std::collections::BTreeMap;
 use toolkit::{push_plain_name, push_string};
-
-/// The maximum number of different names. A name takes far more memory here than in the input.
-const MAX_NAMES: usize = 10_000;
 
 /// An object whose fields keep the order in which their names first occur. A repeated name gets an array.
 #[derive(Default)]
@@ -23,18 +19,16 @@ struct Field {
 
 impl Object {
     /// Adds a JSON value. With `is_array`, the field is an array even if it gets no further value.
-    pub fn add(&mut self, name: &str, value: Vec<u8>, is_array: bool) -> Result<(), ParseError> {
+    pub fn add(&mut self, name: &str, value: Vec<u8>, is_array: bool) {
         if let Some(&position) = self.positions.get(name) {
             let field = &mut self.fields[position];
             field.values.push(b',');
             field.values.extend(value);
             field.is_array = true;
-            return Ok(());
+            return;
         }
-        check_name_count(self.fields.len() + 1)?;
         self.positions.insert(name.to_owned(), self.fields.len());
         self.fields.push(Field { name: name.to_owned(), values: value, is_array });
-        Ok(())
     }
 
     pub fn name_count(&self) -> usize {
@@ -56,13 +50,6 @@ impl Object {
         out.push(b'}');
         out
     }
-}
-
-pub fn check_name_count(count: usize) -> Result<(), ParseError> {
-    if count > MAX_NAMES {
-        return Err(ParseError::Unsupported(format!("has more than {MAX_NAMES} different names")));
-    }
-    Ok(())
 }
 
 pub fn json_string(text: &str) -> Vec<u8> {

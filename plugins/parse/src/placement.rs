@@ -142,7 +142,8 @@ struct RecordParser<'a> {
 
 impl<'a> RecordParser<'a> {
     fn new(config: &'a Config, value: &[u8]) -> Self {
-        let max_size = 2 * value.len() + config.max_growth;
+        // A control character becomes six bytes of JSON, and the field that has it may stay.
+        let max_size = 8 * value.len() + config.max_growth;
         Self { config, max_size, budget: max_size }
     }
 

@@ -1,7 +1,7 @@
 //! Converts an XML document to JSON. It reads no DTD, so it expands no entity and opens nothing that a document names.
 
 use crate::error::ParseError;
-use crate::object::{Object, check_name_count, json_string};
+use crate::object::{Object, json_string};
 use quick_xml::errors::IllFormedError;
 use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::{BytesRef, BytesStart, Event};
@@ -83,7 +83,6 @@ impl Document<'_> {
         if self.open.len() == MAX_DEPTH {
             return Err(self.unsupported(&format!("more than {MAX_DEPTH} levels of elements")));
         }
-        check_name_count(self.open.iter().map(|element| element.fields.name_count()).sum())?;
         if let Some(mut parent) = self.open.pop() {
             parent.has_children = true;
             self.set_text_aside(&mut parent)?;
@@ -97,7 +96,7 @@ impl Document<'_> {
             let name = format!("@{}", self.checked_name(attribute.key.as_ref())?);
             let value = attribute.normalized_value(XmlVersion::Implicit1_0);
             let value = value.map_err(|_| self.malformed("an attribute has an unknown entity or a bare &"))?;
-            element.fields.add(&name, json_string(&value), false)?;
+            element.fields.add(&name, json_string(&value), false);
         }
         self.open.push(element);
         Ok(())
@@ -113,12 +112,13 @@ impl Document<'_> {
             json_string(&text)
         } else {
             if !text.is_empty() {
-                element.fields.add(TEXT_FIELD, json_string(&text), false)?;
+                element.fields.add(TEXT_FIELD, json_string(&text), false);
             }
             element.fields.into_json()
         };
         let parent = self.open.last_mut().map_or(&mut self.root, |parent| &mut parent.fields);
-        parent.add(&element.name, json, self.arrays.contains(&element.name))
+        parent.add(&element.name, json, self.arrays.contains(&element.name));
+        Ok(())
     }
 
     /// Ends a text next to a child. White space there is only indentation.

@@ -4,9 +4,6 @@ use millrace::describe::{Action, Description, Field, Help, Layout, Property, Rel
 use millrace::{Change, NewRecord, Record};
 use toolkit::{Fallbacks, Json, Kind, Path, Retyping, Scanner, Table, ValueError};
 
-/// The most records that one record becomes. More would not fit the default memory of an instance.
-const MOST: usize = 10_000;
-
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
 struct Config {
@@ -47,18 +44,28 @@ fn split(record: &Record, config: &Config) -> Change {
             config.field.as_ref().map_or(Ok(Some(whole)), |path| toolkit::find_available(path, whole, record))?;
         let array = array.filter(|array| array.kind == Kind::Array);
         let array = array.ok_or_else(|| ValueError::Invalid("there is no array to split".to_owned()))?;
-        let (mut scanner, mut records) = (Scanner::new(array.text)?, Vec::new());
+        // A record takes many times the memory of a short element, so the list must not have spare capacity.
+        let mut records = Vec::with_capacity(count_elements(array)?);
+        let mut scanner = Scanner::new(array.text)?;
         scanner.enter()?;
         while scanner.next_element()? {
-            if records.len() == MOST {
-                return Err(ValueError::Rejected(format!("the array has more than {MOST} elements")));
-            }
             records.push(NewRecord::new().value(Some(scanner.value()?.text.to_vec())));
         }
         Ok(Change::Records(records))
     });
     let array = config.field.as_ref().map_or(&[][..], |path| &path.names);
     config.retyping.apply(record, change, &|types| types.value = toolkit::types::below(&types.value, array))
+}
+
+fn count_elements(array: Json) -> Result<usize, ValueError> {
+    let mut scanner = Scanner::new(array.text)?;
+    let mut count = 0;
+    scanner.enter()?;
+    while scanner.next_element()? {
+        scanner.skip()?;
+        count += 1;
+    }
+    Ok(count)
 }
 
 #[cfg(test)]
@@ -84,8 +91,11 @@ mod tests {
                 assert!(result == format!("{} + 1", value.trim()), "{name}");
             }
         }
-        assert!(
-            Tested(split).run("{}", &format!("[{}0]", "0,".repeat(MOST))).starts_with("rejected: the array has more")
-        );
+    }
+
+    #[test]
+    fn each_element_of_a_long_array_becomes_a_record() {
+        let result = Tested(split).run("{}", &format!("[{}0]", "0,".repeat(50_000)));
+        assert_eq!(result.split(" + ").count(), 50_001);
     }
 }

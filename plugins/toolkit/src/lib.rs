@@ -121,9 +121,11 @@ pub fn is_kept(change: Change) -> Result<bool, String> {
 }
 
 /// Rejects a record whose value grows too much. Otherwise a crafted value could exhaust the memory of the instance.
+///
+/// An array of digits grows most, to 34 times its size, if each element becomes a hash.
 pub fn check_growth(old: &[u8], new: &[u8]) -> Result<(), ValueError> {
-    if new.len() > 2 * old.len() + (1 << 20) {
-        return Err(ValueError::Rejected("the value would grow to more than twice its size plus 1 MiB".to_owned()));
+    if new.len() > 40 * old.len() + (1 << 20) {
+        return Err(ValueError::Rejected("the value would grow to more than 40 times its size plus 1 MiB".to_owned()));
     }
     Ok(())
 }

@@ -80,11 +80,11 @@ impl Field {
         for child in &self.children {
             for (group, capture) in &child.captures {
                 if let Some(span) = groups.get_group(*group).filter(|span| !span.is_empty()) {
-                    object.add(&child.name, capture.to_json(text, span.range())?, false)?;
+                    object.add(&child.name, capture.to_json(text, span.range())?, false);
                 }
             }
             if let Some(json) = child.to_json(text, groups)? {
-                object.add(&child.name, json, false)?;
+                object.add(&child.name, json, false);
             }
         }
         Ok((object.name_count() > 0).then(|| object.into_json()))

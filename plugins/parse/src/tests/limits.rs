@@ -12,7 +12,7 @@ fn gzip_stops_at_the_limit_whatever_invalid_says() {
 
 #[test]
 fn the_elements_of_an_array_share_the_limit_of_gzip() {
-    let padded = base64(&gzip(format!("1{}", " ".repeat(600_000)).as_bytes()));
+    let padded = base64(&gzip(format!("1{}", " ".repeat(700_000)).as_bytes()));
     let config = "{ format = 'json', field = 'a', decode = ['base64', 'gzip'] }";
     assert_eq!(run(config, &format!(r#"{{"a":["{padded}"]}}"#)), r#"{"a":[1]}"#);
     assert!(run(config, &format!(r#"{{"a":["{padded}","{padded}"]}}"#)).contains("would grow too much"));
@@ -36,12 +36,20 @@ fn json_that_becomes_too_deep_inside_its_value_is_rejected() {
 }
 
 #[test]
-fn the_number_of_different_names_is_limited() {
+fn any_number_of_different_names_is_read() {
     let pairs: String = (0..10_001).map(|number| format!("k{number}=1 ")).collect();
-    assert!(run("{ format = 'logfmt' }", &pairs).ends_with("more than 10000 different names"));
+    assert!(run("{ format = 'logfmt' }", &pairs).ends_with(r#""k10000":"1"}"#));
     let level: String = (0..6000).map(|number| format!("<k{number}/>")).collect();
     let document = format!("<a>{level}<a>{level}</a></a>");
-    assert!(run("{ format = 'xml' }", &document).ends_with("more than 10000 different names"));
+    assert!(run("{ format = 'xml' }", &document).ends_with(r#""k5999":""}}}"#));
+}
+
+#[test]
+fn a_long_text_gets_the_first_pattern_that_matches() {
+    let config = r"{ format = 'grok', patterns = ['%{COMBINEDAPACHELOG}', '\bid=%{INT:id}'] }";
+    for filler in ["a ", "é "] {
+        assert_eq!(run(config, &format!("{}id=7", filler.repeat(20_000))), r#"{"id":"7"}"#, "{filler}");
+    }
 }
 
 #[test]
