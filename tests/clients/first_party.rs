@@ -10,7 +10,7 @@ use millrace_tests::guests::plugin;
 use millrace_tests::{paths, tools};
 use serde_json::{Value, json};
 
-/// Returns the results of a plugin with the limit on memory that its page asks for.
+/// Returns the results of a plugin with the default limit on memory.
 pub fn run(name: &str, config: &str, records: &[Value]) -> Vec<Value> {
     let keys = match name {
         "route-by-field" => "stage = 'follow'\noutputs = ['o']",
@@ -18,9 +18,7 @@ pub fn run(name: &str, config: &str, records: &[Value]) -> Vec<Value> {
         "count-by-window" | "dedupe" | "rate-limit" => "stage = 'follow'\noutputs = ['o']\nstate = '64MiB'",
         "join" | "join-tables" => "stage = 'follow'\ninputs = ['other']\noutputs = ['o']\nstate = '64MiB'",
         "encrypt-fields" | "sample" => "stage = 'produce'\nrandom = true",
-        "jq" | "validate-json" | "validate-schema" => {
-            "stage = 'produce'\nclock = true\nrandom = true\nlimits.memory = '64MiB'"
-        }
+        "jq" | "validate-json" | "validate-schema" => "stage = 'produce'\nclock = true\nrandom = true",
         _ => "stage = 'produce'",
     };
     let component = match name {
@@ -74,11 +72,11 @@ fn a_key_that_is_too_long_for_the_state_is_no_fault() {
         let copied = results.iter().map(|result| (result["emitted"].is_array(), result["dropped"] == true));
         assert_eq!(Vec::from_iter(copied), [(true, false), (false, true), (true, false)], "{name}");
     }
-    let longest = json!({"key": "a".repeat(500 << 10)});
+    let long_keys = [8_200_000, 1 << 20].map(|bytes| json!({"key": "a".repeat(bytes)}));
     for shape in ["tumbling", "sliding", "session"] {
         let config = format!(r#"{{ window.{shape} = "1h", updates = true }}"#);
-        let results = run("count-by-window", &config, &[records[0].clone(), longest.clone()]);
-        assert_eq!(results[0], json!({"rejected": "the key has 600000 bytes; that of a window may have 512000"}));
+        let results = run("count-by-window", &config, &long_keys);
+        assert_eq!(results[0], json!({"rejected": "the key has 8200000 bytes; that of a window may have 8192000"}));
         assert!(results[1]["emitted"].is_array(), "{shape}: {:.200}", results[1].to_string());
     }
 }

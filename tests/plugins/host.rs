@@ -21,12 +21,12 @@ fn without_cache() -> RuntimeOptions {
 }
 
 /// Returns options that keep compiled code between the runs of the tests, because compiling takes long.
-fn options() -> RuntimeOptions {
+pub fn options() -> RuntimeOptions {
     let dir = std::env::current_exe().unwrap().parent().unwrap().with_file_name("test-plugins");
     RuntimeOptions { cache: Some(dir), shared_cache: Some(1 << 30), ..without_cache() }
 }
 
-fn start(options: RuntimeOptions) -> Runtime {
+pub fn start(options: RuntimeOptions) -> Runtime {
     Runtime::new(options, Arc::new(SystemClock::default()), Arc::new(SystemRandom)).unwrap()
 }
 

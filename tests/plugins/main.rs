@@ -12,6 +12,7 @@ mod codecs;
 #[path = "../harness/guests.rs"]
 mod guests;
 mod host;
+mod large_records;
 #[path = "../guests/scan-json/src/outcomes.rs"]
 mod outcomes;
 #[allow(dead_code, clippy::print_stderr, reason = "it prints the seed, and other tests use the rest")]

@@ -12,7 +12,7 @@ pub enum Fault {
     /// The guest trapped: a panic, an unreachable instruction, an access out of bounds.
     #[error("the plugin trapped: {0}")]
     Trap(String),
-    /// The plugin used more CPU time than the attachment's `limits.time`.
+    /// The plugin used more CPU time than the attachment's `limits.time`, with the addition for the size of its input.
     #[error("the plugin ran longer than its limit of {0:?}")]
     Time(Duration),
     /// The call has waited too long for a processor.
@@ -21,7 +21,7 @@ pub enum Fault {
     /// The call has waited too long for another system.
     #[error("the plugin has waited for more than {0:?}")]
     NoAnswer(Duration),
-    /// The plugin requested more memory than the attachment's `limits.memory`.
+    /// The plugin requested more memory than the attachment's `limits.memory`, and than the size of its input allows.
     #[error("the plugin needs more memory than its limit of {0} bytes")]
     Memory(u64),
     /// All plugins together have reached the memory limit of the host, or those of one owner have reached its share.
@@ -45,14 +45,6 @@ pub enum Fault {
     /// With this answer, the results would have more than this many bytes, or too many records. Earlier answers for the batch count, too.
     #[error("the plugin's results would have more than {} MiB or {MOST_RESULTS} records", .0 >> 20)]
     ResultSize(usize),
-    /// The records do not fit into the guest's memory.
-    #[error("{bytes} bytes of records do not fit into a plugin with a limit of {limit} bytes")]
-    Large {
-        /// The size of the records with their index.
-        bytes: usize,
-        /// The attachment's `limits.memory`.
-        limit: u64,
-    },
     /// No new instance could be started.
     #[error("no instance of the plugin could be started: {0}")]
     Instance(String),
@@ -72,7 +64,7 @@ pub enum Fault {
 
 impl Fault {
     /// All values that [`Self::kind`] returns.
-    pub const KINDS: [&str; 13] = [
+    pub const KINDS: [&str; 12] = [
         "trap",
         "time",
         "memory",
@@ -81,7 +73,6 @@ impl Fault {
         "state-store",
         "stack",
         "answer",
-        "large",
         "instance",
         "not-granted",
         "service",
@@ -99,7 +90,6 @@ impl Fault {
             Self::StateStore(_) => "state-store",
             Self::Stack => "stack",
             Self::Answer(_) | Self::ResultSize(_) => "answer",
-            Self::Large { .. } => "large",
             Self::Instance(_) | Self::NoPlace(_) => "instance",
             Self::NotGranted(_) => "not-granted",
             Self::Service(_) => "service",

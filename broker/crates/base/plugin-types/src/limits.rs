@@ -9,7 +9,7 @@ pub const MAX_COMPONENT: usize = 64 << 20;
 /// The least memory of all plugins of a node, in bytes: one attachment with the default limits may use as much.
 pub const LEAST_HOST_MEMORY: u64 = 16 << 20;
 
-/// The limits of each instance of an attachment.
+/// The limits of each instance of an attachment. The host raises both for a call with a large record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The most bytes of linear memory.

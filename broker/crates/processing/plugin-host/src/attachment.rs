@@ -2,6 +2,7 @@
 
 use crate::answer::Answer;
 use crate::budget::{Reclaim, Share};
+use crate::call_limits::CallLimits;
 use crate::caller::identity::CallerIdentity;
 use crate::cancel::CancelToken;
 use crate::connector::granted::Granted;
@@ -18,9 +19,9 @@ use crate::origins::ResultOrdering;
 use crate::plugin::{Kind, Plugin};
 use crate::records::{NULL, Records, WORDS};
 use crate::shortage::Waiter;
-use crate::threads::let_others_run;
+use crate::threads::{let_others_run, note_timeout};
 use crate::ticker::RunningGuard;
-use millrace_plugin_types::{AttachmentOptions, Fault, LimitError};
+use millrace_plugin_types::{AttachmentOptions, Fault, LimitError, Limits};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -54,6 +55,9 @@ const MAX_CALL_BYTES: usize = 256 << 10;
 const MAX_AGGREGATE_CALL_BYTES: usize = 16 << 10;
 /// Maximum number of words of its index buffer that an idle instance keeps.
 const KEPT_WORDS: usize = 64 << 10;
+/// A record that has had this much time for its size is not tried again. No stall explains that it needs more, and a
+/// plugin that loops would take twice as long.
+const AMPLE_TIME: Duration = Duration::from_secs(1);
 
 impl Attachment {
     /// Starts and configures the first instance, which shows that the plugin works.
@@ -214,11 +218,12 @@ impl Attachment {
         quarter.min(max_bytes)
     }
 
-    /// Calls the plugin with a range of records, with the limit `limits.time`. Blocks while the guest runs, so call it on a guest thread.
+    /// Calls the plugin with a range of records, with the limit `limits.time`. A single record gets more time and memory for its
+    /// size. Blocks while the guest runs, so call it on a guest thread.
     ///
     /// # Errors
     /// Fails if the call has a fault. The instance is then discarded, and the next call gets another one. A single record exceeds the limit on
-    /// memory only if it does so in a new instance, and the limit on time only if it does so again in a new instance.
+    /// memory only if it does so in a new instance, and a small one the limit on time only if it does so again in a new instance.
     pub fn call(&self, records: &Records, range: Range<usize>) -> Result<Answer, Fault> {
         self.call_with(&Stores::default(), self.options.limits.time, &CancelToken::default(), records, range)
     }
@@ -239,10 +244,10 @@ impl Attachment {
         if range.is_empty() {
             return Ok(Answer::UNCHANGED);
         }
-        let bytes = records.call_bytes(&range);
-        if bytes as u64 > self.options.limits.memory {
-            return Err(Fault::Large { bytes, limit: self.options.limits.memory });
-        }
+        let is_single = range.len() == 1;
+        let configured = self.call_limits(time);
+        let record_bytes = if is_single { records.span(&range).len() } else { 0 };
+        let limits = configured.raised_for(record_bytes).unwrap_or(configured);
         let mut waiter = self.waiter(cancel);
         let mut wants_new = false;
         let mut has_timed_out = false;
@@ -253,10 +258,10 @@ impl Attachment {
             Stores { origins, ..stores.clone() }
         });
         let stores = with_origins.as_ref().unwrap_or(stores);
-        let call = CallOptions { stores, time, cancel, mode: RunMode::GuestThread };
+        let call = CallOptions { stores, limits, cancel, mode: RunMode::GuestThread };
         loop {
             let mut checked_out = self.check_out(caller, wants_new, &mut waiter)?;
-            let may_repeat = range.len() == 1 && !has_timed_out;
+            let may_repeat = is_single && !has_timed_out;
             let is_used = checked_out.instance.is_used;
             let fault = match self.try_call(&mut checked_out, &call, records, range.clone()) {
                 Ok(answer) => {
@@ -266,6 +271,9 @@ impl Attachment {
                 Err(fault) => fault,
             };
             let needed = checked_out.instance.needed_memory();
+            // The entries that the call has read may have raised its limits.
+            let limits = checked_out.instance.limits().unwrap_or(limits);
+            waiter.memory_limit = limits.memory();
             // An instance is never used again after a fault. It is dropped before any wait, which frees its memory.
             drop(checked_out);
             match fault {
@@ -273,9 +281,17 @@ impl Attachment {
                 // What earlier records have left in the memory is not the fault of this one.
                 Fault::Memory(_) if may_repeat && is_used => wants_new = true,
                 // Nor is the time to collect that, or the time that a slow moment of the machine has cost.
-                Fault::Time(_) if may_repeat => {
+                Fault::Time(_) if may_repeat && limits.extra_time() < AMPLE_TIME => {
                     wants_new = true;
                     has_timed_out = true;
+                }
+                fault @ Fault::Time(_) if is_single => {
+                    note_timeout();
+                    return Err(fault);
+                }
+                // The record may be valid, and pass on a node with more memory, so no fault policy may drop it.
+                Fault::Memory(_) if is_single && limits.is_memory_capped() => {
+                    return Err(Fault::HostMemory(self.runtime.budget.limit()));
                 }
                 fault => return Err(fault),
             }
@@ -290,10 +306,14 @@ impl Attachment {
         let mut checked_out = self.idle.pop_small(inline::MEMORY).ok_or(Fault::Cancelled)?;
         let stores = &Stores::default();
         let cancel = &CancelToken::default();
-        let call = CallOptions { stores, time: inline::QUICK, cancel, mode: RunMode::Inline };
+        let call = CallOptions { stores, limits: self.call_limits(inline::QUICK), cancel, mode: RunMode::Inline };
         let answer = self.try_call(&mut checked_out, &call, records, range)?;
         self.put_back(checked_out);
         Ok(answer)
+    }
+
+    fn call_limits(&self, time: Duration) -> CallLimits {
+        CallLimits::new(Limits { time, ..self.options.limits }, self.runtime.budget.limit())
     }
 
     fn waiter<'a>(&'a self, cancel: &'a CancelToken) -> Waiter<'a> {
@@ -400,7 +420,7 @@ impl Attachment {
 
     /// Keeps an instance for the next call, unless its memory has grown too much.
     fn put_back(&self, mut idle: IdleInstance) {
-        if idle.instance.is_bloated() {
+        if idle.instance.is_bloated() || idle.instance.memory() > self.options.limits.memory {
             return;
         }
         idle.index.clear();

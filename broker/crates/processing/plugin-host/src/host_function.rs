@@ -24,6 +24,24 @@ where
     })
 }
 
+/// Raises the limits of the call for an entry of this size that the guest is about to get.
+#[inline]
+pub(crate) fn allow_for_entry<T: AsMut<State> + 'static>(
+    store: &mut StoreContextMut<'_, T>,
+    bytes: usize,
+) -> Result<()> {
+    let host = store.data_mut().as_mut();
+    let Some(raised) = host.limits.and_then(|limits| limits.raised_for(bytes)) else { return Ok(()) };
+    let more_fuel = host.interruption.fuel_for(raised.time().saturating_sub(host.time));
+    host.set_limits(raised);
+    store.set_hostcall_fuel(usize::try_from(raised.memory()).unwrap_or(usize::MAX));
+    if let Some(more_fuel) = more_fuel {
+        let fuel = store.get_fuel()?;
+        store.set_fuel(fuel.saturating_add(more_fuel))?;
+    }
+    Ok(())
+}
+
 pub(crate) fn state(host: &State) -> Result<MutexGuard<'_, Entries>> {
     Ok(granted(host.stores.state.as_ref(), "state")?.lock())
 }

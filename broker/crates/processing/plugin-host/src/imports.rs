@@ -2,7 +2,7 @@
 //! other imports cannot be loaded.
 
 use crate::error::LoadError;
-use crate::host_function::{define_function, granted, state};
+use crate::host_function::{allow_for_entry, define_function, granted, state};
 use crate::keyed::KeyedStore;
 use crate::state::{Level, State};
 use crate::{codecs, inputs, timers, wasi, windows};
@@ -91,14 +91,28 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
         "outputs" => inputs::define_outputs(instance),
         "ordering" => inputs::define_ordering(instance),
         "codecs" => codecs::define(instance),
-        "table" => define_function(instance, "get", |host, (key,): (Vec<u8>,)| {
-            Ok((granted(host.stores.table.as_ref(), "table")?.lock().row(&key)?,))
-        }),
-        "table-history" => define_function(instance, "get-at", |host, (key, time): (Vec<u8>, i64)| {
-            Ok((granted(host.stores.table.as_ref(), "table")?.lock().row_at(&key, time)?,))
-        }),
+        "table" => define_table(instance),
+        "table-history" => define_table_history(instance),
         _ => Ok(()),
     }
+}
+
+fn define_table<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>) -> Result<()> {
+    instance.func_wrap("get", |mut store: StoreContextMut<'_, T>, (key,): (Vec<u8>,)| {
+        let row = table(store.data_mut().as_mut())?.lock().row(&key)?;
+        allow_for_entry(&mut store, row.as_ref().map_or(0, |row| row.len()))?;
+        Ok((row,))
+    })
+}
+
+fn define_table_history<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>) -> Result<()> {
+    instance.func_wrap("get-at", |mut store: StoreContextMut<'_, T>, (key, time): (Vec<u8>, i64)| {
+        let found = table(store.data_mut().as_mut())?.lock().row_at(&key, time)?;
+        if let Ok(Some(row)) = &found {
+            allow_for_entry(&mut store, row.len())?;
+        }
+        Ok((found,))
+    })
 }
 
 fn define_state<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>) -> Result<()> {
@@ -111,6 +125,7 @@ fn define_state<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>)
     instance.func_wrap("get", |mut store: StoreContextMut<'_, T>, (key,): (WasmList<u8>,)| {
         let state = shared_state(store.data_mut().as_mut())?;
         let value = state.lock().get(key.as_le_slice(&store))?;
+        allow_for_entry(&mut store, value.as_ref().map_or(0, |value| value.len()))?;
         Ok((value,))
     })?;
     type Put = (WasmList<u8>, WasmList<u8>, Option<i64>);
@@ -126,6 +141,8 @@ fn define_state<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>)
         let state = shared_state(store.data_mut().as_mut())?;
         let end = end.as_ref().map(|end| end.as_le_slice(&store));
         let found = state.lock().scan(start.as_le_slice(&store), end, limit)?;
+        let largest = found.iter().map(|(key, value)| key.len() + value.len()).max();
+        allow_for_entry(&mut store, largest.unwrap_or(0))?;
         Ok((found,))
     })
 }
@@ -150,6 +167,12 @@ fn define_event_time<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_
 fn shared_state(host: &mut State) -> Result<KeyedStore> {
     host.keep_time()?;
     granted(host.stores.state.as_ref(), "state").cloned()
+}
+
+/// Begins a function that reads the table.
+fn table(host: &mut State) -> Result<&KeyedStore> {
+    host.keep_time()?;
+    granted(host.stores.table.as_ref(), "table")
 }
 
 /// Returns true if this host supports the version of `millrace:plugin`. Within 0.1 the interface is only extended, so a

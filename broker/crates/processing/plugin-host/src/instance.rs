@@ -1,6 +1,7 @@
 //! An instance of a plugin.
 
 use crate::answer::{Answer, Changes, Emitted, Routes, Selection};
+use crate::call_limits::CallLimits;
 use crate::caller::{self, identity::CallerIdentity};
 use crate::cancel::CancelToken;
 use crate::connector::granted::Granted;
@@ -22,7 +23,6 @@ use crate::ticker;
 use crate::windows::zones_for_guest;
 use millrace_plugin_types::{AttachmentOptions, Fault};
 use std::sync::Arc;
-use std::time::Duration;
 use wasmtime::component::{ComponentType, Func, InstancePre, Lower, TypedFunc};
 use wasmtime::{Store, StoreContextMut, UpdateDeadline};
 
@@ -49,8 +49,8 @@ type Configured = (core::result::Result<(), String>,);
 /// What a call has besides its records.
 pub(crate) struct CallOptions<'a> {
     pub stores: &'a Stores,
-    /// The limit on its CPU time.
-    pub time: Duration,
+    /// The limits with which it begins.
+    pub limits: CallLimits,
     pub cancel: &'a CancelToken,
     pub mode: RunMode,
 }
@@ -193,6 +193,11 @@ impl Instance {
         self.state().memory.needed.unwrap_or_else(|| self.memory())
     }
 
+    /// Returns the limits with which the last call has ended.
+    pub(crate) fn limits(&self) -> Option<CallLimits> {
+        self.state().limits
+    }
+
     /// Returns true if the memory has grown so much that a new instance should take its place. Linear memory never shrinks.
     pub(crate) fn is_bloated(&self) -> bool {
         self.memory() > 2 * self.baseline + (4 << 20)
@@ -306,7 +311,7 @@ fn call<T: Mode>(
     options: &CallOptions<'_>,
 ) -> Result<Answer, Fault> {
     let state = store.data_mut().as_mut();
-    state.time = options.time;
+    state.set_limits(options.limits);
     state.cancel = options.cancel.clone();
     state.stores = options.stores.clone();
     state.memory.mode = options.mode;
@@ -366,7 +371,7 @@ fn arm<T: Mode>(store: &mut Store<T>, interrupt: Interruption) {
     let state = store.data_mut().as_mut();
     state.timer = None;
     state.last_error = None;
-    let microseconds = u64::try_from(state.time.as_micros()).unwrap_or(u64::MAX);
+    let fuel = interrupt.fuel_for(state.time);
     state.seen_tick = matches!(interrupt, Interruption::Epochs { .. }).then(ticker::ticks);
     // The values that a guest passes to the host are in its memory, so they need not be larger than its memory limit.
     let max_passed_bytes = usize::try_from(state.memory.limit).unwrap_or(usize::MAX);
@@ -374,10 +379,10 @@ fn arm<T: Mode>(store: &mut Store<T>, interrupt: Interruption) {
     let max_passed_bytes =
         if state.memory.mode == RunMode::Inline { max_passed_bytes.min(4 * inline::BYTES) } else { max_passed_bytes };
     store.set_hostcall_fuel(max_passed_bytes);
-    match interrupt {
-        Interruption::Epochs { .. } => store.set_epoch_deadline(1),
-        Interruption::Fuel { per_millisecond } => {
-            if let Err(error) = store.set_fuel(microseconds.saturating_mul(per_millisecond) / 1000) {
+    match fuel {
+        None => store.set_epoch_deadline(1),
+        Some(fuel) => {
+            if let Err(error) = store.set_fuel(fuel) {
                 tracing::error!(%error, "the fuel of a plugin's call cannot be set");
             }
         }

@@ -14,6 +14,7 @@
 //! - Guest code runs on [`GuestThreads`], and lanes that used less CPU time are served first. A thread that serves sockets
 //!   only makes short attempts with small batches ([`inline`]).
 //! - CPU time, memory and the size of the answer are limited for every call. An instance that has trapped is never used again.
+//! - The limits on time and memory grow with the size of a record (`plugin-host/call_limits.rs`).
 //! - Guest memory is not durable: an instance may be replaced between any two batches. What must last is in a [`KeyedStore`].
 //! - An instance that knows its caller gets the batches of no other.
 //! - Precompiled code is loaded only from the cache directory, to which only the host writes: what it has compiled, or what its binary contains.
@@ -49,6 +50,7 @@ mod bindings;
 mod budget;
 mod bundled;
 mod cache;
+mod call_limits;
 mod caller;
 mod cancel;
 mod codecs;

@@ -25,6 +25,15 @@ pub enum Interruption {
     },
 }
 
+impl Interruption {
+    /// Returns the fuel for a time, or `None` if guests use no fuel.
+    pub(crate) fn fuel_for(self, time: Duration) -> Option<u64> {
+        let Self::Fuel { per_millisecond } = self else { return None };
+        let microseconds = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        Some(microseconds.saturating_mul(per_millisecond) / 1000)
+    }
+}
+
 /// The options of a runtime.
 #[derive(Clone, Debug)]
 pub struct RuntimeOptions {

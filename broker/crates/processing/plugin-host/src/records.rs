@@ -133,11 +133,6 @@ impl Records {
         self.layouts.shrink_to(KEPT);
     }
 
-    /// Returns the size of a range in a call: that of its records and of their index.
-    pub(crate) fn call_bytes(&self, range: &Range<usize>) -> usize {
-        self.span(range).len() + range.len() * WORDS * 4
-    }
-
     /// Returns the position of a range's records in the section.
     pub(crate) fn span(&self, range: &Range<usize>) -> Range<usize> {
         let Some(layouts) = self.layouts.get(range.clone()) else { return 0..0 };

@@ -16,8 +16,8 @@ const PAUSE: Duration = Duration::from_millis(2);
 #[derive(Debug)]
 pub(crate) struct Waiter<'a> {
     pub(crate) share: &'a Arc<Share>,
-    /// The attachment's `limits.memory`.
-    memory_limit: u64,
+    /// The most memory that the call may use.
+    pub(crate) memory_limit: u64,
     pub(crate) cancel: &'a CancelToken,
     /// The sum of the pauses. A stall of the node counts as only one of them.
     waited: Duration,

@@ -2,6 +2,7 @@
 
 use crate::answer::cut;
 use crate::budget::{Reservation, Share};
+use crate::call_limits::CallLimits;
 use crate::cancel::CancelToken;
 use crate::host::Host;
 use crate::inline::{self, RunMode};
@@ -9,8 +10,9 @@ use crate::keyed::Stores;
 use crate::layout::is_out_of_address_space;
 use crate::limits::{MAX_CORE_INSTANCES, MAX_MEMORIES, MAX_TABLES};
 use crate::logs::{LogLine, SharedLog, WaitingLines};
+use crate::options::Interruption;
 use crate::origins::{CallProgress, ResultOrdering};
-use crate::threads::{ThreadTime, computing};
+use crate::threads::{ThreadTime, computing, keep_priority};
 use crate::ticker;
 use crate::time_limit::{CallTimer, nanoseconds};
 use crate::wasi::open_files::OpenFiles;
@@ -78,6 +80,9 @@ pub(crate) struct State {
     written: [Vec<u8>; 2],
     /// The limit on the CPU time of the current call.
     pub(crate) time: Duration,
+    /// What `time` and the limit on memory follow from. `None` until the first call with records.
+    pub(crate) limits: Option<CallLimits>,
+    pub(crate) interruption: Interruption,
     pub(crate) cancel: CancelToken,
     /// `None` until the first tick of the call.
     pub(crate) timer: Option<CallTimer>,
@@ -205,10 +210,19 @@ impl State {
             shared_log: Arc::default(),
             written: Default::default(),
             time: host.options.start_time,
+            limits: None,
+            interruption: host.options.interruption,
             cancel: CancelToken::default(),
             timer: None,
             seen_tick: None,
         }
+    }
+
+    /// Sets the limits of the current call.
+    pub(crate) fn set_limits(&mut self, limits: CallLimits) {
+        self.time = limits.time();
+        self.memory.limit = limits.memory();
+        self.limits = Some(limits);
     }
 
     /// Returns the clock for the guest. There is no substitute without the grant, because the guest could not tell it from the real one.
@@ -323,6 +337,9 @@ impl State {
     /// Fails if the call has exceeded its time or is cancelled. Called at each tick.
     pub(crate) fn tick(&mut self) -> Result<(), Fault> {
         let now = ThreadTime { cpu: nanoseconds(ClockId::ThreadCPUTime), wall: nanoseconds(ClockId::Monotonic) };
+        if self.limits.is_some_and(|limits| !limits.extra_time().is_zero()) {
+            keep_priority(now);
+        }
         computing(now);
         let timer = self.timer.get_or_insert_with(|| CallTimer::new(now));
         timer.tick(now);

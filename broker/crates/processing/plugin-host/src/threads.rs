@@ -10,6 +10,9 @@
 //! with the job, and another thread takes the slot. After [`LONG`] it gets only CPU time that no other thread wants. So neither other
 //! topics nor the threads that serve sockets wait for guests that compute for long, even if `limits.time` is large.
 //!
+//! A large record may rightly take seconds, and with the lowest priority it would take minutes on a busy machine. So the time
+//! of its call does not count towards [`LONG`], unless the plugin has already run out of time on a record of that job.
+//!
 //! A priority alone does not bound how long other threads wait: Linux gives even the lowest one its turn, and does not interrupt that for several
 //! milliseconds. So a job also yields the processor at each tick but its first one, and after a fault.
 //!
@@ -242,6 +245,7 @@ impl Pool {
             share_began: Cell::new(Instant::now()),
             longest_share: Cell::default(),
             decided: Cell::default(),
+            has_timed_out: Cell::new(false),
             next_yield: Cell::new(Instant::now()),
             has_slot: Cell::new(true),
             priority: Cell::new(Priority::Normal),
@@ -254,6 +258,7 @@ impl Pool {
                 with_worker(|worker| {
                     worker.lane.set(id);
                     worker.began.set(None);
+                    worker.has_timed_out.set(false);
                     worker.share_began.set(Instant::now());
                     worker.longest_share.set(Duration::ZERO);
                 });
@@ -297,6 +302,8 @@ struct Worker {
     longest_share: Cell<Duration>,
     /// The time of the last decision about the lowest priority.
     decided: Cell<ThreadTime>,
+    /// Whether a record of the job has exceeded its time limit.
+    has_timed_out: Cell<bool>,
     /// The time before which the thread does not yield.
     next_yield: Cell<Instant>,
     has_slot: Cell<bool>,
@@ -337,6 +344,20 @@ pub(crate) fn computing(now: ThreadTime) {
         }
         worker.let_others_run();
     });
+}
+
+/// Keeps the time until now from giving the job of this thread the lowest priority.
+pub(crate) fn keep_priority(now: ThreadTime) {
+    with_worker(|worker| {
+        if !worker.has_timed_out.get() {
+            worker.decided.set(now);
+        }
+    });
+}
+
+/// Notes that a record has exceeded its time limit. [`keep_priority`] then has no effect for the rest of the job.
+pub(crate) fn note_timeout() {
+    with_worker(|worker| worker.has_timed_out.set(true));
 }
 
 /// Yields the processor during work without ticks.
@@ -553,6 +574,28 @@ mod tests {
         assert_eq!(priority_after_long(&Lane::control(), LONG), normal, "users wait for it");
         assert_eq!(priority_after_long(&Lane::new(), 50 * LONG), (false, 19), "it continues on a busy machine");
         assert!(priority_after_long(&Lane::new(), LONG).0, "it yields at once to threads that serve sockets");
+    }
+
+    #[test]
+    fn a_large_record_keeps_its_priority_on_a_busy_machine_until_one_has_timed_out() {
+        let threads = OsThreads::new(2);
+        let (send, receive) = mpsc::channel();
+        let job = move || {
+            let tick = |cpu: Duration| {
+                keep_priority(after(cpu, 50 * cpu));
+                computing(after(cpu, 50 * cpu));
+                send.send(priority::current()).unwrap();
+            };
+            computing(ThreadTime::default());
+            tick(SLICE);
+            tick(10 * LONG);
+            note_timeout();
+            tick(11 * LONG);
+        };
+        threads.run(&Lane::new(), Box::new(job));
+        let [after_slice, after_long, after_timeout] = [(); 3].map(|()| receive.recv().unwrap());
+        assert_eq!(after_long, after_slice);
+        assert_eq!(after_timeout, (false, 19));
     }
 
     #[test]

@@ -4,7 +4,8 @@
 //! charges a thread for page faults, for interrupts, and on a virtual machine for time in which the hypervisor pauses it or fetches its
 //! pages. Two rules keep that from becoming the fault of a record:
 //! - A stall appears as one long interval between two ticks, so the longest interval of a call does not count.
-//! - A record is at fault only if it exceeds the limit in two calls of its own ([`crate::Attachment::call_with`]).
+//! - A record is at fault only if it exceeds the limit in two calls of its own, or in one with seconds for its size
+//!   ([`crate::Attachment::call_with`]).
 
 use crate::threads::ThreadTime;
 use millrace_plugin_types::Fault;

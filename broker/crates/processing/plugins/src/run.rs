@@ -1,8 +1,8 @@
 //! The run of one attachment over one batch: divides the records into calls, finds those at fault, and applies the fault policy to them.
 //!
 //! Invariants:
-//! - A record is at fault only if the plugin refuses it, or fails in a call that has no other record. Every call has the limits of the topic
-//!   file. So neither the fate of a record nor the number of faults depends on the batch.
+//! - A record is at fault only if the plugin refuses it, or fails in a call that has no other record. Such a call has the limits of the topic
+//!   file, raised for the size of its record. So neither the fate of a record nor the number of faults depends on the batch.
 //! - A run has no deadline after which records are given up. At the stages fetch and follow, it ends early instead, and *defers* the rest to
 //!   the next run. It also ends before a record at which the attachment must stop, so the records before that one pass.
 //! - A run defers records only after it has handled one, or if timers must first fire in calls without records. The caller must make those.

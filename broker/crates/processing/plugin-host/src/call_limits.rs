@@ -1,0 +1,94 @@
+//! The limits of one call, which grow with its *input*.
+//!
+//! The input is the record of a call that has only one, or the largest entry that the call has read from its state or its
+//! table, if that is larger. Several records get no more than the configured limits: if they need more, each gets a call of
+//! its own. Entries are not added up. So neither a large batch nor a loop that reads prolongs a call.
+//!
+//! The limits depend only on sizes, so they are the same on every machine and in a simulation.
+
+use millrace_plugin_types::Limits;
+use std::time::Duration;
+
+/// The CPU time for each whole KiB of input. On a core of 2 GHz, a grok pattern takes up to 2 ms for a KiB, and plugins
+/// that read JSON mostly less than 0.3 ms.
+const TIME_PER_KIB: Duration = Duration::from_millis(10);
+/// The memory for each byte of input. A tree of JSON takes up to 80 times the size of its text.
+const MEMORY_PER_BYTE: u64 = 160;
+
+/// The limits of the current call of an instance.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CallLimits {
+    configured: Limits,
+    /// The most memory that the input can give the call.
+    memory_ceiling: u64,
+    input_kib: u32,
+}
+
+impl CallLimits {
+    /// Creates the limits of a call without input. `host_memory` is the memory of all plugins, of which a large input
+    /// leaves a quarter to the other calls.
+    pub(crate) const fn new(configured: Limits, host_memory: u64) -> Self {
+        Self { configured, memory_ceiling: host_memory / 4 * 3, input_kib: 0 }
+    }
+
+    /// Returns the limits for an input of this size, or `None` if it is no larger than the present one.
+    #[inline]
+    pub(crate) fn raised_for(self, bytes: usize) -> Option<Self> {
+        let input_kib = u32::try_from(bytes >> 10).unwrap_or(u32::MAX);
+        (input_kib > self.input_kib).then_some(Self { input_kib, ..self })
+    }
+
+    /// Returns the part of [`Self::time`] that is for the input.
+    pub(crate) const fn extra_time(&self) -> Duration {
+        TIME_PER_KIB.saturating_mul(self.input_kib)
+    }
+
+    pub(crate) const fn time(&self) -> Duration {
+        self.configured.time.saturating_add(self.extra_time())
+    }
+
+    pub(crate) fn memory(&self) -> u64 {
+        self.memory_for_input().min(self.memory_ceiling).max(self.configured.memory)
+    }
+
+    /// Returns true if the host has too little memory to give the call all that its input may need.
+    pub(crate) fn is_memory_capped(&self) -> bool {
+        self.memory() < self.memory_for_input()
+    }
+
+    fn memory_for_input(&self) -> u64 {
+        (u64::from(self.input_kib) << 10) * MEMORY_PER_BYTE
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn without_input() -> CallLimits {
+        CallLimits::new(Limits::default(), 256 << 20)
+    }
+
+    #[test]
+    fn an_input_below_a_kibibyte_raises_nothing() {
+        assert!(without_input().raised_for(1023).is_none());
+        assert_eq!(without_input().time(), Limits::default().time);
+        assert_eq!(without_input().memory(), Limits::default().memory);
+    }
+
+    #[test]
+    fn only_the_largest_input_counts() {
+        let limits = without_input().raised_for(1 << 10).unwrap().raised_for(1 << 20).unwrap();
+        assert_eq!(limits.time(), Duration::from_millis(20 + 10_240));
+        assert_eq!(limits.memory(), 160 << 20);
+        assert!(!limits.is_memory_capped());
+        assert!(limits.raised_for(1 << 20).is_none());
+    }
+
+    #[test]
+    fn no_input_gets_the_last_quarter_of_the_memory() {
+        let limits = without_input().raised_for(8 << 20).unwrap();
+        assert_eq!(limits.memory(), 192 << 20);
+        assert!(limits.is_memory_capped());
+    }
+}
