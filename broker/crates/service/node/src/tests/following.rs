@@ -1,5 +1,7 @@
 //! Plugins at the follow stage on a running node.
 
+mod rounds;
+
 use super::super::*;
 use bytes::Bytes;
 use millrace_api::ApplyRequest;
