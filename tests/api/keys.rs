@@ -214,9 +214,8 @@ fn a_further_index_displaces_the_least_recently_used_one_and_its_file() {
     if skipped_on_several_nodes("only one node gets the variables") {
         return;
     }
-    // The node keeps two indexes, and each is too large for its memory.
-    let env = [("MILLRACE_PLUGINS_STATE_MEMORY", "1KiB"), ("MILLRACE_PLUGINS_STATE_BUDGET", "8KiB")];
-    let env = env.map(|(name, size)| (name, size.to_owned())).to_vec();
+    // Each index with a row is too large for its memory.
+    let env = vec![("MILLRACE_PLUGINS_STATE_MEMORY", "1KiB".to_owned())];
     let broker = Broker::with(Options { env, ..Options::default() });
     let (site, large) = (Site(broker.http(), String::new()), "x".repeat(2000));
     for topic in ["a", "b", "rows"] {
@@ -224,20 +223,29 @@ fn a_further_index_displaces_the_least_recently_used_one_and_its_file() {
         let record = json!({"key": {"text": topic}, "value": {"text": large}});
         answer(&site, "POST", &format!("{topic}/produce"), &record);
     }
-    let await_files = |expected: [&str; 2]| {
+    let await_files = |expected: &[&str]| {
         let files = || {
             let entries = broker.data_dir().join("plugins/state").read_dir().unwrap();
             BTreeSet::from_iter(entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()))
         };
-        patience::until(files, |files| files.iter().map(String::as_str).eq(expected));
+        patience::until(files, |files| files.iter().map(String::as_str).eq(expected.iter().copied()));
     };
-    for topic in ["a", "rows", "a", "b"] {
-        assert_eq!(found(&site, topic, ""), format!("{topic}={large}"));
+    let look_up = |topic: &str| assert_eq!(found(&site, topic, ""), format!("{topic}={large}"));
+    // With two more, these fill the node's 256 places.
+    let empty = Vec::from_iter((0..254).map(|number| format!("empty-{number}")));
+    let texts = Vec::from_iter(empty.iter().map(|topic| compacted("partitions = 1").replace("rows", topic)));
+    site.apply(&Vec::from_iter(texts.iter().map(String::as_str)));
+    look_up("a");
+    look_up("rows");
+    for topic in &empty {
+        assert_eq!(found(&site, topic, ""), "");
     }
-    await_files(["0.state", "2.state"]);
+    look_up("a");
+    look_up("b");
+    await_files(&["0.state", "2.state"]);
     put(&site, 0, "new", Some("1"));
     assert_eq!(found(&site, "rows", ""), format!("new=1 rows={large}"));
-    await_files(["2.state", "3.state"]);
+    await_files(&["0.state", "2.state", "3.state"]);
 }
 
 /// Returns a batch with a value of 100 bytes for each of some keys.

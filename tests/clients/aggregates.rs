@@ -403,6 +403,42 @@ fn the_example_works_and_a_look_up_sees_the_last_change_of_the_table() {
 }
 
 #[test]
+fn queries_whose_states_exceed_the_budget_give_their_results() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    const QUERIES: usize = 12;
+    const CUSTOMERS: u64 = 400;
+    let env = vec![("MILLRACE_PLUGINS_STATE_BUDGET", "32KiB".to_owned())];
+    let broker = Broker::with(Options { env, ..Options::default() });
+    let query = "partitions = 1\nquery = 'SELECT customer, sum(total) AS sales FROM orders GROUP BY customer'\n";
+    let names = Vec::from_iter((0..QUERIES).map(|number| format!("sales-{number}")));
+    let mut topics = Vec::from_iter(names.iter().map(|name| (name.as_str(), query)));
+    topics.push(("orders", "partitions = 1"));
+    apply(&broker, &topics);
+
+    let mut expected = BTreeMap::<u64, u64>::new();
+    for round in 1..=3 {
+        let mut lines = Vec::new();
+        for customer in (0..CUSTOMERS).filter(|customer| customer.is_multiple_of(round)) {
+            *expected.entry(customer).or_default() += customer + round;
+            lines.push(format!("{}\n", json!({"customer": customer, "total": customer + round})));
+        }
+        done(&broker, &["produce", "orders"], &lines.concat());
+        for name in &names {
+            let row = |(_, value): (String, String)| {
+                let row: Value = serde_json::from_str(&value).unwrap();
+                (row["customer"].as_u64().unwrap(), row["sales"].as_u64().unwrap())
+            };
+            let sales = || BTreeMap::from_iter(read(&broker.bootstrap(), name).into_iter().map(row));
+            until(sales, |found| *found == expected);
+        }
+    }
+    let has_file = |dir: &std::path::PathBuf| dir.join("plugins/state").read_dir().is_ok_and(|files| files.count() > 0);
+    assert!(broker.data_dirs().iter().any(has_file), "all states are in memory");
+}
+
+#[test]
 fn a_new_key_is_repartitioned_and_a_large_state_is_in_a_file() {
     if skipped_on_kafka("it has no plugins") {
         return;
@@ -410,7 +446,7 @@ fn a_new_key_is_repartitioned_and_a_large_state_is_in_a_file() {
     let page = std::fs::read_to_string(paths::root().join("broker/docs/plugins/state.md")).unwrap();
     let plugins = page.split_once("## A new key").unwrap().1.split("```").nth(1).unwrap().trim_start_matches("toml");
     let file = format!("partitions = 2\n{}", plugins.replace("= 4", "= 1"));
-    let env = vec![("MILLRACE_PLUGINS_STATE_MEMORY", "256KiB".to_owned())];
+    let env = vec![("MILLRACE_PLUGINS_STATE_MEMORY", "64KiB".to_owned())];
     let mut broker = Broker::with(Options { env, ..Options::default() });
     let internal = "__repartition.clicks.to_dedupe";
     apply(&broker, &[("clicks", &file), ("first-clicks", "")]);

@@ -223,20 +223,3 @@ fn nothing_changes_if_another_node_cannot_start_the_plugin() {
     let error = tools::everything(&rollback.output().unwrap());
     assert!(error.contains("nothing has changed") && error.contains("node 3"), "{error}");
 }
-
-#[test]
-fn a_rollback_is_refused_if_its_states_exceed_the_budget() {
-    let Some(broker) = start("drop") else { return };
-    let plugin = |state: &str| {
-        format!(
-            "[[plugin]]\nuse = 'dedupe'\nstage = 'follow'\noutputs = ['out']\nconfig.within = '1h'\nstate = '{state}'\n"
-        )
-    };
-    let (large, small) = (plugin("16MiB"), plugin("1MiB"));
-    let tabled = "[[plugin]]\nuse = 'enrich'\nstage = 'follow'\noutputs = ['out']\nconfig.into = 'x'\n\
-        table = { topic = 'table', memory = '2040MiB' }";
-    apply(&broker, &[("a", &large), ("table", "config = { 'cleanup.policy' = 'compact' }")]);
-    apply(&broker, &[("a", &small), ("b", tabled)]);
-    let (code, _, error) = run(&broker, &["plugin", "rollback", "a"], "");
-    assert!(code == 1 && error.contains("raise state-budget"), "{error}");
-}

@@ -30,7 +30,7 @@ fn receive(user: &str) -> String {
 }
 
 fn start() -> Site {
-    let config = "'share.coordinator.state.topic.num.partitions' = 1\n[plugins]\nstate-budget = '256MiB'";
+    let config = "'share.coordinator.state.topic.num.partitions' = 1\n[plugins]\nstate-budget = '256KiB'";
     let site = Site(Node::with(&(node_file("", "") + config)));
     for user in ["alice", "bob"] {
         let own = ["topic", "group"].map(|kind| format!("all {kind} {user}-*"));
@@ -115,23 +115,40 @@ fn a_user_who_has_all_places_leaves_a_reserve_and_a_quota_makes_it_smaller() {
     }
 }
 
-#[test]
-fn the_states_of_one_user_leave_a_quarter_of_the_budget() {
-    let site = start();
-    let deduplicated = |user: &str, partitions: u32| {
-        let plugin = format!(
-            "[[plugin]]\nuse = 'dedupe@1'\nstage = 'follow'\noutputs = ['{user}-in']\nstate = '16MiB'\nconfig = {{ within = '1h' }}"
-        );
-        topic(&format!("{user}-events"), &format!("partitions = {partitions}\n{plugin}"))
+/// Gives a user a state that is several times as large as the budget. Returns when it has all its keys.
+fn fill_state(site: &Site, user: &str) {
+    let plugin = format!(
+        "[[plugin]]\nuse = 'dedupe@1'\nstage = 'follow'\noutputs = ['{user}-unique']\nstate = '1GiB'\nconfig = {{ within = '1h' }}"
+    );
+    site.apply(user, &[&topic(&format!("{user}-events"), &plugin), &topic(&format!("{user}-unique"), "")]);
+    let produce = |key: String, value: &str| {
+        let record = json!({"key": {"text": key}, "value": {"text": value}});
+        site.ok(user, &format!("POST /v1/topics/{user}-events/produce"), &record);
     };
-    let is_refused =
-        |(status, answer): (u16, Value)| status >= 400 && answer.to_string().contains("your share of its state-budget");
-    assert!(is_refused(site.ask("bob", "POST /v1/apply", &files(&[&deduplicated("bob", 13)]))));
-    site.apply("bob", &[&deduplicated("bob", 11)]);
-    let grow = |total: u32| site.ask("bob", "POST /v1/topics/bob-events/partitions", &json!({"total": total}));
-    assert!(is_refused(grow(13)));
-    assert_eq!(grow(12).0 / 100, 2);
-    site.apply("alice", &[&deduplicated("alice", 3)]);
+    for number in 0..100 {
+        produce(format!("{number:04000}"), "first");
+    }
+    // The state must still have the keys that it has written first.
+    produce(format!("{:04000}", 0), "duplicate");
+    produce("end".to_owned(), "the-last-record");
+    let records = format!("/v1/topics/{user}-unique/records?order=newest&limit=2");
+    site.await_text(&records, "the-last-record");
+    assert!(!site.get("admin", &records).to_string().contains("duplicate"));
+}
+
+#[test]
+fn the_states_of_one_user_leave_a_quarter_of_the_budget_and_give_way_to_those_of_another() {
+    /// The budget without its headroom.
+    const DIVIDED: u64 = (256 << 10) / 8 * 7;
+    let site = start();
+    let held = |user| metric(&site, "held", user, "state-memory-bytes");
+    fill_state(&site, "bob");
+    until(|| held("bob"), |bytes| (DIVIDED / 2..=DIVIDED / 4 * 3).contains(bytes));
+    assert!(metric(&site, "shortages_total", "bob", "state-memory-bytes") > 0);
+
+    fill_state(&site, "alice");
+    // Alice takes three quarters of what bob has left, after which his share is smaller.
+    until(|| ["alice", "bob"].map(held), |[alice, bob]| *alice >= DIVIDED / 8 && *bob <= DIVIDED / 8 * 5);
 }
 
 #[test]
@@ -268,9 +285,7 @@ const GREEDS: [(&str, Option<&str>, Greed); 14] = [
     }),
     ("indexes", None, look_up_tables),
     ("states", Some("state-memory-bytes"), |site, _| {
-        let apply =
-            |number| site.ask("bob", "POST /v1/apply", &files(&[&counts("bob", &format!("counts-{number}"))])).0;
-        assert!((0..20).any(|number| apply(number) != 200));
+        fill_state(site, "bob");
         site.apply("alice", &[&counts("alice", "counts")]);
         Vec::new()
     }),

@@ -173,9 +173,11 @@ impl Setup {
             let rate = if self.is_operated || self.has_pairs { 500_000 } else { 50_000 };
             writeln!(config, "\"reassignment.throttled.rate\" = {rate}").unwrap();
         }
-        // The nodes with odd numbers have the state of plugins in files.
-        if number % 2 == 1 {
-            text.push_str("[plugins]\nstate-memory = \"100B\"\n");
+        // The nodes with odd numbers have the state of plugins in files: always, or when others take the memory.
+        match number % 4 {
+            1 => text.push_str("[plugins]\nstate-memory = \"100B\"\n"),
+            3 => text.push_str("[plugins]\nstate-budget = \"2KiB\"\n"),
+            _ => {}
         }
         text + &config
     }

@@ -8,7 +8,6 @@ use millrace_control::Defaults;
 use millrace_control_plan::{Plan, resolve};
 use millrace_files::access::{Password, parse_access};
 use millrace_files::connector::parse_connectors;
-use millrace_files::follow::StateLimits;
 use millrace_files::topic::{SourceFile, parse_all};
 use millrace_files::{NodeOptions, Overrides, TopicFile};
 use millrace_metadata::{BrokerRegistration, Command, ConnectorKind, ContentHash, Image, Plugin};
@@ -116,7 +115,7 @@ pub(crate) fn applies(data: &[u8]) {
     let plan = |image: &Image| {
         let files = parse_all(&request.files)?;
         let desired = resolve(files, image, &request.components, builtins())?;
-        Plan::new(&desired, image, defaults, StateLimits::DEFAULT, builtins(), &Counter::default())
+        Plan::new(&desired, image, defaults, builtins(), &Counter::default())
     };
     let Ok(first) = plan(&image) else { return };
     let (applied, answer) = image.apply(image.index() + 1, &Command::All(first.commands));

@@ -15,7 +15,7 @@ Tables = Mapping[str, Mapping[str, object]]
 
 # For short-lived clusters that run many plugins at once.
 PIPELINE_TABLES: Tables = {
-    "plugins": {"memory": "4GiB", "state-budget": "64GiB"},
+    "plugins": {"memory": "4GiB"},
     # Fewer partitions than the default 50 make a new cluster cheaper.
     "config": {"offsets.topic.num.partitions": 6, "transaction.state.log.num.partitions": 6},
 }

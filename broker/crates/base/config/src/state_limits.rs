@@ -1,20 +1,15 @@
 //! The limits on the memory of states.
 
-/// The memory of a node for the states and tables of plugins, in bytes.
+/// The memory of a node for the states and tables of plugins, and for the indexes of look-ups, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateLimits {
-    /// `state-memory`: the part of one partition's state that is in memory.
-    pub of_partition: u64,
-    /// `state-budget`: all states and tables together.
+    /// `state-memory`: the most for the state of one partition, or for one index. Without it, only the budget limits them.
+    pub of_partition: Option<u64>,
+    /// `state-budget`: all of them together.
     pub budget: u64,
 }
 
 impl StateLimits {
     /// The limits if the node's file has none.
-    pub const DEFAULT: Self = Self { of_partition: 16 << 20, budget: 2 << 30 };
-
-    /// Returns the number of indexes for look-ups that a node keeps. They take up to a quarter of the budget besides it.
-    pub fn indexes(&self) -> usize {
-        usize::try_from((self.budget / 4 / self.of_partition.max(1)).clamp(1, 256)).unwrap_or(1)
-    }
+    pub const DEFAULT: Self = Self { of_partition: None, budget: 2 << 30 };
 }

@@ -27,7 +27,7 @@ pub enum Precondition {
     },
     /// The attachments of this topic can use their outputs, dead-letter topics and tables, and no record returns to it.
     Links(TopicId),
-    /// No broker can need more memory for states and tables. See [`Image::state_memory`].
+    /// The states and tables of no broker reserve more memory. Only nodes that accept no metadata version above 13 propose it.
     StateMemory {
         /// The part of one partition's state that is in memory.
         of_partition: u64,
@@ -234,36 +234,6 @@ impl Image {
             return Err(LinkError::CannotDelete);
         }
         Ok(())
-    }
-
-    /// Returns the most bytes that one broker needs for states and tables if it leads all its partitions, and keeps at most `of_partition`
-    /// bytes of each state in memory.
-    pub fn state_memory(&self, of_partition: u64) -> u64 {
-        self.state_memory_of(of_partition, &|_| true)
-    }
-
-    /// Like [`Self::state_memory`], for some of the attachments.
-    pub fn state_memory_of(&self, of_partition: u64, counts: &dyn Fn(&Attachment) -> bool) -> u64 {
-        let mut brokers = BTreeMap::<_, u64>::new();
-        let followers = self.topics().flat_map(|topic| topic.followers().map(move |it| (topic, it)));
-        for (topic, (_, follow)) in followers.filter(|(_, (attachment, _))| counts(attachment)) {
-            let mut with_table = BTreeSet::new();
-            for broker in topic.partitions.iter().flat_map(|partition| partition.replicas.iter()) {
-                let table = follow.table.as_ref().filter(|_| with_table.insert(broker)).map_or(0, |it| it.memory_bytes);
-                let sum = brokers.entry(broker).or_default();
-                *sum = sum.saturating_add(table).saturating_add(follow.state_bytes.unwrap_or(0).min(of_partition));
-            }
-        }
-        for topic in self.topics() {
-            for table in topic.attachments.iter().filter(|it| counts(it)).filter_map(|it| it.table.as_ref()) {
-                let replicas = self.source(topic).partitions.iter().flat_map(|partition| partition.replicas.iter());
-                for broker in replicas.into_set() {
-                    let sum = brokers.entry(broker).or_default();
-                    *sum = sum.saturating_add(table.memory_bytes);
-                }
-            }
-        }
-        brokers.into_values().max().unwrap_or(0)
     }
 
     /// Returns those of these topics that cannot be deleted, because a topic that remains has them as its source or has a plugin that uses them.

@@ -224,6 +224,15 @@ impl Metrics {
         });
     }
 
+    /// Registers the memory use of all states, tables and indexes. `used` is called for each scrape.
+    pub fn state_memory(&self, limit: u64, used: impl Fn() -> u64 + Send + Sync + 'static) {
+        self.sample(move |encoder| {
+            single(encoder, "millrace_states_memory_bytes", "Memory of all states, tables and indexes", gauge(used()))?;
+            let help = "Memory limit of all states, tables and indexes";
+            single(encoder, "millrace_states_memory_limit_bytes", help, gauge(limit))
+        });
+    }
+
     /// Registers the states of this node's connectors. For each scrape, `read` returns the metadata and the memory of all connectors.
     pub fn connector_states(&self, node: NodeId, read: impl Fn() -> (Arc<Image>, u64) + Send + Sync + 'static) {
         self.sample(move |encoder| {

@@ -36,7 +36,7 @@ pub(crate) struct Step {
 
 impl Step {
     pub fn new(attachment: Attachment, follow: Follow, stage: Arc<TopicStage>) -> Arc<Self> {
-        let table = follow.table.clone().map(Table::new);
+        let table = follow.table.clone().map(|options| Table::new(options, stage.tenant()));
         let table_writers = TableWriters::default();
         Arc::new(Self { attachment, follow, stage, table, table_writers })
     }

@@ -108,7 +108,7 @@ pub(crate) struct StateCopy {
 impl StateCopy {
     pub fn new(limit: u64, files: &Arc<StateFiles>) -> Self {
         Self {
-            state: KeyedStore::new(limit),
+            state: files.store(limit),
             limit,
             files: Arc::clone(files),
             checkpoint: None,
@@ -150,11 +150,10 @@ impl StateCopy {
             })?;
             let turn = Arc::clone(&self.applying).lock_owned().await;
             let state = self.state.clone();
-            let files = Arc::clone(&self.files);
             let apply = move || {
                 let _turn = turn;
                 changes.into_iter().for_each(|change| state.restore(change));
-                files.spill(&state)
+                state.settle().map_err(FollowError::State)
             };
             let applied = io.compute(apply).await.map_err(FollowError::from).flatten();
             applied.inspect_err(|_| *self = Self::new(self.limit, &self.files))?;
@@ -177,7 +176,6 @@ impl StateCopy {
 #[derive(Debug)]
 pub(crate) struct Changelog {
     pub state: KeyedStore,
-    files: Arc<StateFiles>,
     topic: Arc<Topic>,
     partition: PartitionId,
 }
@@ -195,8 +193,7 @@ impl Changelog {
     ) -> Result<Self, FollowError> {
         let began = Instant::now();
         let read = copy.catch_up(io, &topic, partition, OffsetSpec::HighWatermark).await?;
-        let StateCopy { state, files, checkpoint, .. } =
-            std::mem::replace(copy, StateCopy::new(copy.limit, &copy.files));
+        let StateCopy { state, checkpoint, .. } = std::mem::replace(copy, StateCopy::new(copy.limit, &copy.files));
         let name = &topic.name;
         tracing::info!(
             changelog = name, %partition, from = %read.start, upto = %read.end, bytes = state.bytes(), took = ?began.elapsed(),
@@ -207,7 +204,7 @@ impl Changelog {
             (Some(offset), Some(found)) if found.position == offset.get() => state.restore_time(found.time),
             (Some(offset), _) => return Err(FollowError::StateLost { changelog: name.clone(), offset }),
         }
-        Ok(Self { state, files, topic, partition })
+        Ok(Self { state, topic, partition })
     }
 
     /// Adds the changes of the state to the open transaction. They are those of all records before `offset`.
@@ -219,13 +216,12 @@ impl Changelog {
     /// Does the same for a few megabytes of them. Returns true if those were the last ones.
     pub async fn write_part(&self, io: &TopicIo, writer: &mut Writer, offset: Offset) -> Result<bool, FollowError> {
         let state = self.state.clone();
-        let files = Arc::clone(&self.files);
         let topic = self.topic.id;
         let partition = self.partition;
         let now = io.clock.now();
         let take = move || {
-            files.spill(&state)?;
             let (time, changes) = state.take_changes().map_err(FollowError::State)?;
+            state.settle().map_err(FollowError::State)?;
             let checkpoint = time.map(|time| Checkpoint { position: offset.get(), time, bytes: Some(state.bytes()) });
             encode(changes, checkpoint, now, topic, partition).map(|batches| (batches, checkpoint.is_some()))
         };

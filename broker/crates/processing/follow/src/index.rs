@@ -9,7 +9,7 @@
 //! - Only the task changes its index. A request that gives up leaves nothing half done, and the build continues.
 //! - An index that may differ from the log is discarded and built again (`follow/index/copy.rs`).
 //! - The index of a view is read through the view as one caller, and serves only that principal with the same groups.
-//! - Each index has at most `state-memory` in memory, and their number is limited.
+//! - Indexes share the budget of the states, and their number is limited.
 
 mod copy;
 mod entries;
@@ -40,6 +40,8 @@ use tokio::time::{Instant, timeout};
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Maximum number of requests that wait in the queue of an index.
 const QUEUE: usize = 256;
+/// Maximum number of indexes. Each has a task that follows its topic.
+const MAX_INDEXES: usize = 256;
 
 /// Why an index has no answer now. A later request may get one.
 #[derive(Clone, Debug, Error)]
@@ -104,14 +106,13 @@ struct RunningIndex {
 #[derive(Debug)]
 pub struct Indexes {
     context: Arc<IndexContext>,
-    most: usize,
     running: Mutex<BTreeMap<IndexId, RunningIndex>>,
 }
 
 impl Indexes {
-    /// Creates none yet. There will be at most `most` at a time.
-    pub fn new(io: Arc<TopicIo>, plugins: Plugins, files: Arc<StateFiles>, most: usize) -> Self {
-        Self { context: Arc::new(IndexContext { io, plugins, files }), most, running: Mutex::default() }
+    /// Creates none yet.
+    pub fn new(io: Arc<TopicIo>, plugins: Plugins, files: Arc<StateFiles>) -> Self {
+        Self { context: Arc::new(IndexContext { io, plugins, files }), running: Mutex::default() }
     }
 
     /// Returns the first entries that match a query. The caller must have checked the rights of its client.
@@ -153,11 +154,10 @@ impl Indexes {
         let tenant = Tenant::current();
         let mut running = lock(&self.running);
         running.retain(|_, index| !index.requests.is_closed());
-        if !running.contains_key(&id) && running.len() >= self.most {
+        if !running.contains_key(&id) && running.len() >= MAX_INDEXES {
             let Some(oldest) = displaced(&running, &tenant) else {
-                let most = self.most;
                 return Err(IndexError::Unavailable(format!(
-                    "this node keeps {most} indexes, and is building them all"
+                    "this node keeps {MAX_INDEXES} indexes, and is building them all"
                 )));
             };
             running.remove(&oldest);

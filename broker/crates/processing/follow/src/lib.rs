@@ -40,8 +40,8 @@
 //!
 //! # State and tables
 //!
-//! The task of an aggregate has the state of its partition in memory (`plugin-host/keyed.rs`), or a large one in a
-//! temporary file (`follow/state_file.rs`). Whenever it gets a new epoch, it restores the state from the leader of the
+//! The task of an aggregate has the state of its partition in memory (`plugin-host/keyed.rs`). What exceeds the node's
+//! budget is in a temporary file (`follow/state_file.rs`). Whenever it gets a new epoch, it restores the state from the leader of the
 //! changelog. That is usually its own node, because the controller moves a changelog with its source
 //! (`metadata/changelogs.rs`). With `standby`, the followers read the changelog all the time, and the task of a new
 //! leader continues with their copy.

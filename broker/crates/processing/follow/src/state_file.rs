@@ -1,287 +1,171 @@
-//! The file of a state or a table that is too large for memory.
+//! Where the entries of states, tables and indexes are. They share one budget of memory, and the rest is in temporary files.
 //!
-//! The changelog is the only durable copy of a state. So the file has no transactions, and a node of its trees is changed in
-//! place. It is never synced, and it is removed when its task ends or the node starts. The libraries for such trees are made to
-//! survive a crash, and spend most of their time on that.
+//! ```text
+//! separate entries ──large, or memory is short──▶ nodes of trees in a cache ◀──memory is short──▶ file
+//!        ▲                                                    │
+//!        └─────────────────────── empty ──────────────────────┘
+//! ```
 //!
-//! After a failed read, the owner builds a new file.
+//! A store takes memory as it grows, and gives it back as it shrinks (`follow/state_file/budget.rs`). When it finds none, it
+//! continues with what it has, and asks for a new division (`follow/state_file/division.rs`). A task of the node then takes
+//! memory from the others, so their owners need not run for that.
+//!
+//! Invariants:
+//! - Nothing waits for memory, and nothing is refused for lack of it.
+//! - The stores exceed the budget only by the changes of the batches that they have not [settled](KeyedStore::settle) yet.
+//! - A guest's call moves at most as much to the file as it has read or added. So a division does not use up its time.
+//! - A store that cannot be written for another one's sake keeps its memory, and does not fail.
 
+mod budget;
 mod cache;
+mod division;
 mod node;
+mod paged;
 mod sealed;
+mod store;
+#[cfg(test)]
+mod tests;
 mod tree;
 
-use crate::FollowError;
-use cache::NodeCache;
-use millrace_model::{Offload, Random};
-use millrace_plugins::{KeyedStore, StoredValue, TableFiles, Values, allocator};
+use budget::Budget;
+use futures::future::BoxFuture;
+use millrace_config::StateLimits;
+use millrace_model::{Offload, Random, lock};
+use millrace_plugins::{KeyedStore, TableFiles, Values, allocator};
 use millrace_problems::Problems;
+use millrace_shares::Tenant;
 use millrace_storage::io::Disk;
-use sealed::SealedFile;
-use std::io;
+use sealed::Directory;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tree::Tree;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+use store::{Store, StoreHandle};
 
-/// The directory of the files.
-#[derive(Debug)]
+/// The least time between two divisions.
+const DIVISION_INTERVAL: Duration = Duration::from_millis(200);
+/// The pause after a store could not be written.
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(10);
+/// The freed bytes from which the allocator is asked to return them to the system. It would keep the small blocks of a cache.
+const RETURNED_BYTES: u64 = 8 << 20;
+
+/// The memory and the files for the states, tables and indexes of a node.
+#[derive(derive_more::Debug)]
+#[debug("StateFiles")]
 pub struct StateFiles {
-    disk: Arc<dyn Disk>,
+    directory: Arc<Directory>,
     offload: Arc<dyn Offload>,
-    random: Arc<dyn Random>,
-    problems: Problems,
-    dir: PathBuf,
-    /// The size from which a state is in a file. The cache of the file has this size, too.
-    memory: u64,
-    next: AtomicU64,
+    budget: Arc<Budget>,
+    /// `state-memory`, if it is set.
+    of_partition: Option<u64>,
+    /// All stores, in the order of their creation.
+    stores: Mutex<BTreeMap<u64, Weak<Store>>>,
+    next_id: AtomicU64,
 }
 
 impl StateFiles {
-    /// Removes the files of an earlier process.
+    /// Removes the files of an earlier process. The caller must run [`Self::divide_memory`].
     pub fn open(
         disk: Arc<dyn Disk>,
         offload: Arc<dyn Offload>,
         random: Arc<dyn Random>,
         problems: Problems,
         dir: PathBuf,
-        memory: u64,
+        limits: StateLimits,
     ) -> Arc<Self> {
-        if disk.stat(&dir).is_ok()
-            && let Err(error) = disk.remove_dir_all(&dir)
-        {
-            tracing::warn!(directory = %dir.display(), %error, "unused files with the state of plugins remain");
+        Arc::new(Self {
+            directory: Arc::new(Directory::new(disk, random, problems, dir)),
+            offload,
+            budget: Arc::new(Budget::new(limits.budget)),
+            of_partition: limits.of_partition,
+            stores: Mutex::default(),
+            next_id: AtomicU64::new(0),
+        })
+    }
+
+    /// Returns the bytes of the budget that are in use.
+    pub fn memory(&self) -> u64 {
+        self.budget.used()
+    }
+
+    /// Creates an empty state or index of the current tenant, which guests can fill with `limit` bytes.
+    pub(crate) fn store(self: &Arc<Self>, limit: u64) -> KeyedStore {
+        KeyedStore::new(limit).kept_in(self.values(Tenant::current(), self.of_partition))
+    }
+
+    fn values(self: &Arc<Self>, tenant: Tenant, max_memory: Option<u64>) -> Box<dyn Values> {
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let store = Arc::new(Store::new(Arc::clone(self), id, tenant, max_memory));
+        lock(&self.stores).insert(id, Arc::downgrade(&store));
+        Box::new(StoreHandle(store))
+    }
+
+    /// Divides the budget anew whenever a store lacks memory. Runs until it is dropped.
+    pub fn divide_memory(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                self.budget.shortage().await;
+                let pause = match self.divide_once().await {
+                    Ok(()) => DIVISION_INTERVAL,
+                    Err(error) => {
+                        tracing::warn!(%error, "a state keeps memory that others need, because its file cannot be written");
+                        PAUSE_AFTER_FAILURE
+                    }
+                };
+                tokio::time::sleep(pause).await;
+            }
+        })
+    }
+
+    /// Returns the last error of a store that could not give back its memory.
+    async fn divide_once(self: &Arc<Self>) -> std::io::Result<()> {
+        let files = Arc::clone(self);
+        let too_large = self.offload.call(move || files.allot()).await.unwrap_or_default();
+        let mut outcome = Ok(());
+        let mut freed = 0;
+        for (store, allotment) in too_large {
+            freed += store.account.held().saturating_sub(allotment);
+            // Each step is a job of its own, so that the owner can use the store in between.
+            loop {
+                let store = Arc::clone(&store);
+                match self.offload.call(move || store.shrink_towards(allotment)).await {
+                    Some(Ok(held)) if held > allotment => continue,
+                    Some(Err(error)) => outcome = Err(error),
+                    Some(Ok(_)) | None => {}
+                }
+                break;
+            }
         }
-        Arc::new(Self { disk, offload, random, problems, dir, memory, next: AtomicU64::new(0) })
+        if freed >= RETURNED_BYTES {
+            self.offload.run(Box::new(allocator::give_back_memory));
+        }
+        outcome
     }
 
-    /// Moves a state to a file if it has become too large. Fails if its file has failed. Blocks.
-    pub(crate) fn spill(&self, state: &KeyedStore) -> Result<(), FollowError> {
-        state.spill(self.memory, || self.create_for_table(self.memory)).map_err(FollowError::State)
-    }
-
-    fn create(&self, cache: u64) -> io::Result<StateFile> {
-        self.disk.create_dir_all(&self.dir).map_err(|error| sealed::explain(&self.problems, error))?;
-        let path = self.dir.join(format!("{}.state", self.next.fetch_add(1, Ordering::Relaxed)));
-        let file = SealedFile::create(Arc::clone(&self.disk), path, &*self.random, self.problems.clone())?;
-        let mut cache = NodeCache::new(file, usize::try_from(cache).unwrap_or(usize::MAX));
-        let values = Tree::new(&mut cache)?;
-        let expiry = Tree::new(&mut cache)?;
-        Ok(StateFile { cache: Some(cache), values, expiry, buffer: Vec::new(), offload: Arc::clone(&self.offload) })
+    /// Gives the stores that lack memory their parts. Returns those that have too much, with their parts. Blocks.
+    ///
+    /// The others get the memory before it is free, out of the headroom. Otherwise its former holder could take it again.
+    fn allot(&self) -> Vec<(Arc<Store>, u64)> {
+        let stores: Vec<_> = lock(&self.stores).values().filter_map(Weak::upgrade).collect();
+        let claims: Vec<_> = stores.iter().map(|store| store.account.claim()).collect();
+        let allotments = division::divide(self.budget.for_caches(), &claims);
+        let mut too_large = Vec::new();
+        for ((store, claim), allotment) in stores.into_iter().zip(claims).zip(allotments) {
+            if store.account.is_short() {
+                store.grant(allotment);
+            }
+            // A store that has only grown since its claim is left to the next division.
+            if allotment < claim.bytes.min(store.account.held()) {
+                too_large.push((store, allotment));
+            }
+        }
+        too_large
     }
 }
 
 impl TableFiles for StateFiles {
-    fn create_for_table(&self, cache: u64) -> io::Result<Box<dyn Values>> {
-        Ok(Box::new(self.create(cache)?))
-    }
-}
-
-/// The last byte of a stored value before which its expiry stands. Without an expiry, that byte is 0.
-const EXPIRES: u8 = 1;
-
-struct StateFile {
-    /// `None` only during the drop.
-    cache: Option<NodeCache>,
-    values: Tree,
-    /// Its keys are an expiry and a key of `values`.
-    expiry: Tree,
-    buffer: Vec<u8>,
-    offload: Arc<dyn Offload>,
-}
-
-/// Returns bytes that have the order of times.
-const fn time_bytes(time: i64) -> [u8; 8] {
-    (time ^ i64::MIN).to_be_bytes()
-}
-
-const fn time_of(bytes: [u8; 8]) -> i64 {
-    i64::from_be_bytes(bytes) ^ i64::MIN
-}
-
-fn encode(value: &StoredValue, out: &mut Vec<u8>) {
-    out.clear();
-    out.extend_from_slice(&value.bytes);
-    out.extend(value.expires.into_iter().flat_map(time_bytes));
-    out.push(if value.expires.is_some() { EXPIRES } else { 0 });
-}
-
-fn decode(stored: &[u8]) -> StoredValue {
-    let (last, rest) = stored.split_last().unwrap_or((&0, &[]));
-    match rest.split_last_chunk().filter(|_| *last == EXPIRES) {
-        Some((bytes, time)) => StoredValue { bytes: bytes.into(), expires: Some(time_of(*time)) },
-        None => StoredValue { bytes: rest.into(), expires: None },
-    }
-}
-
-impl Values for StateFile {
-    fn get(&mut self, key: &[u8]) -> io::Result<Option<StoredValue>> {
-        let cache = self.cache.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        let value = self.values.get(cache, key)?.map(decode);
-        cache.trim().map(|()| value)
-    }
-
-    fn replace(&mut self, key: &Arc<[u8]>, value: Option<StoredValue>) -> io::Result<Option<StoredValue>> {
-        let cache = self.cache.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        value.iter().for_each(|value| encode(value, &mut self.buffer));
-        let stored = value.as_ref().map(|_| self.buffer.as_slice());
-        let mut before = None;
-        self.values.set(cache, (key, stored), &mut |former| before = Some(decode(former)))?;
-
-        let expired = before.as_ref().and_then(|before| before.expires);
-        let expires = value.and_then(|value| value.expires);
-        for (time, mark) in [(expired, None), (expires, Some([].as_slice()))] {
-            if let Some(time) = time.filter(|_| expired != expires) {
-                self.expiry.set(cache, (&[&time_bytes(time), &**key].concat(), mark), &mut |_| {})?;
-            }
-        }
-        cache.trim().map(|()| before)
-    }
-
-    fn scan(&mut self, start: &[u8], visit: &mut dyn FnMut(&[u8], &StoredValue) -> bool) -> io::Result<()> {
-        let cache = self.cache.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        self.values.scan(cache, start, &mut |key, stored| visit(key, &decode(stored)))?;
-        cache.trim()
-    }
-
-    fn first_to_expire(&mut self) -> io::Result<Option<(i64, Arc<[u8]>)>> {
-        let cache = self.cache.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        let mut first = None;
-        self.expiry.scan(cache, b"", &mut |entry, _| {
-            first = entry.split_first_chunk().map(|(time, key)| (time_of(*time), key.into()));
-            false
-        })?;
-        cache.trim().map(|()| first)
-    }
-}
-
-/// Removing a large file takes a while. Its cache has many small blocks, which the allocator would keep.
-impl Drop for StateFile {
-    fn drop(&mut self) {
-        let cache = self.cache.take();
-        self.offload.run(Box::new(move || {
-            drop(cache);
-            allocator::give_back_memory();
-        }));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use millrace_model::SystemRandom;
-    use millrace_problems::Repaired;
-    use millrace_storage::io::sim::SimDisk;
-    use std::collections::BTreeMap;
-    use std::path::Path;
-
-    #[derive(Debug)]
-    struct InPlace;
-
-    impl Offload for InPlace {
-        fn run(&self, job: Box<dyn FnOnce() + Send>) {
-            job();
-        }
-    }
-
-    const PATH: &str = "/state/0.state";
-
-    fn text(number: u32) -> Vec<u8> {
-        format!("owner-{number:05}").repeat(20).into_bytes()
-    }
-
-    fn empty(disk: &SimDisk, problems: &Problems) -> StateFile {
-        let (disk, random) = (Arc::new(disk.clone()), Arc::new(SystemRandom));
-        let files = StateFiles::open(disk, Arc::new(InPlace), random, problems.clone(), "/state".into(), 0);
-        files.create(64 << 10).unwrap()
-    }
-
-    fn filled(disk: &SimDisk, problems: &Problems) -> StateFile {
-        let mut file = empty(disk, problems);
-        for number in 0..5_000_u32 {
-            let value = StoredValue { bytes: text(number).into(), expires: None };
-            file.replace(&Arc::from(&number.to_be_bytes()[..]), Some(value)).unwrap();
-        }
-        file
-    }
-
-    #[test]
-    fn it_behaves_like_a_map_while_it_grows_and_becomes_empty() {
-        let mut file = empty(&SimDisk::new(1), &Problems::default());
-        let mut map = BTreeMap::<Arc<[u8]>, StoredValue>::new();
-        let mut seed = 1_u64;
-        let mut below = |limit: u64| {
-            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (seed >> 33) % limit
-        };
-        for step in 0..24_000 {
-            // Long keys with a common beginning make the tree high, and some entries are larger than a page.
-            let number = below(1500);
-            let padding = [0, 0, 0, 1, 300, 900, 900, 5000][number as usize % 8];
-            let mut key = Arc::<[u8]>::from([vec![0; padding], number.to_string().into_bytes()].concat());
-            let is_shrinking = step % 8000 >= 4000;
-            if is_shrinking && let Some((stored, _)) = map.range(key.clone()..).chain(&map).next() {
-                key = stored.clone();
-            }
-            match below(6) {
-                0 => assert_eq!(file.get(&key).unwrap().as_ref(), map.get(&key)),
-                1 => {
-                    let mut expected = map.range(key.clone()..).take(20).map(|(key, value)| (&**key, value)).peekable();
-                    let mut visit = |key: &[u8], value: &StoredValue| {
-                        assert_eq!(Some((key, value)), expected.next());
-                        expected.peek().is_some()
-                    };
-                    file.scan(&key, &mut visit).unwrap();
-                    assert_eq!(expected.next(), None);
-                }
-                choice if (choice == 2) == is_shrinking => {
-                    let length = [0, 20, 127, 128, 9000][below(5) as usize];
-                    let expires = (below(3) == 0).then(|| below(40) as i64 - 20);
-                    let value = StoredValue { bytes: vec![step as u8; length].into(), expires };
-                    assert_eq!(file.replace(&key, Some(value.clone())).unwrap(), map.insert(key, value));
-                }
-                _ => assert_eq!(file.replace(&key, None).unwrap(), map.remove(&key)),
-            }
-            if step % 100 == 0 {
-                let first = map.iter().filter_map(|(key, value)| Some((value.expires?, key.clone()))).min();
-                assert_eq!(file.first_to_expire().unwrap(), first);
-            }
-            assert!(step % 8000 != 7999 || map.len() < 5, "{} keys are left", map.len());
-        }
-    }
-
-    #[test]
-    fn a_queue_uses_the_room_of_its_old_entries_again() {
-        let disk = SimDisk::new(1);
-        let mut file = filled(&disk, &Problems::default());
-        let key = |number: u32| Arc::from(&number.to_be_bytes()[..]);
-        for number in 5_000..25_000 {
-            let oldest = file.replace(&key(number - 5_000), None).unwrap();
-            file.replace(&key(number), oldest).unwrap();
-        }
-        let size = disk.content(Path::new(PATH)).unwrap().len();
-        assert!(size < 5_000 * text(0).len() * 5 / 4, "{size} bytes");
-    }
-
-    #[test]
-    fn the_file_shows_no_value() {
-        let disk = SimDisk::new(1);
-        let mut file = filled(&disk, &Problems::default());
-        let bytes = disk.content(Path::new(PATH)).unwrap();
-        assert!(bytes.len() > 900 << 10 && !bytes.windows(6).any(|it| it == b"owner-"));
-        assert_eq!(*file.get(&100_u32.to_be_bytes()).unwrap().unwrap().bytes, text(100));
-    }
-
-    #[test]
-    fn a_changed_bit_is_an_error_and_not_another_value() {
-        let (disk, problems) = (SimDisk::new(1), Problems::default());
-        let mut file = filled(&disk, &problems);
-        let mut bytes = disk.content(Path::new(PATH)).unwrap();
-        bytes.iter_mut().skip(1000).step_by(2048).for_each(|byte| *byte ^= 1);
-        disk.replace_behind(Path::new(PATH), Some(bytes));
-
-        let error = file.get(&100_u32.to_be_bytes()).err().unwrap();
-        assert!(error.to_string().contains("0.state is damaged"), "{error}");
-        assert_eq!(problems.repairs(Repaired::DerivedFile), 1);
+    fn values_of_table(self: Arc<Self>, tenant: Tenant, memory: u64) -> Box<dyn Values> {
+        self.values(tenant, Some(memory))
     }
 }

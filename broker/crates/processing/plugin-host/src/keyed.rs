@@ -13,7 +13,7 @@ mod table;
 
 use crate::ordered::OrderedMap;
 use crate::timers::progress::TimerProgress;
-use crate::values::{InMemory, StoredValue, Values};
+use crate::values::{StoredValue, Values};
 use crate::windows::pending::Addition;
 use millrace_model::lock;
 use millrace_plugin_types::Fault;
@@ -72,21 +72,20 @@ impl KeyedStore {
         self.lock().bytes
     }
 
-    /// Moves the entries to the file that `create` returns, if they are in memory and have more than `most` bytes.
-    pub fn spill(&self, most: u64, create: impl FnOnce() -> io::Result<Box<dyn Values>>) -> Result<(), Fault> {
+    /// Lets an empty store keep its entries in `values`.
+    #[must_use]
+    pub fn kept_in(self, values: Box<dyn Values>) -> Self {
+        self.lock().values = values;
+        self
+    }
+
+    /// Takes or gives back memory after a batch of changes, which can move the entries to a file. Blocks.
+    pub fn settle(&self) -> Result<(), Fault> {
         let mut entries = self.lock();
-        if entries.file.is_none() && entries.bytes > most {
-            let mut memory = std::mem::take(&mut entries.memory);
-            entries.file = entries.access(|_| {
-                let mut file = create()?;
-                let mut copied = Ok(None);
-                memory.scan(b"", &mut |key, value| {
-                    copied = file.replace(&key.into(), Some(value.clone()));
-                    copied.is_ok()
-                })?;
-                copied.map(|_| Some(file))
-            });
-        }
+        // Most states of a node are idle at any time.
+        entries.undo.shrink_to_fit();
+        let bytes = entries.bytes;
+        entries.access(|values| values.settle(bytes));
         entries.check(())
     }
 
@@ -160,9 +159,7 @@ impl KeyedStore {
 /// The content of a store.
 #[derive(Default)]
 pub(crate) struct Entries {
-    memory: InMemory,
-    /// Has the entries instead of `memory`.
-    file: Option<Box<dyn Values>>,
+    values: Box<dyn Values>,
     /// The first error of the file.
     failure: Option<Fault>,
     /// It is there if the entries are the versions of a table.
@@ -343,7 +340,7 @@ impl Entries {
         if self.failure.is_some() {
             return T::default();
         }
-        let result = act(self.file.as_deref_mut().unwrap_or(&mut self.memory));
+        let result = act(&mut *self.values);
         result.map_err(|error| self.failure = Some(Fault::StateStore(error.to_string()))).unwrap_or_default()
     }
 

@@ -117,5 +117,5 @@ pub use precompiled::Precompiled;
 pub use records::{Records, RecordsError};
 pub use runtime::Runtime;
 pub use threads::{CallerThread, GuestThreads, Job, Lane, OsThreads};
-pub use values::{StoredValue, Values};
+pub use values::{InMemory, StoredValue, Values};
 pub use windows::{UnknownZone, longest_period, zone_rules};

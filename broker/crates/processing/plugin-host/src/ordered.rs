@@ -68,6 +68,13 @@ impl<V> OrderedMap<V> {
         self.positions.is_empty()
     }
 
+    /// Returns the memory of its arrays, which keep their largest size until the map is empty.
+    pub(crate) const fn array_bytes(&self) -> usize {
+        self.entries.capacity() * size_of::<Option<(Arc<[u8]>, V)>>()
+            + self.free.capacity() * size_of::<usize>()
+            + self.recent.capacity() * size_of::<(u32, u32)>()
+    }
+
     pub(crate) fn get(&self, key: &[u8]) -> Option<&V> {
         let hash = hash(key);
         let searched = || Some(self.remember(hash, *self.positions.get(&TreeKey::copied(key))?));

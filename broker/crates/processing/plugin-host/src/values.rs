@@ -1,4 +1,4 @@
-//! Where the entries of a [`KeyedStore`](crate::KeyedStore) are. They begin in memory; its owner can move them to a file.
+//! Where the entries of a [`KeyedStore`](crate::KeyedStore) are. They are in memory, unless its owner provides another place.
 
 use crate::ordered::OrderedMap;
 use std::collections::BTreeSet;
@@ -24,13 +24,37 @@ pub trait Values: Send {
     fn scan(&mut self, start: &[u8], visit: &mut dyn FnMut(&[u8], &StoredValue) -> bool) -> io::Result<()>;
     /// Returns a key that expires first, with that time.
     fn first_to_expire(&mut self) -> io::Result<Option<(i64, Arc<[u8]>)>>;
+    /// Adapts the storage to the size of the entries, as it counts towards the limit of a state. No guest waits for this.
+    fn settle(&mut self, _bytes: u64) -> io::Result<()> {
+        Ok(())
+    }
 }
 
+impl Default for Box<dyn Values> {
+    fn default() -> Self {
+        Box::new(InMemory::default())
+    }
+}
+
+/// Entries that each have their own allocations. That is the fastest form for few of them, and the largest.
 #[derive(Default)]
-pub(crate) struct InMemory {
+pub struct InMemory {
     values: OrderedMap<StoredValue>,
     /// The times at which values expire, with their positions.
     expiry: BTreeSet<(i64, usize)>,
+}
+
+impl InMemory {
+    /// Returns the memory that it takes beyond the size of its entries. That does not fall until all are removed.
+    pub const fn array_bytes(&self) -> u64 {
+        self.values.array_bytes() as u64
+    }
+
+    /// Returns the entries in the order of their keys, and frees each one as it goes.
+    pub fn into_entries(self) -> impl Iterator<Item = (Arc<[u8]>, StoredValue)> {
+        let mut values = self.values;
+        std::iter::from_fn(move || values.pop_first())
+    }
 }
 
 impl Values for InMemory {

@@ -37,7 +37,7 @@ pub struct TopicAccess {
 }
 
 impl TopicAccess {
-    /// Creates it. `table_files` stores the tables that are too large for memory.
+    /// Creates it. `table_files` stores the rows of tables.
     pub fn new(io: Arc<TopicIo>, table_files: Arc<dyn TableFiles>) -> Self {
         let dead_letters = ProduceStageWriter::new(Arc::clone(&io));
         Self { io, dead_letters, table_files }

@@ -116,7 +116,10 @@ impl AttachmentState {
                 breaker: attachment.limits.failures.map(Breaker::new),
                 has_state: attachment.follow.as_ref().is_some_and(|follow| follow.state_bytes.is_some()),
                 reads_frames: attachment.has(millrace_metadata::Property::ReadsFrames),
-                table: attachment.table.clone().map(|table| Arc::new(Table::new(table))),
+                table: attachment
+                    .table
+                    .clone()
+                    .map(|table| Arc::new(Table::new(table, millrace_shares::Tenant::current()))),
                 late: if keeps_late { Effect::DeadLettered } else { Effect::Dropped },
                 can_defer: attachment.stage != Stage::Produce,
                 defers_when_slow: attachment.follow.is_some() || (attachment.stage == Stage::Fetch && position == 0),

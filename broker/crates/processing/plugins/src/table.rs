@@ -24,7 +24,6 @@ use millrace_shares::Tenant;
 use millrace_topic_io::{TopicError, TopicIo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -41,10 +40,10 @@ type Report<'a> = &'a (dyn Fn(String) + Sync);
 /// Gets the reason why a record of a table, or the whole table, cannot be used.
 pub(super) type OwnedReport = Box<dyn Fn(String, Effect) + Send + Sync>;
 
-/// Creates the files of tables that are too large for memory.
+/// Keeps the rows of tables within the node's budget, in memory or in files.
 pub trait TableFiles: Send + Sync {
-    /// Creates an empty file with a cache of this many bytes. Blocks.
-    fn create_for_table(&self, cache: u64) -> io::Result<Box<dyn Values>>;
+    /// Returns an empty map that takes at most `memory` bytes from the share of a tenant.
+    fn values_of_table(self: Arc<Self>, tenant: Tenant, memory: u64) -> Box<dyn Values>;
 }
 
 /// What the tables of a node share.
@@ -64,7 +63,7 @@ pub enum TableError {
     Missing(String),
     #[error("the table {table} cannot be decoded: {reason}")]
     Unreadable { table: String, reason: String },
-    #[error("the table {table} exceeds `table.memory`, and its file has failed: {fault}")]
+    #[error("the table {table} does not fit into memory, and its file has failed: {fault}")]
     File { table: String, fault: Fault },
     #[error(
         "the table {0} has lost records twice while it was read, so a tombstone may be missing; if this recurs, raise \
@@ -82,6 +81,8 @@ pub enum TableError {
 #[derive(Debug)]
 pub struct Table {
     options: LookupTable,
+    /// The owner of the attachment. The copy counts towards its share, whoever has asked for it.
+    tenant: Tenant,
     copy: tokio::sync::Mutex<Option<TableCopy>>,
     /// The entries of the last copy that was complete.
     loaded: Mutex<Option<KeyedStore>>,
@@ -124,8 +125,6 @@ struct Row {
 struct Update<'a> {
     io: &'a TopicIo,
     source: &'a TableSource,
-    /// `None` while the node starts or stops.
-    files: Option<Arc<dyn TableFiles>>,
     topic: &'a Topic,
     options: &'a LookupTable,
     lookups: Option<Lookups>,
@@ -134,8 +133,8 @@ struct Update<'a> {
 
 impl Table {
     /// Creates a table that has read nothing yet.
-    pub fn new(options: LookupTable) -> Self {
-        Self { options, copy: tokio::sync::Mutex::default(), loaded: Mutex::default() }
+    pub fn new(options: LookupTable, tenant: Tenant) -> Self {
+        Self { options, tenant, copy: tokio::sync::Mutex::default(), loaded: Mutex::default() }
     }
 
     /// Returns the entries, with all records that were committed before this call. `report` gets the reasons for records that are not applied as
@@ -232,11 +231,13 @@ impl Table {
             }
             None => None,
         };
+        let files = Arc::clone(&plugins.0.topics().ok_or(TopicError::Stopped)?.table_files);
         known.take_if(|copy| (copy.topic.id, &copy.schemas) != (topic.id, &schemas) || !copy.can_reach(&ends));
         let copy = known.get_or_insert_with(|| TableCopy {
             topic: Arc::clone(topic),
             schemas,
-            entries: KeyedStore::table(self.options.history_ms),
+            entries: KeyedStore::table(self.options.history_ms)
+                .kept_in(files.values_of_table(self.tenant.clone(), self.options.memory_bytes)),
             version: source.next_version(),
             next_offsets: BTreeMap::new(),
             last_epochs: BTreeMap::new(),
@@ -246,9 +247,8 @@ impl Table {
             is_complete: false,
             is_applying: false,
         });
-        let files = plugins.0.topics().map(|topics| Arc::clone(&topics.table_files));
         let version = copy.version;
-        let mut update = Update { io, source, files, topic, options: &self.options, lookups, report };
+        let mut update = Update { io, source, topic, options: &self.options, lookups, report };
         for (partition, end) in ends {
             if !update.read(copy, partition, end).await? {
                 return Ok(None);
@@ -258,7 +258,11 @@ impl Table {
             let kept = millis(settings(io, topic)?.delete_retention);
             let entries = copy.entries.clone();
             let read_before = io.clock.now().get().saturating_sub(kept);
-            io.compute(move || entries.forget_old(read_before)).await?;
+            let forget = move || {
+                entries.forget_old(read_before);
+                entries.settle()
+            };
+            io.compute(forget).await?.map_err(|fault| TableError::File { table: name.clone(), fault })?;
         }
         copy.topic = Arc::clone(topic);
         copy.read_since = began;
@@ -430,8 +434,6 @@ impl Update<'_> {
 
     /// Inserts rows on another thread, because the entries may be in a file.
     async fn apply(&mut self, entries: KeyedStore, partition: PartitionId, rows: Vec<Row>) -> Result<(), TableError> {
-        let files = self.files.clone();
-        let memory = self.options.memory_bytes;
         let now = self.io.clock.now();
         let insert = move || {
             entries.set_read_time(now.get());
@@ -441,9 +443,7 @@ impl Update<'_> {
                     disordered = Some(offset);
                 }
             }
-            let create =
-                || files.ok_or_else(|| io::Error::other("the node is still starting"))?.create_for_table(memory);
-            entries.spill(memory, create).map(|()| disordered)
+            entries.settle().map(|()| disordered)
         };
         let inserted = self.io.compute(insert).await?;
         let table = &self.topic.name;

@@ -49,4 +49,3 @@ pub use origins::{RecordHolder, origins};
 pub use required::{Denied, KeptDecision};
 pub use rights::Right;
 pub use subjects::topic_of_subject;
-pub use tenants::{StatesExceedShare, check_share_of_states};

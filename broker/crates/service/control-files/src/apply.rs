@@ -169,7 +169,7 @@ impl FileService {
             }
             // A broker that has started since the compilation does not have the components yet.
             share(&*self.store, components(&desired, &plan)).await?;
-            let command = plan.command(&image, self.state_limits);
+            let command = plan.command(&image);
             match self.metadata.propose(command.clone()).await {
                 Err(ProposeError::Refused(ApplyError::ConfigChanged | ApplyError::Request { .. }))
                     if attempt < MAX_ATTEMPTS =>
@@ -217,8 +217,7 @@ impl FileService {
 
             // Topics can use the schemas of the same request. So they are compared with an image that has those
             // schemas, and the commands for the schemas come first.
-            let mut plan =
-                Plan::new(&desired, &with_schemas, self.defaults, self.state_limits, self.builtins, &*self.random)?;
+            let mut plan = Plan::new(&desired, &with_schemas, self.defaults, self.builtins, &*self.random)?;
             plan.commands.splice(..0, schema_plan.commands);
             plan.differences.extend(schema_plan.differences);
             plan.kept = schema_plan.kept;

@@ -34,7 +34,6 @@ use millrace_control::{
 };
 use millrace_control_access::AccessService;
 use millrace_control_queries::plan::SchemaChecks;
-use millrace_files::follow::StateLimits;
 use millrace_model::Random;
 use millrace_plugins::Plugins;
 use millrace_share::Queues;
@@ -54,7 +53,6 @@ pub struct FileService {
     store: Arc<dyn PluginStore>,
     random: Arc<dyn Random>,
     defaults: Defaults,
-    state_limits: StateLimits,
     access: Arc<AccessService>,
     schemas: Arc<SchemaChecks>,
     registries: Registries,
@@ -89,7 +87,6 @@ impl FileService {
             store: Arc::clone(&options.store),
             random: Arc::clone(&options.random),
             defaults: options.defaults,
-            state_limits: options.state_limits,
             access,
             schemas,
             registries: Registries::new(node),

@@ -36,8 +36,7 @@ impl FilePlanner for FileService {
             let (mut desired, SchemaPlan { image: with_schemas, .. }) = self.desired(caller, request, &image).await?;
             settle_grants(&*self.store, &mut desired, &image).await;
             desired.iter_mut().try_for_each(|topic| FileGuard(&self.guard).authorize_changes(caller, &image, topic))?;
-            let mut plan =
-                Plan::new(&desired, &with_schemas, self.defaults, self.state_limits, self.builtins, &*self.random)?;
+            let mut plan = Plan::new(&desired, &with_schemas, self.defaults, self.builtins, &*self.random)?;
             self.schemas.check_types(&desired, &with_schemas, &mut plan).await?;
             desired.retain(|topic| rights::topic_of_file(&topic.file.name.value) == name);
             // The caller sees the results, so it needs the rights of the plugins that are in force, too.

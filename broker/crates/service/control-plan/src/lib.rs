@@ -26,7 +26,6 @@ mod preconditions;
 mod queries;
 mod resolve;
 mod rollback;
-mod state_budget;
 mod state_loss;
 mod successors;
 #[cfg(test)]
@@ -44,7 +43,6 @@ pub use planner::FilePlanner;
 pub use queries::{DesiredQuery, QueryReport};
 pub use resolve::{Desired, attachment, component, resolve, resolved};
 pub use rollback::{Rollback, RollbackError};
-pub use state_budget::BudgetError;
 pub use warnings::{lost_history, reordered_rows, stopped_dependents};
 
 use millrace_api::{Difference, Hazard, KeptValue, PlanAnswer, PlannedQuery};
@@ -52,7 +50,6 @@ use millrace_config::builtin::Builtin;
 use millrace_config::{Problem, Problems};
 use millrace_control::{ControlError, Defaults};
 use millrace_files::Located;
-use millrace_files::follow::StateLimits;
 use millrace_files::topic::{Component, TopicFile};
 use millrace_metadata::{
     ApplyError, Attachment, Command, Follow, Image, MirrorSource, NewPartitions, NewTopic, Placement, Plugin,
@@ -95,7 +92,6 @@ impl Plan {
         desired: &[Desired],
         image: &Image,
         defaults: Defaults,
-        state_limits: StateLimits,
         builtins: &[Builtin],
         random: &dyn Random,
     ) -> Result<Self, Problems> {
@@ -132,7 +128,6 @@ impl Plan {
                     problems.push(topic.file.name.place.problem(reason));
                 }
             }
-            problems.extend(state_budget::check_files(state_limits, desired, image, &tried).err());
         }
         Problems::check(problems)?;
 

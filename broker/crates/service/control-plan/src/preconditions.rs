@@ -2,15 +2,14 @@
 //!
 //! Each node plans with its own image, so two plans can be valid alone and not together.
 
-use super::{Plan, state_budget};
-use millrace_files::follow::StateLimits;
+use super::Plan;
 use millrace_metadata::{Command, ConfigOf, Image, Precondition};
 use millrace_model::TopicId;
 use std::collections::BTreeSet;
 
 impl Plan {
     /// Returns the command of a plan that was made for this image.
-    pub fn command(&self, image: &Image, state_limits: StateLimits) -> Command {
+    pub fn command(&self, image: &Image) -> Command {
         let changed: BTreeSet<_> = self.commands.iter().flat_map(topics).collect();
         let unchanged = changed.iter().filter_map(|id| image.topic_by_id(*id)).flat_map(|topic| {
             let generation = Precondition::Generation { topic: topic.id, generation: topic.generation };
@@ -19,11 +18,7 @@ impl Plan {
                 Command::ExpectConfig { of: ConfigOf::Topic(topic.id), configs: topic.config.clone() },
             ]
         });
-        let memory = Precondition::StateMemory {
-            of_partition: state_limits.of_partition,
-            most: state_budget::most(state_limits, image),
-        };
-        let valid = changed.iter().copied().map(Precondition::Links).chain([memory]).map(Command::Expect);
+        let valid = changed.iter().copied().map(Precondition::Links).map(Command::Expect);
         Command::All(unchanged.chain(self.commands.iter().cloned()).chain(valid).collect())
     }
 }

@@ -6,10 +6,8 @@
 
 use super::links::LeftOverTopic;
 use super::resolve::FILE_VERSION;
-use super::state_budget::BudgetError;
-use super::{Differences, Plan, links, state_budget, state_loss, successors, warnings};
+use super::{Differences, Plan, links, state_loss, successors, warnings};
 use millrace_config::builtin::Builtin;
-use millrace_files::follow::StateLimits;
 use millrace_metadata::{ApplyError, Attachment, Command, Image, LinkError, Topic, is_merged, topic_of_file};
 
 /// The reason why the plugins of a topic cannot be rolled back.
@@ -35,8 +33,6 @@ pub enum RollbackError {
     Link(#[from] LinkError),
     #[error(transparent)]
     LeftOver(#[from] LeftOverTopic),
-    #[error(transparent)]
-    Budget(#[from] BudgetError),
 }
 
 /// The change that a rollback undoes.
@@ -89,7 +85,7 @@ impl Rollback {
 
     /// Returns the plan. Fails if there were no plugins, if a plugin at the produce or fetch stage would
     /// be removed, or if they cannot be attached any more.
-    pub fn plan(&self, image: &Image, limits: StateLimits, builtins: &[Builtin]) -> Result<Plan, RollbackError> {
+    pub fn plan(&self, image: &Image, builtins: &[Builtin]) -> Result<Plan, RollbackError> {
         let file = self.name.as_str();
         let restore = |topic: &Topic| Command::SetAttachments {
             topic: topic.id,
@@ -112,7 +108,6 @@ impl Rollback {
             return Err(RollbackError::NoPlugins);
         }
         self.topics.iter().try_for_each(|topic| check(topic, image, &after))?;
-        state_budget::check_images(limits, image, &after)?;
         plan.warnings.extend(state_loss::of_rollback(file, image, &after, builtins));
         for old in image.topics_of_file(file) {
             let Some(new) = after.topic(&old.name).filter(|new| new.attachments != old.attachments) else { continue };

@@ -82,14 +82,7 @@ fn plan_of(image: &Image, files: &[(&str, &str)]) -> Result<Plan, Problems> {
     }
     let files = with_internal_topics(files, Some(image)).unwrap();
     let defaults = Defaults { partitions: 1, replication_factor: 1 };
-    Plan::new(
-        &resolve(files, image, &[], builtins())?,
-        image,
-        defaults,
-        StateLimits::DEFAULT,
-        builtins(),
-        &SystemRandom,
-    )
+    Plan::new(&resolve(files, image, &[], builtins())?, image, defaults, builtins(), &SystemRandom)
 }
 
 /// Plans the topic `in` with these plugins, and the topics `out` and `other` without any.
@@ -106,7 +99,7 @@ fn cluster_with(lists: &[&str]) -> Image {
 }
 
 fn rollback_of(image: &Image, topic: &str) -> Result<Plan, crate::RollbackError> {
-    Rollback::of(image.topic(topic).unwrap(), image)?.plan(image, StateLimits::DEFAULT, builtins())
+    Rollback::of(image.topic(topic).unwrap(), image)?.plan(image, builtins())
 }
 
 /// Returns the lost states and the warnings of a change of the plugins of the topic `in`, one in each line.

@@ -22,7 +22,6 @@ use millrace_connect::Connectors;
 use millrace_control::stats::ClusterStats;
 use millrace_control::{ChangeLock, ClusterMetadata, ControlOptions, Guard, NodeHandles, PluginStore};
 use millrace_control_plan::FilePlanner;
-use millrace_files::follow::StateLimits;
 use millrace_follow::Indexes;
 use millrace_topic_io::TopicIo;
 use std::sync::Arc;
@@ -34,7 +33,6 @@ pub struct PluginService {
     metadata: Arc<dyn ClusterMetadata>,
     store: Arc<dyn PluginStore>,
     files: Arc<dyn FilePlanner>,
-    state_limits: StateLimits,
     plugins: Option<millrace_plugins::Plugins>,
     io: Option<Arc<TopicIo>>,
     indexes: Option<Arc<Indexes>>,
@@ -60,7 +58,6 @@ impl PluginService {
             metadata: Arc::clone(&options.metadata),
             store: Arc::clone(&options.store),
             files,
-            state_limits: options.state_limits,
             plugins: node.map(|node| node.plugins.clone()),
             io: node.map(|node| Arc::clone(&node.io)),
             indexes: node.map(|node| Arc::clone(&node.indexes)),

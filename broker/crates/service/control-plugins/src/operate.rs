@@ -111,7 +111,7 @@ impl PluginService {
         }
         let plan = self.plan_rollback(caller, (name, &rollback), &image).await?;
         check_version(expect, &plan.version(&image))?;
-        self.metadata.propose(plan.command(&image, self.state_limits)).await?;
+        self.metadata.propose(plan.command(&image)).await?;
         drop(one);
         let change = self.guard.defined(caller, "rollback", name);
         confirm(&*self.metadata, &*self.store, affected(&rollback, &image)).await?;
@@ -144,8 +144,7 @@ impl PluginService {
         image: &Image,
     ) -> Result<Plan, ControlError> {
         let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
-        let mut plan =
-            rollback.plan(image, self.state_limits, self.builtins).map_err(|error| refused(error.to_string()))?;
+        let mut plan = rollback.plan(image, self.builtins).map_err(|error| refused(error.to_string()))?;
         FileGuard(&self.guard).authorize_steps(caller, image, &mut plan)?;
         let Some(io) = &self.io else { return Ok(plan) };
         for topic in &rollback.topics {

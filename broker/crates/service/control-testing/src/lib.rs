@@ -10,7 +10,6 @@ use futures::future::BoxFuture;
 use millrace_api::{ApplyRequest, GenerationInfo, RefusalsAnswer, UnansweredBroker, Upload, UsageAnswer};
 use millrace_cluster::{PluginError, ProposeError, StartProgress};
 use millrace_control::{ClusterMetadata, ControlOptions, Defaults, Guard, PluginStore};
-use millrace_files::follow::StateLimits;
 use millrace_files::topic::SourceFile;
 use millrace_http::{Answer, Call, HttpContext, HttpPort, Route, Rule, StartedNode, json, serve, to};
 use millrace_http_client::{Request, Response, exchange};
@@ -249,7 +248,6 @@ impl Port {
             store: Arc::clone(&store) as _,
             random: Arc::new(SystemRandom),
             defaults,
-            state_limits: StateLimits::DEFAULT,
             authorizer: Arc::default(),
         };
         let guard = Arc::new(Guard::new(&control_options, None));

@@ -40,7 +40,6 @@ use millrace_access::Authorizer;
 use millrace_api::{Page, UnansweredBroker};
 use millrace_config::builtin::Builtin;
 use millrace_connect::Connectors;
-use millrace_files::follow::StateLimits;
 use millrace_follow::Indexes;
 use millrace_model::{NodeId, Random};
 use millrace_shares::{Permit, Pool};
@@ -92,8 +91,6 @@ pub struct ControlOptions {
     pub defaults: Defaults,
     /// The plugins that the binary contains.
     pub builtins: &'static [Builtin],
-    /// The memory for the states and tables of plugins.
-    pub state_limits: StateLimits,
     /// Decides about callers.
     pub authorizer: Arc<Authorizer>,
 }

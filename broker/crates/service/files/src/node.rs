@@ -17,8 +17,8 @@
 //! [bucket]                             # see `files/bucket.rs`
 //! [plugins]
 //! memory = "256MiB"                    # for all instances together
-//! state-memory = "16MiB"               # for the state of one partition; a larger one is in a file
-//! state-budget = "2GiB"                # for all states and tables
+//! state-memory = "16MiB"               # the most for the state of one partition; no limit by default
+//! state-budget = "2GiB"                # for all states, tables and indexes; the rest is in files
 //! threads = 2                          # that run guest code; the default is the number of cores
 //! clock = false                        # or random: no plugin gets this grant on this node
 //! [[schema-registry]]                  # see `files/registries.rs`
@@ -327,7 +327,7 @@ fn plugins_section(section: &Section<'_, '_>) -> PluginsTable {
     let threads = section.integer("threads", 1, 1024).map(|threads| threads.value);
     let size = |key| section.parsed(key, units::bytes).map(|size| size.value);
     let state = StateLimits {
-        of_partition: size("state-memory").unwrap_or(StateLimits::DEFAULT.of_partition),
+        of_partition: size("state-memory"),
         budget: size("state-budget").unwrap_or(StateLimits::DEFAULT.budget),
     };
     let [clock, random] = ["clock", "random"].map(|key| section.flag(key).is_none_or(|flag| flag.value));

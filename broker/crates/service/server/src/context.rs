@@ -95,8 +95,6 @@ pub struct Subsystems {
     pub metrics: Arc<dyn Metrics>,
     /// Decides what callers may do.
     pub authorizer: Arc<Authorizer>,
-    /// The memory for the states of plugins, which grow with the partitions of their topics.
-    pub state_limits: millrace_config::StateLimits,
     /// Decides how long clients have to wait.
     pub quotas: Arc<millrace_access::quotas::Quotas>,
     /// The service of this context, to which queues send their dead letters.

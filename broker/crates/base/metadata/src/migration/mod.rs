@@ -3,6 +3,7 @@
 //! - `between_steps` finds the internal topics that a file keeps and would not create.
 //! - `built_in` tells the built-in plugins in a store from those of users.
 //! - `replay` has the rules by which old entries of the Raft log are applied.
+//! - `state_memory` decides a precondition that only those entries have.
 //! - `traces` tells the kind of a connector's trace that is only a text.
 //! - An attachment passes [`Attachment::migrate`] whenever it enters an image: from a command, or from a snapshot,
 //!   which is also how a restore reads a bucket. The next snapshot stores the result. From metadata version 14 on,
@@ -18,6 +19,7 @@
 mod between_steps;
 mod built_in;
 mod replay;
+mod state_memory;
 mod traces;
 mod traits;
 

@@ -98,10 +98,10 @@ pub(super) struct IndexCopy {
 }
 
 impl IndexCopy {
-    pub fn new() -> Self {
+    pub fn new(context: &IndexContext) -> Self {
         Self {
             // The limit of a store binds only guests.
-            store: KeyedStore::new(0),
+            store: context.files.store(0),
             partitions: BTreeMap::new(),
             rules: None,
             built_at: None,
@@ -128,7 +128,7 @@ impl IndexCopy {
     ) -> Result<u64, IndexError> {
         let is_old = source.has_table && self.built_at.is_some_and(|at| at.elapsed() > WITH_TABLE);
         if is_old || self.rules.as_ref() != Some(&source.rules) {
-            *self = Self::new();
+            *self = Self::new(context);
         }
         for _ in 0..2 {
             self.rules = Some(source.rules.clone());
@@ -137,7 +137,7 @@ impl IndexCopy {
             match outcome {
                 Ok(read) => return Ok(read),
                 Err(Interruption::Failed(error)) => return Err(error),
-                Err(Interruption::Outdated) => *self = Self::new(),
+                Err(Interruption::Outdated) => *self = Self::new(context),
             }
             tracing::info!(topic = source.topic.name, "an index is built again, because its log has lost records");
         }
@@ -256,15 +256,14 @@ impl IndexCopy {
         began: Instant,
     ) -> Result<EntryDecoder, Interruption> {
         let store = self.store.clone();
-        let files = Arc::clone(&context.files);
         let job = move || {
             let most = JOB.0 / fetched.len().max(1);
             let applied: Vec<_> = fetched.into_iter().map(|it| apply_range(&store, &mut decoder, it, most)).collect();
-            files.spill(&store).map(|()| (decoder, applied))
+            store.settle().map_err(crate::FollowError::State).map(|()| (decoder, applied))
         };
         let outcome = context.io.compute(job).await.map_err(crate::FollowError::from).flatten();
         let (decoder, applied) = outcome.map_err(|error| {
-            *self = Self::new();
+            *self = Self::new(context);
             Interruption::Failed(error.into())
         })?;
         // A range that is not noted is fetched and applied again, which gives the same entries.
@@ -297,9 +296,13 @@ impl IndexCopy {
         let kept = i64::try_from(self.delete_retention.as_millis()).ok().filter(|_| self.has_all_partitions);
         let deleted_before = kept.map_or(Timestamp::new(i64::MIN), |kept| context.io.clock.now().plus_ms(-kept));
         self.swept_at = Instant::now();
-        match context.io.compute(move || sweep(&store, (&starts, deleted_before), &from)).await {
-            Ok(Ok(rest)) => self.sweep_at = rest,
-            _ => *self = Self::new(),
+        let job = move || {
+            let rest = sweep(&store, (&starts, deleted_before), &from).ok()?;
+            store.settle().ok().map(|()| rest)
+        };
+        match context.io.compute(job).await {
+            Ok(Some(rest)) => self.sweep_at = rest,
+            _ => *self = Self::new(context),
         }
     }
 }

@@ -40,7 +40,8 @@ pub(super) async fn run(
     mut queue: mpsc::Receiver<IndexRequest>,
     progress: Arc<ReadOffsets>,
 ) {
-    let mut task = IndexTask { context, topic, progress, copy: IndexCopy::new() };
+    let copy = IndexCopy::new(&context);
+    let mut task = IndexTask { context, topic, progress, copy };
     let mut used = Instant::now();
     let mut pause = PAUSES.1;
     let mut followed = None::<IndexKind>;
@@ -105,7 +106,7 @@ impl IndexTask {
             is_intact
         };
         if !self.context.io.compute(job).await.unwrap_or(false) {
-            self.copy = IndexCopy::new();
+            self.copy = IndexCopy::new(&self.context);
         }
         read
     }

@@ -30,6 +30,8 @@ pub(super) struct NodeCache {
     /// The nodes in memory, and some that were removed.
     queue: VecDeque<NodeId>,
     memory: usize,
+    /// The memory before the last [`Self::trim`].
+    needed: usize,
     limit: usize,
 }
 
@@ -38,8 +40,32 @@ fn missing() -> io::Error {
 }
 
 impl NodeCache {
-    pub const fn new(file: SealedFile, limit: usize) -> Self {
-        Self { file, slots: Vec::new(), unused: Vec::new(), queue: VecDeque::new(), memory: 0, limit }
+    /// Creates an empty cache without a limit.
+    pub const fn new(file: SealedFile) -> Self {
+        Self {
+            file,
+            slots: Vec::new(),
+            unused: Vec::new(),
+            queue: VecDeque::new(),
+            memory: 0,
+            needed: 0,
+            limit: usize::MAX,
+        }
+    }
+
+    /// Returns the bytes of the nodes in memory.
+    pub const fn memory(&self) -> u64 {
+        self.memory as u64
+    }
+
+    /// Returns the limit with which the last operation would have moved no node out of memory.
+    pub const fn needed(&self) -> u64 {
+        self.needed as u64
+    }
+
+    /// Sets the limit for the next [`Self::trim`].
+    pub fn set_limit(&mut self, bytes: u64) {
+        self.limit = usize::try_from(bytes).unwrap_or(usize::MAX);
     }
 
     pub fn add(&mut self, node: Node) -> io::Result<NodeId> {
@@ -95,8 +121,9 @@ impl NodeCache {
         Ok(result)
     }
 
-    /// Moves nodes out of memory until the others are within the limit.
+    /// Moves nodes out of memory until the others are within the limit. A node that cannot be written stays in memory.
     pub fn trim(&mut self) -> io::Result<()> {
+        self.needed = self.memory;
         while self.memory > self.limit
             && let Some(id) = self.queue.pop_front()
         {
@@ -106,14 +133,15 @@ impl NodeCache {
                 self.queue.push_back(id);
                 continue;
             }
+            if let Some(node) = slot.node.as_ref().filter(|_| slot.is_changed) {
+                slot.block.take().into_iter().for_each(|block| self.file.free(block));
+                slot.block = Some(self.file.write(node.bytes()).inspect_err(|_| self.queue.push_front(id))?);
+            }
+            slot.is_changed = false;
             slot.is_queued = false;
             let Some(node) = slot.node.take() else { continue };
             self.memory -= node.memory();
             slot.entries = node.len() as u32;
-            if std::mem::take(&mut slot.is_changed) {
-                slot.block.take().into_iter().for_each(|block| self.file.free(block));
-                slot.block = Some(self.file.write(node.bytes())?);
-            }
         }
         Ok(())
     }

@@ -9,7 +9,6 @@ use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
 use millrace_control::ControlError;
 use millrace_control::requests::refusal;
 use millrace_control_plan::Plan;
-use millrace_files::follow::StateLimits;
 use millrace_metadata::{
     Archive, ArchiveChange, ArchiveStep, Attachment, BucketChange, Command, Image, InternalTopic, NewTopic, Placement,
     Plugin, Stage, Topic,
@@ -116,7 +115,7 @@ impl Definition {
     }
 
     /// Returns the command that creates the topic with the archives of its partitions, if its plugins can run.
-    pub fn command(&self, image: &Image, state_limits: StateLimits, archives: &[Archive]) -> Command {
+    pub fn command(&self, image: &Image, archives: &[Archive]) -> Command {
         let mut commands = Vec::from_iter(self.missing_plugins.iter().cloned().map(Command::RegisterPlugin));
         commands.push(Command::CreateTopics { topics: vec![self.topic.clone()] });
         let changes = (0..).map(PartitionId::new).zip(archives).map(|(partition, archive)| ArchiveChange {
@@ -125,7 +124,7 @@ impl Definition {
             step: ArchiveStep::Restore(*archive),
         });
         commands.push(Command::Bucket(BucketChange::Archives(changes.collect())));
-        Plan { commands, ..Plan::default() }.command(image, state_limits)
+        Plan { commands, ..Plan::default() }.command(image)
     }
 
     /// Describes the restore before anything is copied.
@@ -176,8 +175,6 @@ mod tests {
     };
     use millrace_model::{NodeId, Offset, SystemRandom};
     use std::collections::BTreeMap;
-
-    const LIMITS: StateLimits = StateLimits { of_partition: 1 << 20, budget: 1 << 30 };
 
     fn after(image: &Image, command: &Command) -> Image {
         let (next, result) = image.apply(image.index() + 1, command);
@@ -266,7 +263,7 @@ mod tests {
         let definition = Definition::new((&stored, former), "again", &image, &SystemRandom).unwrap();
         assert!(definition.warnings[0].contains("follow stage"), "{:?}", definition.warnings);
         let archives = [Archive::EMPTY, Archive::EMPTY.trimmed(Offset::new(9), None)];
-        let image = after(&image, &definition.command(&image, LIMITS, &archives));
+        let image = after(&image, &definition.command(&image, &archives));
         let topic = image.topic("again").unwrap();
         assert_eq!((&topic.config, &topic.attachments[..]), (&former.config, &former.attachments[..1]));
         assert_eq!(image.archive(topic.at(PartitionId::new(1))), archives[1]);

@@ -27,7 +27,6 @@ use millrace_control::{
 };
 use millrace_control_plan::FileGuard;
 use millrace_coordinator::share_state::ShareStates;
-use millrace_files::follow::StateLimits;
 use millrace_metadata::{Command, Image, RestoreChange};
 use millrace_model::{IntoOrdered as _, NodeId, PartitionId, ProblemSubject, Random, Timestamp, TopicId, lock};
 use millrace_topic_io::{Account, TopicIo};
@@ -76,7 +75,6 @@ pub struct RestoreService {
     metadata: Arc<dyn ClusterMetadata>,
     store: Arc<dyn PluginStore>,
     random: Arc<dyn Random>,
-    state_limits: StateLimits,
     change_lock: ChangeLock,
     io: Option<Arc<TopicIo>>,
     share_states: Option<ShareStates>,
@@ -136,7 +134,6 @@ impl RestoreService {
             metadata: Arc::clone(&options.metadata),
             store: Arc::clone(&options.store),
             random: Arc::clone(&options.random),
-            state_limits: options.state_limits,
             change_lock,
             io: node.map(|node| Arc::clone(&node.io)),
             share_states: node.map(|node| node.queues.states().clone()),
@@ -239,7 +236,7 @@ impl RestoreService {
     /// Fails if the metadata would refuse the topic now.
     fn check_creation(&self, definition: &Definition) -> Result<(), ControlError> {
         let image = self.metadata.image();
-        let command = definition.command(&image, self.state_limits, &[]);
+        let command = definition.command(&image, &[]);
         image.apply(image.index() + 1, &command).1.map_err(ProposeError::Refused)?;
         Ok(())
     }
@@ -340,7 +337,7 @@ impl RestoreService {
         let one = self.change_lock.lock().await;
         let image = self.metadata.image();
         check_incarnation(&image, incarnation)?;
-        let create = definition.command(&image, self.state_limits, &copy.archives);
+        let create = definition.command(&image, &copy.archives);
         self.metadata.propose(Command::All(vec![Command::Restore(RestoreChange::EndCopy(id)), create])).await?;
         drop(one);
         readers.store_rest(&client).await;

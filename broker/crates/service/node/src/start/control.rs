@@ -43,7 +43,6 @@ pub(super) fn assemble(
             replication_factor: i16::try_from(options.settings.default_replication_factor).unwrap_or(i16::MAX),
         },
         builtins: seams.builtins,
-        state_limits: options.plugins.state,
         authorizer: Arc::clone(authorizer),
     };
     let handles = NodeHandles {

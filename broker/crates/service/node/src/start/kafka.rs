@@ -93,7 +93,6 @@ fn subsystems(
         node_context,
         groups,
         transactions,
-        state_limits: options.plugins.state,
         keys: options.keys.clone(),
         settings: settings.clone(),
         node_configs: options.kafka_configs(),

@@ -24,17 +24,15 @@ pub(super) async fn handle(cx: RequestContext, request: CreatePartitionsRequest)
         return CreatePartitionsResponse::default().with_results(request.topics.iter().map(failed).collect());
     }
     let image = cx.server.cluster.image();
-    let mut grown = Image::clone(&image);
     let cascade = request.unknown_tagged_fields.contains_key(&CASCADE_TAG);
     // A topic that the request names twice gets one error.
-    let mut decide = |(topic, is_repeated): (&CreatePartitionsTopic, bool)| match is_repeated {
+    let decide = |(topic, is_repeated): (&CreatePartitionsTopic, bool)| match is_repeated {
         true => Err((ErrorCode::InvalidRequest, Some("Duplicate topic name.".to_owned()))),
         false if cx.allows(Operation::Alter, Resource::topic(&topic.name)) => {
             let more = wanted(&image, topic, cx.server.random.u64())?;
-            // Without its overrides the command would fail in these checks, and so count as nothing.
-            let command = cx.overriding(&image, Command::CreatePartitions { topics: vec![more.clone()] }, cascade);
-            check_states(&cx, &mut grown, &command)?;
             if !request.validate_only {
+                // Without its overrides the command would fail in this check, and so count as nothing.
+                let command = cx.overriding(&image, Command::CreatePartitions { topics: vec![more.clone()] }, cascade);
                 let admitted = cx.admit_mutation(|| command);
                 admitted.map_err(|(code, reason)| (code, Some(reason)))?;
             }
@@ -56,18 +54,6 @@ pub(super) async fn handle(cx: RequestContext, request: CreatePartitionsRequest)
         }
     });
     CreatePartitionsResponse::default().with_results(results.collect())
-}
-
-/// Refuses partitions with which a user's own states would exceed its share. `grown` has the earlier ones of the request.
-fn check_states(cx: &RequestContext, grown: &mut Image, command: &Command) -> Result<(), Refused> {
-    if !millrace_shares::Tenant::current().is_user() {
-        return Ok(());
-    }
-    let (after, _) = grown.apply(grown.index(), command);
-    let checked = millrace_access::check_share_of_states(cx.server.state_limits, grown, &after);
-    checked.map_err(|error| (ErrorCode::PolicyViolation, Some(error.to_string())))?;
-    *grown = after;
-    Ok(())
 }
 
 fn wanted(image: &Image, topic: &CreatePartitionsTopic, seed: u64) -> Result<NewPartitions, Refused> {

@@ -211,7 +211,6 @@ async fn context(
     });
     let authorizer = Arc::new(Authorizer::new(settings.authorizer.clone(), Arc::new(NoAudit)));
     Context::new(Subsystems {
-        state_limits: millrace_config::StateLimits::DEFAULT,
         quotas: Arc::new(millrace_access::quotas::Quotas::new(settings.quotas, Default::default())),
         node_context,
         groups,
