@@ -293,6 +293,20 @@ fn idle_instances_give_memory_and_places_to_other_plugins() {
 }
 
 #[test]
+fn a_busy_plugin_keeps_its_instance_although_those_of_idle_ones_are_smaller() {
+    let runtime = start(RuntimeOptions { instances: 4, ..options() });
+    let plugin = runtime.load(&guest("dynamic")).unwrap();
+    let attach = |_| runtime.attach(&plugin, setting("{}", ample()), &CancelToken::default()).unwrap();
+    let mut others: Vec<_> = (0..4).map(attach).collect();
+    let busy = attach(4);
+    for number in 5..20 {
+        run(&busy, &["allocate 2"], OnRejection::Drop).unwrap();
+        others.push(attach(number));
+        assert!(others.iter().all(|other| other.idle_memory() < busy.idle_memory()), "after {number} plugins");
+    }
+}
+
+#[test]
 fn calls_wait_for_the_memory_that_other_calls_use() {
     let runtime = start(RuntimeOptions { memory: 24 << 20, ..options() });
     let plugin = runtime.load(&guest("dynamic")).unwrap();

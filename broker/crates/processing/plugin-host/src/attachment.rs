@@ -425,7 +425,7 @@ impl Attachment {
         }
         idle.index.clear();
         idle.index.shrink_to(KEPT_WORDS);
-        self.idle.push(idle);
+        self.idle.push(idle, self.share.budget().round());
     }
 }
 

@@ -34,6 +34,8 @@ pub(crate) struct Budget {
     /// The share of each tenant that has an attachment or an instance.
     shares: Mutex<Vec<(Tenant, Weak<Share>)>>,
     idle: Mutex<Vec<IdleOfAttachment>>,
+    /// How often it has wanted to drop an idle instance. This is the clock for their ages, which costs a call only a read.
+    round: AtomicU64,
     queue: Mutex<ReservationQueue>,
 }
 
@@ -87,14 +89,17 @@ pub(crate) trait Reclaim: Send + Sync {
     /// Returns the bytes of linear memory that they use.
     fn memory(&self) -> u64;
 
-    /// Drops one of them. Returns false if there is none.
+    /// Returns the [round](Budget::round) since which the first of them is idle.
+    fn idle_since(&self) -> u64;
+
+    /// Drops the first of them. Returns false if there is none.
     fn drop_one(&self) -> bool;
 }
 
 impl Budget {
     pub(crate) fn new(holders: Holders, limit: u64) -> Arc<Self> {
         let (used, shares, idle, queue) = Default::default();
-        Arc::new(Self { holders, used, limit, shares, idle, queue })
+        Arc::new(Self { holders, used, limit, shares, idle, round: AtomicU64::new(0), queue })
     }
 
     /// Returns the share of the current tenant.
@@ -117,6 +122,21 @@ impl Budget {
 
     pub(crate) const fn limit(&self) -> u64 {
         self.limit
+    }
+
+    /// Returns a number that grows whenever an idle instance is dropped for another one.
+    pub(crate) fn round(&self) -> u64 {
+        self.round.load(Ordering::Relaxed)
+    }
+
+    /// Drops the instance that has been idle for longest. Of equally old ones, it takes that of the attachment whose idle instances
+    /// use most memory. Returns false if there is none.
+    fn drop_oldest(&self, mut all: Vec<Arc<dyn Reclaim>>) -> bool {
+        self.round.fetch_add(1, Ordering::Relaxed);
+        // On a node with thousands of attachments, most have no instance.
+        all.retain(|instances| instances.memory() > 0);
+        all.sort_by_cached_key(|instances| (instances.idle_since(), Reverse(instances.memory())));
+        all.iter().any(|instances| instances.drop_one())
     }
 
     /// Returns a number that grows whenever the queue of reservations advances.
@@ -180,7 +200,7 @@ impl Share {
             return is_taken;
         }
         while !self.take_free(bytes) {
-            if bytes > self.limit() || !drop_largest(self.reclaimable_for(bytes)) {
+            if bytes > self.limit() || !self.budget.drop_oldest(self.reclaimable_for(bytes)) {
                 self.tenant.note_shortage(self.budget.name());
                 return false;
             }
@@ -263,7 +283,7 @@ impl Share {
 
     /// Drops an idle instance of any tenant. Returns false if there is none.
     pub(crate) fn drop_idle(&self) -> bool {
-        drop_largest(self.idle_instances(&|_| true))
+        self.budget.drop_oldest(self.idle_instances(&|_| true))
     }
 
     /// Returns true if the user may not have so many further bytes, however many are free.
@@ -285,12 +305,6 @@ impl Share {
     }
 }
 
-/// Drops an idle instance of the attachment whose idle instances use most memory. Returns false if there is none.
-fn drop_largest(mut all: Vec<Arc<dyn Reclaim>>) -> bool {
-    all.sort_by_cached_key(|instances| Reverse(instances.memory()));
-    all.iter().any(|instances| instances.drop_one())
-}
-
 impl Reservation {
     /// Takes the missing bytes if they are free, or if dropping idle instances frees them. Returns true if the reservation is complete.
     pub(crate) fn try_complete(&self) -> bool {
@@ -309,7 +323,7 @@ impl Reservation {
             let idle: u64 = reclaimable.iter().map(|instances| instances.memory()).sum();
             let free = share.budget.limit.saturating_sub(share.budget.used());
             let available = if share.is_over_limit(missing) { share.room() } else { free };
-            if available + idle < missing || !drop_largest(reclaimable) {
+            if available + idle < missing || !share.budget.drop_oldest(reclaimable) {
                 return false;
             }
         }
@@ -353,6 +367,10 @@ mod tests {
     impl Reclaim for Idle {
         fn memory(&self) -> u64 {
             self.1.load(Ordering::Relaxed)
+        }
+
+        fn idle_since(&self) -> u64 {
+            0
         }
 
         fn drop_one(&self) -> bool {
