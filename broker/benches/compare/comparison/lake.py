@@ -6,21 +6,21 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 
-from . import linux
+from . import connect
 from .broker import Broker
+from .connect import CLIENTS
 from .products import deploy, request
 from .programs import HERE, LOADGEN, TARGET, Failure, Report, call
 from .queries import Service, serving
 from .run import Run
 
 SOURCES = HERE / "iceberg"
-CLIENTS = HERE.parents[2] / "tests/clients"
 KEY = json.dumps({"type": "record", "name": "Key", "fields": [{"name": "id", "type": "long"}]})
 PARTITIONS = 4
 TIMEOUT = 1800
@@ -51,41 +51,10 @@ def sink_class_path() -> str:
     return path
 
 
-@contextmanager
-def worker(kafka: Broker) -> Iterator[tuple[str, int]]:
-    """Runs a standalone worker of Kafka Connect. Yields its address and its process id."""
-    port, file = kafka.ports[0] + 2000, kafka.dir / "worker.properties"
-    settings = {
-        "bootstrap.servers": f"127.0.0.1:{kafka.ports[0]}",
-        "listeners": f"http://127.0.0.1:{port}",
-        "key.converter": "org.apache.kafka.connect.converters.ByteArrayConverter",
-        "value.converter": "org.apache.kafka.connect.converters.ByteArrayConverter",
-        "offset.storage.file.filename": kafka.dir / "worker.offsets",
-        # Without new records, a task answers its coordinator only this often, by default once a minute.
-        "offset.flush.interval.ms": 500,
-    }
-    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-    # The heap and the collector are those of connect-standalone.sh.
-    options = ["-Xms256m", "-Xmx2g", "-XX:+UseG1GC", f"-Dlog4j2.configurationFile={CLIENTS / 'java/log4j2.yaml'}"]
-    options += [f"-Djava.io.tmpdir={kafka.dir}", "-cp", sink_class_path()]
-    command = ["java", *options, "org.apache.kafka.connect.cli.ConnectStandalone", str(file)]
-    with (kafka.dir / "worker.log").open("w") as log, subprocess.Popen(command, stdout=log, stderr=log) as process:
-        try:
-            deadline = time.monotonic() + 300
-            while not (linux.owns_port([process.pid], port) and is_healthy(f"127.0.0.1:{port}")):
-                if process.poll() is not None or time.monotonic() > deadline:
-                    raise Failure(f"the worker did not start: {Path(log.name).read_text()[-500:]}")
-                time.sleep(0.5)
-            yield f"127.0.0.1:{port}", process.pid
-        finally:
-            process.kill()
-
-
-def is_healthy(address: str) -> bool:
-    try:
-        return bool(request(address, "GET", "/health"))
-    except Failure:
-        return False
+def worker(kafka: Broker) -> AbstractContextManager[tuple[str, int]]:
+    """Runs a worker of Kafka Connect that has Iceberg's sink."""
+    # Without new records, a task answers its coordinator only this often, by default once a minute.
+    return connect.worker(kafka, sink_class_path(), {"offset.flush.interval.ms": 500})
 
 
 @dataclass(frozen=True)
