@@ -51,6 +51,10 @@ class Broker:
         """Adds Kafka's broker configs to the files that `format` has written."""
         raise Failure(f"{self.name} is started by a command, so its configs cannot be set")
 
+    def partition_dirs(self) -> list[Path]:
+        """Returns the directories of the replicas on all nodes."""
+        raise Failure(f"{self.name} is started by a command, so the place of its logs is unknown")
+
     def start(self, *client: object, workload: str | None = None) -> Report:
         """Starts the nodes, and waits for a command of loadgen; by default until they answer Metadata.
 

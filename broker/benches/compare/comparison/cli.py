@@ -18,6 +18,7 @@ from . import programs, tables, workloads
 from .broker import Broker
 from .products import Kafka, Millrace, from_command
 from .run import Run
+from .workloads import steady
 
 
 def parser() -> argparse.ArgumentParser:
@@ -31,6 +32,13 @@ def parser() -> argparse.ArgumentParser:
     p.add_argument("--scale", type=float, default=1.0, help="multiplies the amounts of data")
     p.add_argument("--warm-passes", type=int, default=3, help="unmeasured runs of the loads (default: %(default)s)")
     p.add_argument("--seed", type=int, default=1, help="of the events of nexmark and sql (default: %(default)s)")
+    p.add_argument(
+        "--cells",
+        metavar="PATTERNS",
+        default="*",
+        help="the cells of steady, such as 'group-1000r-12p-1n,*-10r-*-3n' (default: all)",
+    )
+    p.add_argument("--seconds", type=float, default=20, help="measured in each cell of steady (default: %(default)s)")
     ours = p.add_mutually_exclusive_group()
     ours.add_argument(
         "--ours",
@@ -42,6 +50,7 @@ def parser() -> argparse.ArgumentParser:
     baseline = p.add_mutually_exclusive_group()
     baseline.add_argument("--before", metavar="BINARY", type=Path, help="another Millrace binary in place of Kafka")
     baseline.add_argument("--no-kafka", action="store_true", help="ours and the limit only")
+    baseline.add_argument("--only-kafka", action="store_true", help="steady runs on Kafka alone")
     baseline.add_argument("--kafka-cluster", action="store_true", help="the loads of clusters also run on Kafka")
     p.add_argument("--perf", metavar="FILE", type=Path, help="profile ours with perf record -g, into FILE.WORKLOAD")
     p.add_argument("--ours-port", type=int, default=27192, help="default: %(default)s")
@@ -66,6 +75,15 @@ def parse() -> argparse.Namespace:
         p.error("--twin compares Kafka with Kafka, so it excludes --no-kafka and --before")
     if o.rounds < 1 or not o.scale > 0:
         p.error("--rounds and --scale must be above 0")
+    o.cells = o.cells.split(",")
+    if unmatched := [pattern for pattern in o.cells if not steady.matching([pattern])]:
+        p.error(f"no cell matches {', '.join(unmatched)}; a name is JOB-RATEr-PARTITIONSp-NODESn, as README.md lists")
+    if not o.seconds >= 1:
+        p.error("--seconds must be at least 1")
+    if o.only_kafka:
+        if o.workloads != ["steady"]:
+            p.error("--only-kafka needs --workloads steady")
+        o.binary = None
     for binary in filter(None, [o.binary, o.before]):
         if not (binary.is_file() and os.access(binary, os.X_OK)):
             p.error(
@@ -80,6 +98,8 @@ def parse() -> argparse.Namespace:
 
 def contenders(o: argparse.Namespace, scratch: Path, nodes: int, with_kafka: bool) -> list[Broker]:
     """Returns the baseline, if there is one, and ours."""
+    if o.only_kafka:
+        return [Kafka("kafka", o.kafka_port, scratch / "kafka", nodes)]
     ours: Broker
     if o.binary:
         ours = Millrace("ours", o.ours_port, scratch / "ours", nodes, o.binary.resolve())
@@ -97,7 +117,8 @@ def contenders(o: argparse.Namespace, scratch: Path, nodes: int, with_kafka: boo
 def measure(o: argparse.Namespace, run: Run) -> None:
     with_kafka = run.wanted(*workloads.BESIDE_KAFKA) and not o.no_kafka
     singles = contenders(o, run.scratch, 1, with_kafka)
-    clusters = contenders(o, run.scratch, 3, o.kafka_cluster) if run.wanted(*workloads.ON_CLUSTERS) else []
+    with_kafka_cluster = o.kafka_cluster or (with_kafka and run.wanted("steady"))
+    clusters = contenders(o, run.scratch, 3, with_kafka_cluster) if run.wanted(*workloads.ON_CLUSTERS) else []
     try:
         programs.build()
         if any(isinstance(broker, Kafka) for broker in singles + clusters):
@@ -106,7 +127,7 @@ def measure(o: argparse.Namespace, run: Run) -> None:
         sys.exit(f"compare: {error}. It needs cargo, and for Kafka also Java 17 and mvn")
     o.out.parent.mkdir(parents=True, exist_ok=True)
     try:
-        workloads.run_all(run, singles, clusters)
+        workloads.run_all(run, singles, clusters, o.kafka_cluster)
     finally:
         for broker in singles + clusters:
             broker.stop()
@@ -124,7 +145,7 @@ def main() -> None:
     if o.scratch:
         o.scratch.mkdir(parents=True, exist_ok=True)
     scratch = Path(tempfile.mkdtemp(prefix="compare-", dir=o.scratch)).resolve()
-    run = Run(o.workloads, o.rounds, o.scale, o.warm_passes, scratch, o.seed)
+    run = Run(o.workloads, o.rounds, o.scale, o.warm_passes, scratch, o.seed, o.cells, o.seconds)
     try:
         measure(o, run)
         status = int(any(result.failed for result in run.results))

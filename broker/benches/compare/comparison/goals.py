@@ -1,8 +1,9 @@
-"""The goals for producers, small batches, replication, loads on the disk, pipelines, SQL, Iceberg, idle nodes, start and stop."""
+"""The goals of the workloads."""
 
 from typing import NamedTuple
 
 from .workloads.nexmark import QUERIES
+from .workloads.steady import CELLS, NODES, Cell
 from .workloads.streams import STREAMS
 
 
@@ -34,6 +35,24 @@ def sustained(workload: str) -> list[Goal]:
     ]
 
 
+def steady(cell: Cell) -> list[Goal]:
+    return [
+        Goal(cell.name, "cpu_mrec", "kafka", 1 / 3),
+        Goal(cell.name, "p50_ms", "kafka", 1),
+        Goal(cell.name, "p99_ms", "kafka", 1),
+    ]
+
+
+def steady_group(nodes: int) -> list[Goal]:
+    cell = Cell("group", 1000, 12, nodes)
+    load = cell._replace(job="load")
+    return [
+        Goal(cell.name, "cpu_mrec", load.name, 3),
+        Goal(cell.name, "log_bytes", load.name, 400, is_absolute=True),
+        Goal(cell.name, "p50_ms", "", 50, is_absolute=True),
+    ]
+
+
 GOALS = [
     *(Goal(f"{kind}-{stream.name}", "cpu_gb", "kafka", 1 / 3) for kind in ("synced", "produce") for stream in STREAMS),
     Goal("headers", "cpu_mrec", "headers-plain", 1.25),
@@ -55,6 +74,8 @@ GOALS = [
     Goal("sustained-cluster", "leader_changes", "kafka", 0, is_absolute=True, in_every_round=True),
     Goal("sustained-cluster", "shrinks", "kafka", 0, is_absolute=True, in_every_round=True),
     *(Goal(name, "cpu_mrec", "kafka", 0.2) for name in ("chain", "interval-join", "foreign-key-join")),
+    *(goal for nodes in NODES for goal in steady_group(nodes)),
+    *(goal for cell in CELLS if cell.job != "load" for goal in steady(cell)),
     Goal("nexmark", "equal", "", 18, is_absolute=True, is_minimum=True, in_every_round=True),
     Goal("nexmark", "cpu_s", "kafka", 1 / 3),
     Goal("nexmark", "peak_mb", "kafka", 0.1),

@@ -35,6 +35,17 @@ def cpu_seconds(pids: list[int]) -> float:
     return total
 
 
+def compiler_seconds(pids: list[int]) -> dict[int, float]:
+    """Returns the CPU time of each thread in which a JVM among these processes compiles code, by its id."""
+    found = {}
+    for pid in pids:
+        for thread in Path(f"/proc/{pid}/task").glob("*"):
+            with suppress(OSError):  # The thread has ended meanwhile.
+                if (thread / "comm").read_text().startswith(("C1 Compiler", "C2 Compiler")):
+                    found[int(thread.name)] = int((thread / "schedstat").read_text().split()[0]) / 1e9
+    return found
+
+
 def memory_bytes(pids: list[int], field: str) -> int:
     """Returns the sum of VmRSS or VmHWM."""
     total = 0

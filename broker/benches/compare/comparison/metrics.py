@@ -46,6 +46,9 @@ METRICS = {
     "manifests": Metric("manifests", "", False, 1.35),
     "stored": Metric("stored files", "", False, 1.35),
     "query": Metric("query, to fresh", "times", False, 1.35),
+    "cores": Metric("server CPU", "cores", False, 1.15),
+    "log_bytes": Metric("logs", "B/record", False, 1.05),
+    "overloaded_s": Metric("overloaded, behind", "s", False, 1.35),
     "shrinks": Metric("in-sync shrinks", "", False, 2),
 }
 

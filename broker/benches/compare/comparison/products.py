@@ -63,6 +63,9 @@ class Kafka(Broker):
         for file in self.dir.glob("kafka/node*/server.properties"):
             file.write_text(file.read_text() + "".join(f"{key}={value}\n" for key, value in settings.items()))
 
+    def partition_dirs(self) -> list[Path]:
+        return list(filter(Path.is_dir, self.dir.glob("kafka/node*/data/*")))
+
 
 class Millrace(Broker):
     def __init__(self, name: str, port: int, directory: Path, nodes: int, binary: Path) -> None:
@@ -80,6 +83,9 @@ class Millrace(Broker):
         # The table `config` is the last one of a node file.
         for file in self.dir.glob("node-*.toml"):
             file.write_text(file.read_text() + "".join(f'"{key}" = {value}\n' for key, value in settings.items()))
+
+    def partition_dirs(self) -> list[Path]:
+        return list(filter(Path.is_dir, self.dir.glob("data-*/*")))
 
     def address(self, above: int) -> str:
         return f"127.0.0.1:{self.ports[0] + above}"

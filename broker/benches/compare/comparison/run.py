@@ -23,6 +23,9 @@ class Run:
     warm_passes: int
     scratch: Path
     seed: int
+    # The patterns for the names of the steady loads, and the time for which each is measured.
+    cells: list[str]
+    seconds: float
     results: list[Result] = field(default_factory=list)
     round: int = 0
 

@@ -23,8 +23,8 @@ import org.apache.kafka.streams.kstream.StreamJoined;
  */
 public final class Application {
     private static final ObjectMapper MAPPER = new ObjectMapper();
-    private static final Serde<String> KEY = Serdes.String();
-    private static final Serde<JsonNode> JSON =
+    static final Serde<String> KEY = Serdes.String();
+    static final Serde<JsonNode> JSON =
             Serdes.serdeFrom((topic, value) -> write(value), (topic, bytes) -> read(bytes));
 
     private Application() {}
@@ -32,17 +32,26 @@ public final class Application {
     public static void main(String[] args) {
         StreamsBuilder builder = new StreamsBuilder();
         pipeline(args[0], builder).to("results", Produced.with(KEY, JSON));
+        start(builder, config(args[0], args[1], args[2]));
+    }
+
+    static Properties config(String applicationId, String bootstrap, String stateDirectory) {
         Properties config = new Properties();
-        config.put(StreamsConfig.APPLICATION_ID_CONFIG, args[0]);
-        config.put(StreamsConfig.BOOTSTRAP_SERVERS_CONFIG, args[1]);
-        config.put(StreamsConfig.STATE_DIR_CONFIG, args[2]);
+        config.put(StreamsConfig.APPLICATION_ID_CONFIG, applicationId);
+        config.put(StreamsConfig.BOOTSTRAP_SERVERS_CONFIG, bootstrap);
+        config.put(StreamsConfig.STATE_DIR_CONFIG, stateDirectory);
         config.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, StreamsConfig.EXACTLY_ONCE_V2);
+        return config;
+    }
+
+    static KafkaStreams start(StreamsBuilder builder, Properties config) {
         KafkaStreams streams = new KafkaStreams(builder.build(), config);
         streams.setUncaughtExceptionHandler(error -> {
             error.printStackTrace();
             return StreamThreadExceptionResponse.SHUTDOWN_CLIENT;
         });
         streams.start();
+        return streams;
     }
 
     private static KStream<String, JsonNode> pipeline(String workload, StreamsBuilder builder) {

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from ..broker import Broker
-from ..products import Millrace
+from ..products import Kafka, Millrace
 from ..programs import note
 from ..run import Run
 from . import (
@@ -21,6 +21,7 @@ from . import (
     sql,
     starts,
     states,
+    steady,
     streams,
     sustained,
     synced,
@@ -34,16 +35,18 @@ ON_DISK = [*sustained.VARIANTS, "synced"]
 PIPELINES = list(pipelines.PIPELINES)
 NEXMARK = ["nexmark", *nexmark.QUERIES]
 ICEBERG = ["iceberg-append", "iceberg-upsert", "iceberg-day"]
-BESIDE_KAFKA = [*ANY_BROKER, *ON_DISK, *PIPELINES, *NEXMARK, "iceberg-append"]
-ON_CLUSTERS = ["replication", "sustained-cluster"]
-FURTHER = [*ON_DISK, "sustained-cluster", *PIPELINES, *MILLRACE_ONLY, *NEXMARK, *ICEBERG]
+BESIDE_KAFKA = [*ANY_BROKER, *ON_DISK, *PIPELINES, "steady", *NEXMARK, "iceberg-append"]
+ON_CLUSTERS = ["replication", "sustained-cluster", "steady"]
+FURTHER = [*ON_DISK, "sustained-cluster", *PIPELINES, "steady", *MILLRACE_ONLY, *NEXMARK, *ICEBERG]
 GOALS = ["produce", "headers", "latency", "view", "latency-load", "replication", "large-start", "first-start"]
 GOALS += [*ON_DISK, "sustained-cluster", *PIPELINES, "nexmark", "sql", "idle", "idle-connectors", "large-stop"]
-GOALS += ["segments", *ICEBERG]
+GOALS += ["segments", "steady", *ICEBERG]
 
 
-def run_all(run: Run, singles: list[Broker], clusters: list[Broker]) -> None:
+def run_all(run: Run, singles: list[Broker], clusters: list[Broker], kafka_cluster: bool) -> None:
     """Runs the chosen workloads on single nodes, or on the clusters."""
+    # Only `steady` has a cluster of Kafka by default.
+    replicated = [cluster for cluster in clusters if kafka_cluster or not isinstance(cluster, Kafka)]
     if run.wanted("startup", "restart"):
         for _ in run.rounds("start and restart"):
             run.each(singles, "startup", partial(starts.start_and_restart, run))
@@ -59,6 +62,8 @@ def run_all(run: Run, singles: list[Broker], clusters: list[Broker]) -> None:
             run.each(millraces, "idle-connectors", partial(connectors.idle, run))
     if run.wanted(*PIPELINES):
         pipelines.measure(run, singles)
+    if run.wanted("steady"):
+        steady.measure(run, singles, clusters)
     if run.wanted(*NEXMARK):
         nexmark.measure(run, singles)
     if run.wanted("sql"):
@@ -68,13 +73,13 @@ def run_all(run: Run, singles: list[Broker], clusters: list[Broker]) -> None:
     if run.wanted(*ICEBERG):
         iceberg.measure(run, singles)
     if run.wanted("replication"):
-        replication.measure(run, clusters)
+        replication.measure(run, replicated)
     if run.wanted("growth"):
         growth.measure(run, millraces)
     if run.wanted(*ON_DISK):
         on_disk(run, singles)
     if run.wanted("sustained-cluster"):
-        with retaining(run, clusters) as running:
+        with retaining(run, replicated) as running:
             for _ in run.rounds("sustained-cluster"):
                 run.each(running, "sustained-cluster", partial(sustained.on_cluster, run))
                 run.attempt("sustained-cluster", "limit", partial(sustained.cluster_floor, run), "sustained-cluster")

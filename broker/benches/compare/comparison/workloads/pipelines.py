@@ -8,13 +8,14 @@ from typing import NamedTuple
 
 from .. import linux
 from ..broker import Broker
+from ..connect import CLIENTS
 from ..metrics import MILLION
 from ..products import Millrace
 from ..programs import HERE, KAFKA, TARGET, Failure, background, call, finish
 from ..run import Run
 
 JARS = TARGET / "compare/kafka/*"
-LOGGING = HERE.parents[2] / "tests/clients/java/log4j2.yaml"
+LOGGING = CLIENTS / "java/log4j2.yaml"
 PARTITIONS = 2
 TIMEOUT = 1800
 
@@ -65,16 +66,25 @@ def topic_file(pipeline: Pipeline) -> str:
     return f'[topic]\nname = "orders"\npartitions = {PARTITIONS}\n{plugins}outputs = ["results"]\n'
 
 
+def class_path(run: Run) -> str:
+    return f"{run.scratch / 'classes'}:{JARS}"
+
+
 def java(run: Run, *args: object) -> list[object]:
     # RocksDB unpacks its library into the temporary directory, and a killed JVM leaves it there.
     properties = [f"-Dlog4j2.configurationFile={LOGGING}", f"-Djava.io.tmpdir={run.scratch}"]
-    return ["java", *properties, "-cp", f"{run.scratch / 'classes'}:{JARS}", *args]
+    return ["java", *properties, "-cp", class_path(run), *args]
+
+
+def compile_classes(run: Run) -> None:
+    subprocess.run([KAFKA, "jars"], check=True)
+    # The file connectors of Kafka Connect need the last class.
+    sources = [*sorted(HERE.glob("streams/*.java")), CLIENTS / "java/AppInfoParser.java"]
+    subprocess.run(["javac", "-proc:none", "-cp", JARS, "-d", run.scratch / "classes", *sources], check=True)
 
 
 def measure(run: Run, brokers: list[Broker]) -> None:
-    subprocess.run([KAFKA, "jars"], check=True)
-    sources = sorted(HERE.glob("streams/*.java"))
-    subprocess.run(["javac", "-proc:none", "-cp", JARS, "-d", run.scratch / "classes", *sources], check=True)
+    compile_classes(run)
     for _ in run.rounds("pipelines"):
         for name in filter(run.wanted, PIPELINES):
             run.each(brokers, name, partial(on_backlog, run, name))
