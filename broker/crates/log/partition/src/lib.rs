@@ -26,8 +26,8 @@
 //!   cache, and another thread reads it meanwhile (`partition/read/prefetch.rs`).
 //! - A read of an offset in the log never fails because local retention has deleted it. It continues in the bucket
 //!   (`partition/read/history.rs`).
-//! - Tombstones and transaction markers are removed only while all replicas are in sync and have cleaned as far, because one
-//!   that returns or is repaired could no longer copy them (`partition/cleaner.rs`).
+//! - Tombstones, abort markers and the last marker of a producer are removed only while all replicas are in sync and have
+//!   cleaned as far, because one that returns or is repaired could no longer copy them (`partition/cleaner.rs`).
 //! - DeleteRecords is answered when all in-sync replicas have stored the new log start offset
 //!   (`partition/deletion.rs`).
 //! - If the partition has history in the bucket, the metadata has its log start offset, and the log has only a local start

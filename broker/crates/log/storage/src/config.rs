@@ -18,7 +18,8 @@ pub struct Compaction {
     pub max_lag_ms: i64,
     /// `min.compaction.lag.ms`: records that are younger are not cleaned.
     pub min_lag_ms: i64,
-    /// `delete.retention.ms`: how long tombstones and transaction markers are retained after the first round that reads them.
+    /// `delete.retention.ms`: how long tombstones are retained after the first round that reads them. The same holds for
+    /// abort markers, and for the last marker of a producer.
     pub delete_retention_ms: i64,
 }
 

@@ -63,6 +63,8 @@
 //!   large. Appends do not wait for these writes (`storage/log/snapshot.rs`).
 //! - A cleaned segment keeps its last batch, if necessary as an empty header. That batch shows which segments an
 //!   interrupted swap replaces. It also prevents gaps between segments, so a gap always means that records are missing.
+//! - The cleaner removes a commit marker together with the records of its transaction, if the producer has a later marker
+//!   (`storage/clean/markers.rs`). Kafka keeps each one for `delete.retention.ms`.
 //! - The cleaner hashes keys with SHA-256, cut to 16 bytes, so that nobody can construct two keys that collide. Kafka
 //!   uses MD5.
 

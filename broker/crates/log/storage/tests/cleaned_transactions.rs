@@ -685,6 +685,80 @@ fn round(log: &mut Log, clean: Option<Offset>) -> Option<Offset> {
     }
 }
 
+fn all_batches(log: &Log) -> Vec<Batch> {
+    Batch::all(common::read_all(&log.reader())).map(Result::unwrap).collect()
+}
+
+/// Returns the offset of each marker, and whether it commits.
+fn markers_of(log: &Log) -> Vec<(i64, bool)> {
+    let read = |batch: &Batch| {
+        let marker = Marker::read(batch.header(), &batch.records_section())?;
+        Some((batch.header().base_offset.get(), marker.committed))
+    };
+    all_batches(log).iter().filter_map(read).collect()
+}
+
+/// Returns a log that retains tombstones for a day.
+fn patient_log(bench: &Bench) -> Log {
+    let compaction = Compaction { min_dirty_ratio: 0.0, ..Compaction::default() };
+    let config = LogConfig { segment_bytes: 1 << 20, compaction, ..compacting() };
+    bench.open(config, OpenContext { fresh: true, ..OpenContext::default() })
+}
+
+/// Appends a transaction with one record for each producer, key and outcome. The number of a transaction is its value.
+fn transact(log: &mut Log, transactions: &[(i64, u8, bool)]) {
+    for (number, &(producer, key, is_committed)) in transactions.iter().enumerate() {
+        log.append(&[data(producer, number as i32, &[key], &[number as u8])], EPOCH).unwrap();
+        log.append(&[marker(producer, is_committed)], EPOCH).unwrap();
+    }
+    log.append(&[data(0, 0, b"end", b"")], EPOCH).unwrap();
+    log.roll_unless_empty().unwrap();
+}
+
+#[test]
+fn a_commit_marker_goes_with_its_records_unless_it_is_the_last_marker_of_its_producer() {
+    let bench = Bench::new();
+    let mut log = patient_log(&bench);
+    let transactions =
+        [(1, b'a', true), (1, b'b', true), (1, b'a', false), (2, b'a', true), (1, b'a', true), (1, b'a', true)];
+    transact(&mut log, &transactions);
+    // No replica has to be in sync for this.
+    let config = log.config().clone();
+    let cleanable = log.reader().cleanable(&config, None, log.end_offset(), TIME).unwrap();
+    let mut round = log.clean(CleanOptions { retains_expired: true, ..CleanOptions::default() }, &cleanable, TIME);
+    let CleanerStep::Swap(cleaned) = round.step(u64::MAX).unwrap() else { panic!("nothing was removed") };
+    assert!(log.swap_in(cleaned, TIME).unwrap());
+    assert_eq!(markers_of(&log), [(3, true), (5, false), (7, true), (11, true)]);
+}
+
+#[test]
+fn a_replica_that_copies_the_rest_of_a_log_after_its_compaction_gets_the_same_rows() {
+    let transactions =
+        [(1, b'a', true), (1, b'b', false), (1, b'a', true), (1, b'c', true), (1, b'a', true), (1, b'c', false)];
+    let leader_bench = Bench::new();
+    let mut leader = patient_log(&leader_bench);
+    transact(&mut leader, &transactions);
+    let written = all_batches(&leader);
+    round(&mut leader, None);
+    let cleaned = all_batches(&leader);
+    assert_eq!(markers_of(&leader).len(), 4);
+
+    for copied in 0..written.len() {
+        let bench = Bench::new();
+        let mut replica = patient_log(&bench);
+        replica.append_replicated(&written[..copied]).unwrap();
+        let missing = cleaned.partition_point(|batch| batch.header().base_offset < replica.end_offset());
+        replica.append_replicated(&cleaned[missing..]).unwrap();
+
+        let end = replica.end_offset();
+        assert_eq!(replica.first_unstable(end), None, "after {copied} batches");
+        let entries = committed(&replica.reader(), 0, end, || 2000).into_values();
+        let rows: BTreeMap<_, _> = entries.map(|entry| (entry.key, entry.value.unwrap())).collect();
+        let expected = [(b"a".to_vec(), vec![4]), (b"c".to_vec(), vec![3]), (b"end".to_vec(), Vec::new())];
+        assert_eq!(rows, BTreeMap::from(expected), "after {copied} batches");
+    }
+}
+
 #[test]
 fn a_transaction_whose_marker_was_compacted_away_is_not_open_after_a_start_from_an_old_snapshot() {
     let bench = Bench::new();

@@ -4,6 +4,8 @@
 //! - A tombstone is retained until the delete horizon of its batch. The first round that reads the batch sets the horizon
 //!   (KIP-534: it replaces the base timestamp, and a bit of the attributes is set).
 //! - The records of aborted transactions are removed immediately, their markers after the delete horizon.
+//! - Unlike in Kafka, a commit marker is removed with the last batch of its transaction, if its producer has a later marker
+//!   (`markers`).
 //! - The last batch of an active producer and the last batch of a segment are retained as empty batches, even if all of
 //!   their records are removed.
 //!
@@ -11,6 +13,7 @@
 
 use super::KeptTombstones;
 use super::map::OffsetMap;
+use super::markers::Markers;
 use super::transactions::{Marker, Transactions};
 use crate::transactions::AbortedTransaction;
 use millrace_model::batch::{Attributes, HEADER_LEN};
@@ -56,6 +59,7 @@ pub(super) enum Kept {
 #[derive(Debug)]
 pub(super) struct Filter<'a> {
     pub(super) map: &'a OffsetMap,
+    pub(super) markers: &'a mut Markers,
     pub(super) producers: &'a LastOfProducers,
     pub(super) now: Timestamp,
     pub(super) retains_expired: bool,
@@ -87,11 +91,17 @@ impl Filter<'_> {
         let Some(section) = readable_records(header, bytes, self.decompressed_limit, &mut decompressed) else {
             // The marker of its transaction is then retained, too.
             transactions.is_aborted(header);
+            self.markers.note_retained(header);
             return Ok((Kept::AsItIs, None));
         };
         let idle = if control {
             let record = Records::new(section, header.records_count).next().transpose()?;
-            let (idle, kept) = transactions.marker(header, record.map(|record| Marker::of(record.key())));
+            let marker = record.map(|record| Marker::of(record.key()));
+            let (idle, kept) = transactions.marker(header, marker);
+            let is_needless = marker == Some(Marker::Commit) && self.markers.pass_commit(header);
+            if is_needless && !keep {
+                return Ok((Kept::Gone, None));
+            }
             entry = kept;
             idle
         } else {
@@ -128,6 +138,9 @@ impl Filter<'_> {
             all if all == stay.len() && fresh_horizon.is_none() => Kept::AsItIs,
             _ => Kept::Changed(rebuild(header, section, &stay, fresh_horizon)?),
         };
+        if !matches!(kept, Kept::Gone) {
+            self.markers.note_retained(header);
+        }
         Ok((kept, entry))
     }
 

@@ -21,6 +21,7 @@
 
 mod filter;
 mod map;
+mod markers;
 mod plan;
 mod read;
 mod round;

@@ -4,6 +4,7 @@
 
 use super::filter::{Filter, Kept, LastOfProducers, readable_records};
 use super::map::OffsetMap;
+use super::markers::Markers;
 use super::read::Entries;
 use super::transactions::{self, Marker, Transactions};
 use super::write::Output;
@@ -31,6 +32,7 @@ pub struct Round {
     /// All sealed segments before `upto`.
     segments: Vec<Arc<Segment>>,
     map: OffsetMap,
+    markers: Markers,
     phase: Phase,
     stats: CleanStats,
 }
@@ -92,6 +94,7 @@ impl Round {
             upto,
             segments,
             map: OffsetMap::new(0, options.table_load, 0, first_dirty),
+            markers: Markers::default(),
             phase: Phase::Verify { next: 0 },
             stats: CleanStats::default(),
         }
@@ -226,7 +229,9 @@ impl Round {
             });
             let mut records = Records::new(section, header.records_count).map_while(Result::ok);
             if control {
-                transactions.marker(&header, records.next().map(|record| Marker::of(record.key())));
+                let marker = records.next().map(|record| Marker::of(record.key()));
+                transactions.marker(&header, marker);
+                self.markers.note_dirty(&header, marker);
             }
             for record in records.filter(|_| !control) {
                 let offset = header.base_offset.plus(record.offset_delta().into());
@@ -310,6 +315,7 @@ impl Round {
     fn rewrite_batch(&mut self, rewrite: &mut Rewrite, transactions: &mut Transactions) -> Result<(), StorageError> {
         let mut filter = Filter {
             map: &self.map,
+            markers: &mut self.markers,
             producers: &self.producers,
             now: self.now,
             retains_expired: self.options.retains_expired,
