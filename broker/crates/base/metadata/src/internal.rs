@@ -145,6 +145,16 @@ impl InternalTopic {
         !matches!(self, Self::Groups | Self::Transactions | Self::Queues)
     }
 
+    /// Returns the `segment.bytes` that the brokers give by default to a topic whose segments they close earlier, because
+    /// they need only the last record of each key.
+    pub const fn usual_segment_bytes(self) -> Option<u32> {
+        match self {
+            Self::Groups | Self::Transactions => Some(100 << 20),
+            Self::Changelog => Some(16 << 20),
+            _ => None,
+        }
+    }
+
     /// Returns the configs that are limited, with their limits.
     pub fn limits(self) -> impl Iterator<Item = (&'static str, ConfigLimit)> {
         let own: &'static [Limit] = match self {

@@ -88,11 +88,16 @@ impl Partitions {
             if passed.is_none_or(|at: Instant| at.elapsed() >= current.backoff / 2) {
                 passed = Some(Instant::now());
                 self.begin_passes(current.backoff).await;
+                self.close_outgrown_segments().await;
             }
             if self.clean_one(&current, &*others).await {
                 continue;
             }
-            self.retain_each(self.with_settings(|it| it.compact && it.delete), &mut retentions).await;
+            let mut retained = self.with_settings(|it| it.compact && it.delete);
+            // Retention also removes the files that rounds have replaced. In five minutes they would outgrow these logs.
+            retained
+                .extend(self.select(|partition| partition.closes_early() && partition.first_dirty() > Offset::ZERO));
+            self.retain_each(retained, &mut retentions).await;
             tokio::select! {
                 biased;
                 () = tokio::time::sleep(current.backoff) => {}

@@ -22,14 +22,7 @@ impl Partitions {
             deadline.is_some_and(|it| partition.inner().erasure.begin_pass(now, least.max(it / 2)))
         });
         for partition in due {
-            let (inner, active) = (Arc::clone(partition.inner()), partition.reader().active_base());
-            let roll = move || Ok::<_, super::error::AppendError>(inner.lock().log()?.roll_unless_empty()?);
-            if let Some(Err(error)) = self.options().offload.call(roll).await {
-                tracing::debug!(partition = %partition.inner().name, %error, "a segment with deleted rows stays open");
-            }
-            if partition.reader().closed_after(active).is_some() {
-                partition.inner().flush_behind();
-            }
+            partition.close_active_segment().await;
             let end = partition.reader().active_base();
             partition.inner().erasure.await_round(end, partition.first_dirty() < end, now);
         }

@@ -28,6 +28,7 @@
 //!   (`partition/read/history.rs`).
 //! - Tombstones, abort markers and the last marker of a producer are removed only while all replicas are in sync and have
 //!   cleaned as far, because one that returns or is repaired could no longer copy them (`partition/cleaner.rs`).
+//! - The logs of coordinators and changelogs grow with their state, and not with the number of commits (`partition/early_close.rs`).
 //! - DeleteRecords is answered when all in-sync replicas have stored the new log start offset
 //!   (`partition/deletion.rs`).
 //! - If the partition has history in the bucket, the metadata has its log start offset, and the log has only a local start
@@ -67,6 +68,7 @@ mod cleaning;
 mod commits;
 mod deletion;
 mod directories;
+mod early_close;
 mod erasure;
 mod error;
 mod flush;

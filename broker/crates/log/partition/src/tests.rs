@@ -35,6 +35,7 @@ mod large;
 mod pauses;
 mod refusals;
 mod replicas;
+mod state_logs;
 mod syncs;
 mod waiting;
 

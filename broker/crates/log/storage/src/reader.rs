@@ -285,6 +285,11 @@ impl LogReader {
         self.segments().last().map_or(Offset::ZERO, |segment| segment.base)
     }
 
+    /// Returns the size of the active segment in bytes.
+    pub fn active_size(&self) -> u64 {
+        self.shared.segments.load().last().map_or(0, |segment| segment.size())
+    }
+
     /// Returns the size of all segments in bytes.
     pub fn size(&self) -> u64 {
         self.shared.segments.load().iter().map(|segment| segment.size()).sum()

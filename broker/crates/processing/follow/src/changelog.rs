@@ -32,8 +32,8 @@ pub const ENTRY_PREFIX: &[u8] = b"key/";
 pub const EXPIRES_HEADER: &str = "millrace.expires";
 const CHECKPOINT: &[u8] = b"checkpoint";
 
-/// The configs of a changelog. A restoration reads the active segment, which is not compacted, and the tombstones and markers that are retained. So both
-/// are small.
+/// The configs of a changelog. A restoration reads the active segment, which is not compacted, and the tombstones that are retained. So both
+/// are small. Segments are closed even earlier while their size is [`millrace_metadata::InternalTopic::usual_segment_bytes`].
 const CONFIG: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
     ("segment.bytes", "16777216"),

@@ -25,7 +25,15 @@ pub fn within_limits<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka_keys::TopicSettings;
+    use crate::kafka_keys::{GroupOptions, TopicSettings, TxnOptions};
+
+    #[test]
+    fn the_topics_of_the_coordinators_get_their_usual_segments_by_default() {
+        let of_groups = GroupOptions::default().offsets_topic_segment_bytes;
+        assert_eq!(InternalTopic::Groups.usual_segment_bytes(), Some(of_groups.unsigned_abs()));
+        let of_transactions = TxnOptions::default().log_segment_bytes;
+        assert_eq!(InternalTopic::Transactions.usual_segment_bytes(), Some(of_transactions.unsigned_abs()));
+    }
 
     #[test]
     fn a_stored_config_beyond_the_limits_does_not_silence_the_audit_log() {
