@@ -15,7 +15,7 @@
 //!    Produce on, that also adds the partition to the transaction. Older clients send AddPartitionsToTxn first.
 //! 3. The batch is appended only if no marker was written since the coordinator was asked (`partition/gate.rs`).
 //! 4. EndTxn is answered when the decision is committed. `coordinator/markers/` then sends a marker to the leader of
-//!    each partition, and the end of the transaction is stored.
+//!    each partition, and the end of the transaction is stored. Plugins and connectors store less (`coordinator/txn/series.rs`).
 //! 5. Consumers with `read_committed` read up to the last stable offset, and get the list of aborted transactions from
 //!    the `.txnindex` files.
 

@@ -1,17 +1,18 @@
 //! The transactional ids of one partition of `__transaction_state` as a pure state machine.
 //!
 //! Invariants:
-//! - State changes when its record is in the log, never before.
+//! - State changes when its record is in the log, never before. Only within a [series](super::series) does it change without one.
 //! - The markers of a prepared transaction are always written, even if this node fails: they are requested when the record is
 //!   committed, and again by the node that replays it.
 //! - Only the markers of this coordinator complete a transaction. Those of an earlier leadership may still be under way, and
 //!   partitions refuse them because of their older coordinator epoch.
 //! - `TxnCoordinator` checks that the transactional id fits into a record and that the timeout is valid.
-//! - No other record of a transactional id is stored between those of the prepared and the completed transaction.
+//! - No other record of a transactional id is stored between the decision of a transaction and its last marker.
 //! - A producer from before a restore of the cluster commits nothing, because some of its records may be lost.
 
 use super::decide::{self, End, Init};
 use super::records::{Txn, TxnRecord};
+use super::series::AllSeries;
 use super::types::{
     AddPartitions, EndTxn, InitProducer, ListTxns, ProducerIdentity, TxnDescription, TxnError, TxnPartition, TxnState,
     WriteMarkers,
@@ -20,8 +21,9 @@ use crate::admission::Verdicts;
 use crate::record_error::RecordError;
 use crate::runtime::machine::{CoordinatorError, KeyValue, Machine, MachineStep, Now, Tick, Token};
 use millrace_config::kafka_keys::TxnOptions;
+use millrace_metadata::is_plugin_transaction;
 use millrace_model::{LeaderEpoch, Offset, ProducerId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The most records of one append when many transactional ids expire together.
@@ -77,6 +79,8 @@ pub struct TxnAppend {
     /// The records, in order.
     pub records: Vec<TxnRecord>,
     held: Option<(Token, Reply)>,
+    /// The partitions that the transaction really has, if its record also names expected ones.
+    added: Option<BTreeSet<TxnPartition>>,
 }
 
 type TxnStep = MachineStep<Reply, TxnAppend>;
@@ -104,6 +108,7 @@ pub struct TxnMachine {
     txns: BTreeMap<Arc<str>, Txn>,
     /// The time from which each ongoing transaction has exceeded its timeout. A step of the wall clock does not change it.
     overdue_at: BTreeMap<Arc<str>, Tick>,
+    series: AllSeries,
     coordinator_epoch: i32,
     work: Vec<WriteMarkers>,
     timeouts_at: Tick,
@@ -188,8 +193,50 @@ impl TxnMachine {
         self.txns.iter().filter(|(_, txn)| wanted(txn)).map(|(id, txn)| describe(id, txn)).collect()
     }
 
+    /// Stores the new state of a transactional id as far as that is necessary, and then replies.
+    fn change(&mut self, token: Token, reply: Reply, mut record: TxnRecord, now: Now) -> TxnStep {
+        let mut added = None;
+        if let Some(known) = self.txns.get_mut(&record.id)
+            && let Some(next) = &mut record.value
+        {
+            if next.state == TxnState::CompleteCommit
+                && known.state == TxnState::PrepareCommit
+                && is_plugin_transaction(&record.id)
+            {
+                let prepared = std::mem::replace(known, next.clone());
+                self.series.completed(&record.id, prepared.partitions, now.tick);
+                return MachineStep::reply(token, reply);
+            }
+            if next.state == TxnState::Ongoing
+                && let Some(expected) = self.series.expected(&record.id)
+            {
+                let mut new = next.partitions.difference(&known.partitions);
+                if known.state == TxnState::Ongoing && new.all(|partition| expected.contains(partition)) {
+                    known.partitions.append(&mut next.partitions);
+                    return MachineStep::reply(token, reply);
+                }
+                added = Some(next.partitions.clone());
+                next.partitions.extend(expected.iter().cloned());
+            }
+        }
+        MachineStep::append(TxnAppend { records: vec![record], held: Some((token, reply)), added })
+    }
+
+    /// Stores the completions after which no transaction has begun.
+    fn store_completions(&mut self, now: Now) -> TxnStep {
+        let mut records = Vec::new();
+        while records.len() < AT_ONCE
+            && let Some(id) = self.series.pop_due(now.tick)
+        {
+            records.extend(self.txns.get(&id).map(|txn| TxnRecord { id: Arc::clone(&id), value: Some(txn.clone()) }));
+        }
+        unasked(records)
+    }
+
     /// Applies a committed record.
     fn apply(&mut self, record: TxnRecord, now: Now) {
+        let state = record.value.as_ref().map(|txn| txn.state);
+        self.series.stored(&record.id, matches!(state, Some(TxnState::Ongoing | TxnState::PrepareCommit)));
         match record.value.as_ref().filter(|txn| txn.state == TxnState::Ongoing) {
             Some(txn)
                 if self
@@ -266,6 +313,7 @@ impl Machine for TxnMachine {
             first_producer_id,
             txns,
             overdue_at,
+            series: AllSeries::default(),
             coordinator_epoch: 0,
             work: Vec::new(),
             timeouts_at,
@@ -288,21 +336,24 @@ impl Machine for TxnMachine {
     fn handle(&mut self, token: Token, request: Request, now: Now) -> TxnStep {
         match self.decide(request, now).unwrap_or_else(|error| (Err(error), None)) {
             (reply, None) => MachineStep::reply(token, reply),
-            (reply, Some(record)) => {
-                MachineStep::append(TxnAppend { records: vec![record], held: Some((token, reply)) })
-            }
+            (reply, Some(record)) => self.change(token, reply, record, now),
         }
     }
 
     fn conclude(&mut self, pending: TxnAppend, outcome: Result<Offset, CoordinatorError>, now: Now) -> TxnStep {
-        let TxnAppend { records, held } = pending;
+        let TxnAppend { records, held, mut added } = pending;
         let held = held.into_iter();
         if let Err(why) = outcome {
             let replies = held.map(|(token, _)| (token, Err(why.into()))).collect();
             return MachineStep { replies, pending: None };
         }
         let mut follows = Vec::new();
-        for record in records {
+        for mut record in records {
+            if let Some(txn) = &mut record.value
+                && let Some(added) = added.take()
+            {
+                txn.partitions = added;
+            }
             let id = Arc::clone(&record.id);
             self.apply(record, now);
             match self.txns.get(&id) {
@@ -317,10 +368,14 @@ impl Machine for TxnMachine {
     }
 
     fn next_deadline(&self) -> Option<Tick> {
-        Some(self.timeouts_at.min(self.expiry_at))
+        let next_check = self.timeouts_at.min(self.expiry_at);
+        Some(self.series.next_due().map_or(next_check, |due| due.min(next_check)))
     }
 
     fn expire(&mut self, now: Now) -> Option<TxnStep> {
+        if self.series.next_due().is_some_and(|due| due <= now.tick) {
+            return Some(self.store_completions(now));
+        }
         if self.timeouts_at <= now.tick {
             return Some(self.abort_overdue(now));
         }
@@ -360,7 +415,7 @@ impl Machine for TxnMachine {
 
 /// Creates a step with records and without a reply.
 fn unasked(records: Vec<TxnRecord>) -> TxnStep {
-    let pending = (!records.is_empty()).then_some(TxnAppend { records, held: None });
+    let pending = (!records.is_empty()).then_some(TxnAppend { records, held: None, added: None });
     MachineStep { replies: Vec::new(), pending }
 }
 

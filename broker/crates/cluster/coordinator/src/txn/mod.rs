@@ -12,6 +12,7 @@ pub mod machine;
 pub mod records;
 #[cfg(test)]
 mod scenarios;
+mod series;
 pub mod types;
 
 pub use millrace_config::kafka_keys::TxnOptions;

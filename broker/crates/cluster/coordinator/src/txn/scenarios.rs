@@ -8,11 +8,13 @@ use super::{
 };
 use crate::runtime::machine::{CoordinatorError, Machine, MachineStep, Now, Token};
 use millrace_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const START: i64 = 1_700_000_000_000;
 
 struct Bench {
+    id: Arc<str>,
     machine: TxnMachine,
     log: Vec<TxnRecord>,
     work: Vec<WriteMarkers>,
@@ -33,7 +35,12 @@ fn partition(topic: &str, index: i32) -> TxnPartition {
 
 impl Bench {
     fn new() -> Self {
+        Self::with_id("id")
+    }
+
+    fn with_id(id: &str) -> Self {
         let mut bench = Self {
+            id: id.into(),
             machine: TxnMachine::new(TxnSetup::default()),
             log: Vec::new(),
             work: Vec::new(),
@@ -101,7 +108,7 @@ impl Bench {
 
     fn init_as(&mut self, expected: Option<ProducerIdentity>) -> Reply {
         let fresh = Some(ProducerId::new(1_000 + i64::try_from(self.tokens).unwrap()));
-        let ask = InitProducer { id: "id".into(), timeout_ms: 60_000, expected, aborted_start: None, fresh };
+        let ask = InitProducer { id: Arc::clone(&self.id), timeout_ms: 60_000, expected, aborted_start: None, fresh };
         match self.ask(Request::Init(ask)) {
             Ok(Granted::Producer(producer)) => Ok(Granted::Producer(usable(producer))),
             other => other,
@@ -117,7 +124,7 @@ impl Bench {
 
     fn add_as(&mut self, producer: ProducerIdentity, index: i32, version: TxnVersion) -> Result<(), TxnError> {
         let partitions = [partition("t", index)].into();
-        match self.ask(Request::Add(AddPartitions { id: "id".into(), producer, partitions, version })) {
+        match self.ask(Request::Add(AddPartitions { id: Arc::clone(&self.id), producer, partitions, version })) {
             Ok(Granted::Done) => Ok(()),
             Err(error) => Err(error),
             other => panic!("{other:?}"),
@@ -131,7 +138,7 @@ impl Bench {
         version: TxnVersion,
     ) -> Result<ProducerIdentity, TxnError> {
         let fresh = Some(ProducerId::new(5_000));
-        match self.ask(Request::End(EndTxn { id: "id".into(), producer, commit, version, fresh })) {
+        match self.ask(Request::End(EndTxn { id: Arc::clone(&self.id), producer, commit, version, fresh })) {
             Ok(Granted::Producer(producer)) => Ok(usable(producer)),
             Err(error) => Err(error),
             other => panic!("{other:?}"),
@@ -141,7 +148,7 @@ impl Bench {
     /// Replaces the producer's epoch by this one, as if it had been used so often.
     fn jump_to(&mut self, epoch: i16) -> ProducerIdentity {
         let record = Txn { producer_epoch: ProducerEpoch::new(epoch), ..self.txn().clone() };
-        self.log.push(TxnRecord { id: "id".into(), value: Some(record) });
+        self.log.push(TxnRecord { id: Arc::clone(&self.id), value: Some(record) });
         self.crash();
         self.txn().producer()
     }
@@ -158,7 +165,7 @@ impl Bench {
     }
 
     fn txn(&self) -> &Txn {
-        self.machine.txn("id").unwrap()
+        self.machine.txn(&self.id).unwrap()
     }
 
     fn pass(&mut self, ms: i64) {
@@ -457,6 +464,96 @@ fn transactions_are_listed_by_state_producer_and_age() {
     assert_eq!(count(ListTxns { producers: [producer.id].into(), ..all.clone() }), 1);
     assert_eq!(count(ListTxns { longer_than_ms: 499, ..all.clone() }), 1);
     assert_eq!(count(ListTxns { longer_than_ms: 500, ..all }), 0);
+}
+
+const PLUGIN: &str = "millrace-follow/t/count/0";
+
+impl Bench {
+    /// Commits a transaction that adds these partitions one by one. Returns the next producer.
+    fn commit(&mut self, producer: ProducerIdentity, indexes: &[i32]) -> ProducerIdentity {
+        for index in indexes {
+            self.add_as(producer, *index, V2).unwrap();
+        }
+        let next = self.end_as(producer, true, V2).unwrap();
+        assert_eq!(indexes_of(&self.write_markers()[0].partitions), indexes);
+        next
+    }
+
+    /// Returns the state and the partitions of each record from this one on.
+    fn stored_since(&self, first: usize) -> Vec<(TxnState, Vec<i32>)> {
+        let txns = self.log[first..].iter().flat_map(|record| &record.value);
+        txns.map(|txn| (txn.state, indexes_of(&txn.partitions))).collect()
+    }
+}
+
+fn indexes_of(partitions: &BTreeSet<TxnPartition>) -> Vec<i32> {
+    partitions.iter().map(|(_, index)| *index).collect()
+}
+
+#[test]
+fn a_transaction_of_a_busy_plugin_stores_only_its_beginning_and_its_decision() {
+    let mut bench = Bench::with_id(PLUGIN);
+    let first = bench.init();
+    let second = bench.commit(first, &[0, 1, 2]);
+    let before = bench.log.len();
+    bench.pass(499);
+    bench.commit(second, &[0, 2]);
+    assert_eq!(bench.txn().state, TxnState::CompleteCommit);
+    bench.pass(499);
+    let expected = [(TxnState::Ongoing, vec![0, 1, 2]), (TxnState::PrepareCommit, vec![0, 2])];
+    assert_eq!(bench.stored_since(before), expected);
+
+    bench.pass(1);
+    assert_eq!(bench.stored_since(before + 2), [(TxnState::CompleteCommit, Vec::new())]);
+    bench.crash();
+    assert_eq!(bench.work, []);
+}
+
+#[test]
+fn a_commit_whose_completion_is_not_stored_is_completed_again_after_a_replay() {
+    let mut bench = Bench::with_id(PLUGIN);
+    let first = bench.init();
+    let second = bench.commit(first, &[0, 1]);
+    bench.crash();
+    assert_eq!(bench.add_as(second, 0, V2), Err(TxnError::Concurrent));
+    let written = bench.write_markers();
+    assert_eq!((written[0].commit, written[0].producer), (true, second));
+    assert_eq!(bench.end_as(first, true, V2), Ok(second), "a repeated request");
+    bench.commit(second, &[1]);
+}
+
+#[test]
+fn every_partition_that_a_plugin_has_added_gets_a_marker_after_a_replay() {
+    for seed in 0..crate::extent::pick(10, 100) {
+        let mut dice = Dice(seed);
+        let mut bench = Bench::with_id(PLUGIN);
+        bench.init();
+        // With more partitions than are expected at most, some are forgotten again.
+        let partitions = if seed % 2 == 0 { 6 } else { 100 };
+        let mut added = BTreeSet::new();
+        for _ in 0..500 {
+            let producer = bench.txn().producer();
+            bench.fails = (dice.below(12) == 0).then_some(CoordinatorError::NotAvailable);
+            match dice.below(40) {
+                0 => bench.crash(),
+                1 => _ = bench.init_as(None),
+                2 => bench.pass(600),
+                3..=9 => _ = bench.end_as(producer, true, V2),
+                _ => {
+                    let index = i32::try_from(dice.below(partitions)).unwrap();
+                    added.extend(bench.add_as(producer, index, V2).ok().map(|()| partition("t", index)));
+                }
+            }
+            bench.fails = None;
+            for markers in bench.write_markers() {
+                assert!(added.is_subset(&markers.partitions), "seed {seed}");
+                added.clear();
+            }
+            let stored = bench.log.last().unwrap().value.as_ref().unwrap();
+            assert!(added.is_subset(&stored.partitions), "seed {seed}");
+            assert!(added.is_empty() || stored.state == TxnState::Ongoing, "seed {seed}");
+        }
+    }
 }
 
 /// A generator of random numbers from a seed.
