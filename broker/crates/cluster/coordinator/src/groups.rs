@@ -46,6 +46,7 @@ impl GroupCoordinator {
             replication_factor: options.offsets_topic_replication_factor,
             min_insync: None,
             compression: "producer",
+            codec: options.offsets_topic_codec,
             segment_bytes: options.offsets_topic_segment_bytes,
             is_compacted: true,
         };

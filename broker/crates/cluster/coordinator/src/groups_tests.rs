@@ -10,10 +10,12 @@ use bytes::Bytes;
 use millrace_cluster::{Cluster, ClusterOptions, Seams};
 use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
 use millrace_metadata::{BrokerEpoch, BrokerRegistration, Command, NewTopic, Placement, Topic};
+use millrace_model::control::Marker;
 use millrace_model::{
-    Clock, LeaderEpoch, Offload, Offset, PartitionId, Random, SystemClock, SystemRandom, Timestamp, TopicId,
+    Clock, LeaderEpoch, Offload, Offset, PartitionId, ProducerEpoch, ProducerId, Random, SystemClock, SystemRandom,
+    Timestamp, TopicId,
 };
-use millrace_partition::{AppendCondition, BatchStage, NoCounts, Options, Partitions, StageProvider};
+use millrace_partition::{Admission, AppendCondition, BatchStage, NoCounts, Options, Partitions, StageProvider};
 use millrace_storage::data_dir::DataDirs;
 use millrace_storage::io::{Disk, OsDisk};
 use std::collections::BTreeMap;
@@ -279,6 +281,48 @@ async fn waiting_members_get_an_error_when_the_coordinator_stops() {
 }
 
 #[tokio::test]
+async fn the_offsets_of_a_transaction_are_compressed_and_replayed() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path()).await;
+    node.create_topic("t").await;
+    node.commit("g", "t", 1).await.unwrap();
+    let log = node.groups.partition_for("g").await.unwrap();
+    let size_before = log.log_size();
+
+    let of_partition = |partition: i32| CommitPartition {
+        partition,
+        offset: Offset::new(7),
+        leader_epoch: LeaderEpoch::NONE,
+        metadata: Some(format!("{} read={partition}", "what all tasks of a plugin have in common ".repeat(6))),
+    };
+    let topic = CommitTopic { name: "t".into(), id: TopicId::NIL, partitions: (0..12).map(of_partition).collect() };
+    let commit = OffsetCommit {
+        group: "g".into(),
+        generation: -1,
+        member_id: String::new(),
+        instance_id: None,
+        retention_time_ms: -1,
+        knows_group_id_not_found: true,
+        topics: vec![topic],
+    };
+    let producer_id = ProducerId::new(1);
+    let producer_epoch = ProducerEpoch::new(0);
+    let Admission::Verify(guard) = log.admission(producer_id, producer_epoch) else { panic!("a transaction is open") };
+    let commit = TxnOffsetCommit { commit, producer_id, producer_epoch, guard: Some(guard) };
+    node.groups.commit_in_transaction(commit).await.unwrap();
+    let marker = Marker { producer_id, producer_epoch, committed: true, coordinator_epoch: 0 };
+    node.groups.end_transaction(log.id(), EndOfTransaction { marker, strict: false }).await.unwrap();
+    let written = log.log_size() - size_before;
+    assert!(written < 900, "{written} bytes");
+
+    drop(log);
+    node.kill().await;
+    let node = Node::start(dir.path()).await;
+    assert_eq!(node.offset("g").await, Some(7));
+    node.kill().await;
+}
+
+#[tokio::test]
 async fn a_shard_of_another_leadership_writes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path()).await;
@@ -286,7 +330,7 @@ async fn a_shard_of_another_leadership_writes_nothing() {
     let partition = node.groups.partition_for("g").await.unwrap();
     let (epoch, end) = (partition.leader_epoch().get(), partition.high_watermark());
     for other in [epoch - 1, epoch + 1] {
-        let log = PartitionLog::new(partition.clone(), LeaderEpoch::new(other));
+        let log = PartitionLog::new(partition.clone(), LeaderEpoch::new(other), None);
         let batch = Envelope::Plain.seal(Timestamp::new(0), [&(Bytes::from_static(b"key"), None)]).unwrap();
         assert_eq!(log.append(batch, AppendCondition::default()).await, Err(LogFailure::NotLeader));
         assert_eq!(log.committed(end).await, Err(LogFailure::NotLeader));

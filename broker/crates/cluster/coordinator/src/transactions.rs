@@ -61,6 +61,7 @@ impl TxnCoordinator {
             replication_factor: options.log_replication_factor,
             min_insync: Some(options.log_min_insync),
             compression: "uncompressed",
+            codec: None,
             segment_bytes: options.log_segment_bytes,
             is_compacted: true,
         };

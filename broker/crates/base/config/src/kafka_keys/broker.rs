@@ -261,7 +261,7 @@ pub(super) static BROKER: &[Key] = &[
     key("offsets.load.buffer.size", Int, Some("5242880"), AtLeast(1), Ignored, false, ""),
     key("offsets.retention.check.interval.ms", Long, Some("600000"), AtLeast(1), Acts, false, "The interval of the search for expired committed offsets."),
     key("offsets.retention.minutes", Int, Some("10080"), AtLeast(1), Acts, false, "How long the offsets of an empty group are kept."),
-    key("offsets.topic.compression.codec", Int, Some("0"), Any, Acts, false, "The codec number of batches in the offsets topic."),
+    key("offsets.topic.compression.codec", Int, Some("0"), Any, Acts, false, "The codec number of batches in the offsets topic. Unless it is set, the offsets of transactions are compressed with LZ4."),
     key("offsets.topic.num.partitions", Int, Some("50"), AtLeast(1), Acts, false, "The number of partitions of the offsets topic."),
     key("offsets.topic.replication.factor", Short, Some("3"), AtLeast(1), Acts, false, "The replication factor of the offsets topic."),
     key("offsets.topic.segment.bytes", Int, Some("104857600"), AtLeast(1), Acts, false, "The segment size of the offsets topic."),

@@ -2,6 +2,7 @@
 
 use super::keys::{BrokerKeys, Values};
 use super::{GroupSettings, KeyError, Value, invalid};
+use millrace_model::Compression;
 use std::time::Duration;
 
 /// The settings of groups, with the names of Kafka's `server.properties`.
@@ -45,11 +46,14 @@ pub struct GroupOptions {
     pub offsets_topic_replication_factor: i16,
     /// `offsets.topic.segment.bytes`.
     pub offsets_topic_segment_bytes: i32,
+    /// `offsets.topic.compression.codec`, if it is set to the number of a codec.
+    pub offsets_topic_codec: Option<Compression>,
 }
 
 impl GroupOptions {
     pub(super) fn resolve(keys: &BrokerKeys) -> Result<Self, KeyError> {
         let policy = keys.text("group.consumer.migration.policy")?.to_ascii_lowercase();
+        let codec_id: Option<i16> = keys.trimmed("offsets.topic.compression.codec").and_then(|id| id.parse().ok());
         Ok(Self {
             initial_rebalance_delay_ms: keys.number("group.initial.rebalance.delay.ms")?,
             min_session_timeout_ms: keys.number("group.min.session.timeout.ms")?,
@@ -73,6 +77,7 @@ impl GroupOptions {
             offsets_topic_partitions: keys.number("offsets.topic.num.partitions")?,
             offsets_topic_replication_factor: keys.number("offsets.topic.replication.factor")?,
             offsets_topic_segment_bytes: keys.number("offsets.topic.segment.bytes")?,
+            offsets_topic_codec: Compression::ALL.into_iter().find(|codec| Some(codec.id()) == codec_id),
         })
     }
 }

@@ -5,25 +5,42 @@ use super::machine::CoordinatorError;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use millrace_model::{Batch, LeaderEpoch, Offset, ProducerId};
+use millrace_model::{Batch, Compression, LeaderEpoch, Offset, ProducerId, rewrite};
 use millrace_partition::{AppendCondition, AppendError, Origin, PartitionHandle, ReadRequest};
 use millrace_storage::{ProducerError, ReadError};
 use std::ops::Range;
 
 /// The most bytes to read at once during a replay.
 const READ: u32 = 1024 * 1024;
+/// The sizes of the batches that are compressed. Smaller ones gain little, and a replay limits the size that it decompresses.
+const COMPRESSED_BYTES: Range<usize> = 512..1 << 20;
 
 /// A partition of this node under one leadership.
 #[derive(Clone, Debug)]
 pub struct PartitionLog {
     partition: PartitionHandle,
     epoch: LeaderEpoch,
+    codec: Option<Compression>,
 }
 
 impl PartitionLog {
-    /// Creates the log of a partition that this node leads at this epoch.
-    pub fn new(partition: PartitionHandle, epoch: LeaderEpoch) -> Self {
-        Self { partition, epoch }
+    /// Creates the log of a partition that this node leads at this epoch. `codec` is that of the broker's configs.
+    pub fn new(partition: PartitionHandle, epoch: LeaderEpoch, codec: Option<Compression>) -> Self {
+        Self { partition, epoch, codec }
+    }
+
+    /// Returns a batch as it is stored. Without a config, only the offsets of transactions are compressed: they are committed
+    /// many times a second, and those of a plugin are nearly alike.
+    fn compress(&self, batch: Batch) -> Batch {
+        let size = batch.bytes().len();
+        if !COMPRESSED_BYTES.contains(&size) {
+            return batch;
+        }
+        let is_transactional = batch.header().attributes.is_transactional();
+        let codec = self.codec.unwrap_or(if is_transactional { Compression::Lz4 } else { Compression::None });
+        let (codec, level) = self.partition.settings().compression.unwrap_or((codec, None));
+        let compressed = rewrite::recompress(&batch, codec, level, size).ok();
+        compressed.filter(|compressed| compressed.bytes().len() < size).unwrap_or(batch)
     }
 }
 
@@ -38,7 +55,7 @@ impl ShardLog for PartitionLog {
             return std::future::ready(Err(LogFailure::Refused(CoordinatorError::NotAvailable))).boxed();
         }
         let condition = AppendCondition { epoch: Some(self.epoch), ..condition };
-        let append = self.partition.append_with(batch, Origin::Coordinator, condition);
+        let append = self.partition.append_with(self.compress(batch), Origin::Coordinator, condition);
         async move {
             let appended = append.await.map_err(|error| failure(&error))?;
             Ok(appended.base_offset..appended.last_offset.next())

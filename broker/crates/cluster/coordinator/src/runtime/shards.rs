@@ -13,7 +13,8 @@ use arc_swap::ArcSwap;
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::{ApplyError, Change, Command, Delta, Image, NewTopic, Placement, Response, Topic};
 use millrace_model::{
-    Clock, IntoOrdered as _, LeaderEpoch, NodeId, Offload, PartitionId, Random, TopicId, TopicPartition, lock,
+    Clock, Compression, IntoOrdered as _, LeaderEpoch, NodeId, Offload, PartitionId, Random, TopicId, TopicPartition,
+    lock,
 };
 use millrace_partition::{PartitionHandle, Partitions};
 use std::collections::BTreeMap;
@@ -75,6 +76,8 @@ pub struct StateTopic {
     pub min_insync: Option<i32>,
     /// `compression.type`.
     pub compression: &'static str,
+    /// The codec of the batches while `compression.type` is `producer`, if the broker's configs name one.
+    pub codec: Option<Compression>,
     /// `segment.bytes`.
     pub segment_bytes: i32,
     /// If false, records stay until the coordinator deletes them.
@@ -246,7 +249,7 @@ impl<M: Machine> Shards<M> {
         }
         let (shard, task) = Shard::new(ShardContext {
             name: format!("{}-{}", self.topic.name, partition.index()).into(),
-            log: Arc::new(PartitionLog::new(partition.clone(), epoch)),
+            log: Arc::new(PartitionLog::new(partition.clone(), epoch, self.topic.codec)),
             options: self.setup.options.clone(),
             append_timeout: self.setup.append_timeout,
             work: self.setup.work.clone(),
@@ -350,8 +353,16 @@ impl<M: Machine> Shards<M> {
     }
 
     async fn create(&self) -> Result<(), CoordinatorError> {
-        let StateTopic { name, partitions, replication_factor, min_insync, compression, segment_bytes, is_compacted } =
-            &self.topic;
+        let StateTopic {
+            name,
+            partitions,
+            replication_factor,
+            min_insync,
+            compression,
+            segment_bytes,
+            is_compacted,
+            ..
+        } = &self.topic;
         let node_context = &self.node_context;
         let brokers = i16::try_from(node_context.cluster.expected_brokers()).unwrap_or(i16::MAX);
         // Kafka refuses to create the topic if there are fewer brokers than replicas. Here a single node must work with the default

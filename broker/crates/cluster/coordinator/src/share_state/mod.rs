@@ -44,6 +44,7 @@ impl ShareStates {
             replication_factor: options.topic_replication_factor,
             min_insync: Some(options.topic_min_insync),
             compression: "producer",
+            codec: None,
             segment_bytes: options.topic_segment_bytes,
             is_compacted: false,
         };
