@@ -132,4 +132,4 @@ pub use stage::{BatchStage, Generation, RecordOffsets, RecordRejection, StageCon
 pub use stalls::{StallDetector, StalledOperation};
 pub use state::{AppendCondition, Appended, CurrentSettings, Location, Origin};
 pub use throttle::Throttle;
-pub use waiters::{Changes, Waiter};
+pub use waiters::{Changes, Waiter, waking_together};

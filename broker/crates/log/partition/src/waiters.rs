@@ -5,11 +5,38 @@
 //! anyway.
 
 use millrace_model::{NodeId, TopicPartition, lock};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+thread_local! {
+    /// The waiters whose partitions have changed, while [`waking_together`] runs on this thread.
+    static POSTPONED: RefCell<Option<Vec<Arc<Waiter>>>> = const { RefCell::new(None) };
+}
+
+/// Makes appends to several partitions, and wakes their waiters after the last one. Otherwise a follower's fetch would return with
+/// the first batch, and need further round trips for the others.
+pub fn waking_together<T>(appends: impl FnOnce() -> T) -> T {
+    let _wakes = PostponedWakes { outer: POSTPONED.replace(Some(Vec::new())) };
+    appends()
+}
+
+/// Wakes the postponed waiters when it is dropped, also after a panic.
+struct PostponedWakes {
+    /// Those of an enclosing call.
+    outer: Option<Vec<Arc<Waiter>>>,
+}
+
+impl Drop for PostponedWakes {
+    fn drop(&mut self) {
+        for waiter in POSTPONED.replace(self.outer.take()).unwrap_or_default() {
+            waiter.wake();
+        }
+    }
+}
 
 /// A waiting request, registered with one or more partitions.
 #[derive(Debug, Default)]
@@ -62,6 +89,13 @@ impl Waiter {
     pub async fn woken(&self) {
         self.notify.notified().await;
     }
+
+    fn wake(&self) {
+        self.notify.notify_one();
+        if let Some((changes, _)) = &self.reports_to {
+            changes.notify.notify_one();
+        }
+    }
 }
 
 /// The waiting requests of a partition.
@@ -111,11 +145,14 @@ impl Waiters {
             return;
         }
         for waiter in lock(&self.list).waiters.values() {
-            waiter.notify.notify_one();
+            // This is never postponed, or a fetch meanwhile would count the follower as caught up.
             if let Some((changes, at)) = &waiter.reports_to {
                 lock(&changes.partitions).insert(*at);
-                changes.notify.notify_one();
             }
+            POSTPONED.with_borrow_mut(|postponed| match postponed {
+                Some(postponed) => postponed.push(Arc::clone(waiter)),
+                None => waiter.wake(),
+            });
         }
     }
 }
@@ -123,6 +160,22 @@ impl Waiters {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::FutureExt;
+
+    #[test]
+    fn appends_that_belong_together_wake_their_waiters_after_the_last_one() {
+        let waiters = Waiters::default();
+        let waiter = Waiter::new();
+        waiters.add(&waiter);
+        let is_woken = || waiter.woken().now_or_never().is_some();
+        waking_together(|| {
+            waiters.wake();
+            assert!(!is_woken());
+        });
+        assert!(is_woken());
+        waiters.wake();
+        assert!(is_woken(), "later appends wake at once");
+    }
 
     #[tokio::test]
     async fn a_wake_between_adding_and_waiting_is_not_lost() {

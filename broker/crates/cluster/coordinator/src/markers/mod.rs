@@ -20,9 +20,11 @@ use super::txn::{TxnPartition, WriteMarkers};
 use millrace_metadata::CONSUMER_OFFSETS;
 use millrace_model::control::Marker;
 use millrace_model::{PartitionId, TopicPartition, join_all};
-use millrace_partition::{AppendCondition, AppendError, Origin};
+use millrace_partition::{AppendCondition, AppendError, Origin, waking_together};
 use millrace_storage::ProducerError;
 use remote::RemoteMarkers;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,7 +76,8 @@ impl MarkerWriter {
         };
         let end = EndOfTransaction { marker, strict: work.version.bumps_epoch() };
         let each = work.partitions.iter().map(|partition| self.write_until_done(work, partition, end, is_current));
-        join_all(each).await.into_iter().all(|is_written| is_written)
+        let mut all = pin!(join_all(each));
+        poll_fn(|task| waking_together(|| all.as_mut().poll(task))).await.into_iter().all(|is_written| is_written)
     }
 
     async fn write_until_done(

@@ -139,7 +139,7 @@ async fn admission(cx: &RequestContext, request: &TxnOffsetCommitRequest) -> Res
     if cx.version < ADDS_PARTITION && !partition.settings().verifies_transactions {
         return Ok(None);
     }
-    let retries = Retries::new(&cx.server, cx.version >= ADDS_PARTITION);
+    let mut retries = Retries::new(&cx.server, cx.version >= ADDS_PARTITION);
     loop {
         let guard = match partition.admission(producer.id, producer.epoch) {
             Admission::Open => return Ok(None),

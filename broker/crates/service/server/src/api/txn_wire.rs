@@ -12,28 +12,32 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a request is repeated while the last transaction of the producer is ending, and the time between two attempts.
+/// How long a request is repeated while the last transaction of the producer is ending.
 /// The ending takes three round trips between the nodes, which come on top.
 const RETRY_FOR: Duration = Duration::from_millis(100);
-const RETRY_AFTER: Duration = Duration::from_millis(20);
+/// The time between two attempts. It doubles from the first to the longest, because most markers take one sync or round trip.
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(20);
 
 /// Repeats the request to the coordinator while the markers of the producer's last transaction are being written. The caller
 /// must take new guards before each attempt, because such a marker invalidates them.
 pub(super) struct Retries {
     until: Option<Instant>,
+    pause: Duration,
 }
 
 impl Retries {
     /// Only requests that add partitions are repeated. Older clients have added them before.
     pub(super) fn new(context: &Context, adds: bool) -> Self {
-        Self { until: adds.then(|| Instant::now() + context.cluster.stretch(RETRY_FOR)) }
+        Self { until: adds.then(|| Instant::now() + context.cluster.stretch(RETRY_FOR)), pause: FIRST_PAUSE }
     }
 
     /// Returns true after a short wait if the request should be repeated.
-    pub(super) async fn again(&self, error: Option<TxnError>) -> bool {
+    pub(super) async fn again(&mut self, error: Option<TxnError>) -> bool {
         let again = error == Some(TxnError::Concurrent) && self.until.is_some_and(|until| Instant::now() < until);
         if again {
-            tokio::time::sleep(RETRY_AFTER).await;
+            tokio::time::sleep(self.pause).await;
+            self.pause = LONGEST_PAUSE.min(2 * self.pause);
         }
         again
     }

@@ -14,6 +14,7 @@ use millrace_coordinator::txn::TxnVersion;
 use millrace_metadata::TRANSACTION_STATE;
 use millrace_model::control::Marker;
 use millrace_model::{PartitionId, ProducerId, join_all};
+use millrace_partition::waking_together;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use millrace_protocol::messages::write_txn_markers_response::{
@@ -23,6 +24,8 @@ use millrace_protocol::messages::{
     ProducerId as WireProducerId, TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
 
 /// The results by producer, topic and partition.
 type Outcomes = BTreeMap<WireProducerId, BTreeMap<TopicName, BTreeMap<i32, ErrorCode>>>;
@@ -38,8 +41,12 @@ pub(super) async fn handle(cx: RequestContext, request: WriteTxnMarkersRequest) 
     // The markers are appended in this order, and then wait for the replicas of their partitions together.
     let codes = writes.iter().map(|(marker, topic, index)| write(cx, marker, topic, PartitionId::new(*index)));
     let is_allowed = cx.holds_on_cluster(Operation::ClusterAction) || cx.allows(Operation::Alter, Resource::CLUSTER);
-    let codes =
-        if is_allowed { join_all(codes).await } else { vec![ErrorCode::ClusterAuthorizationFailed; writes.len()] };
+    let codes = if is_allowed {
+        let mut all = pin!(join_all(codes));
+        poll_fn(|task| waking_together(|| all.as_mut().poll(task))).await
+    } else {
+        vec![ErrorCode::ClusterAuthorizationFailed; writes.len()]
+    };
     // The response contains each producer once, and none whose marker names no partition.
     let mut outcomes = Outcomes::new();
     for ((marker, topic, index), code) in writes.into_iter().zip(codes) {

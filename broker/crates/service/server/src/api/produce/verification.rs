@@ -7,7 +7,7 @@ use crate::stalls::Writes;
 use millrace_access::Identity;
 use millrace_coordinator::txn::{ProducerIdentity, TxnError, TxnPartition};
 use millrace_model::{ProducerEpoch, ProducerId};
-use millrace_partition::{Admission, AppendCondition, AppendError, RefusalReason};
+use millrace_partition::{Admission, AppendCondition, AppendError, RefusalReason, waking_together};
 use millrace_protocol::{ApiKey, ErrorCode};
 use millrace_storage::ProducerError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ pub(super) async fn verify(production: &mut Production, transactional_id: &str) 
     let version = production.version;
     let context = Arc::clone(&production.context);
     let adds_partitions = version >= ADDS_PARTITIONS;
-    let retries = Retries::new(&context, adds_partitions);
+    let mut retries = Retries::new(&context, adds_partitions);
     let verdicts = loop {
         let asked = ask(&context, questions(production), transactional_id, adds_partitions);
         let writes = Writes::of(&context, &production.connection);
@@ -38,6 +38,12 @@ pub(super) async fn verify(production: &mut Production, transactional_id: &str) 
             }
         }
     };
+    waking_together(|| conclude_all(production, &verdicts));
+}
+
+/// Appends or refuses the unverified batches.
+fn conclude_all(production: &mut Production, verdicts: &Verdicts) {
+    let version = production.version;
     for (caller, batch) in production.batches_with_caller() {
         let BatchState::Unverified(unverified) = batch else { continue };
         let key = (
