@@ -45,7 +45,8 @@ impl TypingProblems {
         }
     }
 
-    /// Looks at the first record of a batch whose topic does not say what its values are. The first plugin must read JSON.
+    /// Looks at the first record of a batch whose topic does not say what its values are. The caller has checked
+    /// that the first plugin reads JSON.
     pub fn observe(&self, records: &[u8]) {
         if let Some((plugin, slot)) = &self.format
             && let Some(looks) = looks(records)

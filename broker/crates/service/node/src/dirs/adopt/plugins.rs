@@ -27,7 +27,7 @@ fn attachment(plugin: PluginReference) -> Attachment {
 /// Returns the registration that an attachment needs. The size of a user's component is not known.
 pub(super) fn registration(plugin: &PluginReference, builtins: &[Builtin], image: &Image) -> Plugin {
     let PluginReference { name, version, hash } = plugin;
-    // A log does not say which plugins are built in. As a user's, such a plugin would take the name from later versions.
+    // A log does not say which plugins are built in. Registered as a user's, one would hide all later versions.
     match builtins.iter().find(|builtin| builtin.name == name && builtin.version == version) {
         Some(builtin) => builtin.entry(image),
         None => Plugin::new(name, version, *hash, 0),
