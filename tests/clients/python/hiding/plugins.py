@@ -60,12 +60,20 @@ def members(value):
     return {name: it for name, it in value.data.items() if not it.is_unseen}
 
 
+def named(holder, name):
+    """Returns the field of a record that has a name, or else the one to which a later version gives it."""
+    renamed = [member for member in members(holder).values() if name in member.later_names]
+    return members(holder).get(name, renamed[0] if renamed else None)
+
+
 class Chain:
     """The plugins of a setup, and the records after them."""
 
     def __init__(self, subject, messages, is_removable):
         self.subject, self.dice, self.messages, self.is_removable = subject, subject.dice, messages, is_removable
         self.plugins, self.must_fit, self.is_reshaped = [], True, False
+        # The values that an allow-list keeps by a later name, each with the position of that plugin and its own name.
+        self.kept_as_later = []
 
     def add(self, stage, must_fit, choices=None):
         """Appends a plugin. With `must_fit`, its results must fit the schemas of the records."""
@@ -119,13 +127,48 @@ class Chain:
         """A changed field passes through JSON, where a text is no value for bytes. So the output must not have promoted it."""
         return field.type.plain() == STRING and field.id not in self.subject.promoted
 
-    def pick(self, accepts, in_all=False, depth=3):
+    def reached(self, path):
+        """Returns the values to which a path leads, also in the versions in which its fields have earlier names."""
+        found = [message.value for message in self.messages]
+        for name in path:
+            found = [member for value in found for holder in objects(value) if (member := named(holder, name))]
+        return found
+
+    def renamed_on(self, path):
+        """Returns the values on a path that it finds by a later name, each with that name."""
+        steps = [(value, name) for at, name in enumerate(path) for value in self.reached(path[: at + 1])]
+        return [(value, name) for value, name in steps if name != value.field.name and name in value.later_names]
+
+    def mixes_versions(self, path):
+        """Returns true if a path has the later name of a field whose earlier one is in a config. No version has both."""
+        words = re.findall(r"\w+", str([plugin.config for plugin in self.plugins]))
+        return any(value.field.name in words for value, _ in self.renamed_on(path))
+
+    def show_as(self, field, name):
+        """A result in JSON has a field of an earlier version under the name by which the config has found it."""
+        if self.must_fit:
+            return
+        for holder in (value for message in self.messages for value in message.value.walk()):
+            if holder.type.kind == "record":
+                holder.data = {name if member.field is field else own: member for own, member in holder.data.items()}
+
+    def pick(self, accepts, in_all=False, depth=3, by_later_names=False):
         """Returns a path and its values. With `in_all`, each record has exactly one there, in visible objects."""
         places = [(path, values) for path, values in self.places().items() if len(path) <= depth]
-        for path, values in self.dice.sample(places, len(places)):
+        for path, own_values in self.dice.sample(places, len(places)):
+            values = self.reached(path)
+            if len(values) > len(own_values) and (not by_later_names or self.mixes_versions(path)):
+                continue
             if all(self.is_usable(it) and accepts(it) for it in values) and (not in_all or self.is_in_all(path)):
                 return path, values
         return None, []
+
+    def pick_hidden(self, accepts):
+        """Like `pick`, for a path that is to be hidden in all versions."""
+        path, values = self.pick(accepts, by_later_names=True)
+        for value, name in self.renamed_on(path or ()):
+            self.show_as(value.field, name)
+        return path, values
 
     def is_in_all(self, path):
         for message in self.messages:
@@ -163,6 +206,10 @@ class Chain:
 
         for message in self.messages:
             visit(message.value, False)
+        # The manual does not promise the later name if a config of the stage also has the earlier one.
+        for at, own_name, value in self.kept_as_later:
+            configs = [plugin.config for plugin in self.plugins if plugin.stage == self.plugins[at].stage]
+            value.is_unchecked |= own_name in re.findall(r"\w+", str(configs))
 
     def by_tags(self):
         any_tags = self.dice.choice([[PII], [PII, SECRET]])
@@ -180,7 +227,7 @@ class Chain:
         return dataclasses.replace(plugin, hides=True)
 
     def by_path(self):
-        path, values = self.pick(lambda it: not self.must_fit or self.stays_string(it.field))
+        path, values = self.pick_hidden(lambda it: not self.must_fit or self.stays_string(it.field))
         if not path:
             return None
         fields = [".".join(path)]
@@ -199,7 +246,7 @@ class Chain:
         return not self.must_fit or self.is_removable(value.field)
 
     def remove(self):
-        path, values = self.pick(self.can_remove)
+        path, values = self.pick_hidden(self.can_remove)
         if not path:
             return None
         for value in values:
@@ -213,6 +260,8 @@ class Chain:
             return None
         is_connect = self.dice.random() < 0.25
         paths = self.keep_below((), self.places(), 1 if is_connect else 2)
+        for message in self.messages:
+            self.keep_only(message.value, [path.split(".") for path in paths])
         if is_connect:
             plugin = Plugin("connect-transforms", {"type": "ReplaceField$Value", "include": ",".join(paths)})
         else:
@@ -220,7 +269,7 @@ class Chain:
         return dataclasses.replace(plugin, hides=True, is_allow_list=True)
 
     def keep_below(self, parent, places, depth):
-        """Chooses the paths to keep below one, and hides the other fields."""
+        """Chooses the paths to keep below one, and hides the unseen fields that have none of the names there."""
         below = {path: values for path, values in places.items() if path[:-1] == parent}
         certain, kept = self.dice.choice(list(below)), []
         names = {path[-1] for path in below}
@@ -229,8 +278,6 @@ class Chain:
                 hide(value, "an allow-list", is_removed=True)
         for path, values in below.items():
             if path != certain and all(map(self.can_remove, values)) and self.dice.random() < 0.4:
-                for value in values:
-                    hide(value, "an allow-list", is_removed=True)
                 continue
             is_object = all(it.type.kind == "record" and not it.hidden and members(it) for it in values)
             if len(path) < depth and is_object and self.dice.random() < 0.6:
@@ -238,6 +285,19 @@ class Chain:
             else:
                 kept.append(".".join(path))
         return kept
+
+    def keep_only(self, value, paths):
+        """Hides the fields of a value to which none of the paths leads."""
+        for holder in objects(value):
+            for own_name, member in members(holder).items():
+                leading = [path for path in paths if path[0] == own_name]
+                if not leading and (leading := [path for path in paths if named(holder, path[0]) is member]):
+                    self.kept_as_later.append((len(self.plugins), own_name, member))
+                    self.show_as(member.field, leading[0][0])
+                if not leading:
+                    hide(member, "an allow-list", is_removed=True)
+                elif all(len(path) > 1 for path in leading):
+                    self.keep_only(member, [path[1:] for path in leading])
 
     def is_numbered(self):
         numbers = [it.value.data["seq"] for it in self.messages] if self.is_in_all(("seq",)) else []

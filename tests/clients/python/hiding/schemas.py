@@ -127,6 +127,11 @@ class Subject:
     def names(self, field):
         return {it.name for it in self.forms(field)}
 
+    def later_names(self, field, version):
+        """Returns the names that a field has in the versions after one."""
+        later = itertools.dropwhile(lambda other: other is not version, self.versions)
+        return tuple(form.name for other in later for _, form in other.fields() if form.id == field)
+
     def tags_within(self, field):
         """Returns the tags of a field, and of all fields that its type can have."""
         tags, seen, types = self.tags(field.id), set(), [field.type]

@@ -94,6 +94,7 @@ class Value:
     field: Field | None = None  # The field in which it stands now.
     tags: frozenset = frozenset()  # Those of the field in which it was produced, and of the fields around that.
     place_tags: frozenset = frozenset()  # Those for which a plugin may hide it, though it need not.
+    later_names: tuple = ()  # A config can also name the field as a later version does.
     origin: str = "a field"
     is_unseen: bool = False  # The JSON of the record does not show it.
     may_be_shown: bool = False  # It is unseen, but a plugin may get it, because its config concerns it.
@@ -209,6 +210,7 @@ class Producer:
             kind = NULL if field.oneof and chosen[field.oneof] is not field else field.type
             value = self.value(kind, tags | self.tags[field.id], inner, depth + 1)
             value.field, value.place_tags = field, self.tags[field.id] | self.twin_tags(field)
+            value.later_names = self.subject.later_names(field.id, self.version)
             value.is_unseen = form == PROTOBUF and (is_unknown or field.is_extension)
             yield field.name, value
 
