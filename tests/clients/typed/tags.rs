@@ -42,6 +42,25 @@ fn a_renamed_field_keeps_its_tag_also_behind_a_repartition_and_in_a_copy() {
 }
 
 #[test]
+fn a_path_with_the_present_name_of_a_field_keeps_or_removes_it_in_earlier_records() {
+    let Some(broker) = start() else { return };
+    let schema =
+        |name: &str| format!("message E {{ ?string id = 1; ?P {name} = 2; }} message P {{ ?string pin = 1; }}");
+    let earlier = proto(&broker, "events-value", &schema("owner"));
+    proto(&broker, "events-value", &schema("first_owner"));
+    let view = |config: &str| {
+        let project = plugin("project-fields", "fetch", &format!("config = {{ {config} }}"));
+        format!("kind = 'view'\nof = 'events'\n{AS_JSON}{project}")
+    };
+    let kept = view("keep = ['first_owner']");
+    let removed = view("remove = ['first_owner.pin']");
+    apply(&broker, &[("events", TYPED), ("kept", &kept), ("removed", &removed)]);
+    store(&broker, "events", &[record(&[earlier, field(1, b"7"), field(2, &field(1, b"secret"))].concat())]);
+    assert_eq!(values(&broker, "kept", 1), [r#"{"first_owner":{"pin":"secret"}}"#]);
+    assert_eq!(values(&broker, "removed", 1), [r#"{"id":"7","first_owner":{}}"#]);
+}
+
+#[test]
 fn a_value_that_loses_its_schema_before_a_repartition_keeps_its_tags() {
     let Some(broker) = start() else { return };
     let cast = before_internal_topic("cast-fields", "config = { fields = { id = 'string' } }");

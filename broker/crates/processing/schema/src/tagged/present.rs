@@ -170,7 +170,11 @@ impl Search<'_> {
         for &(id, at, name) in &self.known {
             let fields = self.outline.records.get(&id).map_or(&[][..], |record| &record.fields);
             let is_hidden = |name: &String| self.paths.iter().flatten().any(|it| it == name);
-            let is_unknown = fields.get(at).is_some_and(|it| !mentions(configs, &it.name) && !is_hidden(&it.name));
+            let is_mentioned = |own: &str| {
+                // The later name can contain the earlier one, as `full_name` contains `name`.
+                if name.contains(own) { mentions(&configs.replace(name, " "), own) } else { mentions(configs, own) }
+            };
+            let is_unknown = fields.get(at).is_some_and(|it| !is_mentioned(&it.name) && !is_hidden(&it.name));
             let is_taken = fields.iter().any(|field| field.name == name)
                 || self.found.iter().any(|((record, _), new)| *record == id && new == name);
             if is_unknown && !is_taken && mentions(configs, name) {
