@@ -93,6 +93,34 @@ fn an_owner_overrides_readers_which_then_stay_stopped_until_their_files_are_appl
 }
 
 #[test]
+fn a_hidden_topic_whose_name_is_a_word_of_a_message_is_hidden_only_where_the_message_names_it() {
+    let site = Site::start();
+    site.grant("alice", &["all topic hr-*"]);
+    site.grant("bob", &["all topic query", "all topic bob*", "read topic hr-*"]);
+    site.apply("alice", &[PEOPLE]);
+    site.apply("bob", &[&CITIES.replace("bob.cities", "query"), CITIES]);
+    site.grant("eve", &["describe topic bob*"]);
+
+    let preview = site.ok("alice", "POST /v1/preview", &json!({"delete-topics-cascade": ["hr-people"]}));
+    let impacts = preview["impacts"].as_array().unwrap();
+    let reasons = impacts.iter().filter(|impact| impact["stops"] == true).map(|impact| &impact["reason"]);
+    let stops =
+        "the query of (hidden) stops until its file is applied again, because hr-people, a source of it, was deleted";
+    assert_eq!(Vec::from_iter(reasons), [stops, stops], "{preview}");
+
+    let more = PEOPLE.replace("partitions = 1", "partitions = 2");
+    let (_, refusal) = site.ask("alice", "POST /v1/apply", &files(&[&more]));
+    let reason = refusal["problems"][0]["reason"].as_str().unwrap();
+    assert!(reason.starts_with("the query of (hidden) keeps state") && reason.contains("in [query]"), "{reason}");
+
+    site.ok("alice", "POST /v1/topics/hr-people/partitions", &json!({"total": 2, "cascade": true}));
+    await_stopped(&site, "eve", &["topic bob.cities"]);
+    let shown = site.get("eve", "/v1/problems").to_string();
+    assert!(shown.contains("the query has stopped, because its source (hidden) got more"), "{shown}");
+    assert!(shown.contains("the query then starts over") && !shown.contains("own_words"), "{shown}");
+}
+
+#[test]
 fn a_reader_that_has_lost_its_right_needs_no_override() {
     let site = shared(&[COPY, CITIES, VIEW, PRICED]);
     site.grant("bob", &["all topic bob*"]);

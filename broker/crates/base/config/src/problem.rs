@@ -1,6 +1,7 @@
 //! Errors in configurations, with their places.
 
 use itertools::Itertools as _;
+use millrace_model::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Write as _};
@@ -34,7 +35,12 @@ impl FileLocation {
 
     /// Creates a problem at this place.
     pub fn problem(&self, reason: impl ToString) -> Problem {
-        Problem { place: self.clone(), column: 0, reason: reason.to_string(), missing_topic: None }
+        Problem { place: self.clone(), column: 0, reason: reason.to_string(), missing_topic: None, message: None }
+    }
+
+    /// Like [`Self::problem`], for a reason that can name a topic which the author of the file may not describe.
+    pub fn problem_with(&self, reason: &Message) -> Problem {
+        Problem { message: Some(Box::new(reason.clone())), ..self.problem(reason) }
     }
 }
 
@@ -53,6 +59,9 @@ pub struct Problem {
     /// The output, the input or the dead-letter topic of a plugin, if the problem is that it does not exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_topic: Option<Box<str>>,
+    /// The reason with its operands, from which the HTTP port renders it for its caller.
+    #[serde(skip)]
+    pub message: Option<Box<Message>>,
 }
 
 const fn is_zero(number: &usize) -> bool {

@@ -305,7 +305,7 @@ impl Image {
             self.version.require(Rule::Declarations)?;
             if let Some(other) = self.plugins().find(|it| it.name != plugin.name && it.java_classes.contains(class)) {
                 let reason = format!("{} already stands for {class}; delete that plugin first", other.reference());
-                return Err(ApplyError::Request { reason });
+                return Err(ApplyError::request(reason));
             }
         }
         let key = (plugin.name.clone(), plugin.version.clone());
@@ -340,7 +340,7 @@ impl Image {
 
 pub(crate) fn check_keys<'a>(mut keys: impl Iterator<Item = &'a String>) -> Result<(), ApplyError> {
     if keys.any(String::is_empty) {
-        return Err(ApplyError::Config { key: String::new(), reason: "the config name is empty".to_owned() });
+        return Err(ApplyError::Config { key: String::new(), reason: "the config name is empty".into() });
     }
     Ok(())
 }

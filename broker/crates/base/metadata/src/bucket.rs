@@ -246,7 +246,7 @@ impl Topic {
 }
 
 fn refused<T>(reason: impl ToString) -> Result<T, ApplyError> {
-    Err(ApplyError::request(reason))
+    Err(ApplyError::request(reason.to_string()))
 }
 
 impl Image {

@@ -345,7 +345,7 @@ impl Connector {
                 self.topics.extend(topics.iter().cloned());
                 if self.topics.len() > MOST_CONNECTOR_TOPICS {
                     let reason = format!("a connector can use at most {MOST_CONNECTOR_TOPICS} topics");
-                    return Err(ApplyError::Request { reason });
+                    return Err(ApplyError::request(reason));
                 }
             }
             ConnectorChange::Ended(id) => self.ending.retain(|(ending, _)| ending != id),

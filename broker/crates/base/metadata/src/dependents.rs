@@ -10,10 +10,9 @@
 //! - A stopped dependent prevents no further change of a user's topic.
 
 use crate::{ApplyError, Attachment, Command, Image, InternalTopic, Loss, Response, Stage, Topic, topic_of_file};
-use millrace_model::{IntoOrdered as _, ProblemSubject, TopicId};
+use millrace_model::{IntoOrdered as _, Message, ProblemSubject, TopicId, message};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
 /// The topic config that overrides the dependents of a topic if it is `stop`. It is for clients that have no option for that.
@@ -42,7 +41,8 @@ pub enum DependentPart {
 }
 
 /// A view, a query or a plugin that uses another topic.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display, Serialize, Deserialize)]
+#[display("{}", self.message())]
 pub struct Dependent {
     /// The topic that has it.
     pub topic: String,
@@ -67,7 +67,7 @@ pub struct Conflict {
     /// The dependent.
     pub dependent: Dependent,
     /// See [`Stop::cause`].
-    pub cause: String,
+    pub cause: Message,
 }
 
 /// The dependents that a change may stop, beside those of the topics that have `millrace.dependents=stop`.
@@ -94,40 +94,44 @@ impl DependentPart {
     }
 }
 
-impl fmt::Display for Dependent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Dependent {
+    /// Returns its name in a sentence.
+    pub fn message(&self) -> Message {
         let file = topic_of_file(&self.topic);
         match &self.part {
-            DependentPart::View => write!(f, "the view {file}"),
-            DependentPart::Query => write!(f, "the query of {file}"),
-            DependentPart::Pipeline(stage) => write!(f, "the {stage} stage of {file}"),
-            DependentPart::Step(name) => write!(f, "the plugin {name} of {file}"),
+            DependentPart::View => message!("the view {file}", file),
+            DependentPart::Query => message!("the query of {file}", file),
+            DependentPart::Pipeline(stage) => message!("the {stage} stage of {file}", stage, file),
+            DependentPart::Step(name) => message!("the plugin {name} of {file}", name, file),
         }
     }
 }
 
 impl Conflict {
     /// Returns what an override does to the dependent, as a sentence.
-    pub fn consequence(&self) -> String {
-        let Self { dependent, cause, .. } = self;
-        match dependent.part {
-            DependentPart::View => format!("{dependent} is deleted, because {cause}"),
-            _ => format!("{dependent} stops until its file is applied again, because {cause}"),
+    pub fn consequence(&self) -> Message {
+        let dependent = self.dependent.message();
+        let cause = &self.cause;
+        match self.dependent.part {
+            DependentPart::View => message!("{dependent} is deleted, because {cause}", dependent, cause),
+            _ => message!("{dependent} stops until its file is applied again, because {cause}", dependent, cause),
         }
     }
 }
 
 impl Stop {
     /// Returns what the owner of the dependent has to do. `topic` has this mark.
-    pub fn next_step(&self, topic: &str) -> String {
+    pub fn next_step(&self, topic: &str) -> Message {
         let file = topic_of_file(topic);
         let effect = match self.part {
             DependentPart::Query => "the query then starts over with what its sources have",
             DependentPart::Step(_) => "the plugin then continues at its offsets",
             DependentPart::View | DependentPart::Pipeline(_) => "until then, its clients get a retriable error",
         };
-        format!(
-            "make the file of {file} fit the topics as they are now, and apply it, even if it is unchanged; {effect}"
+        message!(
+            "make the file of {file} fit the topics as they are now, and apply it, even if it is unchanged; {effect}",
+            file,
+            effect = Message::from(effect)
         )
     }
 }
@@ -201,7 +205,7 @@ impl Image {
         let conflicts = uses.filter(|it| it.can_be_overridden()).map(|it| Conflict {
             changed: it.used.id,
             dependent: it.dependent(),
-            cause: format!("{}, {} of it, was deleted", it.used.name, it.role),
+            cause: message!("{topic}, {role} of it, was deleted", topic = it.used.name, role = Message::from(it.role)),
         });
         conflicts.collect()
     }
@@ -210,7 +214,12 @@ impl Image {
         let conflicts = self.broken_tables(before, after).into_iter().map(|broken| Conflict {
             changed: before.id,
             dependent: Dependent { topic: broken.user.name.clone(), part: DependentPart::of(broken.attachment) },
-            cause: format!("its table {} got another {}, and {}", before.name, broken.key, broken.why),
+            cause: message!(
+                "its table {table} got another {key}, and {why}",
+                table = before.name,
+                key = broken.key,
+                why = Message::from(broken.why)
+            ),
         });
         conflicts.collect()
     }
@@ -295,7 +304,7 @@ impl Image {
             return self.delete_view(&topic, now);
         }
         let mut stopped = Topic::clone(&topic);
-        stopped.stops.push(Stop { part: dependent.part.clone(), cause: cause.clone() });
+        stopped.stops.push(Stop { part: dependent.part.clone(), cause: cause.to_string() });
         self.put_topic(Arc::new(stopped));
         if dependent.part == DependentPart::Query {
             // It can only start over, and its state would keep rows that its sources no longer have.
@@ -349,7 +358,10 @@ fn conflicts_of_partitions(topic: &Topic) -> Vec<Conflict> {
     let conflicts = marks.map(|mark| Conflict {
         changed: topic.id,
         dependent: Dependent { topic: mark.topic.clone(), part: DependentPart::Query },
-        cause: format!("its source {} got more partitions, and a key that moves would count as two", topic.name),
+        cause: message!(
+            "its source {topic} got more partitions, and a key that moves would count as two",
+            topic = topic.name
+        ),
     });
     conflicts.collect()
 }

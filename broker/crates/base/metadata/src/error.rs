@@ -2,7 +2,7 @@
 
 use crate::dependents::HOW_TO_OVERRIDE;
 use crate::names::NameFault;
-use millrace_model::{LeaderEpoch, NodeId, PartitionId, TopicId};
+use millrace_model::{LeaderEpoch, Message, NodeId, PartitionId, TopicId, message};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -20,7 +20,7 @@ pub enum ApplyError {
     #[error("Topic name is invalid: {0}")]
     TopicName(NameFault),
     /// INVALID_TOPIC_EXCEPTION: the name differs from an existing one only in '.' and '_'.
-    #[error("Topic '{name}' collides with existing topic: {existing}")]
+    #[error("{}", self.message())]
     TopicCollides {
         /// The requested name.
         name: String,
@@ -117,7 +117,7 @@ pub enum ApplyError {
         reason: String,
     },
     /// INVALID_REQUEST: a view has no partitions, configs or views of its own.
-    #[error("{view} is a view of {source_topic}, which has its records, partitions and configs")]
+    #[error("{}", self.message())]
     IsView {
         /// The view's name.
         view: String,
@@ -125,7 +125,7 @@ pub enum ApplyError {
         source_topic: String,
     },
     /// INVALID_REQUEST: a topic cannot be deleted before its views.
-    #[error("{topic} cannot be deleted, because {view} is a view of it; delete the view first, {HOW_TO_OVERRIDE}")]
+    #[error("{}", self.message())]
     HasView {
         /// The topic's name.
         topic: String,
@@ -139,12 +139,12 @@ pub enum ApplyError {
         reason: String,
     },
     /// INVALID_CONFIG
-    #[error("Invalid value for configuration {key}: {reason}")]
+    #[error("{}", self.message())]
     Config {
         /// The config's name.
         key: String,
         /// The reason.
-        reason: String,
+        reason: Message,
     },
     /// INVALID_REQUEST: the configs are not those of [`Command::ExpectConfig`](crate::Command::ExpectConfig), or what a change of the
     /// schema registry relies on has changed. The proposer must read them and try again.
@@ -170,7 +170,7 @@ pub enum ApplyError {
         hash: String,
     },
     /// The plugin cannot be removed because it is attached to a topic.
-    #[error("plugin {plugin} is attached to topic {topic}; detach it first")]
+    #[error("{}", self.message())]
     PluginInUse {
         /// `name@version`.
         plugin: String,
@@ -292,13 +292,39 @@ pub enum ApplyError {
     #[error("{reason}")]
     Request {
         /// The reason.
-        reason: String,
+        reason: Message,
     },
 }
 
 impl ApplyError {
-    pub(crate) fn request(reason: impl ToString) -> Self {
-        Self::Request { reason: reason.to_string() }
+    pub(crate) fn request(reason: impl Into<Message>) -> Self {
+        Self::Request { reason: reason.into() }
+    }
+
+    /// Returns its text. The errors that can name a topic which the command does not name have that as an operand.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::TopicCollides { name, existing } => {
+                message!("Topic '{name}' collides with existing topic: {existing}", name, existing)
+            }
+            Self::IsView { view, source_topic } => message!(
+                "{view} is a view of {source_topic}, which has its records, partitions and configs",
+                view,
+                source_topic
+            ),
+            Self::HasView { topic, view } => message!(
+                "{topic} cannot be deleted, because {view} is a view of it; delete the view first, {how_to_override}",
+                topic,
+                view,
+                how_to_override = Message::from(HOW_TO_OVERRIDE)
+            ),
+            Self::Config { key, reason } => message!("Invalid value for configuration {key}: {reason}", key, reason),
+            Self::PluginInUse { plugin, topic } => {
+                message!("plugin {plugin} is attached to topic {topic}; detach it first", plugin, topic)
+            }
+            Self::Request { reason } => reason.clone(),
+            _ => self.to_string().into(),
+        }
     }
 }
 

@@ -163,7 +163,7 @@ impl Image {
 
     fn check_goal(&self, goal: &Goal) -> Result<(), ApplyError> {
         let exists = self.placed().any(|one| goal.concerns(&one));
-        let refuse = |reason| Err(ApplyError::Request { reason });
+        let refuse = |reason: String| Err(ApplyError::request(reason));
         if let Goal::Factor(topic, _) | Goal::Replicas(topic, ..) = goal
             && let Some(source) = self.topic(topic).and_then(|topic| self.source_of_changelog(topic))
         {

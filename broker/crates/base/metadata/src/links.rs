@@ -8,7 +8,7 @@ use crate::{
     ApplyError, Attachment, Dependent, DependentPart, Follow, Image, InternalTopic, LookupTable, Query, Response,
     Stage, Topic,
 };
-use millrace_model::{IntoOrdered as _, TopicId};
+use millrace_model::{IntoOrdered as _, Message, TopicId, message};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -108,18 +108,29 @@ impl Use<'_> {
         let name = &self.used.name;
         let of = &self.user.name;
         let (user, removed) = match self.attachment {
-            Some(attachment) => (format!("the plugin {} of {of}", attachment.plugin.name), "plugin"),
+            Some(attachment) => {
+                (message!("the plugin {plugin} of {of}", plugin = attachment.plugin.name, of), "plugin")
+            }
             None if self.user.view_of.is_some() => {
                 return ApplyError::HasView { topic: name.clone(), view: of.clone() };
             }
-            None => (format!("the query of {of}"), "query"),
+            None => (message!("the query of {of}", of), "query"),
         };
-        let other_way = if self.can_be_overridden() { format!(", {HOW_TO_OVERRIDE}") } else { String::new() };
-        ApplyError::request(format!(
-            "{name} cannot be deleted, because it is {} of {user}; first remove the {removed} from the file of {} and \
+        let other_way = if self.can_be_overridden() {
+            message!(", {how_to_override}", how_to_override = Message::from(HOW_TO_OVERRIDE))
+        } else {
+            Message::default()
+        };
+        ApplyError::request(message!(
+            "{name} cannot be deleted, because it is {role} of {user}; first remove the {removed} from the file of {file} and \
              apply it, or delete {of}, too{other_way}",
-            self.role,
-            crate::topic_of_file(of),
+            name,
+            role = Message::from(self.role),
+            user,
+            removed = Message::from(removed),
+            file = crate::topic_of_file(of),
+            of,
+            other_way
         ))
     }
 }
@@ -302,11 +313,17 @@ impl Image {
         };
         let name = attachment.follow.as_ref().map_or(&attachment.plugin.name, |follow| &follow.name);
         let rule = match after.has_policy("compact") {
-            Some(true) => format!("and {why}; first change `table.history` of that plugin"),
-            _ => "so it must stay compacted; first remove that plugin".to_owned(),
+            Some(true) => message!("and {why}; first change `table.history` of that plugin", why = Message::from(why)),
+            _ => "so it must stay compacted; first remove that plugin".into(),
         };
-        let reason =
-            format!("{} is the table of the plugin {name} of {}, {rule}, {HOW_TO_OVERRIDE}", after.name, user.name);
+        let reason = message!(
+            "{table} is the table of the plugin {name} of {user}, {rule}, {how_to_override}",
+            table = after.name,
+            name,
+            user = user.name,
+            rule,
+            how_to_override = Message::from(HOW_TO_OVERRIDE)
+        );
         Err(ApplyError::Config { key: key.to_owned(), reason })
     }
 

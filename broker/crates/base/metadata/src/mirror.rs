@@ -41,7 +41,7 @@ impl Topic {
         let Some(source) = self.replica_of() else { return Ok(()) };
         let reason =
             format!("{} is a read replica of {} in {}, so {consequence}", self.name, source.topic, source.cluster);
-        Err(ApplyError::Request { reason })
+        Err(ApplyError::request(reason))
     }
 
     /// Refuses plugins that would never see the records of a mirror topic.
@@ -49,7 +49,7 @@ impl Topic {
         if self.is_mirror() && attachments.iter().any(|attachment| attachment.stage == Stage::Produce) {
             let advice = "use a view or the follow stage, or promote the topic";
             let reason = format!("{} is a mirror topic, which has no produce stage; {advice}", self.name);
-            return Err(ApplyError::Request { reason });
+            return Err(ApplyError::request(reason));
         }
         Ok(())
     }

@@ -280,7 +280,7 @@ impl Image {
         let mut others = self.restores.copies.values().filter(|(other, _)| other == name).map(|(_, broker)| broker.id);
         if let Some(other) = others.find(|other| *other != id && self.is_live(*other)) {
             let reason = format!("node {other} is restoring {name}; wait until the topic exists");
-            return Err(ApplyError::Request { reason });
+            return Err(ApplyError::request(reason));
         }
         let restores = Arc::make_mut(&mut self.restores);
         restores.copies.retain(|_, (other, _)| other != name);

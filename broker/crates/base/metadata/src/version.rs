@@ -74,7 +74,7 @@ impl Image {
     pub(crate) fn upgrade(&mut self, version: MetadataVersion) -> Result<Response, ApplyError> {
         if version < self.version {
             let reason = format!("the cluster has metadata version {}, and cannot return to {version}", self.version);
-            return Err(ApplyError::Request { reason });
+            return Err(ApplyError::request(reason));
         }
         self.migrate_to(version);
         self.version = version;

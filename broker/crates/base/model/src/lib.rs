@@ -33,6 +33,7 @@ mod ids;
 mod join;
 pub mod legacy;
 mod log_limiter;
+mod message;
 mod millis;
 mod mutex;
 mod ordering;
@@ -55,6 +56,7 @@ pub use ids::{
 };
 pub use join::join_all;
 pub use log_limiter::LogLimiter;
+pub use message::{Message, Operand, OwnWords};
 pub use millis::{duration_of, millis};
 pub use mutex::lock;
 pub use ordering::IntoOrdered;

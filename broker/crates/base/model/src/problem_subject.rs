@@ -55,7 +55,7 @@ impl ProblemSubject {
         Self::Topic { topic: topic.to_owned() }
     }
 
-    /// Returns the subject for a part of a topic that is no plugin.
+    /// Returns the subject for a part of a topic that is no plugin. `part` must not have the name of a topic.
     pub fn topic_part(topic: &str, part: &str) -> Self {
         Self::TopicPart { topic: topic.to_owned(), part: part.to_owned() }
     }
@@ -100,13 +100,12 @@ impl ProblemSubject {
         }
     }
 
-    /// Returns all texts in it, so that the names which a caller may not know can be hidden.
+    /// Returns all names in it, so that those which a caller may not know can be hidden.
     pub fn names_mut(&mut self) -> Vec<&mut String> {
         match self {
             Self::Node { .. } | Self::Bucket | Self::Topics | Self::Unknown => Vec::new(),
             Self::NodePart { part, .. } => vec![part],
-            Self::Topic { topic } => vec![topic],
-            Self::TopicPart { topic, part } => vec![topic, part],
+            Self::Topic { topic } | Self::TopicPart { topic, .. } => vec![topic],
             Self::Plugin { topic, plugin } => vec![topic, plugin],
             Self::PluginInput { topic, plugin, file, feed } => vec![topic, plugin, file, feed],
             Self::Connector { connector } | Self::Task { connector, .. } => vec![connector],

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     fn problem(code: Code, subject: &str) -> Problem {
-        Problem::new(code, millrace_model::ProblemSubject::other(subject), 0, String::new(), String::new())
+        Problem::new(code, millrace_model::ProblemSubject::other(subject), 0, "".into(), "".into())
     }
 
     #[tokio::test(start_paused = true)]

@@ -20,7 +20,7 @@ pub use losses::{UnstoredLoss, cause_of_loss};
 pub use repairs::Repaired;
 pub use trend::LagTrend;
 
-use millrace_model::{NodeId, ProblemSubject, Timestamp, lock, millis};
+use millrace_model::{Message, NodeId, OwnWords, ProblemSubject, Timestamp, lock, message, millis};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -43,12 +43,16 @@ pub struct Problem {
     pub since: i64,
     /// What has happened, and why.
     pub cause: String,
-    /// The cause without the details that can name other clients. Only nodes send it to each other.
+    /// The beginning of the cause, without the details that can name other clients. Only nodes send it to each other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub summary: Option<String>,
     /// What an operator should do.
     pub next_step: String,
+    /// The own words of the cause and of the next step, as in a [`Message`]. Only nodes send them to each other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub own_words: Option<[OwnWords; 2]>,
     /// The nodes that have noticed it, in the list of a cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodeId>,
@@ -56,7 +60,9 @@ pub struct Problem {
 
 impl Problem {
     /// Creates a problem that was first noticed at the time `since`.
-    pub fn new(code: Code, subject: ProblemSubject, since: i64, cause: String, next_step: String) -> Self {
+    pub fn new(code: Code, subject: ProblemSubject, since: i64, cause: Message, next_step: Message) -> Self {
+        let (cause, of_cause) = cause.into_parts();
+        let (next_step, of_next_step) = next_step.into_parts();
         Self {
             code: code.name().to_owned(),
             subject: subject.to_string(),
@@ -65,6 +71,7 @@ impl Problem {
             cause,
             summary: None,
             next_step,
+            own_words: Some([of_cause, of_next_step]),
             nodes: Vec::new(),
         }
     }
@@ -106,9 +113,9 @@ struct Report {
     since: Instant,
     /// The time at which it ends by itself.
     until: Option<Instant>,
-    cause: String,
+    cause: Message,
     summary: Option<String>,
-    next_step: String,
+    next_step: Message,
 }
 
 impl Report {
@@ -151,9 +158,11 @@ impl Problems {
         reports.sort_by_key(|report| (report.code, &report.subject, report.since));
         let problem = |same: &[&Report]| {
             let (report, others) = same.split_first()?;
-            let more = if others.is_empty() { String::new() } else { format!(" (and {} more like it)", others.len()) };
             let since = now.get().saturating_sub(millis(report.since.elapsed()));
-            let cause = format!("{}{more}", report.cause);
+            let mut cause = report.cause.clone();
+            if !others.is_empty() {
+                cause.push(&message!(" (and {count} more like it)", count = others.len()));
+            }
             let problem = Problem::new(report.code, report.subject.clone(), since, cause, report.next_step.clone());
             Some(Problem { summary: report.summary.clone(), ..problem })
         };
@@ -177,21 +186,21 @@ pub struct Slot {
 
 impl Slot {
     /// Lists the problem. If it is listed already, this replaces its texts and keeps its time.
-    pub fn report(&self, cause: impl Into<String>, next_step: impl Into<String>) {
+    pub fn report(&self, cause: impl Into<Message>, next_step: impl Into<Message>) {
         self.put(None, cause.into(), None, next_step.into());
     }
 
     /// Like [`Self::report`], for a cause whose details only those may see who may describe the cluster.
-    pub fn report_with_details(&self, summary: &str, details: &dyn Display, next_step: &str) {
-        self.put(None, format!("{summary}: {details}"), Some(summary.to_owned()), next_step.to_owned());
+    pub fn report_with_details(&self, summary: &Message, details: &dyn Display, next_step: Message) {
+        self.put(None, message!("{summary}: {details}", summary, details), Some(summary.to_string()), next_step);
     }
 
     /// Like [`Self::report`], for events that have no end of their own. The problem is listed until this time has passed without another report.
-    pub fn report_for(&self, time: Duration, cause: impl Into<String>, next_step: impl Into<String>) {
+    pub fn report_for(&self, time: Duration, cause: impl Into<Message>, next_step: impl Into<Message>) {
         self.put(Some(Instant::now() + time), cause.into(), None, next_step.into());
     }
 
-    fn put(&self, until: Option<Instant>, cause: String, summary: Option<String>, next_step: String) {
+    fn put(&self, until: Option<Instant>, cause: Message, summary: Option<String>, next_step: Message) {
         let mut board = self.problems.board();
         let listed = board.reports.get(&self.number).filter(|report| report.is_current());
         let since = listed.map_or_else(Instant::now, |report| report.since);

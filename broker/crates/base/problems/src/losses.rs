@@ -76,7 +76,7 @@ impl UnstoredLoss {
 
     fn problem(&self, now: Timestamp) -> Problem {
         let cause = cause_of_loss(&self.cause, self.earlier);
-        Problem::new(self.code, self.subject.clone(), self.period(now).0, cause, self.next_step.clone())
+        Problem::new(self.code, self.subject.clone(), self.period(now).0, cause.into(), self.next_step.clone().into())
     }
 }
 

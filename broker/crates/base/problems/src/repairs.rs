@@ -2,7 +2,7 @@
 //! that loses data.
 
 use crate::{Code, Problems, Report};
-use millrace_model::ProblemSubject;
+use millrace_model::{Message, ProblemSubject};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -52,8 +52,9 @@ pub(crate) type RepairCounts = BTreeMap<Repaired, u64>;
 
 impl Problems {
     /// Logs and counts a repair, and lists it for an hour. `cause` says what was damaged, and what has replaced it.
-    pub fn report_repair(&self, kind: Repaired, subject: ProblemSubject, cause: String) {
-        tracing::warn!(subject = subject.to_string(), cause, "damage was repaired");
+    pub fn report_repair(&self, kind: Repaired, subject: ProblemSubject, cause: impl Into<Message>) {
+        let cause: Message = cause.into();
+        tracing::warn!(subject = subject.to_string(), cause = &*cause, "damage was repaired");
         let mut board = self.board();
         *board.repairs.entry(kind).or_default() += 1;
         // No slot removes these reports.
@@ -70,7 +71,7 @@ impl Problems {
             until: Some(since + LISTED_FOR),
             cause,
             summary: None,
-            next_step: kind.next_step().to_owned(),
+            next_step: kind.next_step().into(),
         };
         board.slots += 1;
         let number = board.slots;

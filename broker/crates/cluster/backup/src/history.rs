@@ -8,7 +8,9 @@ use futures::future::BoxFuture;
 use millrace_bucket::{ArchiveError, ArchiveReader, ArchiveRef, Bucket, BucketError, Manifest, WantedBatches, keys};
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::{Archive, ArchiveChange, ArchiveStep, BucketChange, Command, Response};
-use millrace_model::{BoxError, LeaderEpoch, Offload, Offset, ProblemSubject, Timestamp, TopicPartition, lock};
+use millrace_model::{
+    BoxError, LeaderEpoch, Offload, Offset, ProblemSubject, Timestamp, TopicPartition, lock, message,
+};
 use millrace_partition::{BucketCopy, History, ReadRequest, ReplicaArchive};
 use millrace_problems::{Code, Probe, Slot};
 use millrace_storage::io::Disk;
@@ -88,10 +90,12 @@ impl BucketHistory {
         }
         self.has_missed_object.fetch_or(source.is_missing(), Ordering::Relaxed);
         self.suspect(&source, DamagedRecords { at, start: from, end });
-        let cause = format!("{offsets} of {name}-{partition} cannot be read: {source}");
-        let next_step = format!(
+        let cause =
+            message!("{offsets} of {name}-{partition} cannot be read: {source}", offsets, name, partition, source);
+        let next_step = message!(
             "restore the object from an earlier version or from a copy of the bucket; if it is lost, move the readers to \
-             offset {end}, or delete the records before that offset"
+             offset {end}, or delete the records before that offset",
+            end
         );
         let mut damaged = lock(&self.damaged);
         let (offsets, slot) = damaged.entry(at).or_insert_with(|| {

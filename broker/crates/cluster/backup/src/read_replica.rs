@@ -32,7 +32,7 @@ use millrace_metadata::schemas::Schemas;
 use millrace_metadata::{BucketChange, Command, MirrorSource, NewTopic, Overrides, Placement, Settings, Topic};
 use millrace_metrics::{ConnectorFamilies, MirrorLag};
 use millrace_model::{
-    BoxError, Clock, IntoOrdered as _, Offload, Offset, PartitionId, ProblemSubject, Random, TopicId, join_all,
+    BoxError, Clock, IntoOrdered as _, Offload, Offset, PartitionId, ProblemSubject, Random, TopicId, join_all, message,
 };
 use millrace_partition::{PartitionHandle, Partitions};
 use millrace_problems::{Code, Slot};
@@ -190,7 +190,8 @@ impl ReadReplicas {
                 let mut tables = self.sources.iter().filter(|it| it.bucket.url() == original.cluster);
                 if !tables.any(|it| it.options.topics.contains_key(&topic.name)) {
                     let slot = before.remove(&topic.name).unwrap_or_else(|| self.slot(&topic.name));
-                    let cause = format!("the node file has no [[read-replica]] for it in {}", original.cluster);
+                    let cause =
+                        message!("the node file has no [[read-replica]] for it in {bucket}", bucket = original.cluster);
                     slot.report(cause, "add the table and restart the node, or delete the topic");
                     listed.insert(topic.name.clone(), slot);
                 }
@@ -229,9 +230,10 @@ impl ReadReplicas {
                     Ok(()) => replica.problem.clear(),
                     Err(Stoppage { cause, remedy }) if replica.failures >= FAILURES => {
                         let (original, url) = (replica.original, source.bucket.url());
-                        replica
-                            .problem
-                            .report(format!("it does not follow {original} in {url}: {cause}"), remedy.next_step());
+                        replica.problem.report(
+                            message!("it does not follow {original} in {url}: {cause}", original, url, cause),
+                            remedy.next_step(),
+                        );
                     }
                     Err(_) => {}
                 }

@@ -19,7 +19,7 @@ impl ClusterHandle {
     pub fn report_loss_at_start(&self, code: Code, subject: ProblemSubject, cause: String, next_step: &str) {
         tracing::error!(subject = subject.to_string(), cause, next_step, "this node has lost data");
         let slot = self.problems().slot(code, subject);
-        slot.report_for(LOSS_LISTED_FOR, cause, next_step);
+        slot.report_for(LOSS_LISTED_FOR, cause, next_step.to_owned());
         lock(self.losses()).push(slot);
     }
 

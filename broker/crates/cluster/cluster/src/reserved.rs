@@ -28,7 +28,7 @@ pub struct ReservedTopic {
 
 impl From<ReservedTopic> for ProposeError {
     fn from(reserved: ReservedTopic) -> Self {
-        Self::Refused(ApplyError::Request { reason: reserved.to_string() })
+        Self::Refused(ApplyError::Request { reason: reserved.to_string().into() })
     }
 }
 

@@ -22,7 +22,7 @@ pub(super) fn check(image: &Image, command: &Command) -> Result<(), ApplyError> 
                 "the name {name:?} differs from that of another topic only in case, which the file system of this node \
                  ignores; choose another name, or keep the data on a case-sensitive volume"
             );
-            return Err(ApplyError::Request { reason });
+            return Err(ApplyError::Request { reason: reason.into() });
         }
     }
     Ok(())

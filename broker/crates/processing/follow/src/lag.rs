@@ -9,7 +9,7 @@ use crate::portion::time_on_network;
 use crate::task::Task;
 use millrace_metadata::StepInput;
 use millrace_metrics::PartitionLag;
-use millrace_model::{Offset, Timestamp, TopicPartition, lock, millis};
+use millrace_model::{Message, Offset, Timestamp, TopicPartition, lock, message, millis};
 use millrace_problems::{Code, Probe, Slot};
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -128,7 +128,7 @@ impl LagWatch {
     }
 
     /// Returns the next step if the task has named the reason for which it stands.
-    fn remedy(&self) -> String {
+    fn remedy(&self) -> Message {
         let image = self.task.io.cluster.image();
         let mut steps = self.task.chain.steps.iter();
         if let Some((marked, stop)) = steps.find_map(|it| image.stop_of(&self.task.keys.main.topic, &it.attachment)) {
@@ -146,13 +146,20 @@ impl LagWatch {
                  keeps the state, sets the row aside and lets later updates of it pass"
             }
         };
-        let remedy = format!(
-            "{action}; {name} then continues automatically. `millrace plugin refusals {topic}` shows the details"
+        let remedy = message!(
+            "{action}; {name} then continues automatically. `millrace plugin refusals {topic}` shows the details",
+            action = Message::from(action),
+            name,
+            topic
         );
         // A full disk makes states, dead letters, outputs and coordinators fail, each with an error of its own.
         if self.task.io.cluster.problems().disks().has_full() {
             let space = "delete a topic, lower the retention of a topic, or add disk space";
-            return format!("a disk is full, so {space}. If that does not help, {remedy}");
+            return message!(
+                "a disk is full, so {space}. If that does not help, {remedy}",
+                space = Message::from(space),
+                remedy
+            );
         }
         remedy
     }
@@ -164,17 +171,21 @@ impl LagWatch {
         let patience = STANDSTILL.1 + time_on_network(self.task.io.cluster.round_trip());
         let is_blocked = !self.task.control.paused && seen.open.is_some_and(|(_, since)| since.elapsed() >= patience);
         match &seen.failure {
-            Some((error, _)) => {
-                self.halted.report(format!("the plugin is stopped in partition {partition}: {error}"), self.remedy())
-            }
+            Some((error, _)) => self.halted.report(
+                message!("the plugin is stopped in partition {partition}: {error}", partition, error),
+                self.remedy(),
+            ),
             None if is_blocked => self.halted.report(
-                format!(
+                message!(
                     "the plugin is waiting for a producer's open transaction, which \
-                     begins at offset {end} of partition {partition}"
+                     begins at offset {end} of partition {partition}",
+                    end,
+                    partition
                 ),
-                format!(
+                message!(
                     "commit or abort that transaction, or wait until it times out; `millrace topic describe {topic}` \
-                     shows its id, its client and its age"
+                     shows its id, its client and its age",
+                    topic
                 ),
             ),
             None => self.halted.clear(),
@@ -191,20 +202,29 @@ impl LagWatch {
             seen.reason = self.reason(seen.since.1).or(failure).or(seen.reason.take());
         }
         let input = &self.task.keys.main.topic;
-        let of = if **input == *topic { String::new() } else { format!(" of {input}") };
-        let place =
-            format!("the plugin is stopped at offset {offset} of partition {partition}{of}, whose end offset is {end}");
+        let of = if **input == *topic { Message::default() } else { message!(" of {input}", input) };
+        let place = message!(
+            "the plugin is stopped at offset {offset} of partition {partition}{of}, whose end offset is {end}",
+            offset,
+            partition,
+            of,
+            end
+        );
         // Before its own transaction, a task can wait for two of the plugin that fills its table.
         let patience = STANDSTILL.1 + 3 * time_on_network(self.task.io.cluster.round_trip());
         match &seen.reason {
-            Some(reason) => self.halted.report(format!("{place}: {reason}"), self.remedy()),
+            Some(reason) => self.halted.report(message!("{place}: {reason}", place, reason), self.remedy()),
             None if stood >= patience => self.halted.report(
-                self.task.io.cluster.disks().explain(&format!(
+                message!(
                     "{place}. The plugin has reported no error, so it is waiting for its state to load, for an \
-                     output topic, for its table, for a coordinator, or for its own code to return"
-                )),
-                format!(
-                    "fix the other listed problems first; `millrace plugin logs {topic}` shows what {name} is doing"
+                     output topic, for its table, for a coordinator, or for its own code to return{full_disks}",
+                    place,
+                    full_disks = Message::own(self.task.io.cluster.disks().explain(&""))
+                ),
+                message!(
+                    "fix the other listed problems first; `millrace plugin logs {topic}` shows what {name} is doing",
+                    topic,
+                    name
                 ),
             ),
             None => {}

@@ -7,7 +7,7 @@ use crate::FollowError;
 use crate::task::Task;
 use millrace_metadata::Topic;
 use millrace_model::record::{NewRecord, Records};
-use millrace_model::{Batch, PartitionId, Timestamp, lock};
+use millrace_model::{Batch, PartitionId, Timestamp, lock, message};
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher as _};
@@ -87,11 +87,20 @@ fn report(task: &Task, other: PartitionId) -> Slot {
     let (topic, name, partition) = task.names();
     let slot = task.io.cluster.problems().slot(Code::RowsOutdated, task.subject());
     slot.report(
-        format!(
-            "a key is in the partitions {partition} and {other} of {topic}, and {name} has copied its older record last, \
-             so its outputs can have outdated or deleted rows"
+        message!(
+            "a key is in the partitions {partition} and {other} of {topic}, and {name} has copied its older record \
+             last, so its outputs can have outdated or deleted rows",
+            partition,
+            other,
+            topic,
+            name
         ),
-        format!("attach {name} to a new topic with query = \"SELECT * FROM {topic}\", which has the current row of each key"),
+        message!(
+            "attach {name} to a new topic with query = \"SELECT * FROM {topic}\", which has the current row of \
+             each key",
+            name,
+            topic
+        ),
     );
     slot
 }

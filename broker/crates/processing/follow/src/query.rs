@@ -19,7 +19,7 @@ use millrace_client::{CoordinatorKind, Producer};
 use millrace_metadata::{Command, Image, QueryBuild, QueryChange, Topic};
 use millrace_model::record::NewRecord;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Compression, LeaderEpoch, PartitionId, ProblemSubject, Timestamp};
+use millrace_model::{Compression, LeaderEpoch, PartitionId, ProblemSubject, Timestamp, message};
 use millrace_partition::{PartitionHandle, Waiter};
 use millrace_plugins::RoutePartition;
 use millrace_problems::Code;
@@ -91,7 +91,8 @@ impl OldRows {
                     FollowError::Topic(error) => self.io.explain(error),
                     error => self.io.cluster.disks().explain(error),
                 };
-                let cause = format!("the query writes no results, because the earlier rows cannot be deleted: {error}");
+                let cause =
+                    message!("the query writes no results, because the earlier rows cannot be deleted: {error}", error);
                 halted.report(cause, "fix the cause; the query then continues automatically");
             }
             sleep(pause).await;

@@ -25,7 +25,7 @@ use crate::{FollowError, VersionHistory};
 use millrace_client::{OffsetSpec, PendingOffsets};
 use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_metadata::{Connector, ConnectorKind, Follow, Image, RunState, Topic};
-use millrace_model::{IntoOrdered as _, Offset, PartitionId, TopicId, lock};
+use millrace_model::{IntoOrdered as _, Message, Offset, PartitionId, TopicId, lock, message};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
@@ -223,7 +223,7 @@ fn depends_on<'a>(image: &'a Image, attachment: (&'a Topic, &'a Follow), reader:
 fn list(held: &Slot, image: &Image, goals: &[Goal<'_>], took: Duration, standstill: Duration) {
     match goals.iter().find_map(|goal| goal.holder(image, took, standstill)) {
         Some((cause, next_step)) => {
-            held.report(format!("records wait, because the table is not complete: {cause}"), next_step);
+            held.report(message!("records wait, because the table is not complete: {cause}", cause), next_step);
         }
         None => held.clear(),
     }
@@ -231,21 +231,28 @@ fn list(held: &Slot, image: &Image, goals: &[Goal<'_>], took: Duration, standsti
 
 /// Returns the cause and the next step for a source that has not caught up. Its error is not quoted, because it may have
 /// records of other topics. The problem `task-failed` has it for those who may see it.
-fn source_behind(source: &Connector, topic: &str) -> (String, String) {
+fn source_behind(source: &Connector, topic: &str) -> (Message, Message) {
     let name = &source.name;
     let runs = || source.runs().map(|(_, run)| run).filter(|run| !run.has_caught_up);
     let (state, shown) = if runs().any(|run| run.state == RunState::Failed) {
-        (", because it has failed", format!("the error; fix that, and run `millrace connector restart {name}`"))
+        (", because it has failed", message!("the error; fix that, and run `millrace connector restart {name}`", name))
     } else if runs().any(|run| run.error().is_some()) {
-        (", because an error stops it", "the error; fix that, and the source continues automatically".to_owned())
+        (", because an error stops it", "the error; fix that, and the source continues automatically".into())
     } else {
-        (" since it was started", "whether it advances".to_owned())
+        (" since it was started", "whether it advances".into())
     };
     (
-        format!("the source {name}, which writes to {topic}, has not caught up{state}"),
-        format!(
+        message!(
+            "the source {name}, which writes to {topic}, has not caught up{state}",
+            name,
+            topic,
+            state = Message::from(state)
+        ),
+        message!(
             "`millrace connector status {name}` shows {shown}. To process the records with the rows that the table \
-             has, run `millrace connector pause {name}`"
+             has, run `millrace connector pause {name}`",
+            name,
+            shown
         ),
     )
 }
@@ -295,7 +302,7 @@ impl<'a> Goal<'a> {
     }
 
     /// Returns the cause and the next step if it has stood still for `standstill`, or if its round has taken long.
-    fn holder(&self, image: &Image, took: Duration, standstill: Duration) -> Option<(String, String)> {
+    fn holder(&self, image: &Image, took: Duration, standstill: Duration) -> Option<(Message, Message)> {
         let stands = self.position.1.elapsed() >= standstill;
         let source = image.topic_by_id(self.condition.topic).filter(|_| stands || took >= HELD.1)?;
         let topic = &source.name;
@@ -304,36 +311,56 @@ impl<'a> Goal<'a> {
         }
         if let Some(error) = &self.error {
             return Some((
-                format!("the offsets of {topic} cannot be read: {error}"),
-                format!("fix the listed problems of the nodes, and of the topics {topic} and __consumer_offsets"),
+                message!("the offsets of {topic} cannot be read: {error}", topic, error),
+                message!(
+                    "fix the listed problems of the nodes, and of the topics {topic} and __consumer_offsets",
+                    topic
+                ),
             ));
         }
         let (partition, offset) = self.position.0?;
         let Some(Writer { name, .. }) = &self.condition.writer else {
             return Some((
-                format!("an open transaction begins at offset {offset} of partition {partition} of {topic}"),
-                format!(
+                message!(
+                    "an open transaction begins at offset {offset} of partition {partition} of {topic}",
+                    offset,
+                    partition,
+                    topic
+                ),
+                message!(
                     "commit or abort that transaction, or wait until it times out; `millrace topic describe {topic}` \
-                     shows its id, its client and its age"
+                     shows its id, its client and its age",
+                    topic
                 ),
             ));
         };
         let is_paused = source.control(name).paused;
         let name = image.step_name(topic, name);
         let (state, next_step) = if is_paused {
-            ("is paused", format!("run `{}`", name.resume_command()))
+            ("is paused", message!("run `{command}`", command = name.resume_command()))
         } else if stands {
             (
                 "is not processing its records",
-                format!(
-                    "fix the listed problems of {name}; `millrace plugin refusals {}` shows why it has stopped",
-                    name.topic()
+                message!(
+                    "fix the listed problems of {name}; `millrace plugin refusals {topic}` shows why it has stopped",
+                    name,
+                    topic = name.topic()
                 ),
             )
         } else {
-            ("is behind", format!("wait until {name} has caught up, or raise its `rate` limit if it has one"))
+            ("is behind", message!("wait until {name} has caught up, or raise its `rate` limit if it has one", name))
         };
-        Some((format!("{name} in partition {partition} of {topic} {state}, at offset {offset}"), next_step))
+        Some((
+            message!(
+                "{name} in partition {partition} of {topic} {state}, at offset {offset}",
+                name,
+                partition,
+                topic,
+                state = Message::from(state),
+                offset
+            ),
+            next_step,
+        ))
     }
 }
 

@@ -21,7 +21,7 @@ use crate::task::Task;
 use crate::upstream::{Survey, Surveys, Watcher};
 use crate::watermark::{Releases, Watermark};
 use millrace_metadata::Property;
-use millrace_model::{Batch, Clock, Offset, Timestamp, lock};
+use millrace_model::{Batch, Clock, Message, Offset, Timestamp, lock, message};
 use millrace_partition::{PartitionHandle, Waiter};
 use millrace_plugins::{KeyedStore, Processed, ResultOrdering, window_lifetime};
 use millrace_problems::{Code, Slot};
@@ -465,9 +465,10 @@ impl Timekeeper {
     /// Lists a failure in a call without records, and returns it as the error of the task. No lag shows it, because no record waits.
     pub fn fail(&mut self, task: &Task, reason: String) -> FollowError {
         self.has_failed = true;
-        let cause = format!(
-            "the plugin cannot close the windows or fire the timers of partition {}: {reason}",
-            task.at.partition
+        let cause = message!(
+            "the plugin cannot close the windows or fire the timers of partition {partition}: {reason}",
+            partition = task.at.partition,
+            reason
         );
         self.halted.report_for(FAILURE_LISTED, cause, "fix the cause; the plugin then continues automatically");
         FollowError::Halted { reason, record: None }
@@ -484,12 +485,19 @@ impl Timekeeper {
         let partition = task.at.partition;
         let follow = &task.chain.main.follow;
         let fate = match follow.dead_letter_topic.as_ref().filter(|_| follow.time.keeps_late) {
-            Some(dead_letter_topic) => format!("they were written to the dead-letter topic {dead_letter_topic}"),
-            None => "they were dropped, because the topic file does not set late = \"dead-letter\" for the plugin"
-                .to_owned(),
+            Some(dead_letter_topic) => {
+                message!("they were written to the dead-letter topic {dead_letter_topic}", dead_letter_topic)
+            }
+            None => {
+                "they were dropped, because the topic file does not set late = \"dead-letter\" for the plugin".into()
+            }
         };
-        let cause =
-            format!("records of partition {partition} arrived after their windows had closed ({total} so far); {fate}");
+        let cause = message!(
+            "records of partition {partition} arrived after their windows had closed ({total} so far); {fate}",
+            partition,
+            total,
+            fate
+        );
         let keys = if self.query.is_some() {
             "`grace` under [query] in the topic file. If they come after a pause, raise `upstream-idle` and `idle-timeout` there"
         } else if self.lineage.is_mixed {
@@ -497,9 +505,11 @@ impl Timekeeper {
         } else {
             "the grace period of the windows"
         };
-        let next_step = format!(
+        let next_step = message!(
             "`millrace plugin refusals {topic}` shows how late the records \
-             are. To include such records, raise {keys}"
+             are. To include such records, raise {keys}",
+            topic,
+            keys = Message::from(keys)
         );
         self.late.report_for(LATE_LISTED, cause, next_step);
     }

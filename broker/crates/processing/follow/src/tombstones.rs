@@ -22,7 +22,7 @@ use millrace_metadata::Topic;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{NewRecord, RecordView};
-use millrace_model::{Batch, BatchError, Offset, PartitionId, ProblemSubject, Timestamp, TopicId};
+use millrace_model::{Batch, BatchError, Message, Offset, PartitionId, ProblemSubject, Timestamp, TopicId, message};
 use millrace_partition::{AppendCondition, AppendError, Origin, PartitionHandle, ReadRequest};
 use millrace_problems::{Code, Slot};
 use millrace_schema::{Part, wire};
@@ -134,18 +134,29 @@ impl CheckedTable {
         self.rests_until = Instant::now() + REST * began.elapsed();
         match outcome {
             Ok(rows) if rows > 0 && deadline.is_some() && !repeats_tombstones(topic) => self.hidden_rows.report(
-                format!(
+                message!(
                     "compaction cannot erase {rows} deleted rows, because their tombstones are in other partitions. \
-                     Plugins, queries and look-ups no longer find these rows, but consumers do"
+                     Plugins, queries and look-ups no longer find these rows, but consumers do",
+                    rows
                 ),
-                format!("set {DELETE_SCOPE}=topic for {}, and the broker deletes them where they are", topic.name),
+                message!(
+                    "set {key}=topic for {topic}, and the broker deletes them where they are",
+                    key = Message::from(DELETE_SCOPE),
+                    topic = topic.name
+                ),
             ),
             Ok(_) => self.hidden_rows.clear(),
             // A single failure can be a change of a leader.
-            Err(error) if self.failures > 1 && (deadline.is_some() || repeats_tombstones(topic)) => self.hidden_rows.report(
-                format!("its tombstones stay, and do not reach rows in other partitions, because their check fails: {error}"),
-                "bring all its partitions online, or repair them; the node tries again every minute",
-            ),
+            Err(error) if self.failures > 1 && (deadline.is_some() || repeats_tombstones(topic)) => {
+                let cause = message!(
+                    "its tombstones stay, and do not reach rows in other partitions, because their check fails: {error}",
+                    error
+                );
+                self.hidden_rows.report(
+                    cause,
+                    "bring all its partitions online, or repair them; the node tries again every minute",
+                );
+            }
             Err(error) => tracing::debug!(topic = topic.name, %error, "tombstones stay, because they are not checked"),
         }
     }

@@ -13,7 +13,7 @@ use crate::task::Task;
 use distant::{DistantSurveys, Overdue};
 use millrace_client::OffsetSpec;
 use millrace_metadata::{Follow, Image};
-use millrace_model::{IntoOrdered as _, LeaderEpoch, PartitionId, Timestamp, TopicId, duration_of};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Message, PartitionId, Timestamp, TopicId, duration_of, message};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
@@ -110,35 +110,37 @@ impl Survey {
 
     /// Returns the cause and the next step if a partition that is not idle has long kept the time behind that of the others, or behind
     /// the timestamp `read`.
-    fn holder(&self, image: &Image, idle: Duration, read: i64, standstill: Duration) -> Option<(String, String)> {
+    fn holder(&self, image: &Image, idle: Duration, read: i64, standstill: Duration) -> Option<(Message, Message)> {
         let slowest = self.slowest(idle).0?;
         let latest = self.latest().max(read);
         let mut holders = self.partitions.iter().filter(|(_, it)| it.progress.time == slowest && slowest < latest);
         holders.find_map(|((topic, name, partition), it)| {
             let name = image.step_name(topic, name);
             let stands = it.activity != Activity::CaughtUp && it.unchanged_since.elapsed() >= standstill;
-            let (state, next_step) = match it.activity {
+            let (state, next_step): (Message, Message) = match it.activity {
                 _ if it.time_since.elapsed() < if stands { standstill } else { HELD.1 } => return None,
                 Activity::CaughtUp if it.unchanged_since.elapsed() >= idle => return None,
-                Activity::Paused => ("is paused".into(), format!("run `{}`", name.resume_command())),
+                Activity::Paused => ("is paused".into(), message!("run `{command}`", command = name.resume_command())),
                 Activity::Leaderless => (
                     "has no leader".into(),
-                    format!("start a node that has a replica of partition {partition} of {topic}"),
+                    message!("start a node that has a replica of partition {partition} of {topic}", partition, topic),
                 ),
                 Activity::Waiting if it.progress.has_open_windows => (
                     "has open windows and receives no records that close them".into(),
-                    format!("set `idle-timeout` {}", name.place_of_options()),
+                    message!("set `idle-timeout` {place}", place = name.place_of_options()),
                 ),
                 Activity::Waiting => (
-                    format!("is waiting for the plugins that write to {topic}"),
-                    format!("fix the listed problems of the plugins that write to {topic}"),
+                    message!("is waiting for the plugins that write to {topic}", topic),
+                    message!("fix the listed problems of the plugins that write to {topic}", topic),
                 ),
                 Activity::Reading if stands => (
                     "is not processing its records".into(),
-                    format!(
-                        "end any open transaction in {topic}, or run `millrace plugin refusals {}` to see why \
+                    message!(
+                        "end any open transaction in {topic}, or run `millrace plugin refusals {file}` to see why \
                          {name} has stopped",
-                        name.topic()
+                        topic,
+                        file = name.topic(),
+                        name
                     ),
                 ),
                 Activity::CaughtUp if it.unchanged_since.elapsed() >= HELD.0 => (
@@ -148,17 +150,22 @@ impl Survey {
                 ),
                 Activity::Reading | Activity::CaughtUp => (
                     "receives only records with old timestamps".into(),
-                    format!("check the timestamps that the producers of {topic} set"),
+                    message!("check the timestamps that the producers of {topic} set", topic),
                 ),
             };
             let lag = match slowest {
-                0 => "it has no stream time yet".to_owned(),
-                _ => format!("its stream time is {} ms behind the newest record", latest - slowest),
+                0 => "it has no stream time yet".into(),
+                _ => message!("its stream time is {lag} ms behind the newest record", lag = latest - slowest),
             };
             Some((
-                format!(
+                message!(
                     "windows cannot close, because an upstream plugin holds back the stream time: \
-                     {name} in partition {partition} of {topic} {state}, and {lag}"
+                     {name} in partition {partition} of {topic} {state}, and {lag}",
+                    name,
+                    partition,
+                    topic,
+                    state,
+                    lag
                 ),
                 next_step,
             ))
@@ -247,10 +254,11 @@ async fn run(
                 }
             }
             Err(error) => (succeeded.elapsed() >= HELD.0).then(|| {
-                let cause = format!(
-                    "windows cannot close, because the stream times of the upstream plugins cannot be read: {error}"
+                let cause = message!(
+                    "windows cannot close, because the stream times of the upstream plugins cannot be read: {error}",
+                    error
                 );
-                (cause, "fix the listed problems of the nodes and of the topic __consumer_offsets".to_owned())
+                (cause, "fix the listed problems of the nodes and of the topic __consumer_offsets".into())
             }),
         };
         match (held, problem) {
@@ -337,7 +345,7 @@ pub(crate) mod tests {
     fn only_a_partition_that_stands_behind_the_others_is_a_problem() {
         let cause = |slow| {
             let survey = survey(&[(900, Activity::CaughtUp, 0), slow]);
-            survey.holder(&Image::default(), Duration::from_secs(2), 0, HELD.0).map(|(cause, _)| cause)
+            survey.holder(&Image::default(), Duration::from_secs(2), 0, HELD.0).map(|(cause, _)| cause.to_string())
         };
         let paused = "windows cannot close, because an upstream plugin holds back the stream time: p in partition 1 \
              of in is paused, and its stream time is 800 ms behind the newest record";

@@ -5,7 +5,7 @@ use super::CONNECTOR_SUBJECT;
 use super::pipeline::Pipeline;
 use itertools::Itertools as _;
 use millrace_metadata::Attachment;
-use millrace_model::ProblemSubject;
+use millrace_model::{Message, ProblemSubject, message};
 use millrace_problems::{Code, Problems, Slot};
 use std::sync::Arc;
 
@@ -34,20 +34,20 @@ impl AbsentFields {
             attached.field_reports().if_changed(|fields| match fields {
                 [] => slot.clear(),
                 fields if *is_query => slot.report(
-                    format!(
-                        "the query has not found {} in any record since it last started on this node. \
+                    message!(
+                        "the query has not found {fields} in any record since it last started on this node. \
                          Such a name is null, and leaves nothing out after EXCEPT",
-                        named(fields)
+                        fields = named(fields)
                     ),
                     "compare a record with the query, in which names are case-sensitive. If the field is merely rare, \
                      wait for a record that contains it",
                 ),
                 fields => slot.report(
-                    format!(
-                        "the plugin {} has not found {} in any record, so the data that it should \
+                    message!(
+                        "the plugin {plugin} has not found {fields} in any record, so the data that it should \
                          hide may be passing in clear text under another name",
-                        attached.options().name,
-                        named(fields)
+                        plugin = attached.options().name,
+                        fields = named(fields)
                     ),
                     "compare a record with `fields` in the plugin's config, and correct the \
                      path, which is case-sensitive. If the field is merely rare, this problem \
@@ -58,11 +58,11 @@ impl AbsentFields {
     }
 }
 
-fn named(fields: &[&str]) -> String {
+fn named(fields: &[&str]) -> Message {
     let first = fields.iter().take(NAMED).map(|field| format!("{field:.200}")).join(", ");
     match fields.len() {
-        1 => format!("the field {first}"),
-        ..=NAMED => format!("the fields {first}"),
-        all => format!("the fields {first} and {} more", all - NAMED),
+        1 => message!("the field {first}", first),
+        ..=NAMED => message!("the fields {first}", first),
+        all => message!("the fields {first} and {more} more", first, more = all - NAMED),
     }
 }

@@ -4,7 +4,7 @@
 use crate::{NodeAccess, Options, Plugins};
 use millrace_access::{Caller, KeptDecision, Operation, Right, rights};
 use millrace_metadata::{Attachment, Image};
-use millrace_model::ProblemSubject;
+use millrace_model::{Message, ProblemSubject, message};
 use millrace_problems::{Code, Probe, Slot};
 use millrace_shares::Tenant;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl Owners {
 
     /// Returns the reason if the plugins must not run now.
     pub fn objection(&self) -> Option<String> {
-        self.overridden().or_else(|| self.missing_right())
+        self.overridden().or_else(|| self.missing_right().map(|reason| reason.to_string()))
     }
 
     /// Returns the reason if a change of another topic has stopped one of them. The metadata lists that problem.
@@ -58,11 +58,11 @@ impl Owners {
         Some(format!("{}; {}", stop.cause, stop.next_step(topic)))
     }
 
-    fn missing_right(&self) -> Option<String> {
+    fn missing_right(&self) -> Option<Message> {
         self.attachments.iter().find(|it| it.owner.is_some())?;
         let authority = self.node.as_ref().and_then(|node| Some((node.authorizer.get()?, &node.cluster)));
         let Some((authorizer, cluster)) = authority else {
-            return Some("the node is still starting".to_owned());
+            return Some("the node is still starting".into());
         };
         let image = cluster.image();
         let of_one = |attachment: &Attachment| {
@@ -71,7 +71,7 @@ impl Owners {
         };
         let needs = || self.attachments.iter().filter_map(of_one).collect();
         let denied = self.decision.get(authorizer, &image, needs).err()?;
-        Some(format!("the owner {denied}"))
+        Some(message!("the owner {denied}", denied = denied.message()))
     }
 
     /// Records that the plugins get records, as far as the reads of their topics are audited.
@@ -108,7 +108,7 @@ impl Probe for Owners {
     fn check(&self) {
         match self.missing_right() {
             Some(reason) => self.problem.report(
-                format!("processing has stopped, because {reason}"),
+                message!("processing has stopped, because {reason}", reason),
                 "grant the missing right, and processing continues automatically. Alternatively, a user who has the \
                  right can take over this owner's plugins on the topic, by changing a setting of each of them and \
                  applying the topic file",

@@ -2,7 +2,7 @@
 
 use super::error::AttachmentError;
 use millrace_metadata::{PluginReference, Stage};
-use millrace_model::ProblemSubject;
+use millrace_model::{ProblemSubject, message};
 use millrace_partition::StageContext;
 use millrace_problems::{Code, Problems, Slot};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl StageProblems {
     pub fn started(&self, error: Option<&AttachmentError>) {
         let Some(error) = error else { return self.start.clear() };
         self.start.report(
-            format!("the plugins of the topic cannot start, so clients get a retriable error: {error}"),
+            message!("the plugins of the topic cannot start, so clients get a retriable error: {error}", error),
             "fix the cause, or apply a corrected topic file; the broker tries to \
              start the plugins again with the next batch",
         );
@@ -47,8 +47,8 @@ impl StageProblems {
     pub fn unavailable(&self, reason: &str) {
         self.batches.report_for(
             RETRIED_WITHIN,
-            format!("the plugins of the topic cannot run, so clients get a retriable error: {reason}"),
-            format!("fix the cause; `millrace plugin refusals {}` shows the details", self.topic),
+            message!("the plugins of the topic cannot run, so clients get a retriable error: {reason}", reason),
+            message!("fix the cause; `millrace plugin refusals {topic}` shows the details", topic = self.topic),
         );
     }
 
@@ -56,19 +56,25 @@ impl StageProblems {
     /// show those.
     pub fn dropped(&self, context: &StageContext, plugin: &PluginReference, records: u64) {
         if self.is_view && records > 0 {
-            let offset = context.offsets.of(0).map(|offset| format!(" at offset {offset}")).unwrap_or_default();
+            let offset =
+                context.offsets.of(0).map(|offset| message!(" at offset {offset}", offset)).unwrap_or_default();
             let partition = context.partition;
             let topic = &self.topic;
             self.dropped.report_for(
                 DROPPED,
-                format!(
+                message!(
                     "the view drops the records that the plugin {plugin} rejects or fails on, so \
                      its consumers do not get them. Most recently it dropped {records} of the records in the \
-                     batch{offset} of partition {partition}"
+                     batch{offset} of partition {partition}",
+                    plugin,
+                    records,
+                    offset,
+                    partition
                 ),
-                format!(
+                message!(
                     "`millrace plugin refusals {topic}` shows the reasons. Change the plugin's config so that it \
-                     accepts these records, or set on-fault = \"halt\" so that the view stops at them instead"
+                     accepts these records, or set on-fault = \"halt\" so that the view stops at them instead",
+                    topic
                 ),
             );
         }
@@ -82,17 +88,20 @@ impl StageProblems {
     /// Notes a batch that the plugins have refused for good. A producer gets the reason, but the consumers of a view stand before that batch.
     pub fn refused(&self, context: &StageContext, reason: &str) {
         if self.is_view {
-            let offset = context.offsets.of(0).map(|offset| format!(" at offset {offset}")).unwrap_or_default();
+            let offset =
+                context.offsets.of(0).map(|offset| message!(" at offset {offset}", offset)).unwrap_or_default();
             self.batches.report_for(
                 RETRIED_WITHIN,
-                format!(
-                    "the consumers of the view cannot read past the batch{offset} of partition {}: {reason}",
-                    context.partition
+                message!(
+                    "the consumers of the view cannot read past the batch{offset} of partition {partition}: {reason}",
+                    offset,
+                    partition = context.partition,
+                    reason
                 ),
-                format!(
+                message!(
                     "change the plugin's config or its `on-fault` policy in the topic file; \
-                     `millrace plugin refusals {}` shows the record",
-                    self.topic
+                     `millrace plugin refusals {topic}` shows the record",
+                    topic = self.topic
                 ),
             );
         }

@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_access::quotas::Limit;
 use millrace_client::{Admission, Meter};
-use millrace_model::{ProblemSubject, lock};
+use millrace_model::{ProblemSubject, lock, message};
 use millrace_problems::{Code, Slot, owner_subject};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -261,23 +261,29 @@ impl Account {
             _ if lacks_space => (
                 "the task waits, because a disk is nearly full, and the topics that its owner's tasks write take the \
                  most of it"
-                    .to_owned(),
+                    .into(),
                 "delete such a topic or lower its retention, or add disk space; the problem disk-low names the disk",
             ),
             Some((principal, limit)) => {
                 let owner = principal.escape_debug();
                 let rate = limit.granted_in(Duration::from_secs(1));
-                let mut cause =
-                    format!("the producer_byte_rate of {owner}, {rate} bytes a second, slows the task down");
+                let mut cause = message!(
+                    "the producer_byte_rate of {owner}, {rate} bytes a second, slows the task down",
+                    owner,
+                    rate
+                );
                 if state.wanted > amount(&limit, TARGET) {
-                    cause += &format!("; it saves up for {} bytes that must be written at once", state.wanted);
+                    cause.push(&message!(
+                        "; it saves up for {bytes} bytes that must be written at once",
+                        bytes = state.wanted
+                    ));
                 }
                 (cause, "raise the quota, or make the task write less; `millrace quota list` shows the quotas")
             }
             None => return,
         };
         self.throttled.report_for(LISTED.1, cause.clone(), next_step);
-        state.listed = Some((cause, Instant::now()));
+        state.listed = Some((cause.to_string(), Instant::now()));
     }
 
     /// Returns the cause for which the task is listed as throttled now.

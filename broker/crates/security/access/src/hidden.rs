@@ -1,8 +1,8 @@
 //! Takes the names of the topics that a caller may not describe out of errors, warnings and problems.
 //!
-//! These texts are written without a caller. Some have no operands that could be left out: plugins write them, Kafka's
-//! protocol carries them between nodes, or the metadata stores them. So the ports pass all through
-//! [`HiddenTopics::hide`], as the configs of connectors pass theirs through a filter for secrets.
+//! These texts are written without a caller, as a [`Message`]. The ports [render](HiddenTopics::render) it for one, and search only its
+//! operands. A text that a plugin writes, that Kafka's protocol carries or that the metadata stores is one operand. So is any
+//! other `String`, which keeps a text from leaking if its author has not thought of hidden topics.
 //!
 //! A text about one topic can name another only if a view, a query, a plugin, a connector or a
 //! queue connects the two, or if their names collide. Only such topics are hidden. Any other topic has no effect on the
@@ -15,7 +15,7 @@ use crate::{Authorizer, Caller, Operation, RecordHolder, Resource, origins};
 use millrace_config::kafka_keys::declared_topics;
 use millrace_metadata::security::Owner;
 use millrace_metadata::{DEAD_LETTER_TOPIC, Image, topic_of_file};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, Message};
 use millrace_secrets::HIDDEN;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +54,12 @@ impl Authorizer {
 }
 
 impl HiddenTopics<'_> {
-    /// Replaces the hidden names in a text, and the names of the internal topics and the steps that contain one.
+    /// Returns the text of a message for the caller.
+    pub fn render(&self, message: &Message) -> String {
+        message.render(&|operand| self.hide(operand))
+    }
+
+    /// Replaces the hidden names in an operand, and the names of the internal topics and the steps that contain one.
     pub fn hide(&self, text: &str) -> String {
         if !self.authorizer.hides_topics_from(self.caller) {
             return text.to_owned();

@@ -3,30 +3,31 @@
 use crate::{ANONYMOUS, Authorizer, Caller, Identity, Operation, Proof, Resource, ResourceType, Right};
 use millrace_metadata::Image;
 use millrace_metadata::security::{Owner, Pattern, Rules, Security};
-use millrace_model::lock;
+use millrace_model::{Message, lock, message};
 use std::sync::Mutex;
 
 /// A right that a principal does not have.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
-#[display("{} lacks {}", self.principal.escape_debug(), self.right)]
+#[display("{}", self.message())]
 pub struct Denied {
     /// The principal.
     pub principal: String,
     /// The right, in the words of [`Right`].
-    pub right: String,
+    pub right: Message,
     /// How the principal can get it.
     pub next_step: &'static str,
 }
 
 impl Denied {
     /// Returns the refusal of a right.
-    pub fn new(caller: &Caller, right: impl ToString) -> Self {
+    pub fn new(caller: &Caller, right: impl Into<Message>) -> Self {
         let principal = caller.client().map_or(ANONYMOUS, |identity| &identity.principal);
-        Self {
-            principal: principal.to_owned(),
-            right: right.to_string(),
-            next_step: "ask an administrator for the right",
-        }
+        Self { principal: principal.to_owned(), right: right.into(), next_step: "ask an administrator for the right" }
+    }
+
+    /// Returns its text, without the next step.
+    pub fn message(&self) -> Message {
+        message!("{principal} lacks {right}", principal = self.principal.escape_debug(), right = self.right)
     }
 }
 

@@ -4,7 +4,7 @@ use crate::origins::named_topics;
 use crate::{Caller, Operation, RecordHolder, Resource, ResourceType, origins};
 use millrace_connector_config::{ConnectorSettings, CopiedAccess};
 use millrace_metadata::{Attachment, Connector, ConnectorKind, Image, Query, Relation, Settings, Stage};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, Message};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -56,15 +56,25 @@ impl Right {
     }
 }
 
-impl fmt::Display for Right {
+impl From<&Right> for Message {
     /// Writes it as in `DESCRIBE_CONFIGS on the topic "orders"`.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (operation, kind) = (words(self.operation, '_').to_uppercase(), words(self.kind, ' '));
-        write!(f, "{operation} on the {kind}")?;
-        if self.kind != ResourceType::Cluster {
-            write!(f, " {:?}", format!("{:.300}", self.name))?;
+    fn from(right: &Right) -> Self {
+        let operation = words(right.operation, '_').to_uppercase();
+        let mut text = Self::own(format!("{operation} on the {}", words(right.kind, ' ')));
+        if right.kind != ResourceType::Cluster {
+            let name = format!("{:.300}", right.name);
+            text.push(&format!(" {name:?}").into());
         }
-        self.purpose.map_or(Ok(()), |purpose| write!(f, " (for {purpose})"))
+        if let Some(purpose) = right.purpose {
+            text.push(&Self::own(format!(" (for {purpose})")));
+        }
+        text
+    }
+}
+
+impl fmt::Display for Right {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&Message::from(self))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The body of error responses. Kafka Connect's REST API has [its own](crate::connect::ErrorBody).
 
 use millrace_config::Problem;
+use millrace_model::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -68,11 +69,22 @@ pub struct ErrorAnswer {
     /// `where`, if the condition of a search is at fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parameter: Option<Box<str>>,
+    /// The error with its operands, from which the HTTP port renders it for its caller.
+    #[serde(skip)]
+    pub message: Option<Box<Message>>,
 }
 
 impl ErrorAnswer {
     /// Creates an error without a controller and without problems.
     pub fn new(kind: ErrorKind, error: impl Into<String>) -> Self {
-        Self { kind, error: error.into(), controller: None, problems: Vec::new(), progress: None, parameter: None }
+        Self {
+            kind,
+            error: error.into(),
+            controller: None,
+            problems: Vec::new(),
+            progress: None,
+            parameter: None,
+            message: None,
+        }
     }
 }

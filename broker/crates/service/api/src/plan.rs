@@ -2,6 +2,7 @@
 
 use millrace_files::topic::SourceFile;
 use millrace_metadata::{ContentHash, StartAt};
+use millrace_model::Message;
 use millrace_plugin_types::ConnectorOffset;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -126,6 +127,9 @@ pub struct PlanAnswer {
     /// Identifies the change that a plan or a dry run shows, for `expect` in the request that makes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// The warnings and the texts of impacts that name dependents, from which the HTTP port renders them for its caller.
+    #[serde(skip)]
+    pub messages: Vec<Message>,
 }
 
 /// Something that a change destroys or exposes.

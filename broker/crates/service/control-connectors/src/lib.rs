@@ -328,7 +328,7 @@ impl ConnectorService {
     fn authorize_class(&self, caller: &Caller, class: &str) -> Result<(), ControlError> {
         let name = find_plugin(&self.metadata.image(), class).map_or_else(|_| class.to_owned(), |plugin| plugin.name);
         let refused = self.guard.authorize(caller, Operation::Describe, Resource::plugin(&name));
-        Ok(refused.map_err(|_| Denied::new(caller, Right::new(Operation::Describe, Resource::plugin(class))))?)
+        Ok(refused.map_err(|_| Denied::new(caller, &Right::new(Operation::Describe, Resource::plugin(class))))?)
     }
 
     fn status_of(&self, caller: &Caller, connector: &Connector) -> ConnectorStatus {

@@ -5,7 +5,7 @@ use futures::FutureExt;
 use millrace_access::Operation::DescribeConfigs;
 use millrace_api::{ApplyRequest, Export, PlanAnswer, TopicCopies};
 use millrace_http::Rule::{Each, Topic};
-use millrace_http::{Answer, Call, Content, Route, applied, json, to_service, with_warnings, within_limit};
+use millrace_http::{Answer, Call, Content, Route, applied, json, planned, to_service, within_limit};
 use std::sync::Arc;
 
 impl FileService {
@@ -38,7 +38,7 @@ impl FileService {
 
 async fn plan(service: Arc<FileService>, call: Call) -> Answer {
     let request = call.json().await?;
-    Ok(with_warnings(json(&within_limit(service.plan(&call.caller, &request).boxed()).await?)))
+    Ok(planned(within_limit(service.plan(&call.caller, &request).boxed()).await?))
 }
 
 async fn apply(service: Arc<FileService>, call: Call) -> Answer {

@@ -55,7 +55,7 @@ use millrace_metadata::{
     ApplyError, Attachment, Command, Follow, Image, MirrorSource, NewPartitions, NewTopic, Placement, Plugin,
     QueryChange, REPARTITION_PREFIX, StartAt, Topic, chains, is_merged, topic_of_file,
 };
-use millrace_model::{IntoOrdered as _, NodeId, PartitionId, Random, TopicId};
+use millrace_model::{IntoOrdered as _, Message, NodeId, PartitionId, Random, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -74,6 +74,8 @@ pub struct Plan {
     pub new_followers: Vec<(Arc<Topic>, Follow)>,
     /// Consequences that the differences do not show.
     pub warnings: Vec<String>,
+    /// See [`PlanAnswer::messages`].
+    pub messages: Vec<Message>,
     /// The queries that are new or changed.
     pub queries: Vec<PlannedQuery>,
     /// What the commands destroy or expose, once [`Hazards`] has been asked.
@@ -135,7 +137,8 @@ impl Plan {
         for conflict in plan.commands.iter().flat_map(|command| image.stopped_by(command)) {
             // The same files can also change a dependent, which then keeps running.
             if tried.has_stopped(&conflict.dependent) {
-                plan.warnings.push(conflict.consequence());
+                plan.warnings.push(conflict.consequence().to_string());
+                plan.messages.push(conflict.consequence());
             }
         }
         plan.warnings.extend(warnings::of_shared_outputs(desired, image));
@@ -193,8 +196,10 @@ impl Plan {
 }
 
 impl From<Plan> for PlanAnswer {
-    fn from(Plan { differences, unnamed, unnamed_access, warnings, queries, hazards, kept, .. }: Plan) -> Self {
-        Self { differences, unnamed, unnamed_access, warnings, queries, hazards, kept, ..Self::default() }
+    fn from(
+        Plan { differences, unnamed, unnamed_access, warnings, messages, queries, hazards, kept, .. }: Plan,
+    ) -> Self {
+        Self { differences, unnamed, unnamed_access, warnings, messages, queries, hazards, kept, ..Self::default() }
     }
 }
 
@@ -407,7 +412,7 @@ fn refused(file: &TopicFile, error: &ApplyError) -> Problem {
             let problem = format!("{view} is a view, which has no records, partitions and configs of its own");
             file.view_of.as_ref().unwrap_or(&file.name).place.problem(problem)
         }
-        _ => file.name.place.problem(error.to_string()),
+        _ => file.name.place.problem_with(&error.message()),
     }
 }
 

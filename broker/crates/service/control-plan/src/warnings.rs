@@ -7,6 +7,7 @@ use millrace_metadata::{
     Attachment, Command, Conflict, DELETE_ON_DISABLE, DependentPart, Follow, Image, Property, REMOTE_STORAGE, Stage,
     Topic, topic_of_file,
 };
+use millrace_model::Message;
 use std::collections::BTreeMap;
 
 /// Returns the warnings about a topic that is created or changed. `image` has it as it is planned.
@@ -31,7 +32,7 @@ pub(super) fn of_change(existing: Option<&Topic>, planned: &Topic, image: &Image
 }
 
 /// Returns a warning for each dependent that a command overrides.
-pub fn stopped_dependents(image: &Image, command: &Command) -> Vec<String> {
+pub fn stopped_dependents(image: &Image, command: &Command) -> Vec<Message> {
     image.stopped_by(command).iter().map(Conflict::consequence).collect()
 }
 

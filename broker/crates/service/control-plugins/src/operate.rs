@@ -13,7 +13,7 @@ use millrace_control_plan::impact::Counter;
 use millrace_control_plan::{FileGuard, Plan, Rollback, check_version};
 use millrace_files::topic::parse_each;
 use millrace_metadata::{Command, Follow, FollowAction, Image, Stage, StartAt, Topic};
-use millrace_model::{IntoOrdered as _, TopicId};
+use millrace_model::{IntoOrdered as _, TopicId, message};
 use millrace_plugin_types::ShadowReport;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -54,8 +54,13 @@ impl PluginService {
         }
         let stop = topic.chain_of(name).into_iter().find_map(|step| image.stop_of(&topic.name, step));
         if let Some((marked, stop)) = stop.filter(|_| action == FollowAction::Resume) {
-            let reason = format!("{name} has stopped, because {}; {}", stop.cause, stop.next_step(marked));
-            return Err(ControlError::Other { kind: ErrorKind::Conflict, reason });
+            let reason = message!(
+                "{name} has stopped, because {cause}; {next_step}",
+                name,
+                cause = stop.cause,
+                next_step = stop.next_step(marked)
+            );
+            return Err(ControlError::Overridden(reason));
         }
         let mut command = Command::ControlFollower { topic: topic.id, name: name.to_owned(), action };
         let feeds = if action == FollowAction::Resume { resume_feeds(&image, &topic, name) } else { Vec::new() };

@@ -88,13 +88,13 @@ impl PluginService {
         plan.hazards = hazards.of(&plan.commands, Origin::Command).await;
         let version = of_rollback.or_else(|| Some(plan.version(&image)));
         for conflict in plan.commands.iter().flat_map(|command| image.stopped_by(command)) {
-            let subject = conflict.dependent.to_string();
+            plan.messages.extend([conflict.dependent.message(), conflict.consequence()]);
             impacts.push(Impact {
-                subject,
+                subject: conflict.dependent.to_string(),
                 repeated: Some(0),
                 skipped: None,
                 exact: false,
-                reason: conflict.consequence(),
+                reason: conflict.consequence().to_string(),
                 stops: true,
             });
         }

@@ -8,6 +8,7 @@ use millrace_config::{Problem, Problems};
 use millrace_connect::ConnectError;
 use millrace_files::component::PluginNameError;
 use millrace_metadata::{ApplyError, ContentHash};
+use millrace_model::{Message, message};
 use millrace_partition::RecordRejection;
 use millrace_plugins::ComponentError;
 use millrace_registry::RegistryError;
@@ -23,7 +24,7 @@ const CONNECTORS_DO_NOT_RUN: &str =
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each other variant describes it")]
 pub enum ControlError {
-    #[error("{0}; {next_step}", next_step = .0.next_step)]
+    #[error("{}", self.message())]
     Forbidden(#[from] Denied),
     #[error("{INVALID_FILES}\n{0}")]
     TopicFiles(#[from] Problems),
@@ -88,6 +89,9 @@ pub enum ControlError {
     UnknownTask { connector: String, task: i64 },
     #[error(transparent)]
     Connect(ConnectError),
+    /// A query or a plugin cannot be resumed, because a change of another topic has stopped it.
+    #[error("{0}")]
+    Overridden(Message),
     /// Any other request that cannot be carried out.
     #[error("{reason}")]
     Other { kind: ErrorKind, reason: String },
@@ -117,6 +121,22 @@ impl ControlError {
         Self::Unavailable(error.to_string())
     }
 
+    /// Returns its text. The errors that can name a topic which the request does not name have that as an operand.
+    fn message(&self) -> Message {
+        match self {
+            Self::Forbidden(denied) => {
+                message!(
+                    "{denied}; {next_step}",
+                    denied = denied.message(),
+                    next_step = Message::from(denied.next_step)
+                )
+            }
+            Self::Cluster(ProposeError::Refused(error)) => error.message(),
+            Self::Overridden(message) => message.clone(),
+            _ => self.to_string().into(),
+        }
+    }
+
     const fn kind(&self) -> ErrorKind {
         match self {
             Self::Forbidden(_) => ErrorKind::Forbidden,
@@ -130,6 +150,7 @@ impl ControlError {
             Self::Relay(RelayError::UnknownBroker(_)) => ErrorKind::NotFound,
             Self::Relay(RelayError::Unsent(_)) | Self::IndexBuilding { .. } => ErrorKind::Unavailable,
             Self::Relay(RelayError::NoResponse { .. }) => ErrorKind::TimedOut,
+            Self::Overridden(_) => ErrorKind::Conflict,
             Self::Other { kind, .. } => *kind,
             Self::PluginName(_) => ErrorKind::InvalidPluginName,
             Self::UnknownTopic(_) | Self::UnknownPartition(_) | Self::NoState { .. } => ErrorKind::NotFound,
@@ -164,8 +185,13 @@ impl ControlError {
 impl From<ControlError> for ErrorAnswer {
     fn from(error: ControlError) -> Self {
         let kind = error.kind();
-        let with_problems = |heading: &str, problems: Vec<Problem>| Self { problems, ..Self::new(kind, heading) };
-        let answer = Self::new(kind, error.to_string());
+        let with_message = |message: Message| {
+            let answer = Self::new(kind, message.to_string());
+            Self { message: Some(Box::new(message)), ..answer }
+        };
+        let with_problems =
+            |heading: &'static str, problems: Vec<Problem>| Self { problems, ..with_message(heading.into()) };
+        let answer = with_message(error.message());
         match error {
             ControlError::TopicFiles(problems) => with_problems(INVALID_FILES, problems.into_vec()),
             ControlError::NotInForce(problems) => with_problems(NOT_IN_FORCE, problems.into_vec()),

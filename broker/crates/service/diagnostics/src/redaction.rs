@@ -117,6 +117,7 @@ pub(crate) fn hide_in_line(target: &str, message: &mut Value, fields: &mut Map<S
 pub fn hide_in_problems(problems: &mut [Problem]) {
     for problem in problems {
         let is_plain = PLAIN_PROBLEMS.iter().any(|code| code.name() == problem.code);
+        problem.own_words = None;
         for text in [&mut problem.cause, &mut problem.next_step] {
             *text = if is_plain { without_credentials(text) } else { HIDDEN.to_owned() };
         }
@@ -196,6 +197,7 @@ mod tests {
             cause: "TEXT".to_owned(),
             summary: None,
             next_step: "TEXT".to_owned(),
+            own_words: None,
             nodes: Vec::new(),
         };
         let mut problems = ["disk-full", "plugin-halted", "of-a-later-release"].map(problem);

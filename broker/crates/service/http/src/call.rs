@@ -4,7 +4,7 @@
 //! same type. The generic functions here are compiled again for each handler or body, so they only call plain ones.
 
 use crate::error::ApiError;
-use crate::hidden::{HasWarnings, can_name_topics, hide_topics};
+use crate::hidden::{Messages, can_name_topics, hide_topics};
 use crate::rule::Rule;
 use crate::uploads::Counted;
 use crate::{HttpContext, MAX_REQUEST};
@@ -306,13 +306,18 @@ fn with_unanswered(unanswered: &[UnansweredBroker], response: Response) -> Respo
 
 /// Returns the response to a change that was made.
 pub fn applied(plan: PlanAnswer) -> Response {
-    with_warnings(json(&PlanAnswer { applied: true, ..plan }))
+    planned(PlanAnswer { applied: true, ..plan })
+}
+
+/// Returns the response with a plan, in which topics are hidden as by [`with_warnings`].
+pub fn planned(plan: PlanAnswer) -> Response {
+    let response = json(&plan);
+    Messages::attach(plan.messages, response)
 }
 
 /// Marks a response whose `warnings`, `impacts` or `reason` can name other topics. Those that its caller may not describe are hidden, as in errors.
-pub fn with_warnings(mut response: Response) -> Response {
-    response.extensions_mut().insert(HasWarnings);
-    response
+pub fn with_warnings(response: Response) -> Response {
+    Messages::attach(Vec::new(), response)
 }
 
 /// Returns a part of a list whose entries have no single name. `search` looks at all that `names` returns.

@@ -1,5 +1,6 @@
 //! Error responses and their statuses.
 
+use crate::hidden::Messages;
 use crate::{iceberg_catalog, schemas};
 use axum::extract::rejection::{BytesRejection, JsonRejection, QueryRejection};
 use axum::http::{HeaderValue, StatusCode, header};
@@ -30,7 +31,9 @@ impl ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        failure(self.0.kind, &self.0)
+        let response = failure(self.0.kind, &self.0);
+        let of_problems = self.0.problems.into_iter().filter_map(|problem| problem.message);
+        Messages::attach(of_problems.chain(self.0.message).map(|message| *message).collect(), response)
     }
 }
 

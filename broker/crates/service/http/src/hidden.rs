@@ -4,20 +4,30 @@ use crate::HttpContext;
 use axum::body::{Body, to_bytes};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use millrace_access::{Caller, HiddenTopics};
+use millrace_access::Caller;
+use millrace_model::{IntoOrdered as _, Message};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// The fields at the top of a body that have texts for people.
 const TEXTS: [&str; 6] = ["error", "message", "problems", "warnings", "impacts", "reason"];
 
-/// Marks a successful response that has some of these fields.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct HasWarnings;
+/// The messages from which some of these texts were written. Any other text is one operand. A successful response has texts
+/// only if it has this extension.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Messages(BTreeMap<String, Message>);
+
+impl Messages {
+    pub(crate) fn attach(messages: Vec<Message>, mut response: Response) -> Response {
+        let by_text = messages.into_iter().map(|message| (message.to_string(), message));
+        response.extensions_mut().insert(Self(by_text.into_map()));
+        response
+    }
+}
 
 /// Returns true if a response can name topics that its caller may not describe.
 pub(crate) fn can_name_topics(context: &HttpContext, caller: &Caller, response: &Response) -> bool {
-    let has_texts =
-        response.status() >= StatusCode::BAD_REQUEST || response.extensions().get::<HasWarnings>().is_some();
+    let has_texts = response.status() >= StatusCode::BAD_REQUEST || response.extensions().get::<Messages>().is_some();
     let is_json = || {
         let media_type = response.headers().get(header::CONTENT_TYPE).and_then(|it| it.to_str().ok());
         media_type.is_some_and(|it| it.contains("json"))
@@ -31,7 +41,10 @@ pub(crate) async fn hide_topics(context: &HttpContext, caller: &Caller, request:
     let Ok(bytes) = to_bytes(body, usize::MAX).await else { return StatusCode::INTERNAL_SERVER_ERROR.into_response() };
     let mut value: Value = serde_json::from_slice(&bytes).unwrap_or_default();
     let image = context.metadata.image();
-    if !hide_in(&mut value, false, &context.guard.authorizer().hidden_topics(&image, caller, request)) {
+    let hidden = context.guard.authorizer().hidden_topics(&image, caller, request);
+    let Messages(messages) = head.extensions.remove::<Messages>().unwrap_or_default();
+    let show = |text: &str| messages.get(text).map_or_else(|| hidden.hide(text), |message| hidden.render(message));
+    if !hide_in(&mut value, false, &show) {
         return Response::from_parts(head, Body::from(bytes));
     }
     head.headers.remove(header::CONTENT_LENGTH);
@@ -39,18 +52,18 @@ pub(crate) async fn hide_topics(context: &HttpContext, caller: &Caller, request:
 }
 
 /// Returns true if something was hidden. `is_text` says whether the value is within one of the [`TEXTS`].
-fn hide_in(value: &mut Value, is_text: bool, hidden: &HiddenTopics<'_>) -> bool {
+fn hide_in(value: &mut Value, is_text: bool, show: &dyn Fn(&str) -> String) -> bool {
     let mut has_changed = false;
     match value {
         Value::String(text) if is_text => {
-            let shown = hidden.hide(text);
+            let shown = show(text);
             has_changed = shown != *text;
             *text = shown;
         }
-        Value::Array(items) => items.iter_mut().for_each(|item| has_changed |= hide_in(item, is_text, hidden)),
+        Value::Array(items) => items.iter_mut().for_each(|item| has_changed |= hide_in(item, is_text, show)),
         Value::Object(fields) => {
             for (_, field) in fields.iter_mut().filter(|(name, _)| is_text || TEXTS.contains(&name.as_str())) {
-                has_changed |= hide_in(field, true, hidden);
+                has_changed |= hide_in(field, true, show);
             }
         }
         _ => {}

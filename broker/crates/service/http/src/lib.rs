@@ -44,7 +44,7 @@ mod table;
 mod uploads;
 
 pub use call::{
-    Call, Endpoint, Handler, applied, counted, json, json_with, paged, partial, select_by, to, to_service,
+    Call, Endpoint, Handler, applied, counted, json, json_with, paged, partial, planned, select_by, to, to_service,
     with_warnings,
 };
 pub use connect::LogLevels;

@@ -8,7 +8,7 @@ use crate::{
     ApplyError, ContentHash, DependentPart, FollowAction, INBOXES, Image, InternalTopic, MAX_TOPIC_NAME, NewTopic,
     Placement, Response, Stage, StartAt, Topic,
 };
-use millrace_model::{IntoOrdered as _, TopicId};
+use millrace_model::{IntoOrdered as _, Message, TopicId, message};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -46,10 +46,10 @@ impl Image {
         let before = Arc::clone(self.existing_topic(id)?);
         let mut topic = Topic::clone(&before);
         let present = || match before.stop_of(&DependentPart::Query) {
-            Some(stop) => Err(ApplyError::request(format!(
-                "the query has stopped, because {}; {}",
-                stop.cause,
-                stop.next_step(&before.name)
+            Some(stop) => Err(ApplyError::request(message!(
+                "the query has stopped, because {cause}; {next_step}",
+                cause = stop.cause,
+                next_step = stop.next_step(&before.name)
             ))),
             None => before.build.clone().ok_or_else(|| ApplyError::request(format!("{} has no query", before.name))),
         };
@@ -223,15 +223,18 @@ impl Topic {
     pub(crate) fn check_keys_may_move(&self) -> Result<(), ApplyError> {
         if let Some(mark) = self.keyed_steps().next() {
             let advice = match InternalTopic::of(&self.name) {
-                Some(_) => "set `partitions` in its [query] instead, which rebuilds it".to_owned(),
-                None => format!(
-                    "first apply its file with repartition = true in [query], which rebuilds it, {HOW_TO_OVERRIDE}"
+                Some(_) => "set `partitions` in its [query] instead, which rebuilds it".into(),
+                None => message!(
+                    "first apply its file with repartition = true in [query], which rebuilds it, {how_to_override}",
+                    how_to_override = Message::from(HOW_TO_OVERRIDE)
                 ),
             };
-            return Err(ApplyError::request(format!(
-                "the query of {} keeps state for the keys in each partition of {}, so a key that moves to a new \
+            return Err(ApplyError::request(message!(
+                "the query of {query} keeps state for the keys in each partition of {source}, so a key that moves to a new \
                  partition would count as two; {advice}",
-                mark.topic, self.name
+                query = mark.topic,
+                source = self.name,
+                advice
             )));
         }
         match self.query().filter(|query| query.is_updating) {

@@ -269,7 +269,7 @@ impl Acls {
             let (count, most) = (grown.count, Self::MOST);
             let reason =
                 format!("the cluster would have {count} ACLs, and the limit is {most}; use prefixes or groups");
-            return Err(ApplyError::Request { reason });
+            return Err(ApplyError::request(reason));
         }
         *self = grown;
         Ok(())
@@ -289,7 +289,7 @@ impl Acls {
             matches += matching.len();
             if matches > Self::MOST {
                 let reason = format!("the filters have more than {} matches; send fewer at once", Self::MOST);
-                return Err(ApplyError::Request { reason });
+                return Err(ApplyError::request(reason));
             }
             removed.push(matching);
         }

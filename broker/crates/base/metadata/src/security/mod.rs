@@ -180,7 +180,7 @@ impl Image {
             SecurityChange::ExpectRevision(seen) if seen == revision => {}
             SecurityChange::ExpectRevision(_) => {
                 let reason = "another request has changed users, ACLs or quotas at the same time; try again".to_owned();
-                return Err(ApplyError::Request { reason });
+                return Err(ApplyError::request(reason));
             }
         }
         Ok(Response::Done)

@@ -17,7 +17,7 @@ use crate::damage::{Content, Damage};
 use crate::offsets::offsets_of;
 use millrace_bucket::{ArchiveRef, BuiltPart, Head, Manifest, Page, Part, PartBuilder, keys};
 use millrace_metadata::ManifestRef;
-use millrace_model::{Offset, ProblemSubject};
+use millrace_model::{Offset, ProblemSubject, message};
 use millrace_problems::Repaired;
 use millrace_storage::LogState;
 use millrace_storage::io::bulk;
@@ -60,7 +60,13 @@ pub(super) async fn run(job: &Job) -> Result<Option<Stored>, JobError> {
 /// Lists the repair of the parts with these offsets.
 pub(super) fn report(job: &Job, Range { start, end }: Range<Offset>, reason: &str) {
     let name = job.handle.name();
-    let cause = format!("the offsets {start} to {} of {name} were uploaded again: {reason}", end.plus(-1));
+    let cause = message!(
+        "the offsets {start} to {last} of {name} were uploaded again: {reason}",
+        start,
+        last = end.plus(-1),
+        name,
+        reason
+    );
     job.context().cluster.problems().report_repair(Repaired::Object, ProblemSubject::topic(job.handle.topic()), cause);
 }
 

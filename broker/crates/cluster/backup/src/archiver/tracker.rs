@@ -11,7 +11,7 @@ use super::{TICK, catch_up};
 use crate::Context;
 use crate::offsets::offsets_of;
 use millrace_metadata::ArchiveStep;
-use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, ProblemSubject, Timestamp, duration_of};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Message, Offset, ProblemSubject, Timestamp, duration_of, message};
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -380,16 +380,26 @@ impl Tracker {
                 (None, Some(_)) => "Make the bucket available again. The partition then catches up by itself.",
                 (None, None) => "Wait until the download has ended.",
             };
-            let cause = format!(
-                "Partition {} serves no clients until it has the records up to offset {}{} from the bucket: {}",
-                handle.index(),
-                job.archive.end,
-                if job.archive.recovery.is_some() { " and those of the newest restore point" } else { "" },
-                obstacle.unwrap_or_else(|| format!("its log ends at offset {}", handle.log_end())),
+            let cause = message!(
+                "Partition {partition} serves no clients until it has the records up to offset {end}{newest} from the \
+                 bucket: {obstacle}",
+                partition = handle.index(),
+                end = job.archive.end,
+                newest = Message::from(if job.archive.recovery.is_some() {
+                    " and those of the newest restore point"
+                } else {
+                    ""
+                }),
+                obstacle = obstacle
+                    .map_or_else(|| message!("its log ends at offset {end}", end = handle.log_end()), Message::from)
             );
             (Code::LeaderCatchingUp, cause, next_step)
         } else if let Some((cause, next_step)) = fault {
-            let cause = format!("The records of partition {} in the bucket cannot be updated: {cause}", handle.index());
+            let cause = message!(
+                "The records of partition {partition} in the bucket cannot be updated: {cause}",
+                partition = handle.index(),
+                cause
+            );
             (Code::ArchiveStalled, cause, *next_step)
         } else {
             self.problem = None;

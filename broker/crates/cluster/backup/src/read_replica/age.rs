@@ -5,7 +5,7 @@
 
 use super::{ReadReplicas, SourceBucket};
 use millrace_config::units::{show_age, timestamp_text};
-use millrace_model::{ProblemSubject, millis};
+use millrace_model::{ProblemSubject, message, millis};
 use millrace_problems::Code;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -29,11 +29,11 @@ impl ReadReplicas {
                 self.metrics.set_replica_age(name, oldest.map(|time| now.since(time).max(0) / 1000));
                 match oldest.filter(|time| now.since(*time) > max_age) {
                     Some(time) => {
-                        let cause = format!(
-                            "it serves the restore point of {}, which is older than {}; its original is idle, or has records \
-                             that do not arrive",
-                            timestamp_text(time.get()),
-                            show_age(max_age)
+                        let cause = message!(
+                            "it serves the restore point of {time}, which is older than {max_age}; its original is \
+                             idle, or has records that do not arrive",
+                            time = timestamp_text(time.get()),
+                            max_age = show_age(max_age)
                         );
                         problem.report(cause, NEXT_STEP);
                     }

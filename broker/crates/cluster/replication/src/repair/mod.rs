@@ -18,7 +18,7 @@ pub use sources::{CopyReport, CopyRequest, copies, other_replicas};
 use attempt::{Attempt, Hole, Search};
 use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
-use millrace_model::{Offset, ProblemSubject, TopicPartition};
+use millrace_model::{Message, Offset, ProblemSubject, TopicPartition, message};
 use millrace_partition::{AppendError, PartitionHandle, Partitions};
 use millrace_problems::{Code, Repaired, Slot};
 use std::collections::BTreeMap;
@@ -76,8 +76,11 @@ pub fn repair(cluster: ClusterHandle, partitions: Partitions) -> BoxFuture<'stat
 
 fn report_rebuilt(cluster: &ClusterHandle, handle: &PartitionHandle) {
     for file in handle.take_rebuilt_files() {
-        let cause =
-            format!("the file {file} of {} was missing or damaged, and was rebuilt from the records", handle.name());
+        let cause = message!(
+            "the file {file} of {partition} was missing or damaged, and was rebuilt from the records",
+            file,
+            partition = handle.name()
+        );
         cluster.problems().report_repair(Repaired::DerivedFile, subject(handle), cause);
     }
 }
@@ -85,11 +88,12 @@ fn report_rebuilt(cluster: &ClusterHandle, handle: &PartitionHandle) {
 /// Lists the repair of those `holes` that a truncation has removed. The fetcher copies their records.
 pub(crate) fn report_truncated(cluster: &ClusterHandle, handle: &PartitionHandle, holes: &[Range<Offset>]) {
     let Some(first) = holes.iter().find(|hole| hole.start >= handle.log_end()) else { return };
-    let cause = format!(
-        "records of {} from offset {} on were missing or damaged on node {}, and are copied from the leader",
-        handle.name(),
-        first.start,
-        cluster.node_id(),
+    let cause = message!(
+        "records of {partition} from offset {offset} on were missing or damaged on node {node}, and are copied \
+         from the leader",
+        partition = handle.name(),
+        offset = first.start,
+        node = cluster.node_id()
     );
     cluster.problems().report_repair(Repaired::Records, subject(handle), cause);
 }
@@ -203,8 +207,10 @@ impl Repair {
         if lost.is_empty() {
             self.problems.lost.clear();
         } else {
-            let cause =
-                format!("{} are missing or damaged, and no replica or bucket has an intact copy", self.describe(&lost));
+            let cause = message!(
+                "{offsets} are missing or damaged, and no replica or bucket has an intact copy",
+                offsets = self.describe(&lost)
+            );
             let next_step = "if you have a copy of the .log files with these offsets, stop the node and put them back; otherwise set \
                              unclean.leader.election.enable=true on the topic until readers have passed these offsets";
             self.problems.lost.report(cause, next_step);
@@ -215,7 +221,13 @@ impl Repair {
             let obstacle = obstacle.unwrap_or("no sound replica has answered");
             let effect = if handle.is_leader() && handle.holds_appends() { "; producers wait for them" } else { "" };
             let (offsets, node) = (self.describe(&awaited), self.cluster.node_id());
-            let cause = format!("{offsets} are damaged on node {node}, and {obstacle}{effect}");
+            let cause = message!(
+                "{offsets} are damaged on node {node}, and {obstacle}{effect}",
+                offsets,
+                node,
+                obstacle,
+                effect = Message::from(effect)
+            );
             self.problems.damaged.report(
                 cause,
                 "start the nodes with the other replicas, or unregister those that are lost, and check the bucket; the \
@@ -227,10 +239,11 @@ impl Repair {
     fn report_failure(&self, error: &AppendError) {
         tracing::error!(topic = %self.handle.topic(), partition = %self.handle.index(), %error, "a damaged log could not be repaired");
         self.handle.set_gives_way(true);
-        let cause = format!(
-            "the log of {} on node {} is damaged, and its repair has failed: {error}",
-            self.handle.name(),
-            self.cluster.node_id()
+        let cause = message!(
+            "the log of {partition} on node {node} is damaged, and its repair has failed: {error}",
+            partition = self.handle.name(),
+            node = self.cluster.node_id(),
+            error
         );
         self.problems
             .damaged
@@ -238,43 +251,44 @@ impl Repair {
     }
 
     fn report_copied(&self, offsets: Range<Offset>, source: &str) {
-        let cause = format!(
-            "{} were missing or damaged on node {}, and were copied from {source}",
-            self.describe(&[offsets]),
-            self.cluster.node_id()
+        let cause = message!(
+            "{offsets} were missing or damaged on node {node}, and were copied from {source}",
+            offsets = self.describe(&[offsets]),
+            node = self.cluster.node_id(),
+            source
         );
         self.cluster.problems().report_repair(Repaired::Records, subject(&self.handle), cause);
     }
 
     fn report_given_up(&self, holes: &[Range<Offset>]) {
-        let cause = format!(
-            "{} are lost, and readers skip them, because the topic has unclean.leader.election.enable",
-            self.describe(holes)
+        let cause = message!(
+            "{offsets} are lost, and readers skip them, because the topic has unclean.leader.election.enable",
+            offsets = self.describe(holes)
         );
-        tracing::error!(cause, "records were given up");
+        tracing::error!(cause = &*cause, "records were given up");
         let next_step =
             "produce the records again if you can, and end the transactions that `millrace status` lists as open";
         self.problems.given_up.report_for(GIVEN_UP_LISTED_FOR, cause, next_step);
     }
 
     fn report_unconfirmed(&self, segments: &[Range<Offset>]) {
-        let cause = format!(
-            "the segments with {} on node {} are from before a compaction, and no newer copy exists; they are served, and can \
-             have records whose tombstones have expired",
-            self.describe(segments),
-            self.cluster.node_id(),
+        let cause = message!(
+            "the segments with {offsets} on node {node} are from before a compaction, and no newer copy exists; \
+             they are served, and can have records whose tombstones have expired",
+            offsets = self.describe(segments),
+            node = self.cluster.node_id()
         );
         self.problems.unconfirmed.report_for(GIVEN_UP_LISTED_FOR, cause, "delete the keys again that have come back");
     }
 
     /// Returns a text such as "the offsets 5 to 9 and 20 to 29 of orders-0".
-    fn describe(&self, ranges: &[Range<Offset>]) -> String {
+    fn describe(&self, ranges: &[Range<Offset>]) -> Message {
         let mut named: Vec<_> =
             ranges.iter().take(MAX_NAMED).map(|it| format!("{} to {}", it.start, it.end.plus(-1))).collect();
         if let Some((next, last)) = ranges.get(MAX_NAMED).zip(ranges.last()) {
             named.push(format!("some of {} to {}", next.start, last.end.plus(-1)));
         }
-        format!("the offsets {} of {}", named.join(" and "), self.handle.name())
+        message!("the offsets {ranges} of {partition}", ranges = named.join(" and "), partition = self.handle.name())
     }
 }
 

@@ -14,7 +14,7 @@ use itertools::Itertools as _;
 use millrace_connector_config::Resolved;
 use millrace_iceberg_catalog::{FreshMark, has_mark, lasting_mark};
 use millrace_metadata::{Connector, Settings};
-use millrace_model::ProblemSubject;
+use millrace_model::{Message, ProblemSubject, message};
 use millrace_plugin_host::connector::Failure;
 use millrace_problems::{Code, Slot};
 use millrace_secrets::without;
@@ -98,8 +98,11 @@ async fn unseen(io: &TopicIo, lake: &Lake, connector: &Connector, config: &Resol
     (!is_seen).then(|| without(&config.secrets, &cause))
 }
 
-fn next_step() -> String {
-    format!("{WAYS_OUT}. If you have emptied or replaced the directory, stop the connector and resume it")
+fn next_step() -> Message {
+    message!(
+        "{ways_out}. If you have emptied or replaced the directory, stop the connector and resume it",
+        ways_out = Message::from(WAYS_OUT)
+    )
 }
 
 /// Fails if this node does not see the warehouse in which the tasks of a connector have begun.

@@ -17,7 +17,7 @@ use millrace_iceberg_records::{Mapper, with_notes_of};
 use millrace_metadata::{Connector, Image};
 use millrace_metrics::{IcebergMetrics, Metrics, SnapshotSample};
 use millrace_model::{
-    Clock, IntoOrdered as _, LeaderEpoch, Offset, ProblemSubject, Timestamp, TopicPartition, duration_of,
+    Clock, IntoOrdered as _, LeaderEpoch, Offset, ProblemSubject, Timestamp, TopicPartition, duration_of, message,
 };
 use millrace_plugin_host::connector::Failure;
 use millrace_problems::{Code, Slot};
@@ -373,7 +373,11 @@ impl OpenTable {
         if causes.is_empty() {
             return self.maintenance_problem.clear();
         }
-        let cause = format!("table {}: {}", self.ways_on.table, self.context.catalog.shown(&causes.join("; ")));
+        let cause = message!(
+            "table {table}: {causes}",
+            table = self.ways_on.table,
+            causes = self.context.catalog.shown(&causes.join("; "))
+        );
         self.maintenance_problem.report(cause, next_steps.join("; "));
     }
 }

@@ -5,7 +5,7 @@ use crate::lineage::{Feeder, Lineage};
 use crate::task::Task;
 use crate::upstream::{HELD, PAUSE};
 use millrace_metadata::{Follow, Image};
-use millrace_model::TopicId;
+use millrace_model::{TopicId, message};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
 use std::sync::Arc;
@@ -67,8 +67,9 @@ async fn run(io: Arc<TopicIo>, (topic, follow): (TopicId, Follow), latest: watch
                 }
             }
             Err(error) if succeeded.elapsed() >= HELD.0 => held.report(
-                format!(
-                    "the stream time cannot advance, because the offsets of the later steps cannot be read: {error}"
+                message!(
+                    "the stream time cannot advance, because the offsets of the later steps cannot be read: {error}",
+                    error
                 ),
                 "fix the listed problems of the nodes and of the topic __consumer_offsets",
             ),

@@ -6,7 +6,7 @@
 use super::{Activity, HELD, Survey, add};
 use crate::lineage::Feeder;
 use millrace_metadata::{Image, StepName, topic_of_file};
-use millrace_model::{TopicId, lock};
+use millrace_model::{Message, TopicId, lock, message};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -39,7 +39,7 @@ impl DistantSurveys {
     }
 
     /// Returns the cause and the next step if results are overdue or the time `is_held`, and only a person can end that.
-    pub async fn cause(&mut self, io: &TopicIo, image: &Image, is_held: bool) -> Option<(String, String)> {
+    pub async fn cause(&mut self, io: &TopicIo, image: &Image, is_held: bool) -> Option<(Message, Message)> {
         let last = self.last.take();
         if !is_held && lock(&self.overdue.0).is_none_or(|noted| noted.elapsed() >= NOTED) {
             return None;
@@ -55,7 +55,7 @@ impl DistantSurveys {
 }
 
 /// Describes the slowest plugin that has long been paused, or has open windows that nothing closes.
-fn standing(survey: &Survey, image: &Image) -> Option<(String, String)> {
+fn standing(survey: &Survey, image: &Image) -> Option<(Message, Message)> {
     let mut all: Vec<_> = survey.partitions.iter().filter(|(_, it)| it.unchanged_since.elapsed() >= HELD.0).collect();
     all.sort_by_key(|(_, it)| it.progress.time);
     all.into_iter().find_map(|((topic, name, _), it)| {
@@ -64,18 +64,25 @@ fn standing(survey: &Survey, image: &Image) -> Option<(String, String)> {
         let (attachment, main) = steps.clone().find(|(_, follow)| follow.state_bytes.is_some()).or(steps.next_back())?;
         let name = attachment.step_name(topic_of_file(topic));
         let (state, next_step) = match it.activity {
-            Activity::Paused => ("is paused", format!("run `{}`", name.resume_command())),
+            Activity::Paused => ("is paused", message!("run `{command}`", command = name.resume_command())),
             Activity::Waiting if it.progress.has_open_windows && main.time.idle_timeout_ms.is_none() => {
-                let next_step = format!("set `idle-timeout` {}", name.place_of_options());
+                let next_step = message!("set `idle-timeout` {place}", place = name.place_of_options());
                 ("has open windows and receives no records that close them", next_step)
             }
             _ => return None,
         };
         let holder = match name {
-            StepName::Plugin { topic, name } => format!("the plugin {name} of {topic}"),
-            StepName::Query { topic, .. } => format!("the query of {topic}"),
-            StepName::Feed { .. } => name.to_string(),
+            StepName::Plugin { topic, name } => message!("the plugin {name} of {topic}", name, topic),
+            StepName::Query { topic, .. } => message!("the query of {topic}", topic),
+            StepName::Feed { .. } => name.to_string().into(),
         };
-        Some((format!("windows cannot close, because they wait for the results of {holder}, which {state}"), next_step))
+        Some((
+            message!(
+                "windows cannot close, because they wait for the results of {holder}, which {state}",
+                holder,
+                state = Message::from(state)
+            ),
+            next_step,
+        ))
     })
 }

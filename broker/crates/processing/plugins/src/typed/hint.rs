@@ -2,8 +2,8 @@
 //! the tags that a plugin selects.
 
 use millrace_metadata::Attachment;
-use millrace_model::ProblemSubject;
 use millrace_model::record::{RecordView, Records};
+use millrace_model::{Message, ProblemSubject, message};
 use millrace_problems::{Code, Problems, Slot};
 use millrace_schema::{Part, SchemaId, wire};
 use std::time::Duration;
@@ -51,13 +51,14 @@ impl TypingProblems {
         if let Some((plugin, slot)) = &self.format
             && let Some(looks) = looks(records)
         {
-            let next = format!(
-                "{SETTING}; if the plugin does not need to read the value, set millrace.value.format to \"bytes\" \
-                 instead"
+            let next = message!(
+                "{setting}; if the plugin does not need to read the value, set millrace.value.format to \"bytes\" \
+                 instead",
+                setting = Message::from(SETTING)
             );
             slot.report_for(
                 LISTED,
-                format!("the plugin {plugin} expects JSON, but received a value that {looks}"),
+                message!("the plugin {plugin} expects JSON, but received a value that {looks}", plugin, looks),
                 next,
             );
         }
@@ -65,9 +66,10 @@ impl TypingProblems {
 
     /// Notes a record whose schema has none of the selected tags. An earlier version may have had them, but the node does not know that.
     pub fn untagged(&self, id: i32) {
-        let cause = format!(
+        let cause = message!(
             "a record uses the schema {id}, which has none of the tags that a plugin is \
-             configured to hide, so all its fields pass in clear text"
+             configured to hide, so all its fields pass in clear text",
+            id
         );
         let next = "register a schema version with the plugin's `tags` in the outside schema registry, or list the \
             paths of the fields under `fields` in the plugin's config";

@@ -173,7 +173,8 @@ pub fn version(image: &Image, differences: &[Difference], hazards: &[Hazard], st
 impl Plan {
     /// Returns the [`version`] of a plan that was made for this image.
     pub fn version(&self, image: &Image) -> String {
-        let stops: Vec<_> = self.commands.iter().flat_map(|command| stopped_dependents(image, command)).collect();
+        let stops = self.commands.iter().flat_map(|command| stopped_dependents(image, command));
+        let stops: Vec<_> = stops.map(|stop| stop.to_string()).collect();
         version(image, &self.differences, &self.hazards, &stops)
     }
 }

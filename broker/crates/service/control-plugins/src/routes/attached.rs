@@ -10,7 +10,8 @@ use millrace_api::{
 };
 use millrace_http::Rule::{Each, Topic};
 use millrace_http::{
-    Answer, Call, Content, Route, applied, counted, json, select_by, to, to_service, with_warnings, within_limit,
+    Answer, Call, Content, Route, applied, counted, json, planned, select_by, to, to_service, with_warnings,
+    within_limit,
 };
 use millrace_plugin_types::ShadowReport;
 use serde_json::{Map, Value};
@@ -128,5 +129,5 @@ async fn shadow(service: Arc<PluginService>, call: Call) -> Answer {
 
 async fn preview(service: Arc<PluginService>, call: Call) -> Answer {
     let request = call.json().await?;
-    Ok(with_warnings(json(&service.preview(&call.caller, request).await?)))
+    Ok(planned(service.preview(&call.caller, request).await?))
 }

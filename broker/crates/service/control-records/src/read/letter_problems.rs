@@ -6,7 +6,7 @@ use crate::RecordService;
 use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_cluster::ClusterHandle;
-use millrace_model::{Offset, PartitionId, ProblemSubject, TopicPartition, lock};
+use millrace_model::{Offset, PartitionId, ProblemSubject, TopicPartition, lock, message};
 use millrace_problems::{Code, Problems, Slot};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,13 +50,14 @@ impl WatchedTopic {
         }
         let cause = match (count, is_exact) {
             (0, _) => return self.pending.clear(),
-            (1, true) => "1 dead letter is waiting for a redrive".to_owned(),
-            (_, true) => format!("{count} dead letters are waiting for a redrive"),
-            (_, false) => format!("up to {count} dead letters are waiting for a redrive"),
+            (1, true) => "1 dead letter is waiting for a redrive".into(),
+            (_, true) => message!("{count} dead letters are waiting for a redrive", count),
+            (_, false) => message!("up to {count} dead letters are waiting for a redrive", count),
         };
-        let next_step = format!(
+        let next_step = message!(
             "`millrace dead-letters list {name}` shows why their records have failed. Fix the cause and run `millrace \
-             dead-letters redrive {name}`, or give them up with `millrace dead-letters discard {name} --all`"
+             dead-letters redrive {name}`, or give them up with `millrace dead-letters discard {name} --all`",
+            name
         );
         self.pending.report(cause, next_step);
     }

@@ -12,7 +12,7 @@ use millrace_control::stats::{AccountScope, Accounts, ClusterStats, brokers, kin
 use millrace_group_reader as read;
 use millrace_metadata::Image;
 use millrace_metrics::ReaderSample;
-use millrace_model::{PartitionId, ProblemSubject, lock};
+use millrace_model::{Message, PartitionId, ProblemSubject, lock, message};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
@@ -126,40 +126,44 @@ async fn groups_of_deleted_sinks(stats: &ClusterStats, image: &Image, accounts: 
     found
 }
 
-fn named(partitions: &[i32]) -> String {
+fn named(partitions: &[i32]) -> Message {
     let numbers = partitions.iter().take(MOST_NAMED).map(i32::to_string).join(", ");
-    format!("{} {numbers}", if partitions.len() == 1 { "partition" } else { "partitions" })
+    Message::own(format!("{} {numbers}", if partitions.len() == 1 { "partition" } else { "partitions" }))
 }
 
 impl WatchedReader {
-    fn report_expiring(&self, partitions: &[i32], next_step: &str) {
+    fn report_expiring(&self, partitions: &[i32], next_step: &Message) {
         if partitions.is_empty() {
             return self.expiring.clear();
         }
-        let cause = format!(
-            "retention will delete records that the sink has not delivered: those of {} have reached half of \
+        let cause = message!(
+            "retention will delete records that the sink has not delivered: those of {partitions} have reached half of \
              retention.ms or retention.bytes, or in a compacted topic of delete.retention.ms",
-            named(partitions)
+            partitions = named(partitions)
         );
-        self.expiring.report(cause, format!("raise the retention of the topic to gain time; {next_step}"));
+        self.expiring.report(cause, message!("raise the retention of the topic to gain time; {next_step}", next_step));
     }
 
-    fn report(&self, trouble: Option<ReaderTrouble>, backlog: &Backlog, next_step: &str) {
+    fn report(&self, trouble: Option<ReaderTrouble>, backlog: &Backlog, next_step: &Message) {
         match &trouble {
             Some(ReaderTrouble::Stalled(all)) if !all.is_empty() => {
-                let summary = format!("the reader has finished no record of {} for several minutes", named(all));
-                self.stalled.report_with_details(&summary, backlog, next_step);
+                let summary = message!(
+                    "the reader has finished no record of {partitions} for several minutes",
+                    partitions = named(all)
+                );
+                self.stalled.report_with_details(&summary, backlog, next_step.clone());
             }
             Some(ReaderTrouble::BehindTransaction(all)) => {
-                let summary = format!("the reader waits for an open transaction in {}", named(all));
-                self.stalled.report_with_details(&summary, backlog, END_TRANSACTION);
+                let summary =
+                    message!("the reader waits for an open transaction in {partitions}", partitions = named(all));
+                self.stalled.report_with_details(&summary, backlog, END_TRANSACTION.into());
             }
             _ => self.stalled.clear(),
         }
         match trouble {
             Some(ReaderTrouble::Growing(lag)) => {
-                let summary = format!("the lag keeps growing, and is now {lag} offsets");
-                self.growing.report_with_details(&summary, backlog, next_step);
+                let summary = message!("the lag keeps growing, and is now {lag} offsets", lag);
+                self.growing.report_with_details(&summary, backlog, next_step.clone());
             }
             _ => self.growing.clear(),
         }
@@ -194,7 +198,7 @@ pub(super) fn describe(
     group: &GroupReport,
     topic: &str,
     backlog: &Backlog,
-) -> Option<(ProblemSubject, String)> {
+) -> Option<(ProblemSubject, Message)> {
     let (name, is_paused) = (&group.group.name, backlog.holds.contains(&Hold::Paused));
     let (subject, next_step) = match owner_of_group(image, name) {
         Some(GroupOwner::Plugin { .. }) => {
@@ -203,18 +207,19 @@ pub(super) fn describe(
             let with_state = chain.iter().find(|step| step.follow.as_ref().is_some_and(|it| it.state_bytes.is_some()));
             let main = with_state.or(chain.last()).filter(|main| main.is_step(name))?.step_name(&owner.name);
             let next_step = match is_paused {
-                true => format!("resume the plugin with `{}`", main.resume_command()),
+                true => message!("resume the plugin with `{command}`", command = main.resume_command()),
                 false => "raise the plugin's `rate` limit if it has one, or add partitions to the topic; \
                     `millrace plugin top` shows how much processor time the plugin uses"
-                    .to_owned(),
+                    .into(),
             };
             (main.subject(), next_step)
         }
         Some(GroupOwner::Connector { name }) => (
             ProblemSubject::Sink { connector: name.clone(), topic: topic.to_owned() },
-            format!(
+            message!(
                 "check with `millrace connector status {name}` that the connector is running; if it is, raise \
-                 tasks.max in its config, or speed up the target system"
+                 tasks.max in its config, or speed up the target system",
+                name
             ),
         ),
         _ => {
@@ -228,14 +233,14 @@ pub(super) fn describe(
                 }
             };
             let is_share = group.group.is_share();
-            (ProblemSubject::Group { group: name.clone(), topic: topic.to_owned(), is_share }, next_step.to_owned())
+            (ProblemSubject::Group { group: name.clone(), topic: topic.to_owned(), is_share }, next_step.into())
         }
     };
     let of_hold = backlog.holds.iter().find_map(|hold| match hold {
-        Hold::Halted { problem } => Some(format!("fix the listed problem {problem} first")),
-        Hold::Quota { .. } => Some("raise the quota of the client; `millrace quota list` shows it".to_owned()),
+        Hold::Halted { problem } => Some(message!("fix the listed problem {problem} first", problem)),
+        Hold::Quota { .. } => Some("raise the quota of the client; `millrace quota list` shows it".into()),
         Hold::PendingOffsets { .. } => {
-            Some("let the producer end its transaction, or end it with `millrace transaction abort`".to_owned())
+            Some("let the producer end its transaction, or end it with `millrace transaction abort`".into())
         }
         _ => None,
     });
@@ -262,7 +267,7 @@ async fn check_transactions(stats: &ClusterStats, io: &TopicIo, slots: &mut BTre
         let new = || io.cluster.problems().slot(Code::TransactionOpen, ProblemSubject::topic(&open.topic));
         let slot = before.remove(&key).unwrap_or_else(new);
         let summary = "an open transaction holds back plugins, sinks and consumers with read_committed";
-        slot.report_with_details(summary, &open, END_TRANSACTION);
+        slot.report_with_details(&summary.into(), &open, END_TRANSACTION.into());
         slots.insert(key, slot);
     }
 }

@@ -10,7 +10,7 @@ use millrace_api::{
 };
 use millrace_http::Rule::{Each, Topic};
 use millrace_http::{
-    Answer, Call, Content, IntoResponse, Route, StatusCode, json, paged, partial, to_service, with_warnings,
+    Answer, Call, Content, IntoResponse, Route, StatusCode, json, paged, partial, planned, to_service, with_warnings,
     within_limit,
 };
 use serde_json::{Map, Value};
@@ -116,12 +116,12 @@ async fn partitions(service: Arc<TopicService>, call: Call) -> Answer {
 
 async fn add_partitions(service: Arc<TopicService>, call: Call) -> Answer {
     let request = call.json().await?;
-    Ok(with_warnings(json(&service.add_partitions(&call.caller, call.name(), request).await?)))
+    Ok(planned(service.add_partitions(&call.caller, call.name(), request).await?))
 }
 
 async fn alter(service: Arc<TopicService>, call: Call) -> Answer {
     let request = call.json().await?;
-    Ok(with_warnings(json(&service.alter_topic_configs(&call.caller, call.name(), &request).await?)))
+    Ok(planned(service.alter_topic_configs(&call.caller, call.name(), &request).await?))
 }
 
 async fn trim(service: Arc<TopicService>, call: Call) -> Answer {

@@ -15,7 +15,7 @@ use millrace_control_plan::{
 use millrace_files::durations::{as_numbers, forms};
 use millrace_files::iceberg::connector_of;
 use millrace_metadata::{Command, FileSubject, Image, NewPartitions, REPARTITION_PREFIX, Topic};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, Message, message};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -106,12 +106,12 @@ impl TopicService {
             warnings.extend(unset.map(|key| format!("{name} does not set {key:.100}, so there is nothing to delete")));
             warnings.extend(lost_history(topic, &after, &image));
         } else {
-            stops.push(format!("the differences are not shown, because that needs DESCRIBE_CONFIGS on {name}"));
+            stops.push(message!("the differences are not shown, because that needs DESCRIBE_CONFIGS on {name}", name));
             hazards
                 .iter_mut()
                 .for_each(|hazard| hazard.text = format!("{name} keeps fewer records with these configs"));
         }
-        warnings.extend_from_slice(&stops);
+        warnings.extend(stops.iter().map(ToString::to_string));
         if has_file(&image, topic) && !differences.all.is_empty() {
             warnings.push(format!(
                 "{name} has a topic file; if that names these configs, change it too, or the next apply undoes it"
@@ -145,7 +145,7 @@ impl TopicService {
         let change = Command::CreatePartitions { topics: vec![more] };
         let change = self.guard.authorizer().overriding(&image, caller, change, cascade, 0);
         let stops = stopped_dependents(&image, &change);
-        warnings.extend_from_slice(&stops);
+        warnings.extend(stops.iter().map(ToString::to_string));
         if has_file(&image, topic) {
             warnings.push(format!(
                 "{name} has a topic file; if that has fewer than {total} partitions, the next apply fails"
@@ -184,12 +184,19 @@ fn answer(
     image: &Image,
     differences: Differences<'_>,
     hazards: Vec<Hazard>,
-    stops: &[String],
+    stops: &[Message],
     expected: Option<&str>,
 ) -> Result<PlanAnswer, ControlError> {
-    let version = version(image, &differences.all, &hazards, stops);
+    let texts: Vec<_> = stops.iter().map(ToString::to_string).collect();
+    let version = version(image, &differences.all, &hazards, &texts);
     check_version(expected, &version)?;
-    Ok(PlanAnswer { differences: differences.all, hazards, version: Some(version), ..PlanAnswer::default() })
+    Ok(PlanAnswer {
+        differences: differences.all,
+        hazards,
+        version: Some(version),
+        messages: stops.to_vec(),
+        ..PlanAnswer::default()
+    })
 }
 
 /// Returns true if a topic has something that a file has given it. The metadata does not say which other topics have one.

@@ -1,13 +1,13 @@
 //! The parts of lists and descriptions that a caller may see.
 
 use super::Guard;
-use millrace_access::{Caller, Operation, Resource, rights};
+use millrace_access::{Caller, HiddenTopics, Operation, Resource, rights};
 use millrace_api::{Backlog, Hold, OpenTransaction, PluginInfo, Revision, TopicInfo, UsageAnswer};
 use millrace_config::builtin::is_contained;
 use millrace_connect::only_waits_for_right;
 use millrace_metadata::security::Owner;
 use millrace_metadata::{Connector, ConnectorKind, Image, Plugin, Topic};
-use millrace_model::ProblemSubject;
+use millrace_model::{Message, OwnWords, ProblemSubject};
 use millrace_plugins::connector_subject;
 use millrace_problems::{Code, Problem};
 use millrace_secrets::HIDDEN;
@@ -36,6 +36,17 @@ struct SubjectRights {
 
 fn is_owner(caller: &Caller, owner: Option<&Owner>) -> bool {
     owner.zip(caller.client()).is_some_and(|(owner, client)| owner.principal == client.principal)
+}
+
+/// Renders a problem whose subject is data for a caller.
+fn hide_topics(problem: &mut Problem, own_words: [OwnWords; 2], hidden: &HiddenTopics<'_>) {
+    for (text, own_words) in [&mut problem.cause, &mut problem.next_step].into_iter().zip(own_words) {
+        *text = hidden.render(&Message::from_parts(std::mem::take(text), own_words));
+    }
+    for name in problem.about.iter_mut().flat_map(ProblemSubject::names_mut) {
+        *name = hidden.hide(name);
+    }
+    problem.subject = problem.about.as_ref().map(ToString::to_string).unwrap_or_default();
 }
 
 impl Guard {
@@ -126,32 +137,28 @@ impl Guard {
         let image = self.metadata.image();
         let sees_all = self.may(caller, Operation::Describe, Resource::CLUSTER);
         let sees_records = self.may(caller, Operation::Alter, Resource::CLUSTER);
+        let hidden = self.authorizer.hidden_topics(&image, caller, "");
         problems.retain_mut(|problem| {
             // A problem whose subject is only a text needs the rights on the cluster.
             let rights = problem.about.as_ref().map(|subject| self.rights_on(caller, &image, subject));
             let SubjectRights { is_visible, is_readable } = rights.unwrap_or_default();
-            let can_quote = QUOTING.iter().any(|code| code.name() == problem.code);
+            if !sees_all && !is_visible {
+                return false;
+            }
             if let Some(summary) = problem.summary.take().filter(|_| !sees_all) {
                 problem.cause = summary;
             }
+            let own_words = problem.own_words.take().unwrap_or_default();
+            // Whoever may describe the cluster gets the problems of all topics, and their metrics.
+            if !sees_all {
+                hide_topics(problem, own_words, &hidden);
+            }
+            let can_quote = QUOTING.iter().any(|code| code.name() == problem.code);
             if can_quote && !is_readable && !sees_records {
                 WITHHELD.clone_into(&mut problem.cause);
             }
-            sees_all || is_visible
+            true
         });
-        // Whoever may describe the cluster gets the problems of all topics, and their metrics.
-        if sees_all {
-            return problems;
-        }
-        let hidden = self.authorizer.hidden_topics(&image, caller, "");
-        for Problem { subject, about, cause, next_step, .. } in &mut problems {
-            let names = about.iter_mut().flat_map(ProblemSubject::names_mut);
-            for text in names.chain([cause, next_step]) {
-                *text = hidden.hide(text);
-            }
-            // Only problems with a subject as data have come this far.
-            *subject = about.as_ref().map(ToString::to_string).unwrap_or_default();
-        }
         problems
     }
 

@@ -8,7 +8,7 @@ use crate::reports::counters;
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_files::NodeOptions;
-use millrace_model::ProblemSubject;
+use millrace_model::{ProblemSubject, message};
 use millrace_partition::{History, PartitionHandle, Partitions};
 use millrace_plugins::Plugins;
 use millrace_problems::Repaired;
@@ -100,10 +100,13 @@ fn list_lost_end(cluster: &ClusterHandle, dirs: &DataDirs, replica: &PartitionHa
     let dir = dirs.get(replica.location().dir);
     if (dir.was_clean() || dir.same_boot()) && replica.damage().is_empty() {
         let (topic, node) = (replica.topic(), cluster.node_id());
-        let cause = format!(
-            "the records of {topic}-{} from offset {} on may have been missing on node {node}, and are copied from the leader",
-            replica.index(),
-            replica.log_end(),
+        let cause = message!(
+            "the records of {topic}-{partition} from offset {offset} on may have been missing on node {node}, and are \
+             copied from the leader",
+            topic,
+            partition = replica.index(),
+            offset = replica.log_end(),
+            node
         );
         cluster.problems().report_repair(Repaired::Records, ProblemSubject::topic(topic), cause);
     }

@@ -5,7 +5,7 @@ use super::member::Member;
 use crate::base::tasks::keep_running;
 use millrace_cluster::ClusterHandle;
 use millrace_files::reserved::ReservingFiles;
-use millrace_model::{Offload, ProblemSubject};
+use millrace_model::{Message, Offload, ProblemSubject, message};
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -69,7 +69,11 @@ fn list_missing(cluster: &ClusterHandle, files: &ReservingFiles, slots: &mut BTr
         let slot = listed.remove(name).unwrap_or_else(new);
         let file = file.display();
         slot.report(
-            format!("the topic does not exist, and no client can create it, because {file} {}", reason.description()),
+            message!(
+                "the topic does not exist, and no client can create it, because {file} {reason}",
+                file,
+                reason = Message::from(reason.description())
+            ),
             "create it with `millrace apply` and that file, or remove the file",
         );
         slots.insert(name.to_owned(), slot);

@@ -11,7 +11,7 @@ use super::{Context, RequestContext, node_ids, text};
 use millrace_access::{Operation, Resource};
 use millrace_config::kafka_keys::{KeyError, describe_topic, validate_tiering, validate_topic};
 use millrace_metadata::{ApplyError, Command, CreatedTopic, InternalTopic, NewTopic, Placement, Response};
-use millrace_model::{IntoOrdered as _, PartitionId, TopicId};
+use millrace_model::{IntoOrdered as _, Message, PartitionId, TopicId};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use millrace_protocol::messages::create_topics_response::{
@@ -47,7 +47,8 @@ pub(super) async fn handle(cx: RequestContext, request: CreateTopicsRequest) -> 
     let topics = decided.iter().filter_map(|(_, new)| new.as_ref().ok().cloned()).collect();
     let mut outcomes = create(context, topics, request.validate_only).await.into_iter();
     let results = decided.into_iter().map(|(topic, new)| {
-        let nothing = || refuse("The topic was not created.");
+        let nothing = || Err((ErrorCode::InvalidRequest, "The topic was not created.".into()));
+        let new = new.map_err(|(code, reason): Failure| (code, Message::from(reason)));
         let outcome = new.and_then(|new| Ok((outcomes.next().unwrap_or_else(nothing)?, new.config)));
         let result = CreatableTopicResult::default().with_name(topic.name.clone());
         if outcome.is_ok() && !request.validate_only {
@@ -143,7 +144,7 @@ async fn create(
     context: &Arc<Context>,
     topics: Vec<NewTopic>,
     validate_only: bool,
-) -> Vec<Result<CreatedTopic, Failure>> {
+) -> Vec<Result<CreatedTopic, (ErrorCode, Message)>> {
     if topics.is_empty() {
         return Vec::new();
     }
@@ -151,9 +152,9 @@ async fn create(
     let command = Command::CreateTopics { topics };
     let response = if validate_only {
         let image = context.cluster.image();
-        image.apply(image.index() + 1, &command).1.map_err(|error| (errors::apply(&error), error.to_string()))
+        image.apply(image.index() + 1, &command).1.map_err(|error| (errors::apply(&error), error.message()))
     } else {
-        context.cluster.propose(command).await.map_err(|error| (errors::propose(&error), error.to_string()))
+        context.cluster.propose(command).await.map_err(|error| (errors::propose(&error), error.to_string().into()))
     };
     match response {
         Ok(Response::Created(created)) => {
@@ -166,7 +167,7 @@ async fn create(
                 let names: Vec<_> = names.collect();
                 context.partitions.opened(context.cluster.image().index(), &names).await;
             }
-            let refused = |error| (errors::apply(&error), error.to_string());
+            let refused = |error: ApplyError| (errors::apply(&error), error.message());
             created.into_iter().map(|created| created.map_err(refused)).collect()
         }
         Ok(_) => Vec::new(),

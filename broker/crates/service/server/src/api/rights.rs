@@ -9,7 +9,7 @@ use crate::service::{Answer, Call, ConnectionInfo, Outcome};
 use millrace_access::{Caller, Event, Operation, Resource, ResourceType};
 use millrace_coordinator::group::{GroupError, TopicFilter};
 use millrace_metadata::{ApplyError, Command, Image, is_plugin_transaction};
-use millrace_model::TopicId;
+use millrace_model::{Message, TopicId};
 use millrace_partition::TopicPartitions;
 use millrace_protocol::ErrorCode;
 use std::sync::Arc;
@@ -127,13 +127,13 @@ impl RequestContext {
 
     /// Returns the message of a refused command, without the topics that the caller may not see. It has named `asked`.
     pub(super) fn explain(&self, error: &ApplyError, asked: &str) -> String {
-        self.hide_topics(&error.to_string(), asked)
+        self.hide_topics(&error.message(), asked)
     }
 
     /// Like [`Self::explain`], for any message.
-    pub(super) fn hide_topics(&self, message: &str, asked: &str) -> String {
+    pub(super) fn hide_topics(&self, message: &Message, asked: &str) -> String {
         let image = self.server.cluster.image();
-        self.server.authorizer.hidden_topics(&image, &self.caller, asked).hide(message)
+        self.server.authorizer.hidden_topics(&image, &self.caller, asked).render(message)
     }
 
     /// Returns the command that makes a change of topics, and stops the dependents that the caller may override.

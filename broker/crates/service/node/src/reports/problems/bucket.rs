@@ -8,7 +8,7 @@ use millrace_bucket::{BucketError, StalePartition, StoreError};
 use millrace_cluster::ClusterHandle;
 use millrace_config::units::show_age;
 use millrace_metadata::{BucketAccess, ClusterBucket, Image};
-use millrace_model::{NodeId, ProblemSubject, abridged, millis};
+use millrace_model::{Message, NodeId, ProblemSubject, abridged, message, millis};
 use millrace_problems::{Code, Problem};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -90,14 +90,14 @@ fn damaged_objects(image: &Image, damaged: &[Damage]) -> Vec<Finding> {
     let finding = |((code, subject), causes): ((Code, ProblemSubject), Vec<String>)| Finding {
         code,
         subject,
-        cause: format!(
-            "the newest restore point cannot be restored completely: {}",
-            abridged(&causes, MOST_NAMED, "; ")
+        cause: message!(
+            "the newest restore point cannot be restored completely: {causes}",
+            causes = abridged(&causes, MOST_NAMED, "; ")
         ),
         next_step:
             "the cluster uploads the records again if a replica has them; if this entry stays, restore the object from \
                     an earlier version or from a copy of the bucket, or delete the records up to these offsets"
-                .to_owned(),
+                .into(),
     };
     causes.into_iter().map(finding).collect()
 }
@@ -109,14 +109,16 @@ fn stale_partitions(stale: &[StalePartition]) -> Option<Finding> {
     (!stale.is_empty()).then(|| Finding {
         code: Code::RestorePointOld,
         subject: ProblemSubject::other("partitions"),
-        cause: format!(
-            "the restore points repeat an older state of {}, so a restore can tear transactions that touch them{whole}",
-            abridged(&named, MOST_NAMED, ", ")
+        cause: message!(
+            "the restore points repeat an older state of {partitions}, so a restore can tear transactions that \
+             touch them{whole}",
+            partitions = abridged(&named, MOST_NAMED, ", "),
+            whole
         ),
         next_step:
             "bring these partitions back; `millrace bucket revive` does that from the bucket if all their replicas are \
                     lost"
-                .to_owned(),
+                .into(),
     })
 }
 
@@ -173,15 +175,15 @@ fn missing(node: NodeId, known: &ClusterBucket) -> Finding {
     Finding {
         code: Code::BucketDiffers,
         subject: ProblemSubject::node(node),
-        cause: format!(
-            "the cluster has the bucket {}, but the node file has no [bucket] table, so no restore points are made, and the \
+        cause: message!(
+            "the cluster has the bucket {url}, but the node file has no [bucket] table, so no restore points are made, and the \
              node cannot read the records that are only in the bucket",
-            known.url
+            url = known.url
         ),
         next_step:
             "add the table, and restart the node; or, to give the bucket up, remove the table from all nodes and run \
                     `millrace bucket detach`"
-                .to_owned(),
+                .into(),
     }
 }
 
@@ -189,15 +191,16 @@ fn other(node: NodeId, url: &str, known: &ClusterBucket, obstacle: Option<&str>)
     Finding {
         code: Code::BucketDiffers,
         subject: ProblemSubject::node(node),
-        cause: format!(
-            "the cluster has the bucket {}, but the node file has {url}, so no restore points are made{}",
-            known.url,
-            because(obstacle)
+        cause: message!(
+            "the cluster has the bucket {known}, but the node file has {url}, so no restore points are made{obstacle}",
+            known = known.url,
+            url,
+            obstacle = because(obstacle)
         ),
         next_step:
             "give all nodes the same url, and restart them; if topics have history, first copy all objects to the \
                     new bucket"
-                .to_owned(),
+                .into(),
     }
 }
 
@@ -211,11 +214,15 @@ fn unavailable(error: &BucketError) -> Finding {
     Finding {
         code: Code::BucketUnavailable,
         subject: ProblemSubject::Bucket,
-        cause: format!(
+        cause: message!(
             "requests to the bucket fail, so restore points and the readers of history wait, and the disks keep the new \
-             records of tiered topics: {error}"
+             records of tiered topics: {error}",
+            error
         ),
-        next_step: format!("{first}; `millrace bucket check --config FILE` tests the bucket from a node"),
+        next_step: message!(
+            "{first}; `millrace bucket check --config FILE` tests the bucket from a node",
+            first = Message::from(first)
+        ),
     }
 }
 
@@ -223,15 +230,16 @@ fn lost(url: &str) -> Finding {
     Finding {
         code: Code::BucketMissing,
         subject: ProblemSubject::Bucket,
-        cause: format!(
+        cause: message!(
             "the cluster has used {url}, but the object `head` is missing there, so nothing is written to the bucket, and \
-             the disks keep the new records of tiered topics"
+             the disks keep the new records of tiered topics",
+            url
         ),
         next_step:
             "mount the volume, correct the endpoint in [bucket] or put the objects back, and the cluster continues \
             by itself; if they are lost, set remote.storage.enable=false and remote.log.delete.on.disable=true on all \
             topics with history, which deletes that, and restart the nodes with another url"
-                .to_owned(),
+                .into(),
     }
 }
 
@@ -239,11 +247,15 @@ fn fenced(url: &str, obstacle: Option<&str>) -> Finding {
     Finding {
         code: Code::BucketFenced,
         subject: ProblemSubject::Bucket,
-        cause: format!("this cluster no longer writes to {url}, so it has no backup{}", because(obstacle)),
+        cause: message!(
+            "this cluster no longer writes to {url}, so it has no backup{obstacle}",
+            url,
+            obstacle = because(obstacle)
+        ),
         next_step:
             "if a restored cluster has taken the bucket over, move the clients there and stop this one; if objects \
                     were deleted, put them back; otherwise give this cluster another bucket"
-                .to_owned(),
+                .into(),
     }
 }
 
@@ -260,8 +272,8 @@ fn old_point((age, exists): (Duration, bool), obstacle: Option<&str>) -> Finding
     Finding {
         code: Code::RestorePointOld,
         subject: ProblemSubject::Bucket,
-        cause: format!("{state}{}", because(obstacle)),
-        next_step: next_step.to_owned(),
+        cause: format!("{state}{}", because(obstacle)).into(),
+        next_step: next_step.into(),
     }
 }
 
@@ -315,7 +327,7 @@ mod tests {
 
     fn problem(code: Code, node: i32) -> Problem {
         let subject = ProblemSubject::topic(&format!("t{node}"));
-        Problem { nodes: vec![NodeId::new(node)], ..Problem::new(code, subject, 0, String::new(), String::new()) }
+        Problem { nodes: vec![NodeId::new(node)], ..Problem::new(code, subject, 0, "".into(), "".into()) }
     }
 
     #[test]

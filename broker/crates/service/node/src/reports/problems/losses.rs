@@ -29,6 +29,7 @@ pub(super) fn stored(image: &Image, now: Timestamp) -> Vec<Problem> {
         cause: cause_of_loss(&loss.cause, loss.earlier),
         summary: None,
         next_step: loss.next_step.clone(),
+        own_words: None,
         nodes: Vec::new(),
     };
     image.losses(now.get()).map(problem).collect()

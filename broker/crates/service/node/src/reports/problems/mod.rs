@@ -107,7 +107,7 @@ impl Monitor {
                     format!("the node does not answer, so its own problems are missing from this list: {reason}");
                 let next_step = "start the node; if it is running, check the network connection to the address in \
                     the [cluster] table of its node file";
-                let problem = Problem::new(Code::NodeUnreachable, subject, since, cause, next_step.to_owned());
+                let problem = Problem::new(Code::NodeUnreachable, subject, since, cause.into(), next_step.into());
                 (Some(self.cluster.node_id()), vec![problem])
             }
         });

@@ -6,7 +6,7 @@ use millrace_metadata::{
     Connector, ConnectorKind, DependentPart, Image, InternalFactors, NO_LEADER, Partition, RunState, Stop, TargetState,
     Topic, TraceKind, topic_of_file,
 };
-use millrace_model::{NodeId, ProblemSubject, abridged};
+use millrace_model::{Message, NodeId, ProblemSubject, abridged, message};
 use millrace_problems::Code;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -21,8 +21,8 @@ const MOST_NAMED: usize = 10;
 pub(super) struct Finding {
     pub code: Code,
     pub subject: ProblemSubject,
-    pub cause: String,
-    pub next_step: String,
+    pub cause: Message,
+    pub next_step: Message,
 }
 
 pub(super) fn find(image: &Image, factors: InternalFactors) -> Vec<Finding> {
@@ -42,7 +42,7 @@ pub(super) fn find(image: &Image, factors: InternalFactors) -> Vec<Finding> {
 fn bounded(mut findings: impl Iterator<Item = Finding>) -> Vec<Finding> {
     let mut kept: Vec<_> = findings.by_ref().take(MOST_TOPICS).collect();
     if let Some(next) = findings.next() {
-        let cause = format!("{} more topics have the same problem", findings.count() + 1);
+        let cause = message!("{count} more topics have the same problem", count = findings.count() + 1);
         kept.push(Finding { subject: ProblemSubject::Topics, cause, ..next });
     }
     kept
@@ -60,9 +60,10 @@ fn fenced(node: NodeId) -> Finding {
         cause: "the broker is fenced and leads no partitions, because it is down, is still \
              starting, cannot be reached, or cannot write to its disk"
             .into(),
-        next_step: format!(
+        next_step: message!(
             "start the node, or read its log if it is running. If it is permanently lost, run `millrace \
-             cluster drain {node}` and then `millrace cluster unregister {node}`"
+             cluster drain {node}` and then `millrace cluster unregister {node}`",
+            node
         ),
     }
 }
@@ -91,15 +92,18 @@ fn offline(topic: &Topic) -> Option<Finding> {
     Some(Finding {
         code: Code::PartitionOffline,
         subject: ProblemSubject::topic(&topic.name),
-        cause: format!(
+        cause: message!(
             "these partitions have no leader, so clients can neither produce \
-             to them nor consume from them: {partitions}"
+             to them nor consume from them: {partitions}",
+            partitions
         ),
         next_step: match nodes.is_empty() {
-            true => unclean.to_owned(),
-            false => format!(
+            true => unclean.into(),
+            false => message!(
                 "start or repair these nodes, which have all committed records: {nodes}. If these nodes are \
-                 permanently lost, {unclean}"
+                 permanently lost, {unclean}",
+                nodes,
+                unclean = Message::from(unclean)
             ),
         },
     })
@@ -112,11 +116,12 @@ fn under_min_isr(topic: &Topic, image: &Image) -> Option<Finding> {
     Some(Finding {
         code: Code::UnderMinIsr,
         subject: ProblemSubject::topic(&topic.name),
-        cause: format!(
+        cause: message!(
             "these partitions have fewer in-sync replicas than min.insync.replicas, so \
-             they reject producers that use acks=all: {partitions}"
+             they reject producers that use acks=all: {partitions}",
+            partitions
         ),
-        next_step: format!("start or repair these nodes, whose replicas are not in sync: {nodes}"),
+        next_step: message!("start or repair these nodes, whose replicas are not in sync: {nodes}", nodes),
     })
 }
 
@@ -137,7 +142,10 @@ fn under_replicated(image: &Image) -> impl Iterator<Item = Finding> {
         Finding {
             code: Code::UnderReplicated,
             subject: ProblemSubject::node(node),
-            cause: format!("the replicas of these partitions on this node are not in sync: {}", names.join(", ")),
+            cause: message!(
+                "the replicas of these partitions on this node are not in sync: {partitions}",
+                partitions = names.join(", ")
+            ),
             next_step: "start the node if it is down; otherwise check with `millrace \
                  cluster status` that the replicas are catching up"
                 .into(),
@@ -152,14 +160,17 @@ fn too_few_replicas(topic: &Topic, factor: usize, image: &Image) -> Option<Findi
     Some(Finding {
         code: Code::TooFewReplicas,
         subject: ProblemSubject::topic(&topic.name),
-        cause: format!(
+        cause: message!(
             "some partitions of this internal topic have only {least} of {wanted} replicas, so the \
-             loss of one node can stop the features that depend on the topic"
+             loss of one node can stop the features that depend on the topic",
+            least,
+            wanted
         ),
-        next_step: format!(
+        next_step: message!(
             "if the cluster does not add the replicas automatically, run `millrace \
-             cluster reassign {} --replication-factor {wanted}`",
-            topic.name
+             cluster reassign {topic} --replication-factor {wanted}`",
+            topic = topic.name,
+            wanted
         ),
     })
 }
@@ -170,10 +181,11 @@ fn not_regained(image: &Image) -> Option<Finding> {
     Some(Finding {
         code: Code::TooFewReplicas,
         subject: ProblemSubject::other("restored topics"),
-        cause: format!("these topics have fewer replicas than before the cluster was restored: {topics}"),
-        next_step: format!(
+        cause: message!("these topics have fewer replicas than before the cluster was restored: {topics}", topics),
+        next_step: message!(
             "start nodes until the cluster has {brokers} brokers, and run `millrace cluster rebalance` if it does not add \
-             the replicas automatically; or choose fewer with `millrace cluster reassign TOPIC --replication-factor N`"
+             the replicas automatically; or choose fewer with `millrace cluster reassign TOPIC --replication-factor N`",
+            brokers
         ),
     })
 }
@@ -181,35 +193,37 @@ fn not_regained(image: &Image) -> Option<Finding> {
 fn stopped(topic: &Topic, stop: &Stop) -> Finding {
     let file = topic_of_file(&topic.name);
     let (subject, part) = match &stop.part {
-        DependentPart::Step(name) => (ProblemSubject::plugin(file, name), "the plugin".to_owned()),
+        DependentPart::Step(name) => (ProblemSubject::plugin(file, name), "the plugin".into()),
         DependentPart::Pipeline(stage) => {
-            (ProblemSubject::topic_part(file, &format!("{stage} stage")), format!("the {stage} stage"))
+            (ProblemSubject::topic_part(file, &format!("{stage} stage")), message!("the {stage} stage", stage))
         }
-        DependentPart::Query | DependentPart::View => (ProblemSubject::topic(file), "the query".to_owned()),
+        DependentPart::Query | DependentPart::View => (ProblemSubject::topic(file), "the query".into()),
     };
-    let cause = format!("{part} has stopped, because {}", stop.cause);
+    let cause = message!("{part} has stopped, because {cause}", part, cause = stop.cause);
     Finding { code: Code::DependentStopped, subject, cause, next_step: stop.next_step(&topic.name) }
 }
 
 fn failed_runs(connector: &Connector) -> Vec<Finding> {
     let name = &connector.name;
-    let logs = format!("`millrace connector logs {name}` shows the details");
-    let restart = format!("fix the cause, and then run `millrace connector restart {name}`; {logs}");
+    let logs = message!("`millrace connector logs {name}` shows the details", name);
+    let restart = message!("fix the cause, and then run `millrace connector restart {name}`; {logs}", name, logs);
     let findings = connector.runs().filter_map(|(id, run)| {
         let (cause, next_step) = match (run.state, run.error()) {
             (RunState::Failed, reason) => {
-                (format!("the connector has failed: {}", reason.unwrap_or("no reason is known")), restart.clone())
+                let reason =
+                    reason.map_or_else(|| "no reason is known".into(), |reason| Message::from(reason.to_owned()));
+                (message!("the connector has failed: {reason}", reason), restart.clone())
             }
             (_, Some(reason)) if run.kind_of_trace() == Some(TraceKind::PartlyStopped) => {
-                (reason.to_owned(), restart.clone())
+                (reason.to_owned().into(), restart.clone())
             }
             (_, Some(reason)) => (
-                format!("the connector is making no progress: {reason}"),
-                format!("fix the cause, and the connector continues automatically; {logs}"),
+                message!("the connector is making no progress: {reason}", reason),
+                message!("fix the cause, and the connector continues automatically; {logs}", logs),
             ),
             _ if run.broker.is_none() && connector.target == TargetState::Running => (
-                "no broker is available to run the connector".to_owned(),
-                connector.spec.node.map_or_else(|| "start a broker".to_owned(), |node| format!("start node {node}")),
+                "no broker is available to run the connector".into(),
+                connector.spec.node.map_or_else(|| "start a broker".into(), |node| message!("start node {node}", node)),
             ),
             _ => return None,
         };
@@ -237,17 +251,23 @@ fn missing_topics(sink: &Connector, image: &Image) -> Option<Finding> {
             names.retain(|name| image.topic(name).is_none());
             names.first()?;
             (
-                format!("the sink gets no records from these topics, because they do not exist: {}", named(names)),
+                message!(
+                    "the sink gets no records from these topics, because they do not exist: {topics}",
+                    topics = named(names)
+                ),
                 "topics",
             )
         }
         pattern if image.topics().any(|topic| pattern.contains(&topic.name)) => return None,
-        _ => ("the sink gets no records, because no topic matches its pattern".to_owned(), "topics.regex"),
+        _ => ("the sink gets no records, because no topic matches its pattern".into(), "topics.regex"),
     };
     Some(Finding {
         code: Code::TopicMissing,
         subject: ProblemSubject::connector(&sink.name),
         cause,
-        next_step: format!("correct `{key}` in the config of the connector, or create the topic, which it then reads"),
+        next_step: message!(
+            "correct `{key}` in the config of the connector, or create the topic, which it then reads",
+            key = Message::from(key)
+        ),
     })
 }
