@@ -46,18 +46,20 @@ pub struct FieldProblem {
     pub reason: String,
     /// Whether the setting is required and has no value. The reason then names the setting itself.
     pub is_missing: bool,
+    /// The part of the reason that a transform or a predicate has written, if that refuses its config.
+    pub of_plugin: Option<Box<str>>,
 }
 
 impl FieldProblem {
     /// Returns the problem of a setting whose value is refused.
     pub const fn new(field: String, reason: String) -> Self {
-        Self { field, reason, is_missing: false }
+        Self { field, reason, is_missing: false, of_plugin: None }
     }
 
     /// Returns the problem of a required setting without a value.
     pub fn missing(field: &str) -> Self {
         // These are the words of Kafka, for which scripts may look.
         let reason = format!("Missing required configuration \"{field}\" which has no default value.");
-        Self { field: field.to_owned(), reason, is_missing: true }
+        Self { field: field.to_owned(), reason, is_missing: true, of_plugin: None }
     }
 }

@@ -126,16 +126,18 @@ pub(crate) fn attach_with(
     let path = project.sources.component_path();
     let bytes = read_component(&path)
         .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))?;
-    let refused = |reason: String| CliError::from(Problems::from(project.plugin.config_problem(reason)));
+    let refused = |reason: String, of_plugin: Option<&str>| {
+        CliError::from(Problems::from(project.plugin.place_of_refusal(of_plugin).problem(reason)))
+    };
     let plugins = in_memory(project.builtins, runtime)?;
-    let plugin =
-        compile(&plugins, "the plugin", &bytes)?.map_err(|error| refused(format!("{}: {error}", path.display())))?;
+    let plugin = compile(&plugins, "the plugin", &bytes)?
+        .map_err(|error| refused(format!("{}: {error}", path.display()), None))?;
     let name = project.plugin.component.value.name();
     let reference = PluginReference { name, version: "0.0.0".to_owned(), hash: plugin.hash() };
     let attachment = millrace_control_plan::attachment(&project.topic, &project.plugin, reference);
     let step = LocalStep { attachment, is_internal: false, table: table_of(project)? };
     let started = LocalPipeline::start(&plugins, &project.topic, &[step], schemas, &project.caller)?;
-    Ok(started.map_err(|(_, error)| refused(error.cause.to_string()))?.alone())
+    Ok(started.map_err(|(_, error)| refused(error.cause.to_string(), error.reason_of_plugin()))?.alone())
 }
 
 /// Returns the table of the test, if the topic file grants one.

@@ -243,10 +243,14 @@ impl Connectors {
                     }
                 }
                 let started = self.plugins.check(&connector_subject(name), &attachment(&plugin, step)).await;
-                started.map(|()| plugin).map_err(|error| error.to_string())
+                Ok((plugin, started))
             };
             match checked.await {
-                Ok(plugin) => drop(plugins.insert(step.key.clone(), plugin)),
+                Ok((plugin, Ok(()))) => drop(plugins.insert(step.key.clone(), plugin)),
+                Ok((_, Err(error))) => {
+                    let of_plugin = error.reason_of_plugin().map(Box::from);
+                    problems.push(FieldProblem { of_plugin, ..problem(&step.key, error.to_string()) });
+                }
                 Err(reason) => problems.push(problem(&step.key, reason)),
             }
         }

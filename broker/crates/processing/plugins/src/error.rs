@@ -104,6 +104,14 @@ impl AttachmentError {
         matches!(&self.cause, AttachmentFault::Component(error) if error.is_of_full_disk())
     }
 
+    /// Returns the plugin's own reason, if it has refused its config.
+    pub fn reason_of_plugin(&self) -> Option<&str> {
+        match &self.cause {
+            AttachmentFault::Attach(AttachError::Configure(reason)) => Some(reason),
+            _ => None,
+        }
+    }
+
     /// Returns the part of the attachment that must be changed.
     pub const fn part(&self) -> AttachmentPart {
         match &self.cause {

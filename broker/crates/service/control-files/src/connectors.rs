@@ -126,7 +126,9 @@ impl FileService {
         plan.warnings.extend(missing_grants.iter().filter(|it| !it.is_certain).map(|it| located(it).to_string()));
         let problems = problems.iter().map(|it| match spec.settings.get(&it.field) {
             Some(value) if takes_durations(image, self.builtins, &spec.settings) => {
-                file.problem(&it.field, &with_forms(&it.reason, &it.field, value))
+                let mut problem = it.clone();
+                problem.reason = with_forms(&it.reason, &it.field, value);
+                file.field_problem(&problem)
             }
             _ => file.field_problem(it),
         });

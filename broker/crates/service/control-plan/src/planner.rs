@@ -37,7 +37,9 @@ pub fn refused(plugin: &PluginUse, error: &AttachmentError) -> Problem {
     let reason = serde_text::plain(&error.to_string());
     match error.part() {
         AttachmentPart::Plugin => plugin.component.place.problem(reason),
-        AttachmentPart::Config => plugin.config_problem(reason),
+        AttachmentPart::Config => {
+            plugin.place_of_refusal(error.reason_of_plugin().map(serde_text::plain).as_deref()).problem(reason)
+        }
         AttachmentPart::Limits => plugin.limits.problem(reason),
         AttachmentPart::Outputs => {
             plugin.follow.as_ref().map_or(&plugin.component.place, |follow| &follow.outputs.place).problem(reason)

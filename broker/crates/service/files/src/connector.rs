@@ -73,9 +73,6 @@ pub fn parse_connectors(files: &[SourceFile]) -> Result<Vec<ConnectorFile>, Prob
 impl ConnectorFile {
     /// Returns a problem at the place of a setting, or at the table that lacks it.
     pub fn problem(&self, key: &str, reason: &str) -> Problem {
-        if let Some((config, lines)) = self.step_configs.get(key).filter(|(_, lines)| lines.line_of(reason).is_some()) {
-            return lines.problem(config, reason);
-        }
         match self.place_of(key) {
             Some(place) => place.problem(reason),
             None if key.is_empty() => self.config.problem(reason),
@@ -84,7 +81,12 @@ impl ConnectorFile {
     }
 
     /// Like [`Self::problem`], for a setting that a check has refused.
-    pub fn field_problem(&self, FieldProblem { field, reason, is_missing }: &FieldProblem) -> Problem {
+    pub fn field_problem(&self, FieldProblem { field, reason, is_missing, of_plugin }: &FieldProblem) -> Problem {
+        if let Some((config, lines)) = self.step_configs.get(field)
+            && let Some(place) = of_plugin.as_deref().and_then(|reason| lines.place_named_by(config, reason))
+        {
+            return place.problem(reason);
+        }
         if *is_missing {
             return self.place_of(field).unwrap_or(&self.config).problem(reason);
         }

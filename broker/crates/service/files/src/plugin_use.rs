@@ -8,7 +8,7 @@ use crate::owner::NamedOwner;
 use crate::sql_text::SqlText;
 use itertools::Itertools as _;
 use millrace_config::topic_name::check_topic_name;
-use millrace_config::{FileLocation, Problem, units};
+use millrace_config::{FileLocation, units};
 use millrace_metadata::{Declared, FaultPolicy, Grants, HostGrants, LookupTable, Property, Stage};
 use serde_json::{Map, Value};
 use std::time::Duration;
@@ -92,9 +92,15 @@ impl PluginUse {
         self.follow.as_ref().and_then(|follow| follow.name.clone()).unwrap_or_else(|| self.component.value.name())
     }
 
-    /// Returns a problem of its config, in the line of the key that the reason names.
-    pub fn config_problem(&self, reason: impl Into<String>) -> Problem {
-        self.config_lines.problem(&self.config.place, reason)
+    /// Returns the place of its config. If the plugin has refused that, it is in the line of the key that its reason names.
+    pub fn place_of_refusal(&self, of_plugin: Option<&str>) -> FileLocation {
+        let named = of_plugin.and_then(|reason| self.config_lines.place_named_by(&self.config.place, reason));
+        named.unwrap_or_else(|| self.config.place.clone())
+    }
+
+    /// Returns the place of its config, in the line of a key.
+    pub fn place_of_key(&self, key: &str) -> FileLocation {
+        self.config_lines.place_of(&self.config.place, key).unwrap_or_else(|| self.config.place.clone())
     }
 
     /// Returns true if the plugin is known to have this property.

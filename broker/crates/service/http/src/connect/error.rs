@@ -82,7 +82,7 @@ impl From<ConnectError> for RestError {
             ConnectError::Exists(name) => Self::new(StatusCode::CONFLICT, format!("Connector {name} already exists")),
             error @ ConnectError::Changed(_) => Self::new(StatusCode::CONFLICT, error.to_string()),
             ConnectError::Config(problems) => {
-                let line = |FieldProblem { field, reason, is_missing }: &_| {
+                let line = |FieldProblem { field, reason, is_missing, .. }: &_| {
                     if *is_missing { format!("{reason}\n") } else { format!("{field}: {reason}\n") }
                 };
                 let lines: String = problems.iter().map(line).collect();

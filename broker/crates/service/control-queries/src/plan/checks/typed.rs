@@ -73,6 +73,8 @@ impl Values<'_> {
 struct Findings {
     /// It cannot work for any record. `plan` refuses a new file, and one that is in force has a problem.
     refusals: Vec<String>,
+    /// The refusal of its key `tags`, which counts like the others.
+    refusal_of_tags: Option<String>,
     /// A version has broken it, or it hides or keeps nothing. `plan` warns, and it has a problem.
     conflicts: Vec<String>,
     /// Only `plan` says these.
@@ -107,7 +109,8 @@ impl SchemaChecks {
                     let (findings, values) = self.findings(&planned, topic, at).await;
                     is_new |= values.written.as_ref().is_some_and(|(_, it)| is_unregistered(image, it));
                     plan.warnings.extend(findings.conflicts.into_iter().chain(findings.warnings));
-                    problems.extend(findings.refusals.into_iter().map(|reason| plugin.config_problem(reason)));
+                    problems.extend(findings.refusals.into_iter().map(|reason| plugin.config.place.problem(reason)));
+                    problems.extend(findings.refusal_of_tags.map(|reason| plugin.place_of_key("tags").problem(reason)));
                 }
                 match is_new {
                     true => Problems::check(problems)?,
@@ -321,7 +324,7 @@ impl Findings {
                 "{name} selects fields by `tags`, which come from schemas, but {source} is not set to use schemas for \
                  its values; add \"millrace.value.format\" = \"registry\" to [topic.config] of {source}"
             );
-            self.refusals.push(reason);
+            self.refusal_of_tags = Some(reason);
         }
         let Some((schema, tagged)) = values.read.last().zip(values.tagged(&[tag.to_owned()])) else {
             return Vec::new();

@@ -135,7 +135,7 @@ impl SchemaChecks {
             for (at, attachment) in topic.attachments.iter().enumerate() {
                 let findings = self.findings(image, topic, at).await.0;
                 let name = attachment.follow.as_ref().map_or(&attachment.plugin.name, |follow| &follow.name);
-                for cause in findings.refusals.into_iter().chain(findings.conflicts) {
+                for cause in findings.refusals.into_iter().chain(findings.refusal_of_tags).chain(findings.conflicts) {
                     found.entry((ProblemSubject::plugin(&topic.name, name), NEXT_STEP)).or_default().push(cause);
                 }
             }
