@@ -16,7 +16,6 @@ fn saved_forms(text: &str) -> Vec<Vec<u8>> {
         text.into(),
         text.trim_end().into(),
         text.replace('\n', "\r").into(),
-        windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         windows.into(),
@@ -69,7 +68,11 @@ fn posted_and_produced_lines_are_the_same_however_the_file_was_saved() {
         expected.extend([0, 1, 0, 0, 1].map(|at| lines[at].as_bytes()));
     }
 
-    let refused = [(&b"1\n\"Stra\xdfe\"\n"[..], "line 2 is not UTF-8"), (b"\x1f\x8b\x08\0\n", "gzip")];
+    let refused = [
+        (&b"1\n\"Stra\xdfe\"\n"[..], "line 2 is not UTF-8"),
+        (b"\x1f\x8b\x08\0\n", "gzip"),
+        (b"1\0\n\0", "UTF-16 without"),
+    ];
     for (body, cause) in refused {
         let (status, answer) = post(&broker, "t", "x-ndjson", body);
         assert!(status == 400 && answer["error"].as_str().unwrap().contains(cause), "{answer}");

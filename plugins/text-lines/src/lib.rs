@@ -2,8 +2,8 @@
 //! treats the same bytes alike.
 //!
 //! - A byte order mark at the beginning is removed.
-//! - UTF-16 is decoded if it has a mark, or begins with two Latin letters, digits or signs. Other bytes are never changed:
-//!   they may be UTF-8, or no text at all. Well-known binary formats are refused by their names.
+//! - UTF-16 is decoded if it has a mark. Other bytes are never changed: they may be UTF-8, or no text at all. Well-known
+//!   binary formats are refused by their names, and so is UTF-16 without a mark, whose zeros would pass for UTF-8.
 //! - LF and CRLF end a line. A CR alone does so only if it ends the first line, because logs use it within their lines.
 
 pub mod csv;
@@ -38,6 +38,8 @@ const BINARY: [(&[u8], &str); 11] = [
 pub enum NotText {
     /// The input has a well-known format that is not read.
     Binary(&'static str),
+    /// The input looks like UTF-16, and has no byte order mark.
+    NoMark,
     /// The input has half a character of UTF-16.
     NotUtf16,
     /// The input is not UTF-8, from this line on. The first line is 1.
@@ -48,6 +50,7 @@ impl fmt::Display for NotText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Binary(reason) => f.write_str(reason),
+            Self::NoMark => f.write_str("looks like UTF-16 without a byte order mark; save it as UTF-8"),
             Self::NotUtf16 => f.write_str("is not valid UTF-16; save it again as UTF-8"),
             Self::NotUtf8 { line } => write!(f, "is not UTF-8 in line {line}; save it as UTF-8"),
         }
@@ -105,12 +108,12 @@ impl Form {
             return Ok(Some(Self { mark, ..Self::new(Units::of(encoding)) }));
         }
         let is_latin = |byte: u8| byte >= b' ' || byte.is_ascii_whitespace();
-        let units = match *head {
-            [first, 0, second, 0, ..] if is_latin(first) && is_latin(second) => Units::Utf16Le,
-            [0, first, 0, second, ..] if is_latin(first) && is_latin(second) => Units::Utf16Be,
-            _ => Units::Bytes,
-        };
-        Ok(Some(Self::new(units)))
+        match *head {
+            [first, 0, second, 0, ..] | [0, first, 0, second, ..] if is_latin(first) && is_latin(second) => {
+                Err(NotText::NoMark)
+            }
+            _ => Ok(Some(Self::default())),
+        }
     }
 
     pub fn units(&self) -> Units {
@@ -220,6 +223,10 @@ pub fn to_utf8(input: &[u8]) -> Result<Cow<'_, [u8]>, NotText> {
 pub fn to_text(input: &[u8]) -> Result<Cow<'_, str>, NotText> {
     match to_utf8(input)? {
         Cow::Owned(decoded) => String::from_utf8(decoded).map(Cow::Owned).map_err(|_| NotText::NotUtf16),
+        // UTF-16 that begins in another script shows at its line feeds.
+        Cow::Borrowed(bytes) if bytes.as_chunks::<2>().0.iter().any(|unit| matches!(unit, b"\n\0" | b"\0\n")) => {
+            Err(NotText::NoMark)
+        }
         Cow::Borrowed(bytes) => str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| NotText::NotUtf8 {
             line: lines(bytes.get(..=error.valid_up_to()).unwrap_or(bytes)).count(),
         }),
@@ -236,8 +243,20 @@ pub fn lines(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
+/// Returns UTF-8 without its mark, for an input that can have no other encoding.
+#[inline]
+pub fn without_mark(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix(MARK).unwrap_or(bytes)
+}
+
+/// Like [`without_mark`], for a text that another program has decoded with its mark.
+#[inline]
+pub fn text_without_mark(text: &str) -> &str {
+    text.strip_prefix('\u{feff}').unwrap_or(text)
+}
+
 /// Returns a line of JSON Lines without the mark that it has if files were joined. Returns `None` if the line is blank.
 #[inline]
 pub fn json_line(line: &[u8]) -> Option<&[u8]> {
-    Some(line.strip_prefix(MARK).unwrap_or(line)).filter(|line| !line.trim_ascii_start().is_empty())
+    Some(without_mark(line)).filter(|line| !line.trim_ascii_start().is_empty())
 }

@@ -29,7 +29,8 @@ fn marks_encodings_and_line_ends_give_the_same_lines() {
     for end in ["\n", "\r\n", "\r"] {
         for (mark, last) in [("", ""), ("", end), ("\u{feff}", end)] {
             let text = format!("{mark}{}{last}", expected.join(end));
-            for input in [text.clone().into_bytes(), utf16(&text, u16::to_le_bytes), utf16(&text, u16::to_be_bytes)] {
+            let marked = format!("\u{feff}{}", text_without_mark(&text));
+            for input in [text.into_bytes(), utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes)] {
                 assert!(lines(&to_utf8(&input).unwrap()).eq(expected.map(str::as_bytes)), "{input:?}");
                 assert_eq!(streamed(&input), expected.map(str::as_bytes), "{input:?}");
             }
@@ -60,6 +61,17 @@ fn bytes_that_are_no_text_are_refused_with_the_cause() {
     for half in [b"\xff\xfea\0b".as_slice(), b"\xff\xfe\x3d\xd8"] {
         assert_eq!(to_text(half), Err(NotText::NotUtf16));
     }
+}
+
+#[test]
+fn utf_16_without_a_mark_is_refused_although_it_is_valid_utf_8() {
+    for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+        assert_eq!(Form::detect(&utf16("id", unit), false), Err(NotText::NoMark));
+        for text in ["secret", "пароль\n"] {
+            assert_eq!(to_text(&utf16(text, unit)), Err(NotText::NoMark), "{text}");
+        }
+    }
+    assert_eq!(to_text(b"a\0b\n").unwrap(), "a\0b\n");
 }
 
 #[test]

@@ -51,9 +51,9 @@ impl Row {
                 self.fault = Some(reason);
                 String::from_utf8_lossy(line)
             });
-            self.has_mark |= start == 0 && decoded.starts_with('\u{feff}');
-            let decoded = if start == 0 { decoded.trim_start_matches('\u{feff}') } else { &decoded };
-            let fault = match self.cells.add_line(decoded, dialect) {
+            let unmarked = if start == 0 { text_lines::text_without_mark(&decoded) } else { &decoded };
+            self.has_mark |= unmarked.len() < decoded.len();
+            let fault = match self.cells.add_line(unmarked, dialect) {
                 Ok(false) => return row,
                 Ok(true) if used > length => {
                     let end = rest.get(length..used).unwrap_or_default();

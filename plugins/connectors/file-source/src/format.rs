@@ -69,7 +69,7 @@ fn check_json(line: &str) -> Result<(), String> {
 /// Returns true for JSON that no further bytes can make a longer value.
 fn is_closed_json(text: &Text, line: &[u8]) -> bool {
     text.string(line).is_ok_and(|line| {
-        line.trim_ascii_end().ends_with(['}', ']', '"']) && check_json(line.trim_start_matches('\u{feff}')).is_ok()
+        line.trim_ascii_end().ends_with(['}', ']', '"']) && check_json(text_lines::text_without_mark(&line)).is_ok()
     })
 }
 

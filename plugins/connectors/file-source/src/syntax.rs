@@ -12,7 +12,7 @@ use encoding_rs::Encoding;
 use millrace::{Level, log};
 use serde::{Deserialize, Serialize};
 use std::io;
-use text_lines::Units;
+use text_lines::{NotText, Units};
 
 /// The bytes of the first read of a file's beginning.
 const HEAD: usize = 64 << 10;
@@ -133,7 +133,10 @@ impl Syntax {
         is_most: bool,
     ) -> io::Result<State> {
         let (hole, is_last) = (self.saved.hole.unwrap_or(0), is_end && place.is_finished);
-        let text = Text::detect(bytes, is_last, rules.encoding).map_err(|why| invalid(format!("it {why}")))?;
+        let text = Text::detect(bytes, is_last, rules.encoding).map_err(|why| match why {
+            NotText::NoMark => invalid(format!("it {why}, or set `encoding` to utf-16le or utf-16be")),
+            _ => invalid(format!("it {why}")),
+        })?;
         if place.position == hole && bytes.starts_with(if hole == 0 { &[0, 0] } else { &[0] }) {
             return Ok(State::Hole);
         }

@@ -18,7 +18,11 @@ pub struct Text {
 impl Text {
     /// Like [`Form::detect`]. A byte order mark takes precedence over the setting.
     pub fn detect(head: &[u8], is_all: bool, setting: Option<&'static Encoding>) -> Result<Option<Self>, NotText> {
-        Ok(Form::detect(head, is_all)?.map(|form| match setting.filter(|_| form.mark() == 0) {
+        let form = match Form::detect(head, is_all) {
+            Err(NotText::NoMark) if setting.is_some_and(|set| Units::of(set) != Units::Bytes) => Some(Form::default()),
+            detected => detected?,
+        };
+        Ok(form.map(|form| match setting.filter(|_| form.mark() == 0) {
             None => Self { form, legacy: None },
             Some(set) => {
                 let units = Units::of(set);

@@ -26,7 +26,7 @@ pub struct Page<'a> {
 impl<'a> Page<'a> {
     pub fn parse(config: &'a Config, response: &'a Response) -> Result<Self, Error> {
         check_whole(config, response)?;
-        let text = response.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&response.body);
+        let text = text_lines::without_mark(&response.body);
         let mut page = Self { config, response, body: None, records: Vec::new() };
         match config.http_response_format {
             _ if response.body.is_empty() => {}

@@ -72,6 +72,7 @@ fn rfc5424(text: &str) -> Option<Message<'_>> {
     let (timestamp, hostname, app_name, proc_id, msg_id) = (field()?, field()?, field()?, field()?, field()?);
     let (structured_data, rest) = structured_data(parts.next().filter(|_| timestamp.is_none_or(is_rfc3339))?)?;
     let message = if rest.is_empty() { rest } else { rest.strip_prefix(' ')? };
+    // The mark is a part of the grammar: RFC 5424, section 6, has `MSG-UTF8 = BOM UTF-8-STRING`.
     let message = message.strip_prefix('\u{feff}').unwrap_or(message);
     let header = Message { format: "rfc5424", timestamp, hostname, app_name, proc_id, msg_id, ..Message::default() };
     Some(Message { structured_data, message, ..header })

@@ -85,7 +85,8 @@ fn marks_encodings_and_line_ends_make_no_difference() {
     let values = Vec::from_iter((0..9000).map(|number| format!("\"ü{number:099}\"")));
     for (mark, end) in [("\u{feff}", "\r\n"), ("", "\r")] {
         let text = format!("{mark}{}", values.join(end));
-        for bytes in [text.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.into_bytes()] {
+        let marked = format!("\u{feff}{}", values.join(end));
+        for bytes in [marked.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.into_bytes()] {
             let mut fixture = Fixture::default();
             fixture.storage.insert("a", 0, bytes);
             assert!(fixture.read() == values, "{end:?}");

@@ -131,7 +131,7 @@ pub fn members<'a>(object: &'a [u8], visit: &mut dyn FnMut(&str, &'a [u8])) -> R
 /// Starts to scan a text after its byte order mark.
 #[inline(always)]
 pub(super) fn scanner(text: &[u8]) -> Result<Scanner<'_>, json_scan::ValueError> {
-    Scanner::new(if let [0xef, 0xbb, 0xbf, rest @ ..] = text { rest } else { text })
+    Scanner::new(text_lines::without_mark(text))
 }
 
 #[inline(always)]

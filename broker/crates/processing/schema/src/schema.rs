@@ -3,7 +3,6 @@
 use crate::avro::AvroSchema;
 use crate::json_schema::JsonSchema;
 use crate::protobuf::ProtobufSchema;
-use crate::source_text::without_mark;
 use crate::{SchemaError, Type, TypeId, Types, ValueError, limits};
 use json_scan::types::Field as Described;
 
@@ -152,7 +151,8 @@ impl Schema {
                 return Err(SchemaError::new(format!("the schema has {found} {what}, and the limit is {limit}")));
             }
         }
-        let text = without_mark(text);
+        // A client that has read the schema from a file can leave its byte order mark in the request.
+        let text = text_lines::text_without_mark(text);
         Ok(Self(match format {
             Format::Avro => Parsed::Avro(AvroSchema::parse(text, references)?.into()),
             Format::Protobuf => Parsed::Protobuf(ProtobufSchema::parse(text, references)?.into()),

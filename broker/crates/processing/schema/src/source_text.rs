@@ -3,11 +3,6 @@
 use crate::SchemaError;
 use json_scan::{Scanner, ValueError};
 
-/// Removes the byte order mark that a client leaves in a request if it has read the schema from a file.
-pub(crate) fn without_mark(text: &str) -> &str {
-    text.strip_prefix('\u{feff}').unwrap_or(text)
-}
-
 /// Reads the one value of a text with `read`. An object may have a name twice.
 pub(crate) fn read_whole<T>(
     text: &[u8],

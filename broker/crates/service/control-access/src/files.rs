@@ -107,7 +107,7 @@ impl AccessService {
             .ok_or_else(|| problem("this node reads no secrets".to_owned()))?;
         let secret = connectors.read_secret(reference).await.map_err(|error| problem(error.to_string()))?;
         // A file has been decoded, but a variable that was filled from one still has its byte order mark.
-        let secret = secret.trim_start_matches('\u{feff}').to_owned();
+        let secret = text_lines::text_without_mark(&secret).to_owned();
         if secret.is_empty() || secret.contains(['\n', '\r']) {
             return Err(problem(format!("{reference} is empty or has several lines")));
         }

@@ -15,8 +15,11 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
 /// Returns a text in each encoding and with each line end that needs no setting.
 fn forms(text: &str) -> Vec<Vec<u8>> {
     let ends = ["\n", "\r\n", "\r"].map(|end| text.replace('\n', end));
-    let texts = ends.into_iter().flat_map(|text| [format!("\u{feff}{text}"), text]);
-    texts.flat_map(|text| [utf16(&text, u16::to_le_bytes), utf16(&text, u16::to_be_bytes), text.into()]).collect()
+    let encoded = |text: String| {
+        let marked = format!("\u{feff}{text}");
+        [utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes), marked.into(), text.into()]
+    };
+    ends.into_iter().flat_map(encoded).collect()
 }
 
 #[track_caller]
@@ -82,7 +85,7 @@ fn the_values_of_a_clean_file_stay_as_they_are() {
 #[test]
 fn a_file_that_could_be_misread_stops_the_task_with_the_cause_until_a_setting_decides() {
     type Case = (&'static [u8], &'static str, (&'static str, &'static str), &'static str);
-    let cases: [Case; 16] = [
+    let cases: [Case; 17] = [
         (b"tags\nred\nred;blue\ngreen;1\n", "line 1 or line 3", ("csv.separator", ","), r#"{"tags":"red"}"#),
         (
             b"Report\nQ1\na;2026-01-31\nx;5\n",
@@ -94,6 +97,7 @@ fn a_file_that_could_be_misread_stops_the_task_with_the_cause_until_a_setting_de
         (b"Stra\xdfe\nx\n", "line 1 is not UTF-8", ("encoding", "latin-1"), r#"{"Straße":"x"}"#),
         (b"\x95\x5c\n\x83\x7c\n", "line 1 is not UTF-8", ("encoding", "shift_jis"), r#"{"表":"ポ"}"#),
         (b"\x2f\x04\n\0x\0\n\0", "control character", ("encoding", "utf-16le"), r#"{"Я":"x"}"#),
+        (b"a\0\n\0x\0\n\0", "without a byte order mark", ("encoding", "utf-16le"), r#"{"a":"x"}"#),
         (b"a;b,c\n1;2,5\n", "`,` or `;`", ("csv.separator", ";"), r#"{"a":"1","b,c":"2,5"}"#),
         (
             b"1,ada@example.com\n",

@@ -210,7 +210,7 @@ impl Schema {
         if format != Format::Avro {
             return Ok(());
         }
-        let model = parse::parse(crate::source_text::without_mark(text), references)?;
+        let model = parse::parse(text_lines::text_without_mark(text), references)?;
         parse::check_ascii_names(&model)?;
         defaults::check(&model)
     }
