@@ -69,6 +69,8 @@ pub struct FetchedPartition {
     pub log_start: Offset,
     /// The high watermark.
     pub high_watermark: Offset,
+    /// The last stable offset.
+    pub last_stable: Offset,
     /// The offset from which the log differs from what was fetched before, if it does.
     pub diverges_at: Option<Offset>,
     /// Whether the request had only the name of the topic, so that these may be the records of a later one.
@@ -87,6 +89,7 @@ impl FetchedPartition {
             records: data.records.unwrap_or_default(),
             log_start: Offset::new(data.log_start_offset),
             high_watermark: Offset::new(data.high_watermark),
+            last_stable: Offset::new(data.last_stable_offset),
             diverges_at: Some(Offset::new(data.diverging_epoch.end_offset)).filter(|end| *end >= Offset::ZERO),
             is_by_name: version <= WITH_NAMES,
         })

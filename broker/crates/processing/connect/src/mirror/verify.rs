@@ -180,6 +180,7 @@ mod tests {
             aborted,
             log_start: Offset::ZERO,
             high_watermark,
+            last_stable: high_watermark,
             diverges_at: None,
             is_by_name: true,
         };
