@@ -2,8 +2,8 @@
 //! Each such pair of leaders has one round at a time, so a broker that is down holds up only its own partitions.
 
 use super::error::MirrorError;
+use super::fetch_size::FetchSize;
 use super::member::{Member, compare_anchors};
-use super::pace::Pace;
 use super::progress::{PartitionName, Progress};
 use super::task::{MirrorTask, Subject};
 use millrace_client::{Acks, Destination, FetchOptions, Meter as _, OffsetSpec, PartitionRecords, TopicMetadata};
@@ -11,7 +11,7 @@ use millrace_metrics::RecordBalance;
 use millrace_model::{IntoOrdered as _, lock};
 use millrace_protocol::ApiKey;
 use millrace_shares::Tenant;
-use millrace_topic_io::chunk;
+use millrace_topic_io::{Pace, chunk};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,8 @@ pub(super) async fn run(task: &Arc<MirrorTask>, stop: impl Future<Output = ()>) 
     let mut plans = task.topics.subscribe();
     let (mut rounds, mut busy) = (JoinSet::new(), BTreeMap::<Leaders, Vec<PartitionName>>::new());
     let (mut held, mut due) = (BTreeMap::<PartitionName, Instant>::new(), Instant::now());
-    let (mut turns, mut paces) = (BTreeMap::<Leaders, usize>::new(), BTreeMap::<Leaders, Pace>::new());
+    let mut turns = BTreeMap::<Leaders, usize>::new();
+    let mut flows = BTreeMap::<Leaders, Flow>::new();
     let is_stopped = watch::Sender::new(false);
     loop {
         let topics = Arc::clone(&plans.borrow_and_update());
@@ -62,7 +63,7 @@ pub(super) async fn run(task: &Arc<MirrorTask>, stop: impl Future<Output = ()>) 
                 task: Arc::clone(task),
                 leaders,
                 members,
-                pace: paces.remove(&leaders).unwrap_or_default(),
+                flow: flows.remove(&leaders).unwrap_or_default(),
                 records: 0,
             };
             rounds.spawn(Tenant::current().run(Box::pin(round.run(bytes, is_stopped.subscribe()))));
@@ -76,8 +77,8 @@ pub(super) async fn run(task: &Arc<MirrorTask>, stop: impl Future<Output = ()>) 
             }
             Some(ended) = rounds.join_next() => {
                 // After a panic the task is opened again.
-                let Ok((Round { leaders, pace, records, .. }, failed)) = ended else { return };
-                paces.insert(leaders, pace);
+                let Ok((Round { leaders, flow, records, .. }, failed)) = ended else { return };
+                flows.insert(leaders, flow);
                 busy.remove(&leaders);
                 held.extend(failed);
                 due = due.max(now) + task.rate.map_or(Duration::ZERO, |rate| Duration::from_secs(records) / rate);
@@ -88,11 +89,20 @@ pub(super) async fn run(task: &Arc<MirrorTask>, stop: impl Future<Output = ()>) 
     }
 }
 
+/// What a round leaves to the next one between the same leaders.
+#[derive(Default)]
+struct Flow {
+    size: FetchSize,
+    pace: Pace,
+    /// Whether the source had more records than the round has copied. The next one then does not wait for the pace.
+    has_backlog: bool,
+}
+
 struct Round {
     task: Arc<MirrorTask>,
     leaders: Leaders,
     members: Vec<Member>,
-    pace: Pace,
+    flow: Flow,
     /// The records that it has copied.
     records: u64,
 }
@@ -126,6 +136,9 @@ impl Round {
     }
 
     async fn copy(&mut self, mut bytes: usize, mut stop: watch::Receiver<bool>) -> Result<(), MirrorError> {
+        if !std::mem::take(&mut self.flow.has_backlog) {
+            self.flow.pace.wait().await;
+        }
         let is_inbound = self.task.settings.is_inbound;
         if is_inbound {
             tokio::select! {
@@ -148,11 +161,11 @@ impl Round {
         }
         let began = Instant::now();
         // A quota can make each request to the other cluster wait for minutes.
-        tokio::select! {
+        let stable_ends = tokio::select! {
             biased;
             () = stopped(&mut stop) => return Ok(()),
             fetched = self.fetch(bytes) => fetched?,
-        }
+        };
         if self.members.iter().all(|member| member.parcels.is_empty()) {
             sleep_until(began + IDLE_ROUND).await;
         }
@@ -164,16 +177,21 @@ impl Round {
             }
             self.produce().await?;
         }
+        let is_behind =
+            |member: &Member| stable_ends.get(&member.name).is_some_and(|end| member.progress.offset < *end);
+        self.flow.has_backlog = self.members.iter().any(is_behind);
         Ok(())
     }
 
-    async fn fetch(&mut self, most_bytes: usize) -> Result<(), MirrorError> {
-        let bytes = i32::try_from(self.pace.bytes(most_bytes)).unwrap_or(i32::MAX);
+    /// Gives the members their parcels. Returns the last stable offsets of the source.
+    async fn fetch(&mut self, most_bytes: usize) -> Result<BTreeMap<PartitionName, i64>, MirrorError> {
+        let mut stable_ends = BTreeMap::new();
+        let bytes = i32::try_from(self.flow.size.bytes(most_bytes)).unwrap_or(i32::MAX);
         // An outbound mirror takes only this much of a partition at a time.
         let most = if self.task.settings.is_inbound { bytes } else { bytes.min(chunk::READ.cast_signed()) };
         let asked: Vec<_> = self.members.iter_mut().filter(|member| member.outcome.is_ok()).collect();
         if asked.is_empty() {
-            return Ok(());
+            return Ok(stable_ends);
         }
         let positions: Vec<_> = asked.iter().map(|member| member.position()).collect();
         let options = FetchOptions {
@@ -184,9 +202,12 @@ impl Round {
         };
         let results =
             self.task.source.acting_for(&self.task.owner.caller).fetch(self.leaders.0, &positions, options).await?;
-        self.pace.adapt(&results, Instant::now())?;
+        self.flow.size.adapt(&results, Instant::now())?;
         let mut fetched = Vec::new();
         for (member, result) in asked.into_iter().zip(results) {
+            if let Ok(data) = &result {
+                stable_ends.insert(member.name.clone(), data.last_stable.get());
+            }
             match member.accept(&self.task, self.leaders.0, result).await {
                 Ok(data) => fetched.extend(data.map(|data| (member, data))),
                 Err(error) => member.outcome = Err(error),
@@ -198,7 +219,7 @@ impl Round {
                 member.outcome = member.unpack(&self.task, data).await;
             }
         }
-        Ok(())
+        Ok(stable_ends)
     }
 
     /// Sends the next parcel of each partition.

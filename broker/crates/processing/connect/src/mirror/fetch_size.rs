@@ -16,19 +16,19 @@ const STARVED: Duration = Duration::from_secs(60);
 
 /// The size of the next fetch from a leader. It doubles after a full response, and is halved after a withheld one.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Pace {
+pub(super) struct FetchSize {
     bytes: usize,
     /// Since when all responses were withheld.
     withheld: Option<Instant>,
 }
 
-impl Default for Pace {
+impl Default for FetchSize {
     fn default() -> Self {
         Self { bytes: FIRST_BYTES, withheld: None }
     }
 }
 
-impl Pace {
+impl FetchSize {
     /// Returns the size of the next fetch.
     pub fn bytes(&mut self, most: usize) -> usize {
         self.bytes = self.bytes.min(most);
@@ -59,10 +59,11 @@ mod tests {
 
     #[test]
     fn a_quota_that_allows_no_batch_becomes_a_problem() {
-        let (mut pace, began) = (Pace::default(), Instant::now());
-        let mut withhold = |seconds| pace.adapt(&[Err(ClientError::Throttled)], began + Duration::from_secs(seconds));
+        let mut size = FetchSize::default();
+        let began = Instant::now();
+        let mut withhold = |seconds| size.adapt(&[Err(ClientError::Throttled)], began + Duration::from_secs(seconds));
         assert!((0..=60).step_by(5).all(|seconds| withhold(seconds).is_ok()));
         assert!(matches!(withhold(65), Err(MirrorError::Starved)));
-        assert_eq!(pace.bytes(usize::MAX), LEAST_BYTES);
+        assert_eq!(size.bytes(usize::MAX), LEAST_BYTES);
     }
 }
