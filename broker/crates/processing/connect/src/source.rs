@@ -21,8 +21,8 @@ use millrace_model::{IntoOrdered as _, PartitionId, Timestamp, TopicId, partitio
 use millrace_plugin_host::RoutePartition;
 use millrace_plugin_host::connector::{ConnectorInstance, Failure, Polled, SourceOffset};
 use millrace_problems::{Code, Slot};
-use millrace_topic_io::TopicError;
 use millrace_topic_io::output::{Batches, Output, OutputBatch};
+use millrace_topic_io::{Pace, TopicError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -34,8 +34,10 @@ use tokio::time::Instant;
 const WAIT: Duration = Duration::from_millis(500);
 /// A transaction gets no further poll after this time, or with this many bytes.
 const ENOUGH: (Duration, usize) = (Duration::from_millis(100), 4 << 20);
-/// The time between the beginnings of two rounds if the first has read all there is. Records that arrive meanwhile share a transaction.
+/// The least time between two polls if the first has read all there is.
 const INTERVAL: Duration = Duration::from_millis(10);
+/// A source that stops after so many records may get no more before it has confirmed them, as the client of an MQTT server does.
+const SMALLEST_WINDOW: usize = 10;
 
 /// The polls of one transaction.
 #[derive(Debug)]
@@ -58,15 +60,20 @@ impl Round {
     }
 
     /// Polls until there are enough records or no more. After a failure, the earlier polls can still be stored.
+    ///
+    /// A source that asks for no pause may lose what it does not read in time. So it is also polled while the round waits for its pace.
     async fn gather(
         &mut self,
         instance: &mut ConnectorInstance,
         rate: Option<u32>,
         target: Option<u64>,
+        pace: &mut Pace,
     ) -> Result<(), Failure> {
         let enough = target.and_then(|it| usize::try_from(it).ok()).map_or(ENOUGH.1, |it| it.min(ENOUGH.1));
         let mut first = None;
         let mut bytes = 0;
+        let mut turn = std::pin::pin!(pace.wait());
+        let mut records_before_pause = 0;
         loop {
             let mut polled = instance.poll(if first.is_none() { WAIT } else { Duration::ZERO }).await?;
             let mut changes = Changes::new();
@@ -77,8 +84,19 @@ impl Round {
             self.idle = (polled.is_empty() || polled.idle_ms > 0).then(|| Duration::from_millis(polled.idle_ms.into()));
             self.polls.extend((!polled.is_empty()).then_some(polled));
             let is_due = first.get_or_insert_with(Instant::now).elapsed() >= ENOUGH.0 || bytes >= enough;
-            if self.idle.is_some() || is_due || rate.is_some_and(|rate| self.records >= rate as usize / 10) {
+            if is_due || rate.is_some_and(|rate| self.records >= rate as usize / 10) {
                 return Ok(());
+            }
+            let Some(idle) = self.idle else { continue };
+            let may_await_commit = self.records >= SMALLEST_WINDOW && self.records == records_before_pause;
+            if !idle.is_zero() || self.records == 0 || may_await_commit {
+                return Ok(());
+            }
+            records_before_pause = self.records;
+            tokio::select! {
+                biased;
+                () = &mut turn => return Ok(()),
+                () = tokio::time::sleep(INTERVAL) => {}
             }
         }
     }
@@ -233,6 +251,7 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
     let mut metadata = worker.io.cluster.watch();
     let mut task = SourceTask { worker, settings, transforms, producer, saved, outputs: Default::default() };
     let mut catch_up = CatchUp::default();
+    let mut pace = Pace::new();
     loop {
         // The source is not polled meanwhile, because it may be unable to read its records again.
         task.worker.await_turn().await;
@@ -241,7 +260,7 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
         }
         let began = Instant::now();
         let mut round = Round::new();
-        let polled = round.gather(&mut instance, task.settings.rate, task.worker.account.target()).await;
+        let polled = round.gather(&mut instance, task.settings.rate, task.worker.account.target(), &mut pace).await;
         round.offsets.retain(|partition, offset| task.saved.entries.get(partition) != offset.as_ref());
         round.now = task.worker.io.clock.now();
         let records = round.records;
@@ -282,6 +301,10 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
         let next = idle.map_or(began, |idle| (Instant::now() + idle).max(began + INTERVAL)).max(began + due);
         if next > Instant::now() {
             task.worker.pause_until(next).await;
+        }
+        // A source that asks for a pause keeps its records meanwhile.
+        if has_changes && idle.is_some_and(|pause| !pause.is_zero()) {
+            pace.wait().await;
         }
     }
     instance.close_source(true).await
