@@ -1,7 +1,9 @@
 //! The partitions of a sink's task, and the fetches that read them. One fetch at a time waits at each leader.
+//!
+//! Without a backlog, the fetches from a leader keep a [`Pace`], so that the records of a steady load share their rounds.
 
 use crate::error::TaskError;
-use crate::fetch::{Answers, Fetched, boundary, fetch};
+use crate::fetch::{Fetched, LeaderResponse, boundary, fetch};
 use crate::idle::long_fetch_ms;
 use crate::owner::Owner;
 use crate::retry::{retried, retries};
@@ -16,10 +18,11 @@ use millrace_metadata::{Connector, CutSince, Image, Partition, Topic};
 use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, Offset, TopicPartition};
 use millrace_plugin_host::connector::{Failure, Position};
 use millrace_shares::Tenant;
-use millrace_topic_io::TopicIo;
+use millrace_topic_io::{Pace, TopicIo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -67,6 +70,8 @@ pub(crate) struct Assigned {
     pub is_tentative: bool,
     /// Whether the last fetch found no further records.
     pub is_at_end: bool,
+    /// The last stable offset as of that fetch.
+    stable_end: Offset,
     /// Whether the target takes no more of its records, although the task goes on.
     is_stopped: bool,
     /// Since when its fetches fail, and the last error.
@@ -165,8 +170,9 @@ pub(crate) struct Feed {
     /// The index of the metadata for which the partitions were last compared.
     index: u64,
     pub partitions: BTreeMap<TopicPartition, Assigned>,
-    fetches: JoinSet<(NodeId, Answers)>,
+    fetches: JoinSet<(NodeId, LeaderResponse)>,
     asked: BTreeMap<NodeId, OpenFetch>,
+    paces: BTreeMap<NodeId, Arc<Mutex<Pace>>>,
     /// The number of fetches so far. The partitions take turns at being the first, which is the only one that is sure to get records.
     turn: usize,
 }
@@ -254,6 +260,7 @@ impl Feed {
             partitions: BTreeMap::new(),
             fetches: JoinSet::new(),
             asked: BTreeMap::new(),
+            paces: BTreeMap::new(),
             turn: 0,
         };
         while let Err(error) = feed.assign(settings.begins_at_end).await {
@@ -347,6 +354,7 @@ impl Feed {
                 saved_cut_epoch: found.filter(|offset| is_saved_by_task(offset)).map(|offset| offset.leader_epoch),
                 is_tentative,
                 is_at_end: false,
+                stable_end: next,
                 is_stopped: false,
                 error: None,
             };
@@ -502,9 +510,12 @@ impl Feed {
     /// Waits for the next fetch to end. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Result<Vec<Fetched>, Failure> {
         let Some(ended) = self.fetches.join_next().await else { return std::future::pending().await };
-        let (leader, answers) = ended.map_err(Failure::retriable)?;
+        let (leader, LeaderResponse { answers, stable_ends }) = ended.map_err(Failure::retriable)?;
         let mut fetched = Vec::new();
         self.asked.remove(&leader);
+        for (at, end) in stable_ends {
+            self.partitions.entry(at).and_modify(|partition| partition.stable_end = end);
+        }
         for (at, answer) in answers {
             let Some(partition) = self.partitions.get_mut(&at).filter(|it| !it.is_stopped) else { continue };
             let since = partition.error.take().map_or_else(Instant::now, |(since, _)| since);
@@ -512,6 +523,13 @@ impl Feed {
             fetched.extend(answer.map_err(|error| partition.error = Some((since, error))).unwrap_or_default());
         }
         Ok(fetched)
+    }
+
+    /// Returns true if an earlier fetch has shown that there are records at one of these positions.
+    fn has_backlog(&self, positions: &[FetchPosition]) -> bool {
+        positions.iter().any(|position| {
+            self.partitions.get(&position.partition.id()).is_some_and(|known| position.offset < known.stable_end)
+        })
     }
 
     /// Begins a fetch at each leader that has none. It reads on after `fetched`, and leaves out partitions that are held.
@@ -564,7 +582,14 @@ impl Feed {
             let most = self.most;
             // A view can show each principal other records.
             let client = io.client.acting_for(&self.owner.caller);
-            let fetching = Box::pin(async move { (leader, fetch(&io, &client, leader, &wanted, options, most).await) });
+            let pace =
+                (!is_short && !self.has_backlog(&wanted)).then(|| Arc::clone(self.paces.entry(leader).or_default()));
+            let fetching = Box::pin(async move {
+                if let Some(pace) = pace {
+                    pace.lock().await.wait().await;
+                }
+                (leader, fetch(&io, &client, leader, &wanted, options, most).await)
+            });
             self.fetches.spawn(Tenant::current().run(fetching));
         }
     }

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// The pause after a fetch that failed.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The bytes of records after which a job takes no further partition. Other heavy work may wait for the job.
+const JOB_BYTES: usize = 1 << 20;
 
 /// The next records of a partition.
 #[derive(Debug)]
@@ -66,7 +68,15 @@ pub(crate) enum Missing {
 }
 
 /// What a leader had for each partition that it was asked for, or the reason that operators are shown.
-pub(crate) type Answers = BTreeMap<TopicPartition, Result<Option<Fetched>, String>>;
+type Answers = BTreeMap<TopicPartition, Result<Option<Fetched>, String>>;
+
+/// The outcome of a fetch.
+#[derive(Default)]
+pub(crate) struct LeaderResponse {
+    pub answers: Answers,
+    /// The last stable offsets of the partitions without an error.
+    pub stable_ends: Vec<(TopicPartition, Offset)>,
+}
 
 /// Returns an offset of a partition of a topic or a view.
 pub(crate) async fn boundary(io: &TopicIo, at: TopicPartition, spec: OffsetSpec) -> Result<Offset, TaskError> {
@@ -83,39 +93,119 @@ pub(crate) async fn fetch(
     wanted: &[FetchPosition],
     options: FetchOptions,
     most: usize,
-) -> Answers {
-    let mut answers = Answers::new();
-    match client.fetch(Destination::Broker(leader), wanted, options).await {
-        Ok(results) => {
-            for (FetchPosition { partition, offset, .. }, result) in wanted.iter().zip(results) {
-                let fetched = read(io, partition.id(), *offset, result, most).await;
-                answers.insert(partition.id(), fetched.map_err(|error| error.to_string()));
-            }
+) -> LeaderResponse {
+    let mut response = LeaderResponse::default();
+    let outcome = match client.fetch(Destination::Broker(leader), wanted, options).await {
+        Ok(results) => response.add(io, wanted, results, most).await.map_err(|error| error.to_string()),
+        Err(error) => Err(error.to_string()),
+    };
+    let answers = &mut response.answers;
+    if let Err(reason) = outcome {
+        for position in wanted {
+            answers.entry(position.partition.id()).or_insert_with(|| Err(reason.clone()));
         }
-        Err(error) => answers.extend(wanted.iter().map(|it| (it.partition.id(), Err(error.to_string())))),
     }
     if answers.values().any(Result::is_err) && !answers.values().any(|answer| matches!(answer, Ok(Some(_)))) {
         tokio::time::sleep(PAUSE).await;
     }
+    response
+}
+
+impl LeaderResponse {
+    async fn add(
+        &mut self,
+        io: &TopicIo,
+        wanted: &[FetchPosition],
+        results: Vec<Result<FetchedPartition, ClientError>>,
+        most: usize,
+    ) -> Result<(), TopicError> {
+        let mut unmerged = Vec::new();
+        for (position, result) in wanted.iter().zip(results) {
+            let at = position.partition.id();
+            if let Ok(data) = &result {
+                self.stable_ends.push((at, data.last_stable));
+            }
+            let answer = match judge(io, at, position.offset, result).await {
+                Ok(Verdict::Continues(data)) if data.records.is_empty() => Ok(None),
+                Ok(Verdict::Continues(data)) => {
+                    unmerged.push((at, position.offset, data));
+                    continue;
+                }
+                Ok(Verdict::Lacks(next, missing)) => {
+                    Ok(Some(Fetched::new(at, position.offset, Chunk::empty(next), Some(missing))))
+                }
+                Err(error) => Err(error.to_string()),
+            };
+            self.answers.insert(at, answer);
+        }
+        // To wake another thread costs more than a few records do, so the partitions share a job.
+        while !unmerged.is_empty() {
+            let job = move || (merge_some(&mut unmerged, most), unmerged);
+            let merged;
+            (merged, unmerged) = io.compute(job).await?;
+            self.answers.extend(merged);
+        }
+        Ok(())
+    }
+}
+
+/// Takes responses from the list, each with the offset of its fetch, until their records are enough for one job.
+fn merge_some(unmerged: &mut Vec<(TopicPartition, Offset, FetchedPartition)>, most: usize) -> Answers {
+    let mut answers = Answers::new();
+    let mut bytes = 0;
+    while bytes < JOB_BYTES
+        && let Some((at, from, data)) = unmerged.pop()
+    {
+        let answer = merge(at, from, data, most);
+        if let Ok(Some(Fetched { chunk, missing, .. })) = &answer {
+            bytes += chunk.records.as_ref().map_or(0, |batch| batch.records_section().len());
+            // A batch may have failed because it is too large.
+            if missing.is_some() || chunk.unreadable.is_some() {
+                bytes = JOB_BYTES;
+            }
+        }
+        answers.insert(at, answer.map_err(|error| error.to_string()));
+    }
     answers
 }
 
-async fn read(
+fn merge(at: TopicPartition, from: Offset, data: FetchedPartition, most: usize) -> Result<Option<Fetched>, TopicError> {
+    let (batches, aborted) = data.into_batches();
+    if batches.is_empty() {
+        return Ok(None);
+    }
+    let borders = batches.iter().filter_map(Border::of).collect();
+    Ok(Some(match chunk::merge(batches, aborted, from..Offset::new(i64::MAX), most)? {
+        Chunk { unreadable: Some((error, after)), next, .. } if next == from => {
+            Fetched::new(at, from, Chunk::empty(after), Some(Missing::Unreadable(error)))
+        }
+        chunk => Fetched { borders, ..Fetched::new(at, from, chunk, None) },
+    }))
+}
+
+/// What the response for a partition means.
+enum Verdict {
+    /// The log continues at the offset of the fetch.
+    Continues(FetchedPartition),
+    /// The sink cannot get the records before this offset.
+    Lacks(Offset, Missing),
+}
+
+async fn judge(
     io: &TopicIo,
     at: TopicPartition,
     from: Offset,
     result: Result<FetchedPartition, ClientError>,
-    most: usize,
-) -> Result<Option<Fetched>, TaskError> {
+) -> Result<Verdict, TaskError> {
     let code = result.as_ref().err().and_then(ClientError::code);
     if code == Some(ErrorCode::OffsetOutOfRange) {
         let start = boundary(io, at, OffsetSpec::LogStart).await?;
         if from < start {
-            return Ok(Some(Fetched::new(at, from, Chunk::empty(start), Some(Missing::Deleted))));
+            return Ok(Verdict::Lacks(start, Missing::Deleted));
         }
         let end = boundary(io, at, OffsetSpec::HighWatermark).await?;
         if from > end {
-            return Ok(Some(Fetched::new(at, from, Chunk::empty(from), Some(Missing::AfterEnd(end)))));
+            return Ok(Verdict::Lacks(from, Missing::AfterEnd(end)));
         }
     }
     if code == Some(ErrorCode::UnknownServerError) && !result.as_ref().is_err_and(ClientError::is_of_object) {
@@ -124,20 +214,6 @@ async fn read(
             return Err(TaskError::ViewHalted { view: view.name.clone(), offset: from });
         }
     }
-    let result = result?;
-    if result.diverges_at.is_some() {
-        return Ok(Some(Fetched::new(at, from, Chunk::empty(from), Some(Missing::Replaced))));
-    }
-    let (batches, aborted) = result.into_batches();
-    if batches.is_empty() {
-        return Ok(None);
-    }
-    let borders = batches.iter().filter_map(Border::of).collect();
-    let merge = move || chunk::merge(batches, aborted, from..Offset::new(i64::MAX), most);
-    Ok(Some(match io.compute(merge).await?? {
-        Chunk { unreadable: Some((error, after)), next, .. } if next == from => {
-            Fetched::new(at, from, Chunk::empty(after), Some(Missing::Unreadable(error)))
-        }
-        chunk => Fetched { borders, ..Fetched::new(at, from, chunk, None) },
-    }))
+    let data = result?;
+    Ok(if data.diverges_at.is_some() { Verdict::Lacks(from, Missing::Replaced) } else { Verdict::Continues(data) })
 }

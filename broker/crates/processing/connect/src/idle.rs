@@ -7,10 +7,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// The time between two flushes while records arrive. Each costs the target a sync, and the brokers a transaction.
+/// The time between two flushes while records arrive. Each costs the target a sync.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 /// The time between two flushes while the sink only buffers, and the least between two searches for new partitions.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time between two saves of a sink's offsets while they advance. Each costs the brokers a transaction.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after which a source is polled although its files have not changed.
 pub(crate) const LONGEST_SLEEP: Duration = Duration::from_mins(1);
 /// The most that is added to the pause of a source.
@@ -83,6 +85,37 @@ impl<T> FlushTimer<T> {
     }
 }
 
+/// Decides which flushes of a sink also save its offsets. After a quiet time all do, and then ever fewer.
+#[derive(Debug)]
+pub(crate) struct SaveTimer {
+    busy_since: Instant,
+    /// When the sink last had offsets to save.
+    asked: Instant,
+    saved: Instant,
+}
+
+impl SaveTimer {
+    pub fn new() -> Self {
+        let now = Instant::now();
+        Self { busy_since: now, asked: now, saved: now }
+    }
+
+    /// Returns true if offsets that have advanced are to be saved now.
+    pub fn take_turn(&mut self) -> bool {
+        let now = Instant::now();
+        if now - self.asked > SAVE_INTERVAL {
+            self.busy_since = now;
+        }
+        self.asked = now;
+        let interval = SAVE_INTERVAL.min((now - self.busy_since) / 4);
+        let is_due = now - self.saved >= interval;
+        if is_due {
+            self.saved = now;
+        }
+        is_due
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,6 +154,27 @@ mod tests {
         for (millis, count) in [(10, 1), (80, 0), (20, 1)] {
             timer.hasten();
             assert_eq!(ticks(&mut timer, millis).await, count, "within {millis} ms");
+        }
+    }
+
+    /// Counts the saves among so many flushes.
+    async fn saves(timer: &mut SaveTimer, flushes: usize) -> usize {
+        let mut count = 0;
+        for _ in 0..flushes {
+            count += usize::from(timer.take_turn());
+            tokio::time::advance(FLUSH_INTERVAL).await;
+        }
+        count
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_flushes_after_a_quiet_time_save_offsets_and_those_of_a_steady_load_once_a_second() {
+        let mut timer = SaveTimer::new();
+        for _ in 0..2 {
+            assert_eq!(saves(&mut timer, 5).await, 5);
+            saves(&mut timer, 50).await;
+            assert_eq!(saves(&mut timer, 600).await, 60);
+            tokio::time::advance(2 * SAVE_INTERVAL).await;
         }
     }
 

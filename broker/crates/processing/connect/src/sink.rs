@@ -5,7 +5,7 @@ use crate::delivery::{Delivery, PUT, source, without};
 use crate::error::TaskError;
 use crate::feed::Feed;
 use crate::fetch::{Fetched, Missing, boundary};
-use crate::idle::FlushTimer;
+use crate::idle::{FlushTimer, SaveTimer};
 use crate::ledger::Fate;
 use crate::retry::retries;
 use crate::routing::Routing;
@@ -49,6 +49,9 @@ pub(crate) struct SinkTask<'a> {
     /// The partitions whose records the sink gets again. The others continue meanwhile.
     waiting: BTreeMap<TopicPartition, Delivery>,
     positions: ShownPositions,
+    saves: SaveTimer,
+    /// Whether the last flush has left its offsets to a later one.
+    owes_save: bool,
 }
 
 impl<'a> SinkTask<'a> {
@@ -62,7 +65,18 @@ impl<'a> SinkTask<'a> {
         target: Box<dyn SinkTarget>,
     ) -> Box<Self> {
         let positions = worker.metrics.traffic.positions();
-        Box::new(Self { worker, target, settings, transforms, producer, feed, waiting: BTreeMap::new(), positions })
+        Box::new(Self {
+            worker,
+            target,
+            settings,
+            transforms,
+            producer,
+            feed,
+            waiting: BTreeMap::new(),
+            positions,
+            saves: SaveTimer::new(),
+            owes_save: false,
+        })
     }
 
     /// Runs the task until it must stop, or must be opened again because it has other partitions or a log has lost records.
@@ -87,7 +101,7 @@ impl<'a> SinkTask<'a> {
                     }
                     Box::pin(self.flush(false)).await?;
                     // A flush costs a table nothing until its commit is due.
-                    if self.feed.is_for_tables() && self.feed.has_moved() {
+                    if self.owes_save || self.feed.is_for_tables() && self.feed.has_moved() {
                         timer.hasten();
                     }
                     timer.flushed(self.is_idle());
@@ -154,18 +168,22 @@ impl<'a> SinkTask<'a> {
 
     /// Returns true if the target has all records durably, and the last fetches have found neither records nor errors.
     fn is_idle(&self) -> bool {
-        self.target.is_idle() && self.waiting.is_empty() && self.feed.is_at_end() && !self.feed.has_moved()
+        !self.owes_save
+            && self.target.is_idle()
+            && self.waiting.is_empty()
+            && self.feed.is_at_end()
+            && !self.feed.has_moved()
     }
 
     /// Opens the sink. Afterwards each partition has a saved offset.
     async fn open(&mut self) -> Result<(), Failure> {
         // Otherwise each attempt would begin at a later end, and a table whose catalog is down would have no lag.
         if self.settings.begins_at_end || self.feed.is_for_tables() {
-            self.save(&[]).await?;
+            self.save(&[], true).await?;
         }
         self.target.open(&mut self.feed).await?;
         self.feed.settle();
-        self.save(&[]).await?;
+        self.save(&[], true).await?;
         self.worker.ledger.rewind();
         self.worker.opened().await;
         Ok(())
@@ -449,17 +467,23 @@ impl<'a> SinkTask<'a> {
             None if works => self.worker.advanced().await,
             None => {}
         }
-        self.save(&buffered).await
+        // The offsets of a table advance only with its commits, which are rare.
+        self.save(&buffered, force || self.feed.is_for_tables()).await
     }
 
-    /// Saves the offsets, but none after a record that the sink only buffers.
-    async fn save(&mut self, buffered: &[Position]) -> Result<(), Failure> {
+    /// Saves the offsets, but none after a record that the sink only buffers. Without `force`, a busy sink may save them later.
+    async fn save(&mut self, buffered: &[Position], force: bool) -> Result<(), Failure> {
         let next: Vec<_> = self.feed.partitions.iter().map(|(at, partition)| (*at, partition.next.get())).collect();
         self.positions.set(&next);
         self.feed.partitions.values_mut().for_each(|partition| partition.durable = partition.next.get());
         for first in buffered {
             let Some((_, partition)) = self.feed.find(first) else { continue };
             partition.durable = partition.durable.min(first.offset.max(partition.saved));
+        }
+        let has_advanced = self.feed.partitions.values().any(|partition| partition.durable != partition.saved);
+        self.owes_save = !force && has_advanced && !self.saves.take_turn();
+        if self.owes_save {
+            return Ok(());
         }
         self.commit(Vec::new(), &self.feed.unsaved()).await?;
         for (at, partition) in &mut self.feed.partitions {
