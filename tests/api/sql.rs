@@ -272,6 +272,45 @@ fn the_limits_end_a_query_with_advice_and_a_client_that_leaves_frees_its_place()
 }
 
 #[test]
+fn followers_with_their_own_conditions_and_times_share_the_reads_of_a_topic() {
+    const FOLLOWERS: i64 = 60;
+    if skipped_on_several_nodes("it counts the requests of one node") {
+        return;
+    }
+    let (broker, site) = start(&[]);
+    site.apply(&[ORDERS]);
+    let requests = || -> i64 {
+        let metrics = site.get("/metrics");
+        let count = |api: &str| -> i64 {
+            let series = format!("millrace_requests_total{{api=\"{api}\"}} ");
+            metrics.as_str().unwrap().lines().find_map(|line| line.strip_prefix(&series)).unwrap().parse().unwrap()
+        };
+        count("Fetch") + count("ListOffsets")
+    };
+    let query = |own: i64| format!("SELECT n FROM orders WHERE CAST(n AS BIGINT) % {FOLLOWERS} = {own}");
+    let mut followers = Vec::from_iter((0..FOLLOWERS).map(|own| follow(&site, &query(own))));
+    let from_second_round = json!({"query": query(0), "follow": true, "from": order(FOLLOWERS).0});
+    let (_, mut later) = site.open_post("/v1/sql", &from_second_round);
+    later.next("plan");
+    let mut run_round = |round: i64| {
+        let first = round * FOLLOWERS;
+        let of = |partition: i32| (first..first + FOLLOWERS).filter(move |n| n % 3 == i64::from(partition)).map(order);
+        append(&broker, "orders", (0..3).map(|at| (at, batch(Compression::Lz4, of(at)))).collect());
+        for (n, events) in (first..).zip(&mut followers) {
+            expect(events, &[&json!({"n": n}).to_string()]);
+        }
+    };
+
+    // In the first round, some may still be reading the stored records.
+    run_round(0);
+    let before = requests();
+    run_round(1);
+    let made = requests() - before;
+    assert!(made < FOLLOWERS, "{made} requests");
+    expect(&mut later, &[&json!({"n": FOLLOWERS}).to_string()]);
+}
+
+#[test]
 fn a_followed_view_of_a_table_deletes_a_row_that_leaves_it_and_shows_no_other_key() {
     let (broker, site) = start(&[]);
     let view = "[topic]\nname = 'open'\nkind = 'view'\nof = 'shops'\n\
@@ -329,6 +368,16 @@ fn a_query_has_the_rights_of_its_caller_for_as_long_as_it_runs() {
 
     let mut events = follow(&bob, "SELECT *, current_user AS me FROM mine");
     expect(&mut events, &[r#"{"n":2,"me":"bob"}"#]);
+    // Followers at the same offsets of a view share no read with another user.
+    let mut of_admin = follow(&admin, "SELECT n FROM mine");
+    for n in [3, 4] {
+        admin.put("notes", &json!({"n": -n, "author": "admin"}).to_string());
+        admin.put("notes", &json!({"n": n, "author": "bob"}).to_string());
+        expect(&mut of_admin, &[&json!({"n": -n}).to_string()]);
+        let of_bob = events.next("rows");
+        let row: Value = serde_json::from_str(of_bob[0]["value"].as_str().unwrap()).unwrap();
+        assert_eq!(row, json!({"n": n, "me": "bob"}));
+    }
     admin.apply(&[&user]);
     assert_eq!(events.next("error")["kind"], "forbidden");
     patience::until(

@@ -6,10 +6,11 @@ use super::runner::{PlanInput, PlanRunner};
 use super::{LONGEST_TIME, PreparedQuery};
 use crate::plan::sql_config;
 use futures::FutureExt;
+use futures::future::select_all;
 use millrace_access::Caller;
-use millrace_api::{ErrorKind, SqlEvent, SqlProgress};
+use millrace_api::{ErrorKind, SqlEvent, SqlProgress, SqlRow};
 use millrace_control::ControlError;
-use millrace_control_records::{ReadLane, RecordService, SequentialReader, panicked, pause};
+use millrace_control_records::{ReadLane, RecordService, SequentialReader, WriterCheck, panicked, pause};
 use millrace_model::{BoxError, PartitionId};
 use millrace_plugin_host::CancelToken;
 use millrace_plugins::Plugins;
@@ -18,10 +19,14 @@ use millrace_sql::{Plan, TaskInput};
 use sql_expr::plan::{Stateful, StepConfig};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// The least time between two events with the progress.
 const PROGRESS_TIME: Duration = Duration::from_millis(250);
+/// What each follower of the node adds to that time for all of them. An event costs more than a round without rows.
+const PROGRESS_TIME_PER_FOLLOWER: Duration = Duration::from_millis(5);
+/// A page up to this size is encoded at once, because the way to a guest thread and back would cost more.
+const SMALL_PAGE_BYTES: usize = 4 << 10;
 
 /// The events of a query. It runs only while [`Self::next_event`] is awaited, and ends when it is dropped.
 pub struct SqlQuery {
@@ -79,6 +84,7 @@ impl SqlQuery {
             None => self.run().boxed().await,
         };
         let event = match outcome {
+            Ok(SqlEvent::Rows(rows)) if is_small(&rows) => SqlEvent::Rows(rows),
             // A page takes milliseconds, for which the producers on this thread would wait.
             Ok(rows @ SqlEvent::Rows(_)) => {
                 match self.records.compute_in(self.prepared.lane, move |_| encode(&rows)).await {
@@ -154,13 +160,14 @@ impl SqlQuery {
             for (_, reader) in &self.readers {
                 reader.check().await?;
             }
-            let execution = self.execution.as_mut().ok_or_else(panicked)?;
-            let mut progress = execution.progress.clone();
+            let mut progress = self.execution.as_ref().ok_or_else(panicked)?.progress.clone();
             self.readers.iter().for_each(|(_, reader)| reader.report(&mut progress));
-            if self.reported.as_ref().is_none_or(|(known, at)| *known != progress && at.elapsed() >= PROGRESS_TIME) {
+            let progress_due = self.progress_due(&progress);
+            if progress_due.is_some_and(|due| due <= Instant::now()) {
                 self.reported = Some((progress.clone(), Instant::now()));
                 return Ok(SqlEvent::Progress(progress));
             }
+            let execution = self.execution.as_mut().ok_or_else(panicked)?;
             if execution.rows.has_page() {
                 let page = execution.rows.page();
                 execution.progress.rows += page.len() as u64;
@@ -176,13 +183,23 @@ impl SqlQuery {
                         "{fault}; change the query, or leave such records out with the fault policy `drop`"
                     )));
                 }
-                None => self.feed().await?,
+                None => self.feed(progress_due).await?,
             }
         }
     }
 
+    /// Returns when the client is to get this progress, unless it has it already.
+    fn progress_due(&self, progress: &SqlProgress) -> Option<Instant> {
+        let Some((known, reported_at)) = &self.reported else { return Some(self.began) };
+        if known == progress {
+            return None;
+        }
+        let followers = if self.is_follower() { self.records.budget().followers() } else { 0 };
+        Some(*reported_at + PROGRESS_TIME + PROGRESS_TIME_PER_FOLLOWER * u32::try_from(followers).unwrap_or(0))
+    }
+
     /// Gives the runner new work: the records of the partition that is furthest behind, the end of its input, or the next phase.
-    async fn feed(&mut self) -> Result<(), ControlError> {
+    async fn feed(&mut self, progress_due: Option<Instant>) -> Result<(), ControlError> {
         let execution = self.execution.as_mut().ok_or_else(panicked)?;
         let follows = self.prepared.options.follows;
         let runner = &mut execution.runner;
@@ -200,22 +217,47 @@ impl SqlQuery {
             };
             return self.compute(finish).await;
         }
-        // Each follower asks the leaders itself, so the more there are, the less often they may.
-        let others = if self.prepared.lane == ReadLane::Followers { self.records.budget().followers() } else { 0 };
-        pause(others + self.readers.iter().map(|(_, reader)| reader.partitions()).sum::<usize>()).await;
+        if self.is_follower() && !self.readers.is_empty() {
+            let woken = select_all(self.readers.iter_mut().map(|(_, reader)| reader.await_records()));
+            let (outcome, ..) = match progress_due {
+                Some(due) => match timeout_at(due, woken).await {
+                    Ok(first) => first,
+                    Err(_) => return Ok(()),
+                },
+                None => woken.await,
+            };
+            outcome?;
+        } else {
+            // If the first record woke a query with windows, it would close them before the other partitions have theirs.
+            pause(self.readers.iter().map(|(_, reader)| reader.partitions()).sum()).await;
+        }
         // Tables come last, so they have every row that was written before a record that looks it up.
+        let needs_order = self.readers.len() > 1 && !self.prepared.tables.is_empty();
         for (_, reader) in self.readers.iter_mut().rev() {
-            reader.extend().await?;
+            if needs_order || !reader.extend_to_known_ends() {
+                reader.extend().await?;
+            }
         }
         self.hold_time();
         Ok(())
     }
 
     async fn read(&mut self, at: usize, partition: PartitionId) -> Result<(), ControlError> {
-        let _turn = if self.is_follower() { Some(self.records.budget().follower_turn().await) } else { None };
+        let is_follower = self.is_follower();
         let (input, reader) = self.readers.get_mut(at).ok_or_else(panicked)?;
         let mut reads = self.prepared.reads.get(&*input.topic).cloned().unwrap_or_default();
-        let check = Box::new(move |part, writer: &_| reads.check(part, writer).map_err(BoxError::from));
+        let mut check: WriterCheck =
+            Box::new(move |part, writer: &_| reads.check(part, writer).map_err(BoxError::from));
+        if let Some(shared) = reader.read_shared(input.position, &mut check).await? {
+            let input = input.clone();
+            let job = move |execution: &mut Execution, cancel: &CancelToken| {
+                execution.runner.push(&input, shared.copy().map_err(ControlError::unavailable)?);
+                execution.is_busy = true;
+                execution.work(cancel)
+            };
+            return self.compute(job).await;
+        }
+        let _turn = if is_follower { Some(self.records.budget().follower_turn().await) } else { None };
         let portion = reader.read(partition, (input.position, check), self.prepared.options.halts).await?;
         let input = input.clone();
         let merges = self.prepared.options.follows && reader.partitions() > 1;
@@ -233,7 +275,9 @@ impl SqlQuery {
 
     /// Keeps the stream time from passing the partitions that have further records.
     fn hold_time(&mut self) {
-        let Some(execution) = self.execution.as_mut().filter(|_| self.prepared.options.follows) else { return };
+        // A follower has no state for which the time would matter.
+        let uses_time = self.prepared.options.follows && !self.is_follower();
+        let Some(execution) = self.execution.as_mut().filter(|_| uses_time) else { return };
         for (input, reader) in &self.readers {
             execution.is_busy |= execution.runner.wait_for(input, reader.active().map(PartitionId::get).collect());
         }
@@ -253,6 +297,11 @@ impl SqlQuery {
         self.memory = Some(self.records.budget().query_memory(bytes)?);
         Ok(())
     }
+}
+
+fn is_small(page: &[SqlRow]) -> bool {
+    let bytes = |row: &SqlRow| row.value.len() + row.key.as_ref().map_or(0, String::len);
+    page.iter().map(bytes).sum::<usize>() <= SMALL_PAGE_BYTES
 }
 
 /// Returns the steps of the tasks that read a topic.

@@ -19,7 +19,7 @@ mod trial;
 mod typed;
 
 pub use jobs::ReceivedJobs;
-pub use read::{ReadLane, SequentialReader, panicked, pause};
+pub use read::{ReadLane, SequentialReader, WriterCheck, panicked, pause};
 pub use trial::TrialService;
 
 use millrace_access::quotas::Quotas;
@@ -30,6 +30,8 @@ use millrace_plugins::Plugins;
 use millrace_topic_io::TopicIo;
 use read::budget::ReadBudget;
 use read::dead_letters::DeadLetterCounts;
+use read::follower_jobs::FollowerJobs;
+use read::tail::Tails;
 use std::sync::Arc;
 
 /// Reads, searches and appends records for the clients of the HTTP port, and hands out jobs to its workers.
@@ -45,6 +47,8 @@ pub struct RecordService {
     /// Runs plugins on records that are not appended.
     sandboxes: Option<Plugins>,
     readers: ReadBudget,
+    tails: Tails,
+    follower_jobs: FollowerJobs,
     dead_letter_counts: DeadLetterCounts,
     members: jobs::Members,
 }
@@ -67,6 +71,8 @@ impl RecordService {
             quotas: node.map(|node| Arc::clone(&node.quotas)),
             sandboxes: node.map(|node| node.plugins.clone()),
             readers: ReadBudget::new(node.map_or(0, |node| node.plugins.runtime().memory_limit())),
+            tails: Tails::new(),
+            follower_jobs: FollowerJobs::new(),
             dead_letter_counts: DeadLetterCounts::default(),
             members: jobs::Members::default(),
         }

@@ -20,6 +20,8 @@ const QUERIES: usize = 16;
 const FOLLOWERS: usize = 1000;
 /// The followers that have fetched batches in memory at the same time.
 const FOLLOWER_TURNS: usize = 8;
+/// The bytes of the records that followers have read for each other.
+const SHARED_READ_BYTES: usize = 32 << 20;
 /// The ad hoc queries have as much memory together as so many may have alone.
 const LARGEST_QUERIES: u64 = 2;
 /// The bytes of all large responses that their clients have not read yet.
@@ -49,8 +51,7 @@ pub struct ReadBudget {
     queries: Pool,
     followers: Pool,
     follower_turns: Pool,
-    /// One job of a tenant's followers runs at a time.
-    following: Pool,
+    shared_reads: Pool,
     /// Maximum number of bytes of one query.
     pub query_bytes: u64,
     query_memory: Pool,
@@ -79,7 +80,7 @@ impl ReadBudget {
             queries: Pool::new("queries", QUERIES),
             followers: Pool::new("followers", FOLLOWERS),
             follower_turns: Pool::new("follower-turns", FOLLOWER_TURNS),
-            following: Pool::new("follower-jobs", 1),
+            shared_reads: Pool::new("shared-read-bytes", SHARED_READ_BYTES),
             query_bytes,
             query_memory: Pool::new("query-memory-bytes", (query_bytes * LARGEST_QUERIES) as usize),
         }
@@ -90,12 +91,14 @@ impl ReadBudget {
         self.turns.take(1)
     }
 
-    /// Waits until the caller may run a job in a lane.
-    pub(crate) fn job(&self, lane: ReadLane) -> BoxFuture<'static, Permit> {
-        match lane {
-            ReadLane::Searches => self.searching.take(1),
-            ReadLane::Followers => self.following.take(1),
-        }
+    /// Waits until the caller may run a job of a search or of a query.
+    pub(crate) fn search(&self) -> BoxFuture<'static, Permit> {
+        self.searching.take(1)
+    }
+
+    /// Counts the records of a read that followers share, if there is room for them.
+    pub(crate) fn shared_read(&self, bytes: usize) -> Option<Permit> {
+        self.shared_reads.try_take(bytes)
     }
 
     /// Waits until a follower may fetch batches, and keep them until it has passed them on.

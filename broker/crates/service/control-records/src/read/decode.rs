@@ -58,6 +58,8 @@ pub(super) struct Decoder {
     chosen: [PayloadDecoder; 2],
     /// By the name of the topic. A dead letter has the schemas of the topic from which it came.
     sources: BTreeMap<String, SchemaSource>,
+    /// Whether a record has named the topic from which it came.
+    has_dead_letters: bool,
 }
 
 /// The registry of one topic.
@@ -91,6 +93,7 @@ impl Decoder {
             topic,
             chosen: [PayloadDecoder::Auto; 2],
             sources: BTreeMap::new(),
+            has_dead_letters: false,
         }
     }
 
@@ -99,12 +102,14 @@ impl Decoder {
     }
 
     fn source(&mut self, record: &RecordView<'_>) -> Option<(&mut SchemaSource, &Image)> {
+        let origin = dead_letters::origin(record);
+        self.has_dead_letters |= origin.is_some();
         // The node reads an outside registry with its own credentials, and anybody can forge a dead letter.
         let may_read = |origin: &&Arc<Topic>| {
             self.sources.contains_key(&origin.name)
                 || self.service.guard.may(&self.caller, Operation::Read, Resource::topic(&origin.name))
         };
-        let origin = dead_letters::origin(record).and_then(|name| self.image.topic(name)).filter(may_read);
+        let origin = origin.and_then(|name| self.image.topic(name)).filter(may_read);
         let topic = origin.unwrap_or(&self.topic);
         if !self.sources.contains_key(&topic.name) {
             let source = self.open(topic);
@@ -175,6 +180,24 @@ impl Decoder {
         for source in self.sources.values_mut() {
             source.load(until).await;
         }
+    }
+
+    /// Returns the schemas that it has used. Any caller who can load them gets the same records. Returns `None` if these
+    /// also depend on other rights, as dead letters do.
+    pub fn used_schemas(&self) -> Option<Vec<SchemaId>> {
+        let loaded = self.sources.values().flat_map(|source| &source.loaded);
+        (!self.has_dead_letters).then(|| loaded.copied().collect())
+    }
+
+    /// Returns true if the caller gets these schemas for the records of the topic.
+    pub async fn can_load(self, ids: &[SchemaId]) -> bool {
+        if ids.is_empty() {
+            return true;
+        }
+        let mut source = self.open(&self.topic);
+        ids.iter().for_each(|id| source.want(*id));
+        Box::pin(source.load(Instant::now() + PATIENCE)).await;
+        ids.iter().all(|id| source.loaded.contains(id))
     }
 
     /// Returns the key and the value of a record that was prepared.

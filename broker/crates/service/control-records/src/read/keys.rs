@@ -112,7 +112,7 @@ impl RecordService {
         let _turn = self.readers.turn().await;
         let from = [(entry.partition, entry.offset)];
         while Instant::now() < until {
-            let fetched = leaders.fetch_at_most(&from, 1).await?.pop().transpose();
+            let fetched = leaders.fetch_at_most(&from, 1, 1).await?.pop().transpose();
             let fetched = fetched.map_err(|failure| ControlError::Unavailable(failure.reason))?;
             let batches = fetched.map(millrace_client::FetchedPartition::into_batches);
             let Some((batches, aborted)) = batches.filter(|(batches, _)| !batches.is_empty()) else {

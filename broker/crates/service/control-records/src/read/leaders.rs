@@ -24,7 +24,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 /// The time for a response with records, which may have to be read from a disk.
 const FETCH_PATIENCE: Duration = Duration::from_secs(8);
 /// The bytes of one fetch, unless its first batch is larger.
-const FETCH_BYTES: usize = 1 << 20;
+pub(super) const FETCH_BYTES: usize = 1 << 20;
 /// The least bytes that a fetch asks of a partition.
 const PARTITION_BYTES: usize = 4 << 10;
 
@@ -47,9 +47,9 @@ pub(super) struct FetchFailure {
     pub is_permanent: bool,
 }
 
-/// Returns the bytes that a fetch of so many partitions asks of each.
-pub(super) fn partition_bytes(partitions: usize) -> usize {
-    (FETCH_BYTES / partitions.max(1)).max(PARTITION_BYTES)
+/// Returns the bytes that a fetch of so many bytes and partitions asks of each.
+pub(super) fn partition_bytes(total_bytes: usize, partitions: usize) -> usize {
+    (total_bytes / partitions.max(1)).max(PARTITION_BYTES)
 }
 
 impl Leaders {
@@ -128,26 +128,20 @@ impl Leaders {
         &self,
         from: &[(PartitionId, Offset)],
     ) -> Result<Vec<Result<FetchedPartition, FetchFailure>>, ControlError> {
-        self.fetch_at_most(from, partition_bytes(from.len())).await
+        self.fetch_at_most(from, FETCH_BYTES, partition_bytes(FETCH_BYTES, from.len())).await
     }
 
-    /// Like [`Self::fetch`], with so many bytes of each partition, unless its first batch is larger.
+    /// Like [`Self::fetch`], with so many bytes in all and of each partition, unless the first batch is larger.
     pub async fn fetch_at_most(
         &self,
         from: &[(PartitionId, Offset)],
-        most: usize,
+        total_bytes: usize,
+        partition_bytes: usize,
     ) -> Result<Vec<Result<FetchedPartition, FetchFailure>>, ControlError> {
         let leader = from.first().map_or(NO_LEADER, |(partition, _)| self.leader(*partition));
-        let positions: Vec<_> = from
-            .iter()
-            .map(|&(partition, offset)| FetchPosition {
-                partition: PartitionRef::of(&self.topic, partition),
-                offset,
-                last_epoch: None,
-            })
-            .collect();
+        let positions = self.positions(from);
         let [max_bytes, partition_max_bytes] =
-            [FETCH_BYTES, most].map(|bytes| i32::try_from(bytes).unwrap_or(i32::MAX));
+            [total_bytes, partition_bytes].map(|bytes| i32::try_from(bytes).unwrap_or(i32::MAX));
         let options = FetchOptions { max_bytes, partition_max_bytes, ..FetchOptions::COMMITTED };
         let limit = FETCH_PATIENCE + self.network;
         let answer = timeout(limit, self.client.fetch(Destination::Broker(leader), &positions, options)).await;
@@ -165,6 +159,25 @@ impl Leaders {
         let failure =
             |error: ClientError| FetchFailure { reason: self.explain(&error), is_permanent: error.is_of_object() };
         Ok(all.into_iter().map(|fetched| fetched.map_err(failure)).collect())
+    }
+
+    /// Waits at most this long until a leader has committed records at one of these offsets. Returns true if it has.
+    pub async fn await_records(&self, leader: NodeId, from: &[(PartitionId, Offset)], wait: Duration) -> bool {
+        let max_wait_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
+        // The response has only one batch.
+        let options = FetchOptions { max_wait_ms, max_bytes: 1, partition_max_bytes: 1, ..FetchOptions::COMMITTED };
+        let positions = self.positions(from);
+        let answer = self.client.fetch(Destination::Broker(leader), &positions, options).await;
+        answer.is_ok_and(|all| all.iter().flatten().any(|fetched| !fetched.records.is_empty()))
+    }
+
+    fn positions(&self, from: &[(PartitionId, Offset)]) -> Vec<FetchPosition> {
+        let position = |&(partition, offset): &(PartitionId, Offset)| FetchPosition {
+            partition: PartitionRef::of(&self.topic, partition),
+            offset,
+            last_epoch: None,
+        };
+        from.iter().map(position).collect()
     }
 
     /// Adds the possible causes to the error of a fetch, unless it names its own.

@@ -6,6 +6,7 @@
 //!
 //! Invariants:
 //! - Every fetch has the rights of the caller, reads only committed records, and counts towards the caller's quota.
+//!   Followers that would read the same share one (`control-records/read/sequential/shared.rs`), and a [`tail`] wakes them.
 //! - A cursor passes only records that were returned, that do not meet the condition, or that are counted as skipped.
 //! - Batches are in memory only during a turn of the [`budget`]. Between two pages, a reader keeps no record.
 //!   Only the [`sequential`] reader of a query keeps one fetch, and the budget limits the number of those that may.
@@ -16,6 +17,7 @@ mod chosen;
 mod cursor;
 pub(crate) mod dead_letters;
 mod decode;
+pub(crate) mod follower_jobs;
 mod internal;
 mod jobs;
 mod keys;
@@ -30,13 +32,14 @@ mod selection;
 mod sequential;
 pub(crate) mod show;
 mod stream;
+pub(crate) mod tail;
 
 pub use budget::ReadLane;
 pub(crate) use cursor::reversed;
 pub(crate) use options::{LONGEST_CUT, ReadOptions};
 pub(crate) use reader::{Page, Reader};
 pub(crate) use selection::Found;
-pub use sequential::SequentialReader;
+pub use sequential::{SequentialReader, WriterCheck};
 pub use stream::RecordStream;
 pub use stream::pause;
 
@@ -52,8 +55,6 @@ use millrace_plugin_host::CancelToken;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The resolution of timers.
-const SHORTEST_SLEEP: Duration = Duration::from_millis(1);
 /// The time after which a response ends with the records that it has.
 const RESPONSE_TIME: Duration = Duration::from_secs(2);
 /// The time in which one record must be found.
@@ -140,13 +141,14 @@ impl RecordService {
         lane: ReadLane,
         job: impl FnOnce(&CancelToken) -> T + Send + 'static,
     ) -> Result<T, ControlError> {
-        let _turn = self.readers.job(lane).await;
-        let began = tokio::time::Instant::now();
-        let result = required(&self.sandboxes)?.in_background(job).await.ok_or_else(panicked)?;
-        // The jobs of followers are many, and mostly far shorter than the shortest sleep.
-        if lane == ReadLane::Searches || began.elapsed() >= SHORTEST_SLEEP {
-            tokio::time::sleep(began.elapsed()).await;
+        let plugins = required(&self.sandboxes)?;
+        if lane == ReadLane::Followers {
+            return self.follower_jobs.run(plugins, job).await.ok_or_else(panicked);
         }
+        let _turn = self.readers.search().await;
+        let began = tokio::time::Instant::now();
+        let result = plugins.in_background(job).await.ok_or_else(panicked)?;
+        tokio::time::sleep(began.elapsed()).await;
         Ok(result)
     }
 

@@ -5,11 +5,12 @@
 
 use super::cursor::{self, Cursor, Start};
 use super::decode::Decoder;
-use super::leaders::{Leaders, partition_bytes};
+use super::leaders::{FETCH_BYTES, Leaders, partition_bytes};
 use super::options::ReadOptions;
 use super::scan::{FetchedBatches, Scan};
 use super::search::Search;
 use super::selection::{Found, NAMED_SKIPS, PartitionCursor, Selection};
+use super::tail::Subscription;
 use super::{invalid, not_found, panicked};
 use crate::RecordService;
 use futures::future::join3;
@@ -108,6 +109,10 @@ impl Reader {
     /// Returns the present leaders, if the caller may still read the topic.
     async fn leaders(&self) -> Result<Leaders, ControlError> {
         Leaders::current(&self.service, &self.caller, &self.topic).await
+    }
+
+    pub(super) async fn subscribe(&self) -> Result<Subscription, ControlError> {
+        Subscription::new(&self.service, &self.leaders().await?)
     }
 
     /// Moves the ends of the partitions to where they are now, and adds new partitions.
@@ -249,7 +254,7 @@ impl Reader {
     async fn round(&mut self, leaders: &Leaders, mut scan: Scan, chosen: &[usize]) -> Result<Scan, ControlError> {
         let readers = &self.service.readers;
         let plugins = required(&self.service.sandboxes)?;
-        let searching = if scan.is_search() { Some(readers.job(super::ReadLane::Searches).await) } else { None };
+        let searching = if scan.is_search() { Some(readers.search().await) } else { None };
         let mut turn = readers.turn().await;
         let from: Vec<_> = chosen.iter().filter_map(|at| fetch_offset(&scan.selection, *at)).collect();
         let fetched = leaders.fetch(&from).await?;
@@ -259,7 +264,7 @@ impl Reader {
             self.progress.scanned_bytes += size as u64;
             match fetched {
                 Ok(fetched) if size > 0 => {
-                    let has_room = size < partition_bytes(chosen.len()) / 2;
+                    let has_room = size < partition_bytes(FETCH_BYTES, chosen.len()) / 2;
                     let is_view = leaders.topic.view_of.is_some();
                     scan.pieces.extend(piece(&mut scan.selection, (at, offset), fetched, (has_room, is_view)));
                 }

@@ -6,12 +6,17 @@
 mod current;
 mod hidden;
 mod portion;
+mod shared;
+
+pub use portion::WriterCheck;
+pub(super) use shared::SharedReads;
 
 use super::budget::ReadLane;
 use super::decode::Decoder;
-use super::leaders::{Leaders, partition_bytes};
+use super::leaders::{FETCH_BYTES, Leaders, partition_bytes};
 use super::reader::FETCH_PARTITIONS;
 use super::stream::{PATIENCE, pause};
+use super::tail::Subscription;
 use crate::RecordService;
 use current::{Chosen, Survey};
 use futures::future::BoxFuture;
@@ -22,7 +27,7 @@ use millrace_control::{ControlError, required};
 use millrace_follow::{IndexKind, IndexQuery};
 use millrace_model::{Offset, PartitionId, TopicId};
 use millrace_topic_io::hidden::deletes_hidden_rows;
-use portion::{Backlog, Choice, Portion, WriterCheck};
+use portion::{Backlog, Choice, Portion};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -33,8 +38,8 @@ use tokio::time::{Instant, sleep};
 const ACTIVE: Duration = Duration::from_secs(1);
 /// The longest wait for the caller's quota in one read, so that the client sees the progress.
 const QUOTA_WAIT: Duration = Duration::from_secs(1);
-/// The partitions and the bytes of a follower's fetch. It keeps no batches, so even compressed ones should fit into a portion.
-const FOLLOWER_FETCH: (usize, usize) = (16, 64 << 10);
+/// The bytes of a follower's fetch. It keeps no batches, so even compressed ones should fit into a portion.
+const FOLLOWER_FETCH_BYTES: usize = 64 << 10;
 /// The longest wait for the transactions that are open when a query starts.
 const TRANSACTION_WAIT: Duration = Duration::from_secs(2);
 
@@ -60,6 +65,8 @@ pub struct SequentialReader {
     is_sparse: bool,
     /// Whether it returns a tombstone for each record that its view leaves out.
     deletes_hidden_rows: bool,
+    /// It is missing until a follower first waits for new records.
+    tail: Option<Subscription>,
 }
 
 impl SequentialReader {
@@ -87,6 +94,7 @@ impl SequentialReader {
                 is_held: false,
                 is_sparse: false,
                 deletes_hidden_rows: false,
+                tail: None,
             };
             reader.extend().await?;
             Ok(reader)
@@ -247,6 +255,36 @@ impl SequentialReader {
         })
     }
 
+    /// Waits until there may be new records, but at most some seconds. Dropping the future loses nothing.
+    pub fn await_records(&mut self) -> BoxFuture<'_, Result<(), ControlError>> {
+        Box::pin(async move {
+            if self.tail.is_none() {
+                self.tail = Some(Subscription::new(&self.service, &self.leaders().await?)?);
+            }
+            if let Some(tail) = &mut self.tail {
+                tail.changed().await;
+            }
+            Ok(())
+        })
+    }
+
+    /// Like [`Self::extend`], but without a request, to the ends that the node last has seen. Returns false, and changes nothing,
+    /// if those are not known, or if there are new partitions.
+    pub fn extend_to_known_ends(&mut self) -> bool {
+        let Some(ends) = self.tail.as_mut().and_then(Subscription::ends) else { return false };
+        if ends.len() != self.partitions() {
+            return false;
+        }
+        for (rest, (_, end)) in self.backlog.offsets.values_mut().zip(ends.iter()) {
+            if *end > rest.end {
+                self.total += end.since(rest.end).unsigned_abs();
+                rest.end = *end;
+            }
+        }
+        self.failure = None;
+        true
+    }
+
     async fn locate(&mut self, leaders: &Leaders) -> Result<(), (PartitionId, String)> {
         let all = Vec::from_iter(leaders.partitions());
         let from = *self.times.start();
@@ -291,12 +329,26 @@ impl SequentialReader {
     ) -> BoxFuture<'_, Result<Portion, ControlError>> {
         Box::pin(async move {
             let leaders = self.leaders().await?;
-            let mut portion = Portion::new(topic, check, self.times.clone(), halts);
+            let portion = Portion::new(topic, check, self.times.clone(), halts);
+            let decoder = Decoder::new(&self.service, &self.caller, &leaders.image, &leaders.topic);
+            let (portion, _) = self.fill(&leaders, first, portion, decoder).await?;
+            Ok(portion)
+        })
+    }
+
+    /// Adds the records of at most one fetch to a portion.
+    fn fill<'a>(
+        &'a mut self,
+        leaders: &'a Leaders,
+        first: PartitionId,
+        mut portion: Portion,
+        mut decoder: Decoder,
+    ) -> BoxFuture<'a, Result<(Portion, Decoder), ControlError>> {
+        Box::pin(async move {
             self.backlog.is_view = leaders.topic.view_of.is_some();
             if self.backlog.batches.is_empty() {
-                self.fetch(&leaders, first, &mut portion).await?;
+                self.fetch(leaders, first, &mut portion).await?;
             }
-            let mut decoder = Decoder::new(&self.service, &self.caller, &leaders.image, &leaders.topic);
             while !self.backlog.batches.is_empty() {
                 let mut backlog = std::mem::take(&mut self.backlog);
                 let job =
@@ -313,7 +365,7 @@ impl SequentialReader {
             if self.lane == ReadLane::Followers {
                 self.backlog.batches.clear();
             }
-            Ok(portion)
+            Ok((portion, decoder))
         })
     }
 
@@ -334,22 +386,15 @@ impl SequentialReader {
             self.backlog.skip_to_chosen(first);
         }
         let is_follower = self.lane == ReadLane::Followers;
-        let partitions = match (self.is_sparse, is_follower) {
-            (true, _) => 1,
-            (false, true) => FOLLOWER_FETCH.0,
-            (false, false) => FETCH_PARTITIONS,
-        };
+        let partitions = if self.is_sparse { 1 } else { FETCH_PARTITIONS };
         let others = self.unread().filter(|it| *it != first && leaders.leader(*it) == leaders.leader(first));
         let chosen = [first].into_iter().chain(others).take(partitions);
         let from: Vec<_> = chosen.filter_map(|it| Some((it, self.backlog.offsets.get(&it)?.start))).collect();
-        let bytes = match (self.is_sparse, is_follower) {
-            (true, _) => 1,
-            (false, true) => FOLLOWER_FETCH.1 / from.len().max(1),
-            (false, false) => partition_bytes(from.len()),
-        };
+        let total_bytes = if is_follower { FOLLOWER_FETCH_BYTES } else { FETCH_BYTES };
+        let bytes = if self.is_sparse { 1 } else { partition_bytes(total_bytes, from.len()) };
         // A follower has a turn of its own kind.
         let turn = if is_follower { None } else { Some(self.service.readers.turn().await) };
-        let all = leaders.fetch_at_most(&from, bytes).await?;
+        let all = leaders.fetch_at_most(&from, total_bytes, bytes).await?;
         drop(turn);
         let mut reason =
             "the leader returns no records: it is new, or the plugins of the view need more time".to_owned();

@@ -1,5 +1,6 @@
 //! Reads page after page for one client, and waits for new records at the end.
 
+use super::tail::Subscription;
 use super::{ReadOptions, Reader, options};
 use crate::RecordService;
 use millrace_access::{Caller, Operation, Resource};
@@ -14,8 +15,7 @@ use tokio::time::{Instant, sleep};
 const PAGE_TIME: Duration = Duration::from_secs(1);
 /// Maximum number of records of a page.
 const PAGE_RECORDS: usize = 1000;
-/// The pause before the leaders are asked again, and what each partition adds to it. A fetch that waited for records would
-/// either keep a turn of the budget, or get batches without one.
+/// The pause before the leaders are asked again, and what each partition or follower adds to it.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_micros(500));
 /// The time after which a stream that does not follow gives up on partitions that cannot be read.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
@@ -33,6 +33,10 @@ pub struct RecordStream {
     left: Option<usize>,
     /// True if the last page has read all that could be read.
     is_idle: bool,
+    /// True if it has also reached the ends of all partitions.
+    is_complete: bool,
+    /// It is missing until the stream first waits for new records.
+    tail: Option<Subscription>,
     /// The offsets that were passed, and when their number has last grown.
     scanned: (u64, Instant),
     has_ended: bool,
@@ -56,7 +60,19 @@ impl RecordService {
         let reader = Reader::open(self, caller, topic, options).await?;
         let follows = query.follow;
         let scanned = (0, Instant::now());
-        Ok((RecordStream { reader, follows, left, is_idle: false, scanned, has_ended: false }, slot))
+        Ok((
+            RecordStream {
+                reader,
+                follows,
+                left,
+                is_idle: false,
+                is_complete: false,
+                tail: None,
+                scanned,
+                has_ended: false,
+            },
+            slot,
+        ))
     }
 }
 
@@ -68,7 +84,11 @@ impl RecordStream {
     pub async fn next_page(&mut self) -> Result<RecordsAnswer, ControlError> {
         self.has_ended = true;
         if self.is_idle {
-            pause(self.reader.partitions()).await;
+            if self.is_complete {
+                self.await_records().await?;
+            } else {
+                pause(self.reader.partitions()).await;
+            }
             if self.follows {
                 self.reader.extend().await?;
             }
@@ -88,8 +108,19 @@ impl RecordStream {
         }
         self.left = self.left.map(|left| left - page.records.len());
         self.is_idle = page.complete || !progress.unanswered.is_empty() && page.records.len() < limit;
+        self.is_complete = page.complete;
         self.has_ended = self.left == Some(0) || page.complete && !self.follows;
         Ok(page)
+    }
+
+    async fn await_records(&mut self) -> Result<(), ControlError> {
+        let mut tail = match self.tail.take() {
+            Some(tail) => tail,
+            None => self.reader.subscribe().await?,
+        };
+        tail.changed().await;
+        self.tail = Some(tail);
+        Ok(())
     }
 
     /// Returns true if no page follows.
