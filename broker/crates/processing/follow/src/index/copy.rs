@@ -11,8 +11,10 @@ use super::entries::{IndexedPartition, apply, sweep};
 use super::source::{EntryDecoder, IndexSource, KeyRules};
 use super::{IndexContext, IndexError, ReadOffsets};
 use futures::future::{try_join, try_join_all};
-use millrace_client::{Destination, FetchOptions, FetchPosition, FetchedPartition, OffsetSpec, PartitionRef};
-use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, PartitionId, Timestamp, lock};
+use millrace_client::{
+    ClientError, Destination, FetchOptions, FetchPosition, FetchedPartition, OffsetSpec, PartitionRef,
+};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, lock};
 use millrace_plugins::KeyedStore;
 use millrace_topic_io::chunk::{self, Chunk};
 use millrace_topic_io::{TopicError, TopicIo, hidden};
@@ -26,8 +28,8 @@ use tokio::time::{Instant, sleep, timeout};
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The pause after fetches without records.
 const STALL: Duration = Duration::from_millis(20);
-/// The partitions that are fetched at the same time.
-const FETCHES: usize = 8;
+/// The partitions that are fetched at the same time, unless they have fewer unread offsets than a job takes.
+const LONG_RANGES: usize = 8;
 /// The records of one job, and the bytes that are fetched for it. Other heavy work may wait for the job.
 const JOB: (usize, usize) = (8192, 512 << 10);
 /// The time for which the index of a view with a table is used.
@@ -165,12 +167,13 @@ impl IndexCopy {
                 break;
             }
             *lock(progress) = Some((total.saturating_sub(left), total));
-            let bytes = i32::try_from(JOB.1 / fetches.len()).unwrap_or(i32::MAX);
+            let bytes = JOB.1 / fetches.len();
             let mut pending = Vec::new();
-            for (position, end) in fetches {
-                pending.push(fetch(&context.io, source, position, end, bytes));
+            for (leader, wanted) in fetches {
+                pending.push(fetch(&context.io, source, leader, wanted, bytes));
             }
-            decoder = self.apply(context, source, decoder, try_join_all(pending).await?, began).await?;
+            let fetched = Vec::from_iter(try_join_all(pending).await?.into_iter().flatten());
+            decoder = self.apply(context, source, decoder, fetched, began).await?;
             decoder.load_schemas().await.map_err(Interruption::Failed)?;
             let before = std::mem::replace(&mut left, self.unread(&ends));
             if left < before || left == 0 {
@@ -233,18 +236,34 @@ impl IndexCopy {
         self.partitions().filter_map(unread).sum()
     }
 
-    /// Returns the next fetches with their ends. A new leader is asked about the last batch even if nothing is unread.
-    fn fetches(&self, source: &IndexSource, ends: &BTreeMap<PartitionId, Offset>) -> Vec<(FetchPosition, Offset)> {
-        let fetch = |(partition, end): (&PartitionId, &Offset)| {
-            let copy = self.partitions.get(partition)?;
-            let led = source.stored.partition(*partition)?;
+    /// Returns the next fetch from each leader, with the ends of its partitions. A new leader is asked about the last batch
+    /// even if nothing is unread.
+    fn fetches(
+        &self,
+        source: &IndexSource,
+        ends: &BTreeMap<PartitionId, Offset>,
+    ) -> BTreeMap<NodeId, Vec<(FetchPosition, Offset)>> {
+        let mut fetches = BTreeMap::<_, Vec<_>>::new();
+        let mut partitions = 0;
+        let mut offsets = 0;
+        for (partition, end) in ends {
+            let Some((copy, led)) = self.partitions.get(partition).zip(source.stored.partition(*partition)) else {
+                continue;
+            };
             let offset = copy.indexed.end;
             let last_epoch = copy.last_epoch.filter(|_| copy.leader_epoch != led.leader_epoch);
-            let position =
-                || FetchPosition { partition: PartitionRef::of(&source.topic, *partition), offset, last_epoch };
-            (offset < *end || last_epoch.is_some()).then(|| (position(), *end))
-        };
-        ends.iter().filter_map(fetch).take(FETCHES).collect()
+            if offset >= *end && last_epoch.is_none() {
+                continue;
+            }
+            partitions += 1;
+            offsets += end.since(offset).max(0);
+            if partitions > LONG_RANGES && offsets > JOB.0 as i64 {
+                break;
+            }
+            let position = FetchPosition { partition: PartitionRef::of(&source.topic, *partition), offset, last_epoch };
+            fetches.entry(led.leader).or_default().push((position, *end));
+        }
+        fetches
     }
 
     async fn apply(
@@ -257,7 +276,8 @@ impl IndexCopy {
     ) -> Result<EntryDecoder, Interruption> {
         let store = self.store.clone();
         let job = move || {
-            let most = JOB.0 / fetched.len().max(1);
+            // More ranges are short ones, which together have no more records than a job takes.
+            let most = JOB.0 / fetched.len().clamp(1, LONG_RANGES);
             let applied: Vec<_> = fetched.into_iter().map(|it| apply_range(&store, &mut decoder, it, most)).collect();
             store.settle().map_err(crate::FollowError::State).map(|()| (decoder, applied))
         };
@@ -315,19 +335,39 @@ fn failed(reason: &str) -> Interruption {
 async fn fetch(
     io: &TopicIo,
     source: &IndexSource,
-    position: FetchPosition,
+    leader: NodeId,
+    wanted: Vec<(FetchPosition, Offset)>,
+    bytes: usize,
+) -> Result<Vec<FetchedRange>, Interruption> {
+    let [max_bytes, partition_max_bytes] =
+        [bytes, bytes / wanted.len().clamp(1, LONG_RANGES)].map(|bytes| i32::try_from(bytes).unwrap_or(i32::MAX));
+    let options = FetchOptions { max_bytes, partition_max_bytes, ..FetchOptions::COMMITTED };
+    let (positions, ends): (Vec<_>, Vec<_>) = wanted.into_iter().unzip();
+    let answers = source.client.fetch(Destination::Broker(leader), &positions, options).await?;
+    let mut ranges = Vec::new();
+    for ((position, end), answer) in positions.iter().zip(ends).zip(answers) {
+        // The client waits for the bucket only in the first partition. The others get their turns.
+        if ranges.is_empty() || !answer.as_ref().is_err_and(ClientError::is_of_bucket) {
+            ranges.push(accept(io, source, position, end, answer).await?);
+        }
+    }
+    Ok(ranges)
+}
+
+/// Returns the records in the answer for a partition, if it continues the copy.
+async fn accept(
+    io: &TopicIo,
+    source: &IndexSource,
+    position: &FetchPosition,
     end: Offset,
-    bytes: i32,
+    answer: Result<FetchedPartition, ClientError>,
 ) -> Result<FetchedRange, Interruption> {
     let partition = position.partition.index;
     let offset = position.offset;
     let asks_for_epoch = position.last_epoch.is_some();
-    let leader = source.stored.partition(partition).ok_or(TopicError::Deleted)?.leader;
-    let options = FetchOptions { partition_max_bytes: bytes, ..FetchOptions::COMMITTED };
-    let answer = source.client.fetch(Destination::Broker(leader), &[position], options).await?.pop();
-    match answer.ok_or_else(|| failed("the response to a fetch has no partition"))? {
+    match answer {
         Ok(fetched) if fetched.diverges_at.is_some() => Err(Interruption::Outdated),
-        Ok(fetched) if source.deletes_hidden_rows => {
+        Ok(fetched) if source.deletes_hidden_rows && !fetched.records.is_empty() => {
             let (batches, aborted) = fetched.into_batches();
             let shown = io.compute(move || chunk::merge(batches, aborted, offset..end, usize::MAX)).await??;
             let all = hidden::with_deletions(io, (&source.stored, partition), offset, shown).await?;

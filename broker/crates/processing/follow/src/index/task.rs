@@ -5,6 +5,7 @@ use super::entries::{IndexPage, IndexQuery, IndexedPartition, select};
 use super::source::{IndexKind, IndexSource};
 use super::{IndexContext, IndexError, ReadOffsets};
 use millrace_model::{PartitionId, TopicId};
+use millrace_topic_io::Pace;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -16,6 +17,8 @@ const UNUSED: Duration = Duration::from_secs(600);
 const TOGETHER: usize = 32;
 /// The shortest and the longest pause between two reads of the topic.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_secs(1));
+/// An index without a request for this time reads no more often than a [`Pace`] allows.
+const RECENTLY_USED: Duration = Duration::from_secs(10);
 /// The pause adapts so that a read finds about this many offsets. A request has to apply as many before its answer.
 const OFFSETS_OF_A_READ: u64 = 32;
 
@@ -64,7 +67,8 @@ pub(super) async fn run(
         } else {
             0
         };
-        pause = if read >= OFFSETS_OF_A_READ { PAUSES.0.max(pause / 2) } else { PAUSES.1.min(pause * 5 / 4) };
+        let shortest = if used.elapsed() < RECENTLY_USED { PAUSES.0 } else { Pace::INTERVAL };
+        pause = if read >= OFFSETS_OF_A_READ { shortest.max(pause / 2) } else { PAUSES.1.min(pause * 5 / 4) };
         task.copy.sweep_some(&task.context).await;
     }
 }
