@@ -21,6 +21,7 @@ use millrace_plugin_host::{KeyedStore, Values};
 use millrace_plugin_types::{Effect, Fault};
 use millrace_schema::{Lookups, Part, ReadError};
 use millrace_shares::Tenant;
+use millrace_topic_io::chunk::Chunk;
 use millrace_topic_io::{TopicError, TopicIo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -35,6 +36,8 @@ use tokio::time::{Instant, timeout_at};
 const CLIENT_WAIT: Duration = Duration::from_millis(750);
 /// How often one update reads on in a partition, because compaction has removed records before it could read them.
 const EXTRA_PASSES: usize = 8;
+/// The bytes of records after which their rows are inserted. The few rows of many partitions share one job.
+const INSERT_BYTES: usize = 64 << 10;
 
 type Report<'a> = &'a (dyn Fn(String) + Sync);
 /// Gets the reason why a record of a table, or the whole table, cannot be used.
@@ -109,12 +112,17 @@ struct TableCopy {
     read_since: Instant,
     /// Whether it has all records that were committed before that time.
     is_complete: bool,
+    /// The rows before the next offsets that are not among the entries yet, and the bytes of their records.
+    uninserted: Vec<Row>,
+    uninserted_bytes: usize,
     /// Whether a job changes the entries. If its caller is dropped, it is not known which records they have.
     is_applying: bool,
 }
 
 /// A record of a table, with JSON in place of a typed key or value.
+#[derive(Debug)]
 struct Row {
+    partition: PartitionId,
     offset: Offset,
     timestamp: i64,
     key: Vec<u8>,
@@ -129,6 +137,8 @@ struct Update<'a> {
     options: &'a LookupTable,
     lookups: Option<Lookups>,
     report: Report<'a>,
+    /// All new records of the partitions that have only a few, and no gaps.
+    intact: BTreeMap<PartitionId, Chunk>,
 }
 
 impl Table {
@@ -245,15 +255,19 @@ impl Table {
             in_doubt: BTreeSet::new(),
             read_since: began,
             is_complete: false,
+            uninserted: Vec::new(),
+            uninserted_bytes: 0,
             is_applying: false,
         });
         let version = copy.version;
-        let mut update = Update { io, source, topic, options: &self.options, lookups, report };
+        let intact = io.read_intact(topic, copy.unread(&ends)).await;
+        let mut update = Update { io, source, topic, options: &self.options, lookups, report, intact };
         for (partition, end) in ends {
             if !update.read(copy, partition, end).await? {
                 return Ok(None);
             }
         }
+        update.apply(copy).await?;
         if copy.version != version {
             let kept = millis(settings(io, topic)?.delete_retention);
             let entries = copy.entries.clone();
@@ -281,6 +295,17 @@ impl TableSource {
 impl TableCopy {
     fn records_of(&self, partition: PartitionId) -> usize {
         self.records.get(&partition).copied().unwrap_or_default()
+    }
+
+    /// Returns the new offsets of the partitions that it has begun to read.
+    fn unread(&self, ends: &BTreeMap<PartitionId, Offset>) -> BTreeMap<PartitionId, Range<Offset>> {
+        let mut unread = BTreeMap::new();
+        for (partition, next) in &self.next_offsets {
+            if let Some(end) = ends.get(partition).filter(|end| *end > next) {
+                unread.insert(*partition, *next..*end);
+            }
+        }
+        unread
     }
 
     /// Returns false if a log was truncated.
@@ -316,6 +341,9 @@ impl Update<'_> {
         if has_new_leader && has_diverged(io, topic, partition, next, last_epoch).await? {
             return Ok(false);
         }
+        if self.intact.contains_key(&partition) {
+            return self.read_range(copy, partition, next..end).await;
+        }
         for _ in 0..=EXTRA_PASSES {
             let before = copy.records_of(partition);
             if !self.read_range(copy, partition, next..end).await? {
@@ -345,7 +373,12 @@ impl Update<'_> {
         let io = self.io;
         let topic = self.topic;
         while next < end {
-            let chunk = io.read(topic, partition, next..end).await;
+            let intact = self.intact.remove(&partition);
+            let is_intact = intact.is_some();
+            let chunk = match intact {
+                Some(chunk) => Ok(chunk),
+                None => io.read(topic, partition, next..end).await,
+            };
             if chunk.is_err() && log_start(io, topic, partition).await? > next {
                 return Ok(false);
             }
@@ -357,19 +390,21 @@ impl Update<'_> {
             if !is_of_known_leader && has_diverged(io, topic, partition, next, last_epoch).await? {
                 return Ok(false);
             }
-            if usize::try_from(chunk.next.since(next)).ok() != Some(chunk.offsets.len()) {
+            if !is_intact && usize::try_from(chunk.next.since(next)).ok() != Some(chunk.offsets.len()) {
                 self.note_gaps(copy, partition, next..chunk.next).await?;
             }
             if let Some(batch) = &chunk.records {
                 let rows = self.rows(&copy.schemas, partition, batch, &chunk.offsets).await?;
-                (copy.is_applying, copy.version) = (true, self.source.next_version());
-                self.apply(copy.entries.clone(), partition, rows).await?;
-                copy.is_applying = false;
+                copy.uninserted.extend(rows);
+                copy.uninserted_bytes += batch.bytes().len();
             }
             next = chunk.next;
             copy.next_offsets.insert(partition, next);
             copy.last_epochs.extend(chunk.last_epoch.map(|epoch| (partition, epoch)));
             *copy.records.entry(partition).or_default() += chunk.offsets.len();
+            if copy.uninserted_bytes >= INSERT_BYTES {
+                self.apply(copy).await?;
+            }
         }
         copy.next_offsets.insert(partition, next);
         if copy.in_doubt.contains(&partition) {
@@ -427,32 +462,41 @@ impl Update<'_> {
                 (self.report)(format!("{failure}; the key has no value until it gets another one"));
             }
             let timestamp = batch.header().base_timestamp.plus_ms(record.timestamp_delta()).get();
-            rows.extend(key.map(|key| Row { offset: *offset, timestamp, key, value }));
+            rows.extend(key.map(|key| Row { partition, offset: *offset, timestamp, key, value }));
         }
         Ok(rows)
     }
 
-    /// Inserts rows on another thread, because the entries may be in a file.
-    async fn apply(&mut self, entries: KeyedStore, partition: PartitionId, rows: Vec<Row>) -> Result<(), TableError> {
+    /// Inserts the rows that were read. That happens on another thread, because the entries may be in a file.
+    async fn apply(&mut self, copy: &mut TableCopy) -> Result<(), TableError> {
+        copy.uninserted_bytes = 0;
+        let rows = std::mem::take(&mut copy.uninserted);
+        if rows.is_empty() {
+            return Ok(());
+        }
+        copy.is_applying = true;
+        copy.version = self.source.next_version();
+        let entries = copy.entries.clone();
         let now = self.io.clock.now();
         let insert = move || {
             entries.set_read_time(now.get());
             let mut disordered = None;
-            for Row { offset, timestamp, key, value } in rows {
+            for Row { partition, offset, timestamp, key, value } in rows {
                 if entries.insert_row(&key, value.as_deref(), partition.get(), timestamp) {
-                    disordered = Some(offset);
+                    disordered = Some((partition, offset));
                 }
             }
             entries.settle().map(|()| disordered)
         };
         let inserted = self.io.compute(insert).await?;
         let table = &self.topic.name;
-        if let Some(offset) = inserted.map_err(|fault| TableError::File { table: table.clone(), fault })? {
+        if let Some((partition, offset)) = inserted.map_err(|fault| TableError::File { table: table.clone(), fault })? {
             (self.report)(format!(
                 "the record at {partition}:{offset} of the table {table} has replaced versions of its key with later \
                  timestamps; write the versions of a key in the order of their time"
             ));
         }
+        copy.is_applying = false;
         Ok(())
     }
 }
