@@ -263,16 +263,15 @@ impl Acls {
 
     /// Adds all ACLs, or none if there would be more than [`Self::MOST`].
     pub(super) fn add(&mut self, new: &[Acl]) -> Result<(), ApplyError> {
-        let mut grown = self.clone();
-        new.iter().for_each(|acl| grown.insert(acl.clone()));
-        if grown.count > Self::MOST {
-            let (count, most) = (grown.count, Self::MOST);
-            let reason =
-                format!("the cluster would have {count} ACLs, and the limit is {most}; use prefixes or groups");
-            return Err(ApplyError::request(reason));
-        }
-        *self = grown;
-        Ok(())
+        // While a clone exists, an insertion copies the index.
+        let before = (self.count + new.len() > Self::MOST).then(|| self.clone());
+        new.iter().for_each(|acl| self.insert(acl.clone()));
+        let count = self.count;
+        let Some(before) = before.filter(|_| count > Self::MOST) else { return Ok(()) };
+        *self = before;
+        let most = Self::MOST;
+        let reason = format!("the cluster would have {count} ACLs, and the limit is {most}; use prefixes or groups");
+        Err(ApplyError::Request { reason })
     }
 
     fn insert(&mut self, acl: Acl) {
@@ -322,5 +321,27 @@ impl From<Vec<Acl>> for Acls {
 impl From<Acls> for Vec<Acl> {
     fn from(acls: Acls) -> Self {
         acls.all()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn further_acls_do_not_copy_an_index_that_no_other_image_has() {
+        let acl = |number: u32| {
+            let principal = format!("User:{number}");
+            let rule =
+                Rule { principal, host: "*".to_owned(), operation: Operation::Read, permission: Permission::Allow };
+            Acl { resource: ResourceType::Topic, pattern: Pattern::Literal, name: number.to_string(), rule }
+        };
+        let address = |acls: &Acls| acls.index.values().next().map(Arc::as_ptr);
+        let mut acls = Acls::from(vec![acl(0)]);
+        let first = address(&acls);
+        for number in 1..100 {
+            acls.add(&[acl(number)]).unwrap();
+            assert_eq!(address(&acls), first);
+        }
     }
 }
