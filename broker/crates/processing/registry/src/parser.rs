@@ -1,16 +1,19 @@
 //! Parses stored schemas, and keeps the results that were used last.
 
 use crate::RegistryError;
+use millrace_metadata::ContentHash;
 use millrace_metadata::schemas::{SchemaReference, SchemaType, Schemas, StoredSchema};
 use millrace_model::{IntoOrdered as _, lock};
 use millrace_schema::{Format, Reference, Registered, Schema};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 /// The most bytes of the texts whose results are kept, each with all that it refers to. The results are several times as large.
 const MOST_BYTES: usize = 16 << 20;
 /// What an entry counts apart from its texts.
 const ENTRY: usize = 1024;
+/// Maximum number of hashes of normal forms that are kept.
+const MAX_HASHES: usize = 50_000;
 
 /// Returns the format for a stored type.
 pub const fn format_of(schema_type: SchemaType) -> Format {
@@ -39,6 +42,17 @@ struct Cache {
     entries: BTreeMap<(Arc<str>, i32), Entry>,
     bytes: usize,
     uses: u64,
+    /// Each is valid for one allocation, like an [`Entry`].
+    normal_hashes: BTreeMap<(Arc<str>, i32, NormalForm), (Weak<StoredSchema>, ContentHash)>,
+}
+
+/// How the normal form of a schema has the types to which it refers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum NormalForm {
+    /// It names them.
+    WithReferences,
+    /// It defines them.
+    Resolved,
 }
 
 #[derive(Debug)]
@@ -96,6 +110,35 @@ impl Parser {
         let evicted = lock(&self.0).insert(entry);
         drop(evicted);
         Ok(parsed)
+    }
+
+    /// Returns the hash of the text that `normalize` returns for a schema. The hash is kept, because each registration
+    /// is compared with all versions of its subject.
+    pub(crate) fn normal_hash(
+        &self,
+        stored: &Arc<StoredSchema>,
+        form: NormalForm,
+        normalize: &dyn Fn() -> Option<String>,
+    ) -> Option<ContentHash> {
+        let key = (Arc::clone(&stored.context), stored.id, form);
+        if let Some((known, hash)) = lock(&self.0).normal_hashes.get(&key)
+            && known.as_ptr() == Arc::as_ptr(stored)
+        {
+            return Some(*hash);
+        }
+        let hash = ContentHash::of(normalize()?.as_bytes());
+        let mut cache = lock(&self.0);
+        if cache.normal_hashes.len() >= MAX_HASHES {
+            cache.normal_hashes.clear();
+        }
+        cache.normal_hashes.insert(key, (Arc::downgrade(stored), hash));
+        Some(hash)
+    }
+
+    /// Returns how often a stored schema was parsed or taken from the cache.
+    #[cfg(test)]
+    pub(crate) fn uses(&self) -> u64 {
+        lock(&self.0).uses
     }
 }
 

@@ -2,14 +2,14 @@
 
 use crate::compare::Candidate;
 use crate::contract::{self, VERSION, property};
-use crate::parser::{parse, texts};
+use crate::parser::{NormalForm, parse, texts};
 use crate::resolved::resolved;
 use crate::{Parser, RegistryError, format_of, type_of};
-use millrace_metadata::Image;
 use millrace_metadata::schemas::{
     Definition, GLOBAL_SCOPE, Mode, NewVersion, RuleSet, SchemaMetadata, SchemaReference, SchemaRefusal, SchemaType,
     Schemas, SubjectConfig, Version, qualify, split,
 };
+use millrace_metadata::{ContentHash, Image};
 use millrace_schema::{Format, Schema, SchemaError, limits};
 use std::sync::Arc;
 
@@ -269,20 +269,30 @@ impl Candidate {
         if exact.is_some() || wanted.schema_type != SchemaType::Avro || versions.is_empty() {
             return exact;
         }
-        let normalized = self.schema.normalized();
-        versions.into_iter().find(|version| self.spelling(state, version).is_some_and(|other| other == normalized))
+        let normalized = ContentHash::of(self.schema.normalized().as_bytes());
+        versions.into_iter().find(|version| self.spelling(state, version) == Some(normalized))
     }
 
-    /// Returns the normal form of an Avro version, if it can differ from this schema only in the order of its properties, or in that this
-    /// one contains the types to which it refers.
-    fn spelling(&self, (schemas, parser): (&Schemas, &Parser), version: &Version) -> Option<String> {
-        let (wanted, stored) = (&self.definition, &version.schema.definition);
+    /// Returns the hash of the normal form of an Avro version, if it can differ from this schema only in the order of its
+    /// properties, or in that this one contains the types to which it refers.
+    fn spelling(&self, (schemas, parser): (&Schemas, &Parser), version: &Version) -> Option<ContentHash> {
+        let wanted = &self.definition;
+        let stored = &version.schema.definition;
         if stored.references == wanted.references {
-            let parsed = (stored.text.len() == wanted.text.len()).then(|| parser.parsed(schemas, &version.schema))?;
-            return Some(parsed.ok()?.schema.normalized());
+            if stored.text.len() != wanted.text.len() {
+                return None;
+            }
+            let normalize = || Some(parser.parsed(schemas, &version.schema).ok()?.schema.normalized());
+            return parser.normal_hash(&version.schema, NormalForm::WithReferences, &normalize);
         }
-        let used = wanted.references.is_empty().then(|| texts(schemas, &version.schema.context, &stored.references))?;
-        Some(parse(Format::Avro, &resolved(&stored.text, &used.ok()?)?, &[]).ok()?.normalized())
+        if !wanted.references.is_empty() {
+            return None;
+        }
+        let normalize = || {
+            let used = texts(schemas, &version.schema.context, &stored.references).ok()?;
+            Some(parse(Format::Avro, &resolved(&stored.text, &used)?, &[]).ok()?.normalized())
+        };
+        parser.normal_hash(&version.schema, NormalForm::Resolved, &normalize)
     }
 
     /// Refuses what is too large. Then parses the text that will be stored, as every node will.

@@ -211,6 +211,15 @@ fn other_spellings_of_an_avro_schema_are_the_same_version() {
 }
 
 #[test]
+fn a_new_version_does_not_normalize_all_earlier_ones_again() {
+    let mut site = Site::new();
+    for number in 100..200 {
+        site.register(&record("s", &[&format!("f{number}?")])).unwrap();
+    }
+    assert!(site.parser.uses() <= 300, "stored schemas were used {} times", site.parser.uses());
+}
+
+#[test]
 fn a_resolved_schema_defines_each_type_at_its_first_use() {
     let money = r#"{"type":"record","name":"Money","namespace":"m","fields":[
         {"name":"unit","type":{"type":"enum","name":"Unit","symbols":["EUR"]}},{"name":"next","type":["null","Money"]}]}"#;
