@@ -380,7 +380,7 @@ impl Image {
         }
         let topic = group.strip_prefix(GROUPS).and_then(|rest| rest.split_once('/'));
         let topic = topic.and_then(|(topic, _)| self.topic(topic));
-        topic.is_some_and(|topic| topic.followers().any(|(_, follow)| follow.group(&topic.name) == group))
+        topic.is_some_and(|topic| topic.follower_of_group(group).is_some())
     }
 }
 

@@ -39,7 +39,20 @@ pub fn chains<'a>(attachments: impl IntoIterator<Item = &'a Attachment>) -> Vec<
 
 /// Returns the chain that has the step with this name, or no steps.
 pub fn chain_of<'a>(attachments: impl IntoIterator<Item = &'a Attachment>, name: &str) -> Chain<'a> {
-    chains(attachments).into_iter().find(|chain| chain.iter().any(|step| step.is_step(name))).unwrap_or_default()
+    let mut chain = Chain::new();
+    let mut has_name = false;
+    for step in attachments.into_iter().filter(|attachment| attachment.follow.is_some()) {
+        chain.push(step);
+        has_name |= step.is_step(name);
+        if step.passes_on() {
+            continue;
+        }
+        if has_name {
+            break;
+        }
+        chain.clear();
+    }
+    if has_name { chain } else { Chain::new() }
 }
 
 impl Topic {

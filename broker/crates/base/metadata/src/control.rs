@@ -1,6 +1,6 @@
 //! What operators change about attachments at the follow stage. Topic files do not describe it, so applying them does not undo it.
 
-use crate::{ApplyError, Image, Response, StartAt, Topic};
+use crate::{ApplyError, Attachment, Image, Response, StartAt, Topic};
 use millrace_model::TopicId;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -35,7 +35,12 @@ impl Topic {
         if self.controls.is_empty() {
             return FollowControl::default();
         }
-        let steps = self.chain_of(name).into_iter().filter_map(|step| self.controls.get(&step.follow.as_ref()?.name));
+        self.control_of_chain(&self.chain_of(name))
+    }
+
+    /// Returns what operators have set for the steps of one of its chains.
+    pub fn control_of_chain(&self, chain: &[&Attachment]) -> FollowControl {
+        let steps = chain.iter().filter_map(|step| self.controls.get(&step.follow.as_ref()?.name));
         steps.fold(FollowControl::default(), |all, step| FollowControl {
             paused: all.paused || step.paused,
             reset: all.reset.or(step.reset),

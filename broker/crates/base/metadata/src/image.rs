@@ -6,6 +6,7 @@ use crate::lineage::{ByRelation, Link};
 use crate::names::compare_loosely;
 use crate::security::Security;
 use crate::sorted::{ByKey, Order, Sorted};
+use crate::writers::Writers;
 use crate::{ApplyError, Broker, Connector, MetadataVersion, Plugin, Topic};
 use millrace_model::{NodeId, PartitionId, ProducerId, TopicId, TopicPartition};
 use std::cmp::Ordering;
@@ -53,6 +54,7 @@ pub struct Image {
     pub(crate) topics: Sorted<Arc<Topic>, ByName>,
     pub(crate) by_id: Sorted<Arc<Topic>, ById>,
     pub(crate) partitions: usize,
+    pub(crate) writers: Writers,
     pub(crate) brokers: Arc<BTreeMap<NodeId, Arc<Broker>>>,
     pub(crate) plugins: Arc<BTreeMap<(String, String), Arc<Plugin>>>,
     pub(crate) connectors: Sorted<Arc<Connector>, ByConnectorName>,
@@ -231,7 +233,9 @@ impl Image {
     pub(crate) fn put_topic(&mut self, topic: Arc<Topic>) {
         self.partitions += topic.partitions.len();
         self.by_id.insert(Arc::clone(&topic));
-        if let Some(old) = self.topics.insert(topic) {
+        let replaced = self.topics.insert(Arc::clone(&topic));
+        self.writers.replace(replaced.as_deref(), Some(&topic));
+        if let Some(old) = replaced {
             self.partitions -= old.partitions.len();
         }
     }
@@ -240,6 +244,7 @@ impl Image {
     pub(crate) fn discard_topic(&mut self, topic: &Topic) {
         if let Some(stored) = self.by_id.remove(&topic.id) {
             self.topics.remove(&stored.name);
+            self.writers.replace(Some(&stored), None);
             self.partitions -= stored.partitions.len();
         }
         let deleted = Arc::make_mut(&mut self.deleted);

@@ -100,6 +100,7 @@ mod trace;
 mod traits;
 mod unclean_recovery;
 mod version;
+mod writers;
 
 pub use assign::assign_replicas;
 pub use assignment::{Assignment, Role};

@@ -227,7 +227,8 @@ impl Image {
             return refused(&target.name, topic);
         }
         let writes_here = |other: &Attachment| other.dead_letter_topic.as_deref() == Some(topic);
-        self.topics().find(|it| it.attachments.iter().any(writes_here)).map_or(Ok(()), |of| refused(topic, &of.name))
+        let writer = self.topics_writing_to(topic).find(|other| other.attachments.iter().any(writes_here));
+        writer.map_or(Ok(()), |of| refused(topic, &of.name))
     }
 
     /// Checks that a topic can be this table.

@@ -1,5 +1,6 @@
 //! Topics and their partitions.
 
+use crate::attachment::GROUPS;
 use crate::{Attachment, Cut, Follow, FollowControl, LogEnd, MirrorSource, QueryBuild, Stop};
 use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -142,6 +143,12 @@ impl Topic {
     pub fn followers(&self) -> impl Iterator<Item = (&Attachment, &Follow)> {
         let all = self.attachments.iter().chain(&self.feeds);
         all.filter_map(|attachment| Some((attachment, attachment.follow.as_ref()?)))
+    }
+
+    /// Returns the one of its [followers](Self::followers) whose offsets are in this group.
+    pub fn follower_of_group(&self, group: &str) -> Option<(&Attachment, &Follow)> {
+        let name = group.strip_prefix(GROUPS)?.strip_prefix(self.name.as_str())?.strip_prefix('/')?;
+        self.followers().find(|(_, follow)| follow.name == name)
     }
 
     /// Sets the attachments with the command of this index.

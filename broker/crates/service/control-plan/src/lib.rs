@@ -419,7 +419,8 @@ fn refused(file: &TopicFile, error: &ApplyError) -> Problem {
 /// Returns the topics that have plugins but no file. The plugins of an internal topic count as those of its file's
 /// topic, unless that is gone or its file no longer leads to them.
 fn without_files(desired: &[Desired], image: &Image) -> Vec<String> {
-    let is_named = |name: &str| desired.iter().any(|topic| topic.file.name.value == name);
+    let named = desired.iter().map(|topic| topic.file.name.value.as_str()).into_set();
+    let is_named = |name: &str| named.contains(name);
     let mut names = BTreeSet::new();
     for topic in image.topics().filter(|topic| topic.plugins().next().is_some() && !is_named(&topic.name)) {
         let file = topic_of_file(&topic.name);

@@ -62,7 +62,7 @@ impl Differences<'_> {
 impl Plan {
     /// Sets the queries that are new or changed. `tried` must have all topics and plugins of the files.
     pub(super) fn set_queries(&mut self, desired: &[Desired], before: &Image, tried: &mut Image) -> Vec<Problem> {
-        let mut problems = Vec::new();
+        let mut changes = Vec::new();
         for topic in desired {
             let existing = before.topic(&topic.file.name.value).map(AsRef::as_ref);
             let is_new = |it: &&QueryReport| {
@@ -74,11 +74,21 @@ impl Plan {
                 tried.topic(&topic.file.name.value).filter(|it| is_stopped || topic.changes_query(it)).map(|it| it.id);
             let (Some(id), Some(wanted), Some(written)) = (changed, &topic.query, &topic.file.query) else { continue };
             let command = Command::Query { topic: id, change: QueryChange::Set(Arc::new(wanted.query.clone())) };
-            let (next, answer) = tried.apply(tried.index() + 1, &command);
-            problems.extend(answer.err().map(|error| written.query.text.place.problem(error.to_string())));
-            *tried = next;
-            self.commands.push(command);
+            changes.push((command, &written.query.text.place));
             self.report(report_of_change(wanted, existing));
+        }
+        let commands: Vec<_> = changes.iter().map(|(command, _)| command.clone()).collect();
+        self.commands.extend_from_slice(&commands);
+        // Each command copies its sources with all their queries, so they are tried one by one only to locate an error.
+        if let (next, Ok(_)) = tried.apply(tried.index() + 1, &Command::All(commands)) {
+            *tried = next;
+            return Vec::new();
+        }
+        let mut problems = Vec::new();
+        for (command, place) in changes {
+            let (next, answer) = tried.apply(tried.index() + 1, &command);
+            problems.extend(answer.err().map(|error| place.problem(error.to_string())));
+            *tried = next;
         }
         problems
     }

@@ -62,6 +62,9 @@ pub fn in_force<'a>(
 
 /// Returns true if a plugin of the topic would skip the records that are produced before it has started.
 fn has_late_start(topic: &Topic) -> bool {
-    let start = |follow: &Follow| topic.control(&follow.name).reset.map_or(follow.from, |(start, _)| start);
-    topic.followers().any(|(_, follow)| start(follow) != StartAt::Beginning)
+    topic.chains().iter().any(|chain| {
+        let reset = topic.control_of_chain(chain).reset;
+        let start = |follow: &Follow| reset.map_or(follow.from, |(start, _)| start);
+        chain.iter().filter_map(|step| step.follow.as_ref()).any(|follow| start(follow) != StartAt::Beginning)
+    })
 }

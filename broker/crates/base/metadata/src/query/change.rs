@@ -117,7 +117,7 @@ impl Image {
         if dead_letters.contains(name.as_str()) {
             return Err(format!("{name} has the results of the query; choose another topic for its dead letters"));
         }
-        let mut others = self.topics().filter(|other| other.id != topic.id);
+        let mut others = self.topics_writing_to(name).filter(|other| other.id != topic.id);
         if let Some(other) = others.find(|it| it.plugins().any(|plugin| plugin.targets().any(|to| to == name))) {
             return Err(format!(
                 "a plugin or the query of {} writes to {name}, so its records would mix with the results; give one of \

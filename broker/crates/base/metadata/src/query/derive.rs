@@ -117,18 +117,26 @@ impl Image {
         let inputs_of =
             |build: &QueryBuild| Vec::from_iter(build.query.tasks.iter().map(|it| build.input_of(results, it)));
         for name in before.into_iter().chain(after).flat_map(inputs_of).into_set() {
-            let Some(input) = self.topic(&name).cloned() else { continue };
-            let (links, mut topic) = (self.links_of_topic(&input), Topic::clone(&input));
-            topic.feeds.retain(|feed| feed.query_mark().is_none_or(|mark| mark.topic != results));
+            let Some(input) = self.topic(&name) else { continue };
+            let mut steps = Vec::new();
             if let Some(build) = after {
                 let tasks = build.query.tasks.iter().filter(|task| build.input_of(results, task) == name);
-                for step in tasks.flat_map(|task| build.chain(results, task)) {
-                    if let Some(follow) = &step.follow {
-                        topic.controls.entry(follow.name.clone()).or_default().paused = build.paused;
-                    }
-                    topic.feeds.push(step);
-                }
+                steps.extend(tasks.flat_map(|task| build.chain(results, task)));
             }
+            let is_paused = after.is_some_and(|build| build.paused);
+            let is_of_query = |feed: &Attachment| feed.query_mark().is_some_and(|mark| mark.topic == results);
+            if !input.feeds.iter().any(is_of_query) {
+                let id = input.id;
+                self.append_steps(id, steps, is_paused);
+                continue;
+            }
+            let links = self.links_of_topic(input);
+            let mut topic = Topic::clone(input);
+            topic.feeds.retain(|feed| !is_of_query(feed));
+            for follow in steps.iter().filter_map(|step| step.follow.as_ref()) {
+                topic.controls.entry(follow.name.clone()).or_default().paused = is_paused;
+            }
+            topic.feeds.extend(steps);
             topic.note_followers(self.index);
             // The dead letters of a source can still go to a later build.
             if super::query_of_internal(&name).is_none() {

@@ -38,8 +38,8 @@ impl QueryBuild {
 impl Image {
     /// Returns the [twin](QueryBuild::twin) for a new build of a topic. Only the queries of one owner affect each other.
     pub(super) fn twin_for(&self, topic: &Topic, query: &Query) -> Option<String> {
-        let has_same_time = |other: &Query| query.time.is_some() && other.time == query.time;
-        if topic.query().is_some_and(has_same_time) {
+        let has_same_time = |other: &Query| other.time == query.time;
+        if query.time.is_none() || topic.query().is_some_and(has_same_time) {
             return None;
         }
         let principal = |query: &Query| query.owner.as_ref().map(|owner| owner.principal.clone());

@@ -295,7 +295,7 @@ fn skipping(subject: String, skipped: Option<u64>, reason: String) -> Impact {
 }
 
 fn subject(reader: &TopicReader, topic: &Topic) -> String {
-    let step = topic.followers().find(|(_, follow)| follow.group(&topic.name) == reader.group);
+    let step = topic.follower_of_group(&reader.group);
     if let Some(mark) = step.and_then(|(step, _)| step.query_mark()) {
         return format!("the step {} of the query of {}", mark.step, mark.topic);
     }

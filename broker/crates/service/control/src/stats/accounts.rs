@@ -374,7 +374,7 @@ impl ReaderPosition<'_> {
             let mut holds = Vec::from_iter(transaction.map(|transaction| Hold::OpenTransaction { transaction }));
             holds.extend(self.holds(image, facts));
             backlog = Backlog { records, exact, oldest_ms, holds };
-        } else if self.is_plugin {
+        } else if self.is_plugin && !facts.problems.is_empty() {
             // A plugin can also halt at a redriven record or at a timer, and neither is in the topic.
             let codes = [Code::RightMissing.name(), Code::PluginHalted.name()];
             let halts = |hold: &Hold| matches!(hold, Hold::Halted { problem } if codes.contains(&problem.as_str()));

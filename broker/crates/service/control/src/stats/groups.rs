@@ -135,7 +135,7 @@ fn topic_of_group<'a>(image: &'a Image, group: &str) -> Option<&'a Arc<Topic>> {
 /// its aggregate, because the problems of a feed have its own name.
 pub fn step_of_group<'a>(image: &'a Image, group: &str) -> Option<(&'a Topic, &'a str)> {
     let topic: &Topic = topic_of_group(image, group)?;
-    let (_, follow) = topic.followers().find(|(_, follow)| follow.group(&topic.name) == group)?;
+    let (_, follow) = topic.follower_of_group(group)?;
     Some((topic, follow.name.as_str()))
 }
 
@@ -148,7 +148,7 @@ pub fn owner_of_group(image: &Image, group: &str) -> Option<GroupOwner> {
     if redrive_group(&topic.name) == group {
         return Some(GroupOwner::Redrive { topic: topic.name.clone() });
     }
-    let (attachment, follow) = topic.followers().find(|(_, follow)| follow.group(&topic.name) == group)?;
+    let (attachment, follow) = topic.follower_of_group(group)?;
     let (topic, name) = attachment.fed_aggregate().unwrap_or_else(|| follow.known_as(&topic.name));
     Some(GroupOwner::Plugin { topic: topic.to_owned(), name: name.to_owned() })
 }
