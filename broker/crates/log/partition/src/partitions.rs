@@ -309,11 +309,8 @@ impl Partitions {
                 false => delta.topics.iter().filter_map(Change::after).collect(),
             };
             let others = differences(&before.holds, &holds).chain(differences(&before.table_rules, &tables));
-            for topic in others.filter_map(|id| image.topic_by_id(*id)) {
-                if changed.iter().all(|other| other.id != topic.id) {
-                    changed.push(topic);
-                }
-            }
+            let mut listed = changed.iter().map(|topic| topic.id).into_set();
+            changed.extend(others.filter_map(|id| image.topic_by_id(*id)).filter(|topic| listed.insert(topic.id)));
             let mut missing = Vec::new();
             for topic in changed {
                 let known = topics.get(&topic.id).cloned();

@@ -49,7 +49,10 @@ pub fn copies_of(topic: &Topic) -> BTreeSet<String> {
 pub fn table_rules(image: &Image, keys: &BrokerKeys) -> BTreeMap<TopicId, TableRules> {
     let mut all = BTreeMap::<TopicId, TableRules>::new();
     let is_compacted = |topic: &Topic| TopicSettings::of(topic, keys).is_ok_and(|it| it.compact);
-    for source in image.topics().filter(|it| it.followers().next().is_some() || it.build.is_some()) {
+    // Few topics have a deadline, and it takes long to resolve all configs of the others.
+    let has_default = TopicSettings::resolve(&BTreeMap::new(), keys).is_ok_and(|all| all.max_compaction_lag.is_some());
+    let sources = image.topics().filter(|topic| topic.followers().next().is_some() || topic.build.is_some());
+    for source in sources.filter(|topic| has_default || topic.config.contains_key("max.compaction.lag.ms")) {
         let Some(deadline) = TopicSettings::of(source, keys).ok().and_then(|it| it.max_compaction_lag) else {
             continue;
         };
