@@ -16,6 +16,7 @@ use millrace_metadata::{Command, Image, Property, Topic, topic_of_file};
 use millrace_schema::{Catalog as _, Query};
 use millrace_sql::KeyIndex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Maximum number of versions of a subject whose types a query compares. They are the latest ones.
 const VERSIONS: usize = 100;
@@ -174,7 +175,10 @@ impl SchemaChecks {
                     after.topic(name).map(|it| self.rights_on_subjects((name, &it.config))).unwrap_or_default();
                 self.guard.may_topic(caller, Operation::Read, name) && self.guard.has(caller, &subjects)
             };
-            for topic in Vec::from_iter(after.topics()) {
+            let has_same_schemas = before.schemas() == after.schemas();
+            let is_concerned = |topic: &Topic| !(has_same_schemas && has_same_query(before, &after, topic));
+            let concerned: Vec<_> = after.topics().filter(|topic| is_concerned(topic)).collect();
+            for topic in concerned {
                 for query in StoredTypes::of_topic(topic) {
                     let file = topic_of_file(&topic.name);
                     if !self.guard.may_topic(caller, Operation::DescribeConfigs, file)
@@ -203,6 +207,16 @@ impl SchemaChecks {
         }
         found
     }
+}
+
+/// Returns true if a topic of `after` has no plugins, and if its query and the sources of that are as in `before`.
+pub(super) fn has_same_query(before: &Image, after: &Image, topic: &Topic) -> bool {
+    let is_same = |name: &str| match (before.topic(name), after.topic(name)) {
+        (Some(old), Some(new)) => Arc::ptr_eq(old, new) || old.config == new.config && old.query() == new.query(),
+        (old, new) => old.is_none() && new.is_none(),
+    };
+    topic.attachments.is_empty()
+        && topic.query().is_none_or(|query| is_same(&topic.name) && query.sources().into_iter().all(is_same))
 }
 
 /// Returns the one subject of typed keys or values.

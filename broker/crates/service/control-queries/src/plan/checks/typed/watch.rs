@@ -2,13 +2,14 @@
 //! looks at the result.
 
 use super::has_schemas;
+use crate::plan::checks::columns::has_same_query;
 use crate::plan::{SchemaChecks, StoredTypes};
 use futures::future::BoxFuture;
 use itertools::Itertools as _;
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::{SubjectName, TopicSchemas};
 use millrace_files::query::Definition;
-use millrace_metadata::{Image, Topic};
+use millrace_metadata::{Delta, Image, Topic};
 use millrace_model::ProblemSubject;
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeMap;
@@ -37,6 +38,21 @@ type Versions = Vec<(i32, bool)>;
 /// The topics on which the findings depend, each with its versions.
 struct Inputs(Vec<(Arc<Topic>, Versions)>);
 
+fn is_input(image: &Image, topic: &Topic) -> bool {
+    let source = image.source(topic);
+    let is_queried = topic.feeds.iter().any(|feed| feed.query_mark().is_some());
+    is_queried || has_schemas(topic) || has_schemas(source) || source.query().is_some()
+}
+
+/// Returns false if two images have the same [`Inputs`]. It looks only at what has changed.
+fn may_change_inputs(before: &Image, after: &Image) -> bool {
+    before.schemas() != after.schemas()
+        || Delta::between(before, after).topics.iter().any(|change| {
+            change.before().is_some_and(|topic| is_input(before, topic))
+                || change.after().is_some_and(|topic| is_input(after, topic))
+        })
+}
+
 impl Inputs {
     fn of(image: &Image) -> Self {
         let versions = |topic: &Topic| {
@@ -47,13 +63,7 @@ impl Inputs {
                 .flat_map(|it| Vec::from_iter(image.schemas().versions(&it).map(|it| (it.schema.id, it.is_deleted))))
                 .collect()
         };
-        let topics = image.topics().filter(|topic| {
-            let is_queried = topic.feeds.iter().any(|feed| feed.query_mark().is_some());
-            is_queried
-                || has_schemas(topic)
-                || has_schemas(image.source(topic))
-                || image.source(topic).query().is_some()
-        });
+        let topics = image.topics().filter(|topic| is_input(image, topic));
         Self(topics.map(|topic| (Arc::clone(topic), versions(topic))).collect())
     }
 
@@ -77,14 +87,20 @@ impl SchemaChecks {
         Box::pin(async move {
             let (mut images, mut slots) = (cluster.watch(), BTreeMap::<ProblemSubject, Slot>::new());
             let mut checked = Inputs(Vec::new());
+            let mut seen = Arc::<Image>::default();
             let mut due = None;
             loop {
                 let image = Arc::clone(&images.borrow_and_update());
-                let inputs = Inputs::of(&image);
-                if !inputs.is_same(&checked) || due.is_some_and(|due| tokio::time::Instant::now() >= due) {
+                let before = std::mem::replace(&mut seen, Arc::clone(&image));
+                let is_due = due.is_some_and(|due| tokio::time::Instant::now() >= due);
+                let inputs = (is_due || may_change_inputs(&before, &image)).then(|| Inputs::of(&image));
+                if let Some(inputs) = inputs.filter(|inputs| is_due || !inputs.is_same(&checked)) {
+                    // If no query had a conflict, only those can have one for which something has changed.
+                    let was_sound = slots.is_empty() && due.is_none() && before.schemas() == image.schemas();
+                    let sound = was_sound.then_some(&*before);
                     let is_incomplete = self.lacks_description(&inputs).await;
                     let mut listed = BTreeMap::new();
-                    for ((subject, next_step), cause) in self.conflicts(&image, &inputs).await {
+                    for ((subject, next_step), cause) in self.conflicts(&image, &inputs, sound).await {
                         let slot = slots
                             .remove(&subject)
                             .unwrap_or_else(|| cluster.problems().slot(Code::SchemaConflict, subject.clone()));
@@ -128,10 +144,19 @@ impl SchemaChecks {
         false
     }
 
-    /// Returns the causes by their subjects and next steps.
-    async fn conflicts(&self, image: &Image, inputs: &Inputs) -> BTreeMap<(ProblemSubject, &'static str), String> {
+    /// Returns the causes by their subjects and next steps. `sound` is an earlier image with the same schemas and
+    /// without conflicts.
+    async fn conflicts(
+        &self,
+        image: &Image,
+        inputs: &Inputs,
+        sound: Option<&Image>,
+    ) -> BTreeMap<(ProblemSubject, &'static str), String> {
         let mut found = BTreeMap::<_, Vec<String>>::new();
         for topic in Vec::from_iter(inputs.with_plugins()) {
+            if sound.is_some_and(|sound| has_same_query(sound, image, topic)) {
+                continue;
+            }
             for (at, attachment) in topic.attachments.iter().enumerate() {
                 let findings = self.findings(image, topic, at).await.0;
                 let name = attachment.follow.as_ref().map_or(&attachment.plugin.name, |follow| &follow.name);
