@@ -2,7 +2,8 @@
 //! partition reports both, because it knows the offset and the end. Whether the lag grows is judged like that of any
 //! other reader (`control-topics/readers/watch.rs`).
 //!
-//! The offset is watched from outside, so a task that waits without an error is noticed, too.
+//! The offset is watched from outside, so a task that waits without an error is noticed, too. A task that has
+//! caught up is not checked until its partition changes or it fails.
 
 use crate::error::FollowError;
 use crate::portion::time_on_network;
@@ -10,11 +11,14 @@ use crate::task::Task;
 use millrace_metadata::StepInput;
 use millrace_metrics::PartitionLag;
 use millrace_model::{Message, Offset, Timestamp, TopicPartition, lock, message, millis};
+use millrace_partition::Waiter;
 use millrace_problems::{Code, Probe, Slot};
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// An offset that does not move for this long while records wait is a problem: the first if the task has named a
@@ -23,7 +27,7 @@ const STANDSTILL: (Duration, Duration) = (Duration::from_secs(2), Duration::from
 
 /// Reports the distance from the committed offset of a task to the last stable offset, until the result is dropped.
 /// While the offset is not known, the whole partition counts.
-pub(crate) fn report(task: &Arc<Task>) -> (Arc<PartitionLag>, Arc<LagWatch>) {
+pub(crate) fn report(task: &Arc<Task>) -> (LagReport, Arc<LagWatch>) {
     let problems = task.io.cluster.problems();
     let watch = Arc::new(LagWatch {
         task: Arc::clone(task),
@@ -35,14 +39,42 @@ pub(crate) fn report(task: &Arc<Task>) -> (Arc<PartitionLag>, Arc<LagWatch>) {
             failure: None,
             open: None,
         }),
+        caught_up: Notify::new(),
+        failed: Notify::new(),
     });
     let watched = Arc::clone(&watch);
     let lag: Arc<PartitionLag> =
         Arc::new(move || watched.offsets().map_or(0, |(offset, end)| end.since(offset).max(0).unsigned_abs()));
-    let probe: Arc<dyn Probe> = watch.clone();
     task.chain.steps.iter().for_each(|step| step.stage.add_lag(&lag));
-    problems.add_probe(&probe);
-    (lag, watch)
+    let mut checks = JoinSet::new();
+    checks.spawn(check_while_busy(Arc::clone(&watch)));
+    (LagReport { _lag: lag, _checks: checks }, watch)
+}
+
+/// The lag and the problem of a task are reported while this exists.
+pub(crate) struct LagReport {
+    _lag: Arc<PartitionLag>,
+    _checks: JoinSet<()>,
+}
+
+/// Has a task checked with the other probes of the node, except while it has nothing to do.
+async fn check_while_busy(watch: Arc<LagWatch>) {
+    loop {
+        let probe: Arc<dyn Probe> = Arc::new(LagProbe(Arc::clone(&watch)));
+        watch.task.io.cluster.problems().add_probe(&probe);
+        watch.caught_up.notified().await;
+        drop(probe);
+        watch.await_work().await;
+    }
+}
+
+/// The checks of a task end when this is dropped.
+struct LagProbe(Arc<LagWatch>);
+
+impl Probe for LagProbe {
+    fn check(&self) {
+        self.0.check();
+    }
 }
 
 /// Reports that the records at these offsets of its topic or its inbox were deleted before the task had read them.
@@ -70,6 +102,10 @@ pub(crate) struct LagWatch {
     task: Arc<Task>,
     halted: Slot,
     seen: Mutex<Seen>,
+    /// A check has found that the task has nothing to do.
+    caught_up: Notify,
+    /// A failure was noted.
+    failed: Notify,
 }
 
 /// What the earlier checks have found.
@@ -101,6 +137,28 @@ impl LagWatch {
         let error = self.reason(began).filter(|_| is_refusal).unwrap_or_else(|| self.task.explain(error));
         let until = Instant::now() + 2 * interval + STANDSTILL.0;
         lock(&self.seen).failure = Some((error, until));
+        self.failed.notify_one();
+    }
+
+    /// Waits until the task may have something to do.
+    async fn await_work(&self) {
+        let Some(partition) = self.task.io.partitions.get(self.task.at) else { return };
+        let waiter = Waiter::new();
+        let _waiting = partition.wait(&waiter);
+        // What has happened since the last check does not wake the waiter.
+        let is_done = {
+            let seen = lock(&self.seen);
+            seen.failure.is_none() && seen.offset >= partition.high_watermark()
+        };
+        if !is_done {
+            return;
+        }
+        tokio::select! {
+            biased;
+            () = waiter.woken() => {}
+            () = self.failed.notified() => {}
+        }
+        lock(&self.seen).since = (Instant::now(), self.task.io.clock.now());
     }
 
     /// Returns the committed offset and the last stable offset.
@@ -230,9 +288,8 @@ impl LagWatch {
             None => {}
         }
     }
-}
 
-impl Probe for LagWatch {
+    /// Reports or clears the problem of the task.
     fn check(&self) {
         let Some((offset, end)) = self.offsets() else { return };
         // Records that wait for their turns are the problem of the writer that holds them back.
@@ -248,6 +305,9 @@ impl Probe for LagWatch {
             seen.failure.take_if(|(_, until)| is_paused || has_moved || *until <= Instant::now());
             (seen.offset, seen.since, seen.reason) = (offset, (Instant::now(), io.clock.now()), None);
             self.report_without_backlog(&seen, end);
+            if offset >= end && !has_moved && !is_open && seen.failure.is_none() {
+                self.caught_up.notify_one();
+            }
         } else {
             self.report_standstill(&mut seen, offset, end);
         }

@@ -38,6 +38,8 @@
 //! record. Pause and reset are changes of the metadata that replace the tasks (`metadata/control.rs`). A paused task
 //! only fences its predecessor.
 //!
+//! An idle task has no timer. It waits for its partition, and for the events that concern its chain (`follow/events.rs`).
+//!
 //! # State and tables
 //!
 //! The task of an aggregate has the state of its partition in memory (`plugin-host/keyed.rs`). What exceeds the node's
@@ -86,6 +88,7 @@ mod chain;
 mod changelog;
 mod claim;
 mod error;
+mod events;
 mod history;
 mod index;
 mod lag;
@@ -96,6 +99,7 @@ mod portion;
 mod progress;
 mod query;
 mod readers;
+mod rest;
 mod retraction;
 mod rounds;
 mod shared;
@@ -127,11 +131,12 @@ pub use upstream::SURVEY_DELAY;
 use chain::{Chain, Step};
 use changelog::StateCopy;
 use claim::{OffsetKey, OffsetKeys};
+use events::Events;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_metadata::{Attachment, Change, Delta, Follow, FollowControl, Image, Partition, Topic};
-use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
 use millrace_plugins::Plugins;
 use millrace_topic_io::{Account, TopicIo};
 use query::Clearing;
@@ -150,6 +155,9 @@ const DELETION_INTERVAL: Duration = Duration::from_secs(5);
 /// A partition, and the name of the main step of a chain.
 type TaskKey = (PartitionId, String);
 
+/// The chains of a topic by the names of their steps.
+type ChainsByStep<'a> = BTreeMap<&'a str, &'a Arc<Chain>>;
+
 /// The leader epoch (`None` for a standby), for each step the index of the command that added or reset it, and what operators have set.
 type Leadership = (Option<LeaderEpoch>, Vec<u64>, FollowControl);
 
@@ -161,6 +169,7 @@ pub struct FollowStage {
     state_files: Arc<StateFiles>,
     task_starts: TaskStarts,
     readers: LateReaders,
+    events: Arc<Events>,
 }
 
 impl FollowStage {
@@ -172,7 +181,8 @@ impl FollowStage {
         task_starts: TaskStarts,
         readers: LateReaders,
     ) -> Self {
-        Self { io, plugins, state_files, task_starts, readers }
+        let events = Events::new(io.cluster.clone());
+        Self { io, plugins, state_files, task_starts, readers, events }
     }
 
     /// Starts and stops tasks as the metadata changes. The tasks end when this is dropped.
@@ -185,6 +195,9 @@ impl FollowStage {
             let mut retiring = JoinSet::new();
             // Tasks start and end while the other readers are asked.
             let mut asking = JoinSet::new();
+            // Running tasks learn of changes while this loop waits for the disk.
+            let mut announcing = JoinSet::new();
+            announcing.spawn(Arc::clone(&self.events).run());
             loop {
                 let image = Arc::clone(&images.borrow_and_update());
                 // A task tries again if its partition has not changed yet.
@@ -198,7 +211,7 @@ impl FollowStage {
                 known = image;
                 tokio::select! {
                     biased;
-                    () = sleep_until(deletion), if topics.values().any(FollowedTopic::deletes_processed) => {
+                    () = sleep_until(deletion), if !topics.is_empty() => {
                         let mut wanted: Vec<_> = self.processed(&topics).keys().map(|at| at.topic).collect();
                         wanted.dedup();
                         if let Some(readers) = self.readers.upgrade().filter(|_| asking.is_empty() && !wanted.is_empty()) {
@@ -243,10 +256,10 @@ impl FollowStage {
         }
         // A deletion survives a power loss, so the outputs, the state and the commit must, too. Those on other nodes rely on their replicas.
         let steps = topics.values().filter(|topic| topic.deletes_processed()).flat_map(FollowedTopic::steps);
-        let outputs: Vec<_> = steps.flat_map(|step| step.attachment.targets()).collect();
+        let outputs = steps.flat_map(|step| step.attachment.targets()).into_set();
         for partition in self.io.partitions.all() {
             let topic = &**partition.topic();
-            if (topic.starts_with("__") || outputs.contains(&topic))
+            if (topic.starts_with("__") || outputs.contains(topic))
                 && let Err(error) = partition.flush().await
             {
                 return tracing::warn!(topic, %error, "processed records are not deleted, because this topic cannot be synced");
@@ -285,12 +298,16 @@ impl FollowStage {
         let clearing = Clearing::of(&self.io, topic, before.clearing.take());
         let mut now = FollowedTopic { clearing, ..FollowedTopic::default() };
         let node = self.io.cluster.node_id();
+        let mut former_chains = ChainsByStep::new();
+        for chain in &before.chains {
+            former_chains.extend(chain.steps.iter().map(|step| (step.follow.name.as_str(), chain)));
+        }
         for steps in topic.chains() {
-            let Some(chain) = self.chain(topic, &steps, &before) else { continue };
+            let Some(chain) = self.chain(topic, &steps, &former_chains) else { continue };
             let Follow { name, standby, .. } = &chain.main.follow;
             let since = |step: &Arc<Step>| topic.followed_since.get(&step.follow.name).copied().unwrap_or_default();
             let since: Vec<_> = chain.steps.iter().map(since).collect();
-            let control = topic.control(name);
+            let control = topic.control_of_chain(&steps);
             let has_task = |it: &Partition| it.leader == node || *standby && it.replicas.contains(&node);
             for (index, partition) in topic.numbered().filter(|(_, partition)| has_task(partition)) {
                 let key = (index, name.clone());
@@ -308,21 +325,20 @@ impl FollowStage {
     }
 
     /// Returns the chain of these attachments. It is the one from before if they have not changed, and otherwise has those steps that have not.
-    fn chain(&self, topic: &Topic, attachments: &[&Attachment], before: &FollowedTopic) -> Option<Arc<Chain>> {
-        let is_same = |chain: &&Arc<Chain>| chain.steps.iter().map(|it| &it.attachment).eq(attachments.iter().copied());
+    fn chain(&self, topic: &Topic, attachments: &[&Attachment], before: &ChainsByStep<'_>) -> Option<Arc<Chain>> {
+        let chain_with = |attachment: &Attachment| before.get(attachment.follow.as_ref()?.name.as_str()).copied();
+        let is_same =
+            |chain: &&Arc<Chain>| chain.steps.iter().map(|step| &step.attachment).eq(attachments.iter().copied());
         let step = |attachment: &&Attachment| {
-            before.steps().find(|step| step.attachment == **attachment).cloned().or_else(|| {
+            let mut former = chain_with(attachment).into_iter().flat_map(|chain| &chain.steps);
+            former.find(|step| step.attachment == **attachment).cloned().or_else(|| {
                 let follow = attachment.follow.clone()?;
                 let stage = self.plugins.follow_stage(topic, attachment);
                 Some(Step::new(Attachment::clone(attachment), follow, stage))
             })
         };
-        before
-            .chains
-            .iter()
-            .find(is_same)
-            .cloned()
-            .or_else(|| Chain::new(attachments.iter().filter_map(step).collect()))
+        let unchanged = chain_with(attachments.first()?).filter(is_same).cloned();
+        unchanged.or_else(|| Chain::new(attachments.iter().filter_map(step).collect()))
     }
 
     /// Starts a task. It takes over the copy of the state from the former one.
@@ -357,6 +373,7 @@ impl FollowStage {
             account: Account::new(&self.io, owners.collect(), subject),
             io: Arc::clone(&self.io),
             plugins: self.plugins.clone(),
+            events: Arc::clone(&self.events),
             chain,
             at: topic.at(index),
             keys,

@@ -1,14 +1,18 @@
 //! The place of an attachment among the plugins at the follow stage: which of them write to its topic, and which depend on its time.
 
+use crate::events::{Event, Events};
 use crate::progress::Progress;
+use crate::task::Task;
 use crate::{FollowError, VersionHistory};
 use millrace_client::{GroupOffset, PendingOffsets};
 use millrace_metadata::{Follow, Image, QueryBuild, REPARTITION_PREFIX, Stage, Topic, is_merged, query_of_internal};
-use millrace_model::TopicId;
+use millrace_model::{TopicId, lock};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 /// The default of `upstream-idle`.
 const UPSTREAM_IDLE: Duration = Duration::from_millis(millrace_metadata::TimeOptions::UPSTREAM_IDLE_MS);
@@ -134,6 +138,58 @@ impl Lineage {
     }
 }
 
+/// The lineage of one chain. It is found again only after a change of the metadata that concerns the chain.
+#[derive(Debug)]
+pub(crate) struct CurrentLineage {
+    pub events: Arc<Events>,
+    topic: TopicId,
+    follow: Follow,
+    /// The changes since the lineage was found, and that lineage.
+    known: Mutex<(watch::Receiver<()>, Arc<Lineage>)>,
+    /// The events for the commits of the steps whose progress other chains read.
+    commits: Vec<Event>,
+    _clock_watch: Option<Arc<JoinSet<()>>>,
+}
+
+impl CurrentLineage {
+    pub fn new(task: &Task) -> Self {
+        let events = Arc::clone(&task.events);
+        let topic = task.at.topic;
+        let follow = task.chain.main.follow.clone();
+        let last = &task.chain.last.follow.name;
+        let mut changes = events.subscribe(Event::Lineage(topic, last.clone()));
+        changes.mark_changed();
+        let mut commits = vec![Event::Commit(topic, follow.name.clone()), Event::Commit(topic, last.clone())];
+        commits.dedup();
+        let clock_watch = follow.time.idle_timeout_ms.map(|_| events.watch_clock(&task.io.clock));
+        let known = Mutex::new((changes, Arc::default()));
+        Self { events, topic, follow, known, commits, _clock_watch: clock_watch }
+    }
+
+    /// Returns the lineage in the present metadata.
+    pub fn get(&self) -> Arc<Lineage> {
+        self.events.catch_up();
+        let (changes, lineage) = &mut *lock(&self.known);
+        if changes.borrow_and_update().has_changed() {
+            // The image is taken only now, because the event can be that of a later one.
+            *lineage = Arc::new(Lineage::of(&self.events.catch_up(), self.topic, &self.follow));
+        }
+        Arc::clone(lineage)
+    }
+
+    /// Returns a receiver that changes whenever the lineage may have, and after a step of the clock.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        let mut changes = lock(&self.known).0.clone();
+        changes.mark_unchanged();
+        changes
+    }
+
+    /// Wakes those on this node that watch the progress of the chain.
+    pub fn announce_commit(&self) {
+        self.commits.iter().for_each(|event| self.events.send(event));
+    }
+}
+
 fn upstream_idle(follow: &Follow) -> Duration {
     follow.time.upstream_idle_ms.map_or(UPSTREAM_IDLE, Duration::from_millis)
 }
@@ -146,10 +202,7 @@ fn build_of<'a>(image: &'a Image, follow: &Follow) -> Option<&'a QueryBuild> {
 
 /// Returns the attachments that have a topic among their outputs.
 pub(crate) fn writers<'a>(image: &'a Image, to: &'a Topic) -> impl Iterator<Item = (&'a Topic, &'a Follow)> {
-    image.topics().flat_map(move |topic| {
-        let writing = topic.followers().filter(|(attachment, _)| attachment.outputs.contains(&to.name));
-        writing.map(move |(_, follow)| (&**topic, follow))
-    })
+    image.followers_writing_to(&to.name)
 }
 
 /// Returns the attachments whose records reach a topic. Stored attachments can form a cycle.

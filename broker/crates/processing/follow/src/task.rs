@@ -14,6 +14,7 @@ use crate::backoff::{Attempt, Backoff};
 use crate::chain::{Chain, Step};
 use crate::changelog::{Changelog, StateCopy};
 use crate::claim::{Claim, OffsetKeys};
+use crate::events::Events;
 use crate::portion::{Portion, time_on_network};
 use crate::table_writers::Awaited;
 use crate::timekeeper::Timekeeper;
@@ -64,6 +65,7 @@ struct Extent {
 pub(crate) struct Task {
     pub io: Arc<TopicIo>,
     pub plugins: Plugins,
+    pub events: Arc<Events>,
     pub account: Arc<Account>,
     pub chain: Arc<Chain>,
     pub at: TopicPartition,
@@ -310,6 +312,7 @@ impl Task {
     fn note_committed(&self, offset: Offset, claim: &Claim) {
         self.committed.store(offset.get(), Ordering::Relaxed);
         self.scanned.store(claim.cursor.scanned.get(), Ordering::Relaxed);
+        self.chain.time.lineage(self).announce_commit();
     }
 
     fn audit_reads(&self) {

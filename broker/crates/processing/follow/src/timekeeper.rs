@@ -14,14 +14,14 @@ mod requests;
 
 use crate::FollowError;
 use crate::chain::Step;
-use crate::lineage::Lineage;
+use crate::lineage::{CurrentLineage, Lineage};
 use crate::merge::Merge;
 use crate::progress::{Progress, timestamps};
 use crate::task::Task;
 use crate::upstream::{Survey, Surveys, Watcher};
 use crate::watermark::{Releases, Watermark};
 use millrace_metadata::Property;
-use millrace_model::{Batch, Clock, Message, Offset, Timestamp, lock, message};
+use millrace_model::{Batch, Clock, Message, Offset, Timestamp, duration_of, lock, message};
 use millrace_partition::{PartitionHandle, Waiter};
 use millrace_plugins::{KeyedStore, Processed, ResultOrdering, window_lifetime};
 use millrace_problems::{Code, Slot};
@@ -30,14 +30,15 @@ use pauses::Pauses;
 use query::QueryRole;
 use replay::Logging;
 use requests::Requests;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// How long an aggregate waits for its first survey. Without one, its state only grows.
 const FIRST_SURVEY: Duration = Duration::from_secs(1);
-/// How often a task with open windows checks its `idle-timeout`.
+/// The shortest and the longest time after which a task with open windows checks its `idle-timeout`.
 const IDLE_CHECK: Duration = Duration::from_millis(200);
+const LONGEST_IDLE_CHECK: Duration = Duration::from_hours(1);
 /// How long a failure in a call without records is listed. The task repeats the call sooner.
 const FAILURE_LISTED: Duration = Duration::from_secs(30);
 /// How long late records stay in the list of problems.
@@ -46,20 +47,14 @@ const LATE_LISTED: Duration = Duration::from_secs(300);
 /// What the tasks of an attachment share.
 #[derive(Debug, Default)]
 pub(crate) struct SharedTime {
-    /// The lineage in the metadata with this index.
-    lineage: Mutex<(u64, Arc<Lineage>)>,
+    lineage: OnceLock<Arc<CurrentLineage>>,
     watcher: Mutex<Weak<Watcher>>,
     requests: Mutex<Weak<Requests>>,
 }
 
 impl SharedTime {
-    fn lineage(&self, task: &Task) -> Arc<Lineage> {
-        let image = task.io.cluster.image();
-        let mut known = lock(&self.lineage);
-        if known.0 != image.index() {
-            *known = (image.index(), Arc::new(Lineage::of(&image, task.at.topic, &task.chain.main.follow)));
-        }
-        Arc::clone(&known.1)
+    pub fn lineage(&self, task: &Task) -> &Arc<CurrentLineage> {
+        self.lineage.get_or_init(|| Arc::new(CurrentLineage::new(task)))
     }
 
     fn watcher(&self, task: &Task, lists_holders: bool) -> Arc<Watcher> {
@@ -167,11 +162,12 @@ impl Timekeeper {
         state: Option<&KeyedStore>,
     ) -> Result<(), FollowError> {
         let waiter = Waiter::new();
-        let mut images = task.io.cluster.watch();
+        let mut changes = task.chain.time.lineage(task).changes();
         let _waiting = partition.wait(&waiter);
         loop {
             self.follow_lineage(task, committed, state);
             self.read_upstream(task, partition, offset, committed).await?;
+            self.ask_for_surveys(state);
             self.timed_out = self.time_out(task, partition, offset).unwrap_or(0);
             let has_advanced = self.pass_pause(task, (offset, partition.log_end()), state);
             let stable = partition.last_stable_offset();
@@ -190,9 +186,7 @@ impl Timekeeper {
                 return Ok(());
             }
             self.note_if_overdue(task, state);
-            let may_time_out =
-                task.chain.main.follow.time.idle_timeout_ms.is_some() && state.is_some_and(|it| it.is_due(i64::MAX));
-            let check = (may_time_out || self.is_asked()).then(|| Instant::now() + IDLE_CHECK);
+            let check = self.next_check(task, offset, state).map(|pause| Instant::now() + pause);
             let timer = postponed.into_iter().chain(check).min();
             let surveyed = async { self.watcher.as_mut()?.1.changed().await.ok() };
             tokio::select! {
@@ -200,7 +194,7 @@ impl Timekeeper {
                 () = waiter.woken() => {}
                 Some(()) = surveyed => {}
                 Some(()) = self.pauses.next_request() => {}
-                Ok(()) = images.changed() => {}
+                Ok(()) = changes.changed() => {}
                 () = sleep_until(timer.unwrap_or_else(Instant::now)), if timer.is_some() => {}
             }
         }
@@ -209,7 +203,7 @@ impl Timekeeper {
     /// Takes the current lineage. After a reset upstream, the earlier times say nothing about the next records.
     fn follow_lineage(&mut self, task: &Task, committed: Progress, state: Option<&KeyedStore>) {
         let follow = &task.chain.main.follow;
-        let lineage = task.chain.time.lineage(task);
+        let lineage = task.chain.time.lineage(task).get();
         if lineage.since != self.lineage.since {
             (self.watermark, self.first_survey_by) = (Watermark::default(), Instant::now() + FIRST_SURVEY);
             self.releases = Releases::default();
@@ -285,6 +279,35 @@ impl Timekeeper {
             }
             self.watermark.scan(&chunk)?;
         }
+    }
+
+    /// Tells the watcher what the task needs although the upstream partitions of this node do not change.
+    fn ask_for_surveys(&self, state: Option<&KeyedStore>) {
+        let Some((watcher, _)) = &self.watcher else { return };
+        // The first call of a query is due at once, and needs no time.
+        let has_timers = state.is_some_and(|state| state.is_due(i64::MAX) && !state.is_due(0));
+        if has_timers || !self.ignores_time() || self.lineage.feeds_aggregate {
+            watcher.note_need_of_time();
+        }
+        if self.survey.is_none() || self.watermark.awaits_delay() {
+            watcher.ask();
+        }
+    }
+
+    /// Returns the time after which the task can have work although nothing else happens.
+    fn next_check(&self, task: &Task, offset: Offset, state: Option<&KeyedStore>) -> Option<Duration> {
+        if self.is_asked() {
+            return Some(IDLE_CHECK);
+        }
+        let timeout = Duration::from_millis(task.chain.main.follow.time.idle_timeout_ms?);
+        let due = state?.next_wake()?;
+        // Rows that wait for the next millisecond do not wait for the clock.
+        if due <= self.time_reached(offset).saturating_add(1) {
+            return Some(IDLE_CHECK);
+        }
+        let until_timeout = timeout.saturating_sub(duration_of(self.clock.monotonic().since(self.last_read)));
+        let until_due = duration_of(due.saturating_sub(self.clock.earliest().get()));
+        Some(until_timeout.max(until_due).clamp(IDLE_CHECK, LONGEST_IDLE_CHECK))
     }
 
     /// Returns `idle-timeout`, if the task has had no records for that long.

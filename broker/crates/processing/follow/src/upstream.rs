@@ -1,31 +1,36 @@
 //! Watches the partitions whose plugins write to the topic of an attachment: their committed times, and whether they have records left.
 //!
 //! The times are asked for instead of being sent with the records. So they also reach a partition that gets no records, and outputs have nothing but
-//! the records of their plugins. All tasks of an attachment on a node share one watcher.
+//! the records of their plugins. All tasks of an attachment on a node share one watcher. It rests while
+//! all upstream partitions are idle (`follow/upstream/resting.rs`).
 
 mod distant;
+mod resting;
 
 use crate::FollowError;
-use crate::lineage::{Feeder, Lineage};
+use crate::lineage::Feeder;
 use crate::portion::time_on_network;
 use crate::progress::Progress;
 use crate::task::Task;
 use distant::{DistantSurveys, Overdue};
 use millrace_client::OffsetSpec;
-use millrace_metadata::{Follow, Image};
-use millrace_model::{IntoOrdered as _, LeaderEpoch, Message, PartitionId, Timestamp, TopicId, duration_of, message};
+use millrace_metadata::Image;
+use millrace_model::{IntoOrdered as _, LeaderEpoch, Message, PartitionId, Timestamp, duration_of, message};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
+use resting::RestingWatcher;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 /// The pause after a survey that has found a change, and after one that has found none.
 pub(crate) const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(250));
+/// The pause while no task waits for the stream time.
+const PAUSE_WITHOUT_NEED: Duration = Duration::from_secs(1);
 /// The time within which a survey usually shows a change.
 pub const SURVEY_DELAY: Duration = PAUSE.1.saturating_mul(2);
 /// How long a partition holds the time before that is a problem, if its plugin stands still, and otherwise.
@@ -180,10 +185,20 @@ pub(crate) type Surveys = watch::Receiver<Option<Arc<Survey>>>;
 #[derive(Debug)]
 pub(crate) struct Watcher {
     pub surveys: Surveys,
-    /// The largest timestamp that the tasks have read. Clients may write later ones than any plugin.
-    read: Arc<AtomicI64>,
+    needs: Arc<TaskNeeds>,
     pub overdue: Arc<Overdue>,
     _task: JoinSet<()>,
+}
+
+/// What the tasks tell their watcher.
+#[derive(Debug, Default)]
+struct TaskNeeds {
+    /// The largest timestamp that they have read. Clients may write later ones than any plugin.
+    read: AtomicI64,
+    /// Whether one of them has ever needed the stream time while it had no records.
+    needs_time: AtomicBool,
+    /// Ends the present rest, or else prevents the next one.
+    asked: Notify,
 }
 
 impl Watcher {
@@ -191,45 +206,50 @@ impl Watcher {
     /// back the time is no problem.
     pub fn start(of: &Task, lists_holders: bool) -> Self {
         let io = Arc::clone(&of.io);
-        let topic = of.at.topic;
-        let follow = of.chain.main.follow.clone();
         let (sender, surveys) = watch::channel(None);
-        let held = io.cluster.problems().slot(Code::TimeHeld, of.subject());
-        let read = Arc::<AtomicI64>::default();
+        let held = lists_holders.then(|| io.cluster.problems().slot(Code::TimeHeld, of.subject()));
+        let needs = Arc::new(TaskNeeds { needs_time: AtomicBool::new(lists_holders), ..TaskNeeds::default() });
         let overdue = Arc::<Overdue>::default();
-        let shared = Arc::clone(&read);
-        let distant = DistantSurveys::new(topic, Arc::clone(&overdue));
+        let distant = DistantSurveys::new(of.at.topic, Arc::clone(&overdue));
+        let resting = RestingWatcher::new(of, Arc::clone(&needs));
         let mut task = JoinSet::new();
-        let surveying =
-            async move { run(&io, (topic, &follow), &sender, lists_holders.then_some(&held), &shared, distant).await };
-        task.spawn(surveying);
-        Self { surveys, read, overdue, _task: task }
+        task.spawn(async move { run(&io, &sender, held.as_ref(), resting, distant).await });
+        Self { surveys, needs, overdue, _task: task }
     }
 
     /// Notes the largest timestamp that a task has read.
     pub fn note_read(&self, timestamp: i64) {
-        self.read.fetch_max(timestamp, Ordering::Relaxed);
+        self.needs.read.fetch_max(timestamp, Ordering::Relaxed);
+    }
+
+    /// Has another survey taken, even if nothing changes upstream.
+    pub fn ask(&self) {
+        self.needs.asked.notify_one();
+    }
+
+    /// Notes that a task needs the stream time without records, so that partitions on other nodes are always watched.
+    pub fn note_need_of_time(&self) {
+        if !self.needs.needs_time.swap(true, Ordering::Relaxed) {
+            self.ask();
+        }
     }
 }
 
 async fn run(
     io: &TopicIo,
-    (topic, follow): (TopicId, &Follow),
     surveys: &watch::Sender<Option<Arc<Survey>>>,
     held: Option<&Slot>,
-    read: &AtomicI64,
+    mut resting: RestingWatcher,
     mut distant: DistantSurveys,
 ) {
-    let mut index = 0;
-    let mut lineage = Lineage::default();
+    let needs = Arc::clone(&resting.needs);
+    let read = &needs.read;
     let mut succeeded = Instant::now();
     loop {
+        let lineage = resting.rest.begin_reading();
         let image = io.cluster.image();
         let began = Instant::now();
         let last = surveys.borrow().clone();
-        if index != image.index() {
-            (index, lineage) = (image.index(), Lineage::of(&image, topic, follow));
-        }
         if last.as_ref().is_some_and(|last| last.lineage != lineage.since) {
             read.store(0, Ordering::Relaxed);
         }
@@ -240,6 +260,7 @@ async fn run(
             taken = taken.and(add(io, &image, feeder, last.as_deref(), &mut survey).await);
         }
         let is_changed = survey.partitions.values().any(|it| it.unchanged_since >= began || it.time_since >= began);
+        let is_all_idle = taken.is_ok() && survey.slowest(lineage.upstream_idle).0.is_none();
         let problem = match taken {
             Ok(()) => {
                 succeeded = Instant::now();
@@ -261,14 +282,22 @@ async fn run(
                 (cause, "fix the listed problems of the nodes and of the topic __consumer_offsets".into())
             }),
         };
+        let may_rest = is_all_idle && problem.is_none() && resting.rest.is_settled();
+        // An image that is kept during a rest would keep all that has been replaced since.
+        drop(image);
         match (held, problem) {
             (Some(held), Some((cause, next_step))) => held.report(cause, next_step),
             (Some(held), None) => held.clear(),
             (None, _) => {}
         }
         // A survey of thousands of partitions takes long, and must leave time for other work.
-        let pause = if is_changed { PAUSE.0 } else { PAUSE.1 };
+        let usual = if is_changed { PAUSE.0 } else { PAUSE.1 };
+        let pause = if needs.needs_time.load(Ordering::Relaxed) { usual } else { PAUSE_WITHOUT_NEED };
         sleep(pause.max(began.elapsed().min(Duration::from_secs(1)))).await;
+        let latest = surveys.borrow().clone();
+        if let Some(survey) = latest.filter(|_| may_rest) {
+            resting.wait(io, &survey).await;
+        }
     }
 }
 
@@ -289,11 +318,12 @@ async fn add(
     let ends = io.client.offsets(topic, &led, OffsetSpec::HighWatermark).await.unwrap_or_default();
     let now = Instant::now();
     let now_ms = io.clock.monotonic();
+    let is_paused = topic.control(&name).paused;
     for (index, partition) in topic.numbered() {
         let found = offsets.get(&index);
         let progress = feeder.progress(found.map_or("", |it| &it.metadata));
         let activity = match found.zip(ends.get(&index)) {
-            _ if topic.control(&name).paused => Activity::Paused,
+            _ if is_paused => Activity::Paused,
             _ if partition.leader.get() < 0 => Activity::Leaderless,
             Some((found, end)) if found.offset >= end.get() && progress.waits => Activity::Waiting,
             Some((found, end)) if found.offset >= end.get() => Activity::CaughtUp,

@@ -104,6 +104,11 @@ impl Watermark {
         active.into_iter().chain(idle.map(|time| time.max(self.delayed))).fold(written, i64::min)
     }
 
+    /// Returns true if idle partitions will follow a later time, once a survey begins after their delay.
+    pub fn awaits_delay(&self) -> bool {
+        !self.samples.is_empty()
+    }
+
     /// Returns the offsets that have to be read ahead before the mark says anything about earlier records.
     pub fn unscanned(&self) -> Range<Offset> {
         self.scanned..self.mark.from

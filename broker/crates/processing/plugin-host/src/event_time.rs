@@ -100,6 +100,11 @@ impl KeyedStore {
         entries.event_time.wake_at.is_some_and(|wake_at| wake_at <= entries.due_until(until))
     }
 
+    /// Returns the earliest time at which the guest wants to be woken, if it does.
+    pub fn next_wake(&self) -> Option<i64> {
+        self.lock().event_time.wake_at
+    }
+
     /// Returns the latest time for which the guest has asked to be woken since the state was restored.
     pub fn last_request(&self) -> i64 {
         self.lock().event_time.last_request

@@ -10,6 +10,7 @@ use super::steps::{Passage, Work};
 use crate::chain::RECORDS_OF_AGGREGATE;
 use crate::changelog::Changelog;
 use crate::claim::OffsetKey;
+use crate::events::{Event, Events};
 use crate::merge::{Collector, Merged};
 use crate::stamp::Stamp;
 use crate::{FollowError, lag};
@@ -49,7 +50,7 @@ impl InboxWatch {
         let Self(tasks, watched) = self;
         for (at, key) in task.keys.steps.iter().enumerate() {
             if !watched.contains(&at) {
-                let watching = watch(Arc::clone(&task.io), key.clone());
+                let watching = watch(Arc::clone(&task.io), Arc::clone(&task.events), key.clone());
                 tasks.spawn(async move { (at, watching.await) });
                 watched.push(at);
             }
@@ -60,14 +61,20 @@ impl InboxWatch {
     }
 }
 
-async fn watch(io: Arc<TopicIo>, key: OffsetKey) -> Arrival {
+async fn watch(io: Arc<TopicIo>, events: Arc<Events>, key: OffsetKey) -> Arrival {
     let name = inbox::name(&key.topic, &key.group);
     let partition = PartitionId::new(key.partition);
     let find = |image: &Image| image.topic(&name).filter(|inbox| inbox.partition(partition).is_some()).cloned();
     let mut images = io.cluster.watch();
+    let mut created = events.subscribe(Event::Topic(name.clone()));
     loop {
-        let found = images.wait_for(|image| find(image).is_some()).await.ok().and_then(|image| find(&image));
-        let Some(inbox) = found else { return std::future::pending().await };
+        images.mark_unchanged();
+        let found = find(&io.cluster.image());
+        let Some(inbox) = found else {
+            // Most steps never get an inbox, so they do not look at each change of the metadata.
+            drop(created.changed().await);
+            continue;
+        };
         match look(&io, &inbox, &key).await {
             Ok(Some(arrival)) => return arrival,
             Ok(None) => drop(timeout(INTERVAL.1, images.changed()).await),

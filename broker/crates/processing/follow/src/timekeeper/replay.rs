@@ -77,7 +77,7 @@ impl Timekeeper {
         committed: Progress,
     ) -> Result<(), FollowError> {
         self.logging = Logging::default();
-        let lineage = task.chain.time.lineage(task);
+        let lineage = task.chain.time.lineage(task).get();
         if let Some(source) = lineage.source.as_ref().filter(|_| committed.replays || committed.read == 0) {
             self.logging.replay = Some(Box::pin(Replay::open(task, source, offset)).await?);
         }

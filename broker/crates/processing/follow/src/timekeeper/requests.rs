@@ -2,10 +2,11 @@
 
 use crate::FollowError;
 use crate::lineage::{Feeder, Lineage};
+use crate::rest::Rest;
 use crate::task::Task;
 use crate::upstream::{HELD, PAUSE};
-use millrace_metadata::{Follow, Image};
-use millrace_model::{TopicId, message};
+use millrace_metadata::Image;
+use millrace_model::message;
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
 use std::sync::Arc;
@@ -40,27 +41,31 @@ impl Requests {
         let (sender, latest) = watch::channel(None);
         let held = of.io.cluster.problems().slot(Code::TimeHeld, of.subject());
         let mut task = JoinSet::new();
-        task.spawn(run(Arc::clone(&of.io), (of.at.topic, of.chain.main.follow.clone()), sender, held));
+        let rest = Rest::new(Arc::clone(of.chain.time.lineage(of)), askers_of);
+        task.spawn(run(Arc::clone(&of.io), rest, sender, held));
         Self { latest, _task: task }
     }
 }
 
-async fn run(io: Arc<TopicIo>, (topic, follow): (TopicId, Follow), latest: watch::Sender<Option<Request>>, held: Slot) {
-    let mut index = 0;
-    let mut lineage = Lineage::default();
+fn askers_of(lineage: &Lineage) -> &[Feeder] {
+    lineage.source.as_ref().map(|source| source.askers.as_slice()).unwrap_or_default()
+}
+
+async fn run(io: Arc<TopicIo>, mut rest: Rest, latest: watch::Sender<Option<Request>>, held: Slot) {
     let mut succeeded = Instant::now();
     loop {
+        let lineage = rest.begin_reading();
         let image = io.cluster.image();
         let began = Instant::now();
-        if index != image.index() {
-            (index, lineage) = (image.index(), Lineage::of(&image, topic, &follow));
-        }
-        let (askers, least_pause) = lineage.source.as_ref().map(|it| (&*it.askers, it.least_pause)).unwrap_or_default();
+        let askers = askers_of(&lineage);
+        let least_pause = lineage.source.as_ref().map(|source| source.least_pause).unwrap_or_default();
+        let mut may_rest = false;
         let mut pause = PAUSE.1;
         match asked_by(&io, &image, askers).await {
             Ok(time) => {
                 succeeded = Instant::now();
                 held.clear();
+                may_rest = rest.is_settled() && run_here(&io, &image, askers);
                 let request = Some(Request { time, lineage: lineage.since });
                 if latest.send_if_modified(|known| std::mem::replace(known, request) != request) {
                     pause = (least_pause / GRANTS_IN_PAUSE).clamp(PAUSE.0, LONGEST_PAUSE);
@@ -76,7 +81,18 @@ async fn run(io: Arc<TopicIo>, (topic, follow): (TopicId, Follow), latest: watch
             Err(_) => {}
         }
         sleep(pause.max(began.elapsed().min(LONGEST_PAUSE))).await;
+        if may_rest {
+            // An image that is kept during a rest would keep all that has been replaced since.
+            drop(image);
+            rest.wait(Duration::MAX).await;
+        }
     }
+}
+
+/// Returns true if this node has all tasks of these attachments.
+fn run_here(io: &TopicIo, image: &Image, askers: &[Feeder]) -> bool {
+    let topics = askers.iter().filter_map(|asker| image.topic_by_id(asker.topic));
+    topics.flat_map(|topic| &topic.partitions).all(|partition| partition.leader == io.cluster.node_id())
 }
 
 async fn asked_by(io: &TopicIo, image: &Image, askers: &[Feeder]) -> Result<i64, FollowError> {

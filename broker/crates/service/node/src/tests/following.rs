@@ -1,5 +1,6 @@
 //! Plugins at the follow stage on a running node.
 
+mod idle;
 mod rounds;
 
 use super::super::*;

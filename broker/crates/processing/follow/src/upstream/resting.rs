@@ -1,0 +1,90 @@
+//! The rest of a watcher whose upstream partitions are all idle.
+//!
+//! A partition that this node leads announces its records, and its task its commits. One on another node announces
+//! nothing, so the watcher rests only if its tasks can do without the time until they get records.
+
+use super::{Survey, TaskNeeds};
+use crate::lineage::{Feeder, Lineage};
+use crate::rest::Rest;
+use crate::task::Task;
+use millrace_model::{Timestamp, duration_of};
+use millrace_partition::{PartitionHandle, Waiter, Waiting};
+use millrace_topic_io::TopicIo;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// What ends the rest of a watcher.
+pub(super) struct RestingWatcher {
+    pub rest: Rest,
+    pub needs: Arc<TaskNeeds>,
+    idle_timeout: Option<Duration>,
+}
+
+fn feeders_of(lineage: &Lineage) -> &[Feeder] {
+    &lineage.feeders
+}
+
+impl RestingWatcher {
+    pub fn new(task: &Task, needs: Arc<TaskNeeds>) -> Self {
+        let rest = Rest::new(Arc::clone(task.chain.time.lineage(task)), feeders_of);
+        Self { rest, needs, idle_timeout: task.chain.main.follow.time.idle_timeout_ms.map(Duration::from_millis) }
+    }
+
+    /// Waits until another survey can tell the tasks something that this one does not.
+    pub async fn wait(&mut self, io: &TopicIo, survey: &Survey) {
+        let waiter = Waiter::new();
+        let Some(_waiting) = self.register(io, survey, &waiter) else { return };
+        let limit = self.idle_timeout.and_then(|timeout| until_timeout(survey, timeout, io.clock.monotonic()));
+        tokio::select! {
+            biased;
+            () = self.needs.asked.notified() => {}
+            () = waiter.woken() => {}
+            () = self.rest.wait(limit.unwrap_or(Duration::MAX)) => {}
+        }
+    }
+
+    /// Registers with the upstream partitions of this node. Returns `None` if the watcher must not rest.
+    fn register(&self, io: &TopicIo, survey: &Survey, waiter: &Arc<Waiter>) -> Option<Vec<Waiting>> {
+        let image = io.cluster.image();
+        let mut waiting = Vec::new();
+        for ((topic, _, index), surveyed) in &survey.partitions {
+            let replica = io.partitions.replica(image.locate(topic, *index)?);
+            let Some(partition) = replica.filter(PartitionHandle::is_leader) else {
+                if self.needs.needs_time.load(Ordering::Relaxed) {
+                    return None;
+                }
+                continue;
+            };
+            waiting.push(partition.wait(waiter));
+            // Records that have arrived since the survey do not wake the waiter.
+            if partition.high_watermark().get() > surveyed.last_commit.0? {
+                return None;
+            }
+        }
+        Some(waiting)
+    }
+}
+
+/// Returns the time until the next partition has been unchanged for `timeout`, unless the survey shows that of all.
+fn until_timeout(survey: &Survey, timeout: Duration, now: Timestamp) -> Option<Duration> {
+    let changes = survey.partitions.values().map(|partition| partition.unchanged_ms);
+    let recent = changes.filter(|change| duration_of(survey.began_ms.since(*change)) < timeout);
+    recent.map(|change| timeout.saturating_sub(duration_of(now.since(change)))).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::upstream::Activity::CaughtUp;
+    use crate::upstream::tests::survey;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_rest_ends_when_the_next_partition_passes_the_timeout() {
+        let idle = survey(&[(0, CaughtUp, 70), (0, CaughtUp, 50), (0, CaughtUp, 10)]);
+        let until = |timeout, now| until_timeout(&idle, Duration::from_secs(timeout), Timestamp::new(now));
+        assert_eq!(until(60, 1000), Some(Duration::from_secs(9)));
+        assert_eq!(until(60, 20_000), Some(Duration::ZERO));
+        assert_eq!(until(5, 1000), None);
+    }
+}
