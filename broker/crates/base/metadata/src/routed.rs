@@ -86,7 +86,8 @@ impl Attachment {
 impl Image {
     pub(crate) fn add_outputs(&mut self, id: TopicId, step: &str, names: &[String]) -> Result<Response, ApplyError> {
         let topic = Arc::clone(self.existing_topic(id)?);
-        names.iter().try_for_each(|name| self.check_output(&topic.name, name)).map_err(ApplyError::request)?;
+        let checked = names.iter().try_for_each(|name| self.check_output(&topic.name, name));
+        checked.map_err(|error| ApplyError::request(error.to_string()))?;
         self.change_outputs(&topic, |attachment| {
             if attachment.is_step(step) {
                 attachment.add_routed_outputs(names);

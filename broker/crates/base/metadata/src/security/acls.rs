@@ -271,7 +271,7 @@ impl Acls {
         *self = before;
         let most = Self::MOST;
         let reason = format!("the cluster would have {count} ACLs, and the limit is {most}; use prefixes or groups");
-        Err(ApplyError::Request { reason })
+        Err(ApplyError::request(reason))
     }
 
     fn insert(&mut self, acl: Acl) {
