@@ -5,7 +5,7 @@ use super::PluginService;
 use super::attachments::revision_of;
 use super::pipelines::resume_feeds;
 use millrace_access::{Caller, Operation, RecordHolder, rights};
-use millrace_api::{ErrorKind, ExpectQuery, ShadowRequest};
+use millrace_api::{ExpectQuery, ShadowRequest};
 use millrace_control::requests::require_revision;
 use millrace_control::rollout::{confirm, share};
 use millrace_control::{BEFORE_START, ControlError};
