@@ -242,7 +242,7 @@ impl Task {
                 claim.ahead_of_cleaner = Some(self.io.clock.now());
             }
             let round = if is_behind { None } else { self.chain.rounds.join(self, timekeeper.is_fed()).await };
-            let round = round.filter(|_| self.may_hold_batches());
+            let round = round.zip(self.max_held_batch());
             self.account.await_turn().await;
             self.await_rights().await;
             let unread = offset.max(claim.cursor.scanned);
@@ -281,9 +281,11 @@ impl Task {
             let extent = Extent { start: offset, end, time, stopped_at, skips_first };
             let cursor = claim.cursor.clone();
             self.account.begin();
-            claim.writer.set_round(round);
+            if let Some((round, max_batch_bytes)) = round {
+                claim.writer.enter_round(round, max_batch_bytes);
+            }
             let next = self.transaction(&partition, &mut claim, changelog.as_ref(), extent, timekeeper, turn).await;
-            claim.writer.set_round(None);
+            claim.writer.leave_round();
             portion.after(began.elapsed(), self.io.cluster.round_trip(), next.is_ok());
             let next = next?;
             self.account.end();
@@ -302,11 +304,15 @@ impl Task {
         }
     }
 
-    /// Returns true if its batches may wait for the end of a round. A quota needs them in the task's own transaction, and
-    /// the plugins of an output could refuse them or delay the other tasks.
-    fn may_hold_batches(&self) -> bool {
-        let are_plain = self.chain.outputs(&self.io).is_ok_and(|outputs| !outputs.have_plugins);
-        are_plain && self.account.target().is_none() && !self.has_refusals.load(Ordering::Relaxed)
+    /// Returns the size up to which a batch may wait for the end of a round. None may if a quota needs them in the task's
+    /// own transaction, or if the plugins of an output could refuse them or delay the other tasks.
+    fn max_held_batch(&self) -> Option<usize> {
+        let outputs = self.chain.outputs(&self.io).ok()?;
+        if outputs.have_plugins || self.account.target().is_some() || self.has_refusals.load(Ordering::Relaxed) {
+            return None;
+        }
+        let all = outputs.results.iter().chain(outputs.dead_letters.iter().flatten());
+        all.map(|output| output.most_bytes).min()
     }
 
     fn note_committed(&self, offset: Offset, claim: &Claim) {

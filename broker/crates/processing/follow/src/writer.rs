@@ -27,6 +27,8 @@ pub(crate) struct Writer {
     round: Option<Participant>,
     held: Vec<OutputBatch>,
     held_bytes: usize,
+    /// The size of the largest batch that all outputs accept.
+    max_batch_bytes: usize,
     /// Whether the task's own producer has an open transaction.
     has_sent: bool,
     /// The last generation of the shared producer that the task has joined.
@@ -43,15 +45,21 @@ impl Writer {
             round: None,
             held: Vec::new(),
             held_bytes: 0,
+            max_batch_bytes: 0,
             has_sent: false,
             joined: None,
             committed: None,
         }
     }
 
-    /// Holds the next batches for a round, or leaves the round.
-    pub fn set_round(&mut self, round: Option<Participant>) {
-        self.round = round.filter(|_| !self.has_sent);
+    /// Holds the next batches for a round, unless one is larger than `max_batch_bytes`.
+    pub fn enter_round(&mut self, round: Participant, max_batch_bytes: usize) {
+        self.round = Some(round).filter(|_| !self.has_sent);
+        self.max_batch_bytes = max_batch_bytes;
+    }
+
+    pub fn leave_round(&mut self) {
+        self.round = None;
     }
 
     pub const fn is_in_round(&self) -> bool {
@@ -75,13 +83,15 @@ impl Writer {
         io: &TopicIo,
         mut batches: Vec<OutputBatch>,
     ) -> Result<Vec<RecordRejection>, FollowError> {
-        let bytes: usize = batches.iter().map(|output| output.batch.bytes().len()).sum();
-        if batches.is_empty() || self.is_in_round() && self.held_bytes + bytes <= MAX_HELD_BYTES {
+        let sizes = || batches.iter().map(|output| output.batch.bytes().len());
+        let bytes: usize = sizes().sum();
+        let fit = self.held_bytes + bytes <= MAX_HELD_BYTES && sizes().all(|size| size <= self.max_batch_bytes);
+        if batches.is_empty() || self.is_in_round() && fit {
             self.held_bytes += bytes;
             self.held.append(&mut batches);
             return Ok(Vec::new());
         }
-        self.round = None;
+        self.leave_round();
         self.send_held(io, &BTreeMap::new()).await?;
         Ok(io.produce(&mut self.producer, batches).await?)
     }

@@ -88,11 +88,11 @@ async fn tasks_share_transactions_and_copy_each_record_once_although_their_produ
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_that_the_output_refuses_stops_only_its_own_partition() {
     let dir = tempfile::tempdir().unwrap();
-    let mut load = SteadyLoad::start(dir.path(), "[topic.config]\n\"max.message.bytes\" = 20000\n").await;
+    let mut load = SteadyLoad::start(dir.path(), "[topic.config]\n\"cleanup.policy\" = \"compact\"\n").await;
     load.await_shared_commit(0..PARTITIONS).await;
     let before_fault = load.sent;
-    let large = value(&format!("eu\", \"padding\": \"{}", "x".repeat(30_000)), 0);
-    load.bench.produce(0, built(BatchBuilder::new(), &[("0", &large)]), None).await;
+    let without_key = built(BatchBuilder::new(), &[("", &value("eu", 0))]);
+    load.bench.produce(0, without_key, None).await;
     load.send_to(0..PARTITIONS).await;
     load.bench.refusals().await;
 
