@@ -178,7 +178,7 @@ fn a_plugin_by_path_does_not_begin_anew_because_its_component_gets_another_name(
 }
 
 #[test]
-fn a_plan_shows_where_a_plugin_begins_and_refuses_more_state_than_the_node_has_memory_for() {
+fn a_plan_shows_where_a_plugin_begins_and_reserves_no_memory_for_its_states() {
     let Some(broker) = start("drop") else { return };
     done(&broker, &["produce", "out"], "a\nb\nc\n");
     let plan = |text: &str| run(&broker, &["plan", files(&[("out", text)]).path().to_str().unwrap()], "");
@@ -191,7 +191,7 @@ fn a_plan_shows_where_a_plugin_begins_and_refuses_more_state_than_the_node_has_m
         );
     }
     let (code, _, error) = plan(&format!("partitions = 200\n{plugin}"));
-    assert!(code == 1 && error.contains("could take 3.1GiB on one node, which has 2GiB"), "{error}");
+    assert_eq!(code, 0, "{error}");
 }
 
 #[test]
