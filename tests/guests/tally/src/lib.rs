@@ -15,7 +15,7 @@ fn tally(record: &Record, state: &mut State) -> Result<Vec<NewRecord>, &'static 
         },
         // The host refuses the answer, because the timestamp cannot be stored.
         "invalid" => return Ok(vec![emitted.timestamp(i64::MIN + 1)]),
-        "huge" => state.put("huge", vec![0; 1 << 20]),
+        "huge" => state.put("huge", vec![0; 8 << 20]),
         "grow" => state.put("large", vec![b'x'; 2000]),
         "double" => return Ok(vec![emitted; 2]),
         "aside" => return Ok(vec![emitted.to(Output::named("aside").ok_or("there is no such output")?)]),
