@@ -129,10 +129,10 @@ fn a_large_store_gives_way_to_a_new_one_and_more_when_it_is_idle() {
     (500..2500).for_each(use_both);
     assert_eq!(node.held(), [7 * MIB / 2; 2]);
 
-    node.fill(&second, 2500..3000);
+    node.fill(&second, 2500..4000);
     assert_eq!(node.held(), [7 * MIB / 8, 7 * MIB / 8 * 7]);
     assert_filled(&first, 0..3000);
-    assert_filled(&second, 0..3000);
+    assert_filled(&second, 0..4000);
 }
 
 #[test]
