@@ -518,8 +518,12 @@ impl Feed {
         }
         for (at, answer) in answers {
             let Some(partition) = self.partitions.get_mut(&at).filter(|it| !it.is_stopped) else { continue };
-            let since = partition.error.take().map_or_else(Instant::now, |(since, _)| since);
             partition.is_at_end = matches!(answer, Ok(None));
+            // A leader that still waits for the bucket returns neither records nor an error. The last error stays.
+            if partition.is_at_end && partition.fetch_position().0 < partition.stable_end {
+                continue;
+            }
+            let since = partition.error.take().map_or_else(Instant::now, |(since, _)| since);
             fetched.extend(answer.map_err(|error| partition.error = Some((since, error))).unwrap_or_default());
         }
         Ok(fetched)
